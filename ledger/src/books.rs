@@ -134,11 +134,6 @@ impl Books {
         }
     }
 
-    /// Books with nothing but a head, to be shown while the real ones are restored. No request may be made to them.
-    pub fn placeholder(key: HashKey, head: Head) -> Books {
-        Books { head, ..Books::new(key) }
-    }
-
     /// Begins to restore books by indexing the hashes of their accounts' ids, in the order of slots. Needs no balances, so the store
     /// can bring those up to date meanwhile. Call `restore_accounts` next.
     pub fn with_account_ids(key: HashKey, ids: &[IdHash]) -> Books {

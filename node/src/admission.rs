@@ -24,6 +24,7 @@ use jangbu_proto::{
     request::{PackedRequest, Priority},
 };
 use jangbu_raft_store::panics::poisoned;
+use jangbu_transport::RateLimiter;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{config::Limits, environment::Entropy, error::CallError, metrics::Metrics};
@@ -63,8 +64,8 @@ struct Usage {
     bytes: usize,
     /// Only tenants with requests in progress.
     tenant_bytes: BTreeMap<Tenant, usize>,
-    /// When the lookups that were admitted for a tenant are paid for. At most one entry for each ledger that was granted.
-    lookups_paid_at: BTreeMap<Tenant, Instant>,
+    /// The limiter of each tenant's lookups on disk. There is at most one entry for each ledger that was granted.
+    lookups: BTreeMap<Tenant, RateLimiter>,
     closed: bool,
     /// By priority: since when the oldest request waits although a leader is known; set by the batcher.
     oldest: [Option<Instant>; Priority::ALL.len()],
@@ -164,10 +165,10 @@ impl Admission {
         if count == 0 {
             return Ok(());
         }
-        let (mut usage, now) = (self.usage(), Instant::now());
+        let mut usage = self.usage();
         self.check_debt_in(&usage, priority, tenant)?;
-        let paid_at = usage.lookups_paid_at.entry(tenant).or_insert(now);
-        *paid_at = now.max(*paid_at) + self.lookup_interval * count as u32;
+        let limiter = usage.lookups.entry(tenant).or_default();
+        limiter.charge(Instant::now(), self.lookup_interval * count as u32);
         Ok(())
     }
 
@@ -177,14 +178,11 @@ impl Admission {
     }
 
     fn check_debt_in(&self, usage: &Usage, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
-        let paid_at = usage.lookups_paid_at.get(&tenant);
-        let debt = paid_at.map_or(Duration::ZERO, |paid_at| paid_at.saturating_duration_since(Instant::now()));
-        if debt <= LOOKUPS_BURST {
-            return Ok(());
-        }
+        let Some(limiter) = usage.lookups.get(&tenant) else { return Ok(()) };
+        let Err(delay) = limiter.check(Instant::now(), LOOKUPS_BURST) else { return Ok(()) };
         self.metrics.shed(priority.name());
         // An earlier retry would be refused again, so jitter only adds to the delay.
-        let retry_after = debt - LOOKUPS_BURST + self.retry_after(Duration::ZERO);
+        let retry_after = delay + self.retry_after(Duration::ZERO);
         Err(CallError::TenantLookups { retry_after })
     }
 

@@ -27,7 +27,7 @@ use jangbu_proto::{
     token::BearerToken,
 };
 use jangbu_raft_store::panics::poisoned;
-use jangbu_transport::ConnectionInfo;
+use jangbu_transport::{ConnectionInfo, RateLimiter};
 use tokio::time::Instant;
 
 use crate::{
@@ -255,26 +255,25 @@ impl Authorization {
 /// The calls that one caller may make: a number per second, and as many at once.
 #[derive(Debug)]
 struct RateLimit {
-    interval: Duration,
-    /// When the next call would be due if all came evenly.
-    due: Mutex<Instant>,
+    call_cost: Duration,
+    limiter: Mutex<RateLimiter>,
 }
 
 impl RateLimit {
     fn new(calls_per_second: u32) -> Self {
-        Self { interval: Duration::from_secs(1) / calls_per_second, due: Mutex::new(Instant::now()) }
+        Self { call_cost: Duration::from_secs(1) / calls_per_second, limiter: Mutex::default() }
     }
 
     fn take(&self) -> Result<(), CallError> {
         let now = Instant::now();
-        let mut due = self.due.lock().unwrap_or_else(poisoned);
-        let next = (*due).max(now) + self.interval;
-        let ahead = next.saturating_duration_since(now);
-        if ahead > Duration::from_secs(1) {
+        let mut limiter = self.limiter.lock().unwrap_or_else(poisoned);
+        // The calls of one second may come at once, and this call is one of them.
+        let burst = Duration::from_secs(1) - self.call_cost;
+        if let Err(retry_after) = limiter.check(now, burst) {
             let what = "this caller's rate limit is exceeded (limits.identity_calls_per_second)";
-            return Err(CallError::Overloaded { what, retry_after: ahead - Duration::from_secs(1) });
+            return Err(CallError::Overloaded { what, retry_after });
         }
-        *due = next;
+        limiter.charge(now, self.call_cost);
         Ok(())
     }
 }

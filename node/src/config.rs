@@ -437,8 +437,6 @@ pub struct Storage {
     pub filter_bytes: Option<usize>,
     /// Bytes of RocksDB's block cache. 8 MiB to 1 TiB; 1/64 of the memory and at least 64 MiB if it isn't set.
     pub block_cache_bytes: Option<usize>,
-    /// A node with at least so many accounts opens its ports before it has loaded them; one with fewer, afterwards. 0 to 4,294,967,295.
-    pub background_load_accounts_min: u32,
     /// With fewer bytes free, beside 1 KiB for each open pending transfer, this node's disk is low; once no quorum has space, new
     /// accounts and transfers are refused. 0: never. If it isn't set, 2 GiB or 4 % of the disk, whichever is less.
     pub disk_free_bytes_min: Option<u64>,
@@ -456,7 +454,6 @@ impl Default for Storage {
             log_cache_bytes: None,
             filter_bytes: None,
             block_cache_bytes: None,
-            background_load_accounts_min: 250_000,
             disk_free_bytes_min: None,
         }
     }
@@ -724,11 +721,7 @@ impl NodeConfig {
     }
 
     pub fn state(&self) -> StateConfig {
-        let mut state = StateConfig {
-            version_max: self.limits.cluster_version_max,
-            background_load_accounts_min: Some(self.storage.background_load_accounts_min),
-            ..StateConfig::default()
-        };
+        let mut state = StateConfig { version_max: self.limits.cluster_version_max, ..StateConfig::default() };
         if let Some(events) = self.storage.flush_events {
             state.flush_events = events;
             // Twice their log, or that bound would come first.

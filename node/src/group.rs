@@ -10,7 +10,6 @@ pub mod disk_space;
 pub mod expiry;
 pub mod fast_failover;
 pub mod leadership;
-pub mod loading;
 pub mod log_readers;
 pub mod membership;
 pub mod quotas;
@@ -96,9 +95,8 @@ impl Group {
         let raft = Raft::build(config.node_id, raft_config, network, log.clone(), state_machine).await;
         let raft = raft.map_err(|error| NodeError::RaftStopped(error.to_string()))?;
 
-        loading::defer_elections(&raft, &state, background);
         let leadership = leadership::watch(&raft, metrics.clone(), environment.term.clone(), background);
-        let applied = AppliedIndex::watch(&raft, state.clone(), background);
+        let applied = AppliedIndex::watch(&raft, background);
         let proposer = Arc::new(Proposer::new(raft.clone(), process.clock_skew.clone()));
         let batcher = Batcher::start(process, leadership.clone(), proposer.clone());
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
@@ -217,7 +215,7 @@ impl Group {
         background.spawn(self.snapshots.clone().run());
         background.spawn(self.backup_lag.clone().run());
         background.spawn(write_commits(self.log.clone()));
-        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone(), self.state.clone()));
+        background.spawn(fast_failover::watch(self.raft.clone(), peers.clone()));
     }
 }
 

@@ -1,8 +1,7 @@
 //! Reports whether this node can serve, and if not, why: for load balancers, operators and gRPC health checks.
 //!
-//! A node is *live* while its process runs, *started* when its state is open, and *ready* when it can serve a linearizable read: it is
-//! in a cluster, knows a leader, and a quorum has confirmed that leader. A node that isn't ready still answers local reads,
-//! unless it is loading its accounts (`group/loading.rs`).
+//! A node is *live* while its process runs, and *ready* when it can serve a linearizable read: it is in a cluster,
+//! knows a leader, and a quorum has confirmed that leader. A node that isn't ready still answers local reads.
 //!
 //! Whether payments get through is another question ([`Health::payments_fail_because`]): the leader's heartbeats can arrive while its
 //! entries don't, and then balances must go on being answered.
@@ -122,11 +121,7 @@ impl Health {
     }
 
     fn is_running(&self) -> Result<(), String> {
-        match (*self.process.draining.borrow(), self.group.state.is_loading()) {
-            (_, true) => Err("it is loading its accounts".into()),
-            (true, _) => Err("it is draining".into()),
-            _ => Ok(()),
-        }
+        if *self.process.draining.borrow() { Err("it is draining".into()) } else { Ok(()) }
     }
 
     fn is_in_a_cluster(&self) -> Result<(), String> {

@@ -26,6 +26,7 @@ pub mod group;
 pub mod health;
 pub mod identity;
 pub mod identity_limit;
+pub mod loading;
 pub mod log_time;
 pub mod metrics;
 pub mod monitoring;

@@ -282,7 +282,13 @@ async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<(
     });
     let exporter = Exporter::start(&config.tracing, config.node_id).map_err(anyhow::Error::msg)?;
     let traces = exporter.as_ref().map(Exporter::traces).unwrap_or_default();
-    let node = Node::start(config, Environment { traces, ..environment }).await?;
+    let mut starting = Node::start(config, Environment { traces, ..environment });
+    let Some(started) = stop.run_until_cancelled(&mut starting).await else {
+        // There is nothing to drain. `starting` isn't dropped, so the data directory stays locked while threads use it.
+        tracing::info!("stopped while loading the state");
+        end(Ok(()));
+    };
+    let node = started?;
     manager.notify("READY=1");
     let core_answers = node.core_answers();
     tokio::spawn(async move { manager.keep_watchdog(core_answers).await });

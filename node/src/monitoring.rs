@@ -3,27 +3,37 @@
 //! ```text
 //! /metrics            Prometheus text
 //! /livez              200 while the process runs; depends on no other node
-//! /startupz           200 once the state is open, though its accounts may be loading; until then the port is closed
 //! /readyz[?verbose]   200 if a balance can be read here: a linearizable read succeeds within two seconds; otherwise 503 and the reason.
 //!                     Verbose: each check on its line, with its time in milliseconds
 //! /readyz/payments    200 if payments get through from here; otherwise 503 and the reason
 //! /readyz/stale       200 if a balance can be read here with its age, also without a quorum
 //! ```
 //!
+//! This port opens before the node loads its state. Until the node serves, `/livez` answers 200, and every other path
+//! answers 503 with "it is loading its state".
+//!
 //! Invariants
-//! * Liveness and start-up never depend on other nodes: restarting nodes because a quorum is lost makes it worse.
+//! * Liveness never waits for a state to load: a restart would only begin the loading again.
+//! * Liveness never depends on other nodes: restarting nodes because a quorum is lost makes it worse.
 //! * Callers aren't authenticated, so connections are few and short, and a new one replaces an old one (`config.rs`).
 
-use std::{fmt::Display, future::pending, sync::Arc, time::Duration};
+use std::{
+    fmt::Display,
+    future::pending,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use http::{HeaderValue, Method, Request, Response, StatusCode, header::CONTENT_TYPE};
-use jangbu_transport::{Handler, Http2Settings, Listener, RequestBody, serve_http};
+use jangbu_raft_store::panics::critical_task;
+use jangbu_transport::{Handler, Http2Settings, Listener, RateLimiter, RequestBody, serve_http};
 use tokio::{
     sync::Mutex,
-    time::{Instant, sleep_until},
+    time::{Instant, sleep},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::health::{Check, Health};
 
@@ -33,14 +43,37 @@ const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 /// Between two scrapes: metrics are encoded on the threads of Raft, which a flood of scrapes must not keep busy.
 const SCRAPE_PAUSE: Duration = Duration::from_millis(10);
 
-struct Monitoring {
-    health: Arc<Health>,
-    next_scrape_at: Mutex<Instant>,
+/// The open monitoring port. Dropping it closes the port.
+pub struct MonitoringPort {
+    /// The host and the port that were bound.
+    pub address: String,
+    monitoring: Arc<Monitoring>,
+    _server: AbortOnDropHandle<()>,
 }
 
-pub async fn serve(listener: Listener, settings: Http2Settings, health: Arc<Health>) {
-    let monitoring = Arc::new(Monitoring { health, next_scrape_at: Mutex::new(Instant::now()) });
-    serve_http(monitoring, listener, &settings, pending(), Duration::ZERO).await;
+impl MonitoringPort {
+    /// Starts to serve the port for a node that is loading its state.
+    pub fn serve(listener: Listener, settings: Http2Settings) -> Self {
+        let address = listener.address.clone();
+        let monitoring = Arc::new(Monitoring::default());
+        let handler = monitoring.clone();
+        let server = tokio::spawn(critical_task(async move {
+            serve_http(handler, listener, &settings, pending(), Duration::ZERO).await;
+        }));
+        Self { address, monitoring, _server: AbortOnDropHandle::new(server) }
+    }
+
+    /// Reports `health` from now on, instead of reporting that the node is loading.
+    pub fn report(&self, health: Arc<Health>) {
+        self.monitoring.health.get_or_init(|| health);
+    }
+}
+
+#[derive(Default)]
+struct Monitoring {
+    /// The node's health, which is set once the node has loaded its state.
+    health: OnceLock<Arc<Health>>,
+    scrapes: Mutex<RateLimiter>,
 }
 
 impl Handler for Monitoring {
@@ -53,24 +86,27 @@ impl Handler for Monitoring {
 impl Monitoring {
     async fn respond(&self, method: &Method, path: &str, query: &str) -> Response<Bytes> {
         let is_verbose = query.split('&').any(|parameter| parameter.split('=').next() == Some("verbose"));
-        let (status, text) = match path {
+        let (status, text) = match (path, self.health.get()) {
             // Not 405: a gRPC client takes 404 as UNIMPLEMENTED, and then tells its user that the port is wrong.
             _ if !matches!(*method, Method::GET | Method::HEAD) => (StatusCode::NOT_FOUND, String::new()),
-            "/metrics" => return response(StatusCode::OK, METRICS_TYPE, self.scrape().await),
-            "/livez" | "/startupz" => (StatusCode::OK, "ok\n".to_owned()),
-            "/readyz" => ready(&self.health, is_verbose).await,
-            "/readyz/payments" => verdict("payments fail", self.health.payments_fail_because()),
-            "/readyz/stale" => verdict("not ready", self.health.stale_reads_fail_because()),
+            ("/livez", _) => (StatusCode::OK, "ok\n".to_owned()),
+            (_, None) => verdict("not ready", Some("it is loading its state")),
+            ("/metrics", Some(health)) => return response(StatusCode::OK, METRICS_TYPE, self.scrape(health).await),
+            ("/readyz", Some(health)) => ready(health, is_verbose).await,
+            ("/readyz/payments", Some(health)) => verdict("payments fail", health.payments_fail_because()),
+            ("/readyz/stale", Some(health)) => verdict("not ready", health.stale_reads_fail_because()),
             _ => (StatusCode::NOT_FOUND, String::new()),
         };
         response(status, TEXT_TYPE, text)
     }
 
-    async fn scrape(&self) -> String {
-        let mut next_scrape_at = self.next_scrape_at.lock().await;
-        sleep_until(*next_scrape_at).await;
-        let text = self.health.process.metrics.encode(self.health.readings());
-        *next_scrape_at = Instant::now() + SCRAPE_PAUSE;
+    async fn scrape(&self, health: &Health) -> String {
+        let mut scrapes = self.scrapes.lock().await;
+        if let Err(delay) = scrapes.check(Instant::now(), Duration::ZERO) {
+            sleep(delay).await;
+        }
+        let text = health.process.metrics.encode(health.readings());
+        scrapes.charge(Instant::now(), SCRAPE_PAUSE);
         text
     }
 }
@@ -84,7 +120,12 @@ fn response(status: StatusCode, content_type: &'static str, text: String) -> Res
 
 async fn ready(health: &Health, is_verbose: bool) -> (StatusCode, String) {
     let checks = health.check().await;
-    let because = checks.iter().find_map(|check| check.outcome.as_ref().err());
+    let mut because = checks.iter().find_map(|check| check.outcome.clone().err());
+    if let Some(because) = &mut because
+        && health.group.snapshot_reception.is_in_progress()
+    {
+        because.push_str("; it is receiving or loading a snapshot");
+    }
     let (status, mut text) = verdict("not ready", because);
     if is_verbose {
         text.extend(checks.iter().map(line));

@@ -1,13 +1,17 @@
 //! The lifecycle of a node: opens its store and its ports, serves, drains and stops.
 //!
 //! ```text
+//! start ─► monitoring and peer ports open ─► state is loaded ─► ports for clients open ─► Raft runs
 //! stop ─► not ready any more ─► leadership transferred ─► client port closes, its calls end ─► tasks, Raft, store
 //! ```
 //!
 //! Clients are served until the leadership has moved: their requests are forwarded to the new leader.
 //!
 //! Invariants
-//! * Ports open when the state is there, or is loaded in the background (`group/loading.rs`); Raft campaigns when the ports are open.
+//! * The ports for clients are closed while the accounts are loaded, so clients turn to another node at once.
+//! * The peer port accepts connections from the start: `jangbu recover` and `jangbu skip-entry` tell by it that a
+//!   member runs, and must not take a loading node for a stopped one.
+//! * Raft campaigns only when all ports are open.
 //! * When Raft or the store can't be trusted any more, [`Node::serve`] ends with the cause, at once and with all ports: a
 //!   node that listens but can't commit is worse than one that is gone.
 //!
@@ -31,8 +35,10 @@ use crate::{
     error::NodeError,
     group::Group,
     identity::Identity,
+    loading::log_while_loading,
+    monitoring::MonitoringPort,
     peers::{GROUP, NOTICES_MAX},
-    ports::Listeners,
+    ports::{Listeners, bind_peer_port, close_connections, open_monitoring},
     process::Process,
     tls::TlsIdentity,
 };
@@ -65,16 +71,16 @@ pub fn run(
 pub struct Node {
     process: Arc<Process>,
     group: Arc<Group>,
-    http_address: Option<String>,
+    monitoring: Option<MonitoringPort>,
     api_address: Option<String>,
     /// Errors that end the process.
     endings: mpsc::UnboundedReceiver<NodeError>,
 }
 
 impl Node {
-    /// Opens the store and the ports. Blocks on the disk.
+    /// Loads the state and opens the ports. Blocks on the disk, without a time limit.
     pub fn start(config: NodeConfig, environment: Environment) -> BoxFuture<'static, Result<Self, NodeError>> {
-        Self::open(config, environment).boxed()
+        log_while_loading("the state", Self::open(config, environment).boxed()).boxed()
     }
 
     /// Serves until `stop`, then drains. Ends with an error when the node can't go on.
@@ -84,9 +90,14 @@ impl Node {
 
     async fn open(config: NodeConfig, environment: Environment) -> Result<Self, NodeError> {
         let tls = TlsIdentity::open(&config)?.map(Arc::new);
-        let listeners = Listeners::open(&config, &environment, tls.as_deref()).await?;
-        let mut store = jangbu_raft_store::open(store_config(&config, &environment), environment.store.clone()).await?;
-        store.ensure_snapshot_covers_purged_log().await?;
+        let monitoring = open_monitoring(&config, &environment).await?;
+        let mut peer_port = bind_peer_port(&config, &environment, tls.as_deref()).await?;
+        let store = tokio::select! {
+            biased;
+            store = load_store(&config, &environment) => store?,
+            never = close_connections(&mut peer_port) => match never {},
+        };
+        let listeners = Listeners::open(peer_port, &config, &environment, tls.as_deref()).await?;
         let info = node_info(&config, &listeners, &store);
         let identity = Identity::new(config.node_id, info, store.directory.clone(), environment.store.blocking.clone());
         let (end, endings) = mpsc::unbounded_channel();
@@ -96,7 +107,7 @@ impl Node {
         if let Some(tls) = tls {
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
         }
-        let http_address = listeners.http.as_ref().map(|listener| listener.address.clone());
+        let http_address = monitoring.as_ref().map(|port| port.address.clone());
         let api_address = listeners.api.as_ref().map(|listener| listener.address.clone());
         tracing::info!(
             node_id = process.config.node_id,
@@ -106,9 +117,9 @@ impl Node {
             api = api_address,
             "serving"
         );
-        listeners.serve(&process, &group).await?;
+        listeners.serve(&process, &group, monitoring.as_ref()).await?;
         group.raft.run();
-        Ok(Self { process, group, http_address, api_address, endings })
+        Ok(Self { process, group, monitoring, api_address, endings })
     }
 
     /// host:port of the client port, as others see it.
@@ -123,7 +134,7 @@ impl Node {
 
     /// host:port of the HTTP port.
     pub fn http_address(&self) -> Option<&str> {
-        self.http_address.as_deref()
+        self.monitoring.as_ref().map(|port| port.address.as_str())
     }
 
     /// host:port of the HTTP API.
@@ -235,6 +246,13 @@ impl Node {
         }
         tracing::info!("stopped");
     }
+}
+
+/// Opens the log and the state, and loads all accounts. Blocks on the disk.
+async fn load_store(config: &NodeConfig, environment: &Environment) -> Result<Store, NodeError> {
+    let mut store = jangbu_raft_store::open(store_config(config, environment), environment.store.clone()).await?;
+    store.ensure_snapshot_covers_purged_log().await?;
+    Ok(store)
 }
 
 fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {

@@ -32,7 +32,7 @@ pub mod snapshot_sender;
 
 use std::{
     borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     io,
     sync::{
         Arc, Mutex, MutexGuard,
@@ -114,8 +114,6 @@ pub struct Common {
     pub commits_stalled_ms: AtomicU64,
     /// Notified whenever a connection to this node's peer port ends: perhaps the leader's process did.
     pub connection_ended: Arc<Notify>,
-    /// The peers that were loading their accounts when they last answered this node as their leader.
-    loading: Mutex<BTreeSet<u64>>,
     /// Without TLS.
     network: Arc<dyn Transport>,
     /// `None`: the nodes use plain text.
@@ -127,10 +125,6 @@ pub struct Common {
 impl Common {
     pub fn is_silent(&self) -> bool {
         self.is_silent.load(Ordering::Relaxed)
-    }
-
-    pub fn is_loading(&self, peer: u64) -> bool {
-        self.loading.lock().unwrap_or_else(poisoned).contains(&peer)
     }
 
     /// The transport to a node; with an id, only to that node.
@@ -161,7 +155,6 @@ impl Peers {
             is_silent: AtomicBool::default(),
             commits_stalled_ms: AtomicU64::default(),
             connection_ended: Arc::default(),
-            loading: Mutex::default(),
             network: environment.transport.clone(),
             to_nodes,
             settings,
@@ -371,11 +364,6 @@ impl Link {
             *refused_at = Some(Instant::now());
             tracing::warn!(peer = self.id, reason = details.reason, "a peer refuses this node: {}", status.message());
         }
-    }
-
-    pub fn note_loading(&self, is_loading: bool) {
-        let mut loading = self.common.loading.lock().unwrap_or_else(poisoned);
-        let _changed = if is_loading { loading.insert(self.id) } else { loading.remove(&self.id) };
     }
 
     pub fn note_unusable_snapshot(&self, manifest: Bytes, for_now: Duration) {

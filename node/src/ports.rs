@@ -2,8 +2,9 @@
 //!
 //! Not here: the services behind them (`api`), HTTP/2 and TLS (`transport`).
 
-use std::{sync::Arc, time::Duration};
+use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
 
+use futures_util::StreamExt as _;
 use jangbu_proto::{
     CLIENT_API_DESCRIPTORS, PEER_MESSAGE_BYTES_MAX,
     cluster::v1::{operator_server::OperatorServer, peer_server::PeerServer},
@@ -29,7 +30,7 @@ use crate::{
     error::NodeError,
     group::{Group, verification::Verifier},
     health::Health,
-    monitoring,
+    monitoring::MonitoringPort,
     peers::member_addresses::MemberAddresses,
     process::Process,
     service::LedgerService,
@@ -39,36 +40,64 @@ use crate::{
 /// How often gRPC's health service is updated from [`Health`].
 const HEALTH_EVERY: Duration = Duration::from_millis(100);
 
+/// Opens and serves the monitoring port, if one is configured.
+pub async fn open_monitoring(
+    config: &NodeConfig,
+    environment: &Environment,
+) -> Result<Option<MonitoringPort>, NodeError> {
+    let Some(address) = &config.listen.http else { return Ok(None) };
+    // No TLS: health and metrics hold no secret, and monitoring systems rarely have certificates.
+    let listener = listen(&*environment.transport, address).await?;
+    Ok(Some(MonitoringPort::serve(listener, config.http2_of_monitoring())))
+}
+
+/// Binds the port for other nodes.
+pub async fn bind_peer_port(
+    config: &NodeConfig,
+    environment: &Environment,
+    tls: Option<&TlsIdentity>,
+) -> Result<Listener, NodeError> {
+    let plain = environment.transport.clone();
+    match tls {
+        Some(tls) => listen(&tls.peer_transport(plain), &config.listen.peer).await,
+        None => listen(&*plain, &config.listen.peer).await,
+    }
+}
+
+/// Closes each connection that arrives, so that its caller waits for no timeout. Runs until it is dropped.
+pub async fn close_connections(listener: &mut Listener) -> Infallible {
+    while let Some(connection) = listener.incoming.next().await {
+        drop(connection);
+    }
+    pending().await
+}
+
+/// The ports for clients and for other nodes, bound but not yet served.
 pub struct Listeners {
     pub client: Listener,
     pub peer: Listener,
-    pub http: Option<Listener>,
     pub api: Option<Listener>,
 }
 
 impl Listeners {
+    /// Binds the ports for clients, beside the peer port that is bound already.
     pub async fn open(
+        peer: Listener,
         config: &NodeConfig,
         environment: &Environment,
         tls: Option<&TlsIdentity>,
     ) -> Result<Self, NodeError> {
         let plain = environment.transport.clone();
-        let [client, peer, api]: [Arc<dyn Transport>; 3] = match tls {
+        let [client, api]: [Arc<dyn Transport>; 2] = match tls {
             Some(tls) => [
                 Arc::new(tls.client_transport(plain.clone())),
-                Arc::new(tls.peer_transport(plain.clone())),
                 Arc::new(tls.client_transport(plain.clone()).accepting_http1()),
             ],
-            None => [plain.clone(), plain.clone(), plain.clone()],
+            None => [plain.clone(), plain],
         };
         Ok(Self {
             client: listen(&*client, &config.listen.client).await?,
-            peer: listen(&*peer, &config.listen.peer).await?,
-            http: match &config.listen.http {
-                // Health and metrics hold no secret, and monitoring systems rarely have certificates.
-                Some(address) => Some(listen(&*plain, address).await?),
-                None => None,
-            },
+            peer,
             api: match &config.listen.api {
                 Some(address) => Some(listen(&*api, address).await?),
                 None => None,
@@ -76,8 +105,13 @@ impl Listeners {
         })
     }
 
-    /// Serves all ports, each until its tasks are stopped.
-    pub async fn serve(self, process: &Arc<Process>, group: &Arc<Group>) -> Result<(), NodeError> {
+    /// Serves these ports, each until its tasks are stopped, and lets the monitoring port report the node's health.
+    pub async fn serve(
+        self,
+        process: &Arc<Process>,
+        group: &Arc<Group>,
+        monitoring: Option<&MonitoringPort>,
+    ) -> Result<(), NodeError> {
         let health = Arc::new(Health { process: process.clone(), group: group.clone() });
         let operator = OperatorServer::new(OperatorApi {
             process: process.clone(),
@@ -85,7 +119,7 @@ impl Listeners {
             health: health.clone(),
             backup: BackupApi::new(process.clone(), group.clone()),
             verifier: Arc::new(Verifier::new(group.state.clone())),
-            http_port: self.http.as_ref().map_or(0, |listener| port_of(&listener.address)),
+            http_port: monitoring.map_or(0, |monitoring| port_of(&monitoring.address)),
         });
         // One for both ports of clients: a caller's rate is that of all its calls.
         let authorizer = Arc::new(client_authorizer(process, group));
@@ -121,8 +155,8 @@ impl Listeners {
                     .await;
             });
         }
-        if let Some(listener) = self.http {
-            background.spawn(monitoring::serve(listener, process.config.http2_of_monitoring(), health));
+        if let Some(monitoring) = monitoring {
+            monitoring.report(health);
         }
         Ok(())
     }

@@ -47,9 +47,8 @@ use crate::{
     error::CallError,
     group::{
         Group,
-        loading::{LeaderLookup, check_has_state, check_loaded},
         quotas::QuotaCheck,
-        read_index::{ReadAt, ReadPermit, Reader},
+        read_index::{ReadAt, ReadPermit, Reader, check_has_state},
         write::batcher::Batcher,
     },
     identity_limit::IdentityLimit,
@@ -76,7 +75,6 @@ pub struct LedgerService {
     quotas: Arc<QuotaCheck>,
     reader: Arc<Reader>,
     state: StateReader,
-    at_leader: LeaderLookup,
     long_polls: Arc<IdentityLimit>,
     clock: Arc<ClockSkew>,
     /// Ends long polls when the node stops.
@@ -136,7 +134,6 @@ impl LedgerService {
             quotas: group.quotas.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
-            at_leader: LeaderLookup { peers: process.peers.clone(), leadership: group.leadership.clone() },
             long_polls: process.long_polls.clone(),
             clock: process.clock_skew.clone(),
             stop: process.clients.stop.clone(),
@@ -207,15 +204,7 @@ impl LedgerService {
         ids: Vec<AccountId>,
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
         let count = ids.len();
-        let (at, mut accounts) = if self.state.is_loading() {
-            let _started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), count)).await?;
-            // Boxed, so that the usual lookup doesn't carry its state.
-            let found = Box::pin(self.at_leader.accounts(&ids, consistency, call.deadline)).await?;
-            call.caller.check_credential()?;
-            found
-        } else {
-            self.read_unqueued(call, consistency, count, self.state.lookup_accounts(ids)).await?
-        };
+        let (at, mut accounts) = self.read_unqueued(call, consistency, count, self.state.lookup_accounts(ids)).await?;
         accounts.retain(|account| call.caller.includes(account.ledger));
         Ok((at, accounts))
     }
@@ -418,7 +407,6 @@ impl LedgerService {
         consistency: Consistency,
         items_count: usize,
     ) -> Result<(Permit, ReadPermit, Option<OwnedSemaphorePermit>), CallError> {
-        check_loaded(&self.state)?;
         let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
         if consistency != Consistency::Linearizable {
             started.take_turn().await;

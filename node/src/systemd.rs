@@ -1,7 +1,7 @@
 //! Notifies the service manager of this process's state: systemd's protocol, `sd_notify(3)`.
 //!
 //! ```text
-//! READY=1       the ports are open
+//! READY=1       the state is loaded and the ports are open; only now does the manager start its watchdog
 //! WATCHDOG=1    twice in each interval of the unit's WatchdogSec, while the Raft core responds
 //! STOPPING=1    the process was told to stop, and drains
 //! ```

@@ -43,11 +43,11 @@ pub(crate) type Flushing = Shared<BoxFuture<'static, Result<Arc<FlushedState>, A
 
 /// Starts and finishes the flushes of a state machine, one at a time.
 pub(crate) struct Flushes {
-    pub(crate) shared: SharedState,
+    shared: SharedState,
     log: LogStore,
     blocking: Arc<dyn Blocking>,
     fatal: Fatal,
-    pub(crate) flusher: Arc<Mutex<Flusher>>,
+    flusher: Arc<Mutex<Flusher>>,
     in_progress: Option<Flushing>,
     /// Of the entries applied since the last freeze.
     log_bytes: u64,
@@ -57,13 +57,14 @@ pub(crate) struct Flushes {
 
 impl Flushes {
     pub(crate) fn new(
-        flusher: Arc<Mutex<Flusher>>,
+        flusher: Flusher,
         shared: SharedState,
         log: LogStore,
         blocking: Arc<dyn Blocking>,
         fatal: Fatal,
     ) -> Flushes {
         let accounts_frozen = shared.read().books.accounts_count();
+        let flusher = Arc::new(Mutex::new(flusher));
         Flushes { shared, log, blocking, fatal, flusher, in_progress: None, log_bytes: 0, accounts_frozen }
     }
 
@@ -132,13 +133,13 @@ impl Flushes {
         Ok(())
     }
 
-    /// Replaces the state by one that was just opened, with its own flusher. No flush is in progress.
-    pub(crate) fn replace_state(&mut self, mut state: ReplicaState, flusher: Flusher) {
+    /// Replaces the state and its flusher by newly opened ones, and returns the old state. No flush is in progress.
+    pub(crate) fn replace_state(&mut self, state: ReplicaState, flusher: Flusher) -> ReplicaState {
         assert!(self.in_progress.is_none(), "the old state has no flush in progress");
         self.accounts_frozen = state.books.accounts_count();
         self.log_bytes = 0;
         self.flusher = Arc::new(Mutex::new(flusher));
-        std::mem::swap(&mut *self.shared.write(), &mut state);
+        std::mem::replace(&mut *self.shared.write(), state)
     }
 }
 

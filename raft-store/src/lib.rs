@@ -24,7 +24,6 @@ pub mod flushed_state;
 pub mod group_directory;
 pub mod inspect;
 pub mod journal;
-mod loading;
 pub mod reader;
 pub mod recover;
 pub mod refusals;
@@ -38,21 +37,16 @@ pub mod state_header;
 pub mod state_machine;
 pub mod testing;
 
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex},
-};
+use std::{path::PathBuf, sync::Arc};
 
-use futures_util::{FutureExt as _, future::join};
-use jangbu_ledger::{Books, HashKey};
+use futures_util::future::join;
+use jangbu_ledger::HashKey;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
-use tokio::sync::watch;
 
 use blocking::{Blocking, Lane, Lanes, run_blocking};
 use engine::{EngineFactory, rocks::RocksEngines};
 use group_directory::GroupDirectory;
 use snapshot::Snapshots;
-use state::ReplicaState;
 use vfs::{StdVfs, Vfs};
 
 pub use engine::Scrubbed;
@@ -162,8 +156,8 @@ impl Store {
     }
 }
 
-/// Opens a group's log and state, or creates them in an empty directory. Blocks on the disk for as long as it takes to read the tail of the
-/// log, which doesn't grow with history, and the accounts, unless they are loaded in the background.
+/// Opens a group's log and state, or creates them in an empty directory. Blocks on the disk for as long as it takes to
+/// read all accounts and the tail of the log.
 pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreError> {
     let fatal = Fatal::default();
     let (vfs, data_dir) = (env.log_vfs.clone(), config.data_dir.clone());
@@ -183,30 +177,17 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
 
     let group_directory = GroupDirectory::new(env.state_vfs, env.engines, group_dir);
-    let StateConfig { filter_bytes, background_load_accounts_min, page_text_bytes_max, .. } = config.state;
+    let StateConfig { filter_bytes, page_text_bytes_max, .. } = config.state;
     let new_key = Some(config.new_keys.state);
     let open_state = move || {
         let number = group_directory.prepare(founded)?;
-        let (flusher, flushed) = snapshot::install::open_flushed(&group_directory, number, filter_bytes, new_key)?;
-        let is_large = founded && background_load_accounts_min.is_some_and(|min| flushed.header.accounts_count >= min);
-        let books = if is_large {
-            Books::placeholder(flushed.hash_key, flushed.header.head.clone())
-        } else {
-            flushed.restore_books()?
-        };
-        let state = ReplicaState::new(books, flushed.control()?, flushed);
-        Ok::<_, StoreError>((group_directory, number, state, flusher, is_large))
+        let (state, flusher) = snapshot::install::open_state(&group_directory, number, filter_bytes, new_key)?;
+        Ok::<_, StoreError>((group_directory, number, state, flusher))
     };
-    let state = async {
-        let (group_directory, number, state, flusher, is_large) =
-            run_blocking(&*env.blocking, Lane::Snapshot, open_state).await?;
-        let flushed = state.flushed.clone();
-        let books = is_large.then(|| run_blocking(&*env.blocking, Lane::Load, move || flushed.restore_books()).boxed());
-        Ok::<_, StoreError>((group_directory, number, state, flusher, books))
-    };
+    let state = async { run_blocking(&*env.blocking, Lane::Snapshot, open_state).await };
     // Both at once; but a state is created only beside a log.
     let (log, state) = if founded { join(log, state).await } else { (Ok(log.await?), state.await) };
-    let (log, (group_directory, number, state, flusher, loading_books)) = (log?, state?);
+    let (log, (group_directory, number, state, flusher)) = (log?, state?);
 
     let (data_directory, blocking, applied_index) = (directory.clone(), env.blocking.clone(), state.point().log_index);
     let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
@@ -223,24 +204,19 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
         return Err(StoreError::TooNew { version, version_max });
     }
 
-    let mut state = StateMachine::new(
+    let state = StateMachine::new(
         state,
-        Arc::new(Mutex::new(flusher)),
+        flusher,
         snapshots.clone(),
         log.clone(),
         config.state,
         env.blocking.clone(),
         fatal.clone(),
     );
-    let (loader, is_loading) = watch::channel(loading_books.is_some());
-    if let Some(books) = loading_books {
-        state.start_loading(books, loader).await?;
-    }
     let node_id = directory.identity().node_id;
     let reader = StateReader::new(
         state.shared.clone(),
         node_id,
-        is_loading,
         env.blocking,
         snapshots.clone(),
         fatal.clone(),

@@ -24,7 +24,7 @@ mod verify;
 
 use std::{
     ops::Range,
-    sync::{self, Arc, RwLockReadGuard},
+    sync::{self, Arc},
 };
 
 use jangbu_control::Quotas;
@@ -36,10 +36,7 @@ use jangbu_raft_log::{
     type_config::LogId,
 };
 pub use scan::{EXAMINED_MAX, MissingStart, PAGE_TEXT_BYTES_MAX};
-use tokio::{
-    sync::{Mutex, watch},
-    task::yield_now,
-};
+use tokio::{sync::Mutex, task::yield_now};
 pub use verify::VerifyReport;
 
 use crate::{
@@ -86,7 +83,6 @@ pub struct StateReader {
     shared: SharedState,
     /// The node whose replica this is.
     node_id: u64,
-    is_loading: watch::Receiver<bool>,
     blocking: Arc<dyn Blocking>,
     snapshots: Snapshots,
     fatal: Fatal,
@@ -102,24 +98,13 @@ impl StateReader {
     pub(crate) fn new(
         shared: SharedState,
         node_id: u64,
-        is_loading: watch::Receiver<bool>,
         blocking: Arc<dyn Blocking>,
         snapshots: Snapshots,
         fatal: Fatal,
         page_text_bytes_max: usize,
     ) -> StateReader {
         let (recounting, scrubbing) = Default::default();
-        StateReader {
-            shared,
-            node_id,
-            is_loading,
-            blocking,
-            snapshots,
-            fatal,
-            page_text_bytes_max,
-            recounting,
-            scrubbing,
-        }
+        StateReader { shared, node_id, blocking, snapshots, fatal, page_text_bytes_max, recounting, scrubbing }
     }
 
     /// Whether this replica has reached the entry that made its node a member. Until then, it holds nothing, or a part of the
@@ -129,29 +114,12 @@ impl StateReader {
         self.highest_node_id() >= self.node_id
     }
 
-    /// Whether the accounts are still being loaded in the background. Until they are, no query may be made.
-    pub fn is_loading(&self) -> bool {
-        *self.is_loading.borrow()
-    }
-
-    /// Waits until the accounts are loaded; for ever, if that fails.
-    pub async fn loaded(&self) {
-        if self.is_loading.clone().wait_for(|is_loading| !is_loading).await.is_err() {
-            std::future::pending().await
-        }
-    }
-
-    fn loaded_state(&self) -> RwLockReadGuard<'_, ReplicaState> {
-        assert!(!self.is_loading(), "a placeholder serves no query");
-        self.shared.read()
-    }
-
     pub fn applied(&self) -> AppliedPoint {
         self.shared.read().point()
     }
 
     pub fn mark(&self) -> StateMark {
-        self.loaded_state().mark()
+        self.shared.read().mark()
     }
 
     pub fn head(&self) -> Head {
@@ -159,9 +127,7 @@ impl StateReader {
     }
 
     pub fn accounts_count(&self) -> u64 {
-        let state = self.shared.read();
-        // A placeholder has only the header.
-        (state.books.accounts_count() as u64).max(state.flushed.header.accounts_count.into())
+        self.shared.read().books.accounts_count() as u64
     }
 
     /// Transfers that the rules have refused since this state was opened.
@@ -208,7 +174,7 @@ impl StateReader {
         self.shared.read().control.check(command)
     }
 
-    /// Reads the quotas and what is used of them, at one log index. A placeholder has the quotas, and no usage.
+    /// Reads the quotas and what is used of them, at one log index.
     pub fn read_quotas<T>(&self, read: impl FnOnce(&Quotas, &jangbu_ledger::Usage) -> T) -> T {
         let state = self.shared.read();
         read(state.control.quotas(), state.books.usage())
@@ -227,7 +193,7 @@ impl StateReader {
     /// Records of the audit trail from `number` (from 1) on, at most `limit`; and how many there are, with the last one's hash.
     pub async fn audit(&self, number: u64, limit: usize) -> Result<(Vec<AuditRecord>, u64, [u8; 32]), StoreError> {
         let (flushed, recent, count, last_hash) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let recent: Vec<AuditRecord> = state.control.recent_from(number).take(limit).cloned().collect();
             (state.flushed.clone(), recent, state.control.records_count(), state.control.last_hash())
         };
@@ -293,7 +259,7 @@ impl StateReader {
 
     /// Those that exist, in the order of `ids`.
     pub async fn lookup_accounts(&self, ids: Vec<AccountId>) -> Result<Read<Vec<Account>>, StoreError> {
-        let state = self.loaded_state();
+        let state = self.shared.read();
         let value = ids.iter().filter_map(|id| state.books.account(*id)).collect();
         Ok(Read { at: state.point(), value })
     }
@@ -302,7 +268,7 @@ impl StateReader {
     /// compares never change, so matches are found in chunks and then read at one moment, together with those among the accounts that were created meanwhile.
     pub async fn query_accounts(&self, filter: QueryFilter) -> Result<Read<Vec<Account>>, StoreError> {
         let (count, slots) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let accounts = state.books.records();
             let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
             let first = accounts.partition_point(|account| account.timestamp < filter.timestamp_min);
@@ -312,7 +278,7 @@ impl StateReader {
             true => self.scan_accounts(&filter, slots).await,
             false => self.slots_by_reference(&filter, slots).await?,
         };
-        let state = self.loaded_state();
+        let state = self.shared.read();
         let newer = (count..state.books.accounts_count() as u32).map(Slot);
         let newer = newer.filter(|slot| filter.matches_account(&state.books.account_at(*slot)));
         let (limit, account) = (filter.limit as usize, |slot| state.books.account_at(slot));
@@ -328,7 +294,7 @@ impl StateReader {
         let (mut found, limit) = (Vec::new(), filter.limit as usize);
         loop {
             {
-                let state = self.loaded_state();
+                let state = self.shared.read();
                 let chunk = std::iter::from_fn(|| if filter.is_reversed() { slots.next_back() } else { slots.next() });
                 let matches = |slot: &Slot| filter.matches_record(state.books.record_at(*slot));
                 found.extend(chunk.take(ACCOUNTS_CHUNK).map(Slot).filter(matches).take(limit - found.len()));
@@ -343,7 +309,7 @@ impl StateReader {
     /// The transfers of these events, from memory or from the disk.
     async fn transfers_at(&self, numbers: Vec<EventNumber>) -> Result<Vec<Transfer>, StoreError> {
         let (recent, flushed) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let transfer = |number: &EventNumber| state.books.recent_event(*number).map(|event| event.transfer.clone());
             (Vec::from_iter(numbers.iter().map(transfer)), state.flushed.clone())
         };

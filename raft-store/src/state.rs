@@ -42,8 +42,6 @@ pub struct StateConfig {
     pub filter_bytes: usize,
     /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is rehearsed.
     pub version_max: u32,
-    /// A state with at least so many accounts is loaded in the background (`loading.rs`); `None`: before `open` returns.
-    pub background_load_accounts_min: Option<u32>,
     /// How many accounts one stripe has (`accounts.rs`): a multiple of the accounts of a page. A state doesn't record this number, so
     /// all replicas must use the same one for ever. Only a simulation changes it.
     pub accounts_per_stripe: usize,
@@ -58,7 +56,6 @@ impl Default for StateConfig {
             flush_log_bytes: 32 << 20,
             filter_bytes: 1 << 30,
             version_max: VERSION_MAX,
-            background_load_accounts_min: None,
             accounts_per_stripe: ACCOUNTS_PER_STRIPE,
             page_text_bytes_max: PAGE_TEXT_BYTES_MAX,
         }

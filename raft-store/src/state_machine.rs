@@ -10,13 +10,9 @@
 //! * Every responder is called, after its entry was applied.
 //! * An entry that this binary can't read, and any error of the disk, stops the replica.
 //!
-//! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`), a start with many accounts (`loading.rs`).
+//! Not here: the rules (`ledger`), when to flush (`flush.rs`), snapshots (`snapshot.rs`).
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
@@ -43,7 +39,6 @@ use prost::Message as _;
 use crate::{
     flush::{Flusher, Flushes},
     flushed_state::{FlushedState, FoundId},
-    loading::Loading,
     snapshot::{Snapshot, SnapshotBuilder, SnapshotData, Snapshots, install},
     state::{ReplicaState, SharedState, StateConfig},
 };
@@ -63,8 +58,6 @@ pub struct StateMachine {
     pub(crate) config: StateConfig,
     pub(crate) blocking: Arc<dyn Blocking>,
     pub(crate) fatal: Fatal,
-    /// While this is a placeholder (`loading.rs`).
-    pub(crate) loading: Option<Loading>,
     scratch: Scratch,
 }
 
@@ -106,7 +99,7 @@ struct DiskLookupResults {
 impl StateMachine {
     pub(crate) fn new(
         state: ReplicaState,
-        flusher: Arc<Mutex<Flusher>>,
+        flusher: Flusher,
         snapshots: Snapshots,
         log: LogStore,
         config: StateConfig,
@@ -122,7 +115,6 @@ impl StateMachine {
             config,
             blocking,
             fatal,
-            loading: None,
             scratch: Scratch::default(),
         }
     }
@@ -265,11 +257,16 @@ impl StateMachine {
         let (snapshots, filter_bytes) = (self.snapshots.clone(), self.config.filter_bytes);
         let work = run_blocking(&*self.blocking, Lane::Snapshot, move || snapshots.install(&snapshot, filter_bytes));
         let (number, state, flusher) = work.await?;
-        self.flushes.replace_state(state, flusher);
+        let old_state = self.flushes.replace_state(state, flusher);
         self.snapshots.retire_state(number, &old_engine);
         drop(old_engine);
         let snapshots = self.snapshots.clone();
-        run_blocking(&*self.blocking, Lane::Snapshot, move || snapshots.sweep()).await
+        let remove_old_state = move || {
+            // Freeing millions of accounts must not block the threads that answer the watchdog and the liveness probe.
+            drop(old_state);
+            snapshots.sweep()
+        };
+        run_blocking(&*self.blocking, Lane::Snapshot, remove_old_state).await
     }
 
     /// Raises a fatal error, which ends the process; openraft gets its cause.
@@ -298,15 +295,12 @@ impl StateMachine {
             if let EntryPayload::Normal(Command(body)) = &entry.payload {
                 turn_bytes += body.len();
             }
-            let is_left = responder.is_none() && self.leave_to_loader(&entry).map_err(|error| self.fail(error))?;
-            if !is_left {
-                let applied = self.apply_or_fail(entry).await?;
-                // Before waiting for the disk: the response doesn't depend on it.
-                if let Some(responder) = responder {
-                    responder.send(applied);
-                }
-                self.flush_or_fail().await?;
+            let applied = self.apply_or_fail(entry).await?;
+            // Before waiting for the disk: the response doesn't depend on it.
+            if let Some(responder) = responder {
+                responder.send(applied);
             }
+            self.flush_or_fail().await?;
             if turn_bytes >= TURN_BYTES {
                 turn_bytes = 0;
                 tokio::task::yield_now().await;
@@ -317,7 +311,6 @@ impl StateMachine {
 
     async fn apply_or_fail(&mut self, entry: Entry) -> io::Result<AppliedEntry> {
         self.fatal.check()?;
-        self.finish_loading().await.map_err(io::Error::other)?;
         self.apply_entry(entry).await.map_err(|error| self.fail(error))
     }
 
@@ -348,25 +341,14 @@ fn execute_admin(
     version_max: u32,
 ) -> Result<Bytes, StoreError> {
     let now = time.max(state.books.head().last_timestamp + 1);
-    let record = apply_to_control(state, id, now, command, version_max)?;
+    let record = state.control.apply(id.index, now, command, version_max).map_err(|error| match error {
+        ControlError::TooNew { version, version_max } => StoreError::TooNew { version, version_max },
+        ControlError::Unreadable(_) => StoreError::unreadable_entry(id.index, &error.to_string()),
+    })?;
+    let reply = record.encode_to_vec();
     state.books.advance(now);
     state.advance(id);
-    Ok(record)
-}
-
-/// The part of that which changes the control state.
-pub(crate) fn apply_to_control(
-    state: &mut ReplicaState,
-    id: LogId,
-    now: u64,
-    command: &[u8],
-    version_max: u32,
-) -> Result<Bytes, StoreError> {
-    match state.control.apply(id.index, now, command, version_max) {
-        Ok(record) => Ok(record.encode_to_vec().into()),
-        Err(ControlError::TooNew { version, version_max }) => Err(StoreError::TooNew { version, version_max }),
-        Err(error @ ControlError::Unreadable(_)) => Err(StoreError::unreadable_entry(id.index, &error.to_string())),
-    }
+    Ok(reply.into())
 }
 
 /// Splits off the events of the next request.
@@ -460,7 +442,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let state = self.shared.read();
-        Ok((self.loading.as_ref().map_or(state.applied, Loading::last), state.membership.clone()))
+        Ok((state.applied, state.membership.clone()))
     }
 
     async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
@@ -472,10 +454,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     /// Freezes here, between two entries; the flush and the checkpoint run beside the entries that follow.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
-        let flushing = match self.finish_loading().await {
-            Ok(()) => self.flushes.start(&self.config).await.map_err(|error| self.fatal.raise(error)),
-            Err(cause) => Err(cause),
-        };
+        let flushing = self.flushes.start(&self.config).await.map_err(|error| self.fatal.raise(error));
         SnapshotBuilder::new(self.snapshots.clone(), flushing, self.fatal.clone())
     }
 
@@ -484,7 +463,6 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         meta: &jangbu_raft_log::type_config::SnapshotMeta,
         snapshot: SnapshotData,
     ) -> Result<(), io::Error> {
-        self.finish_loading().await.map_err(io::Error::other)?;
         match self.install(meta, snapshot).await {
             Ok(()) => Ok(()),
             Err(error) => Err(self.fail(error)),

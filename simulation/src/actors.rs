@@ -116,8 +116,8 @@ pub struct CallerConfig {
     pub deadline: Duration,
     /// 1: every attempt is a call of its own, so its outcome is known exactly.
     pub attempts_max: u32,
-    /// Now and then sends several requests at once over a packed stream.
-    pub packed: bool,
+    /// Whether the client now and then makes several writes at once.
+    pub sends_bursts: bool,
     /// The faults on its messages, if the plan has any.
     pub message_faults: Option<MessageFaults>,
 }
@@ -155,7 +155,7 @@ pub async fn caller(recorder: Recorder, config: CallerConfig, mut generator: Gen
             continue;
         }
         sleep(Duration::from_millis(generator.think_ms())).await;
-        if config.packed && rng.percent(30) {
+        if config.sends_bursts && rng.percent(30) {
             burst(&recorder, &client, &config, &mut generator, &workload).await;
             continue;
         }
@@ -167,7 +167,7 @@ pub async fn caller(recorder: Recorder, config: CallerConfig, mut generator: Gen
     recorder.data().callers_running -= 1;
 }
 
-/// Several requests in flight on one stream.
+/// Makes up to four writes at once, and records them.
 async fn burst(
     recorder: &Recorder,
     client: &Client,
@@ -177,15 +177,11 @@ async fn burst(
 ) {
     let mut ops: Vec<Op> = (0..6).map(|_| generator.request().0).filter(Op::is_write).collect();
     ops.truncate(4);
-    if ops.is_empty() {
-        return;
-    }
-    let invoked_ns = now_ns();
-    let answers = client_adapter::call_packed(client, &ops, config.deadline).await;
-    for (op, (answer, retried)) in ops.into_iter().zip(answers) {
-        workload.borrow_mut().learn(&op, &answer);
-        let (client, level, answered_ns) = (config.number, Level::Linearizable, now_ns());
-        recorder.call(Call { client, op, level, invoked_ns, answered_ns, answer, retried });
+    let retried = config.attempts_max > 1;
+    let calls = ops.iter().map(|op| ask(recorder, client, config.number, op.clone(), Level::Linearizable, retried));
+    let answers = join_all(calls).await;
+    for (op, answer) in ops.iter().zip(&answers) {
+        workload.borrow_mut().learn(op, answer);
     }
 }
 

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use jangbu_client::{
-    AppliedAt, ChangeEvents, Client, ClientError, Consistency, Page, PostedBalance, Read, StreamConfig, TransferDetails,
+    AppliedAt, ChangeEvents, Client, ClientError, Consistency, Page, PostedBalance, Read, TransferDetails,
 };
 use jangbu_ledger as product;
-use jangbu_ledger::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+use jangbu_ledger::CreateResult;
 use jangbu_proto::convert::CreateStatus;
 
 use crate::auditor::records::{
@@ -65,41 +65,6 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
         }
         Op::ChangeEvents(filter) => client.get_change_events(&events_filter(filter)).await.map(events),
     }
-}
-
-/// Sends several requests over one packed stream, all in flight together. Returns one response each, in the same order.
-pub async fn call_packed(client: &Client, ops: &[Op], deadline: Duration) -> Vec<(Answer, bool)> {
-    let stream = client.stream(StreamConfig { window: ops.len().max(1), deadline });
-    let mut tickets = Vec::new();
-    for op in ops {
-        tickets.push(match op {
-            Op::CreateAccounts(events) => {
-                stream.submit_accounts(&events.iter().map(account_out).collect::<Vec<_>>()).await
-            }
-            Op::CreateTransfers(events) => {
-                stream.submit_transfers(&events.iter().map(transfer_out).collect::<Vec<_>>()).await
-            }
-            _ => unreachable!("only writes are packed"),
-        });
-    }
-    let mut answers = Vec::new();
-    for (op, ticket) in ops.iter().zip(tickets) {
-        let answered = match ticket {
-            Ok(ticket) => ticket.await,
-            Err(error) => Err(error),
-        };
-        answers.push(match answered {
-            Ok(reply) => {
-                let answer = match op {
-                    Op::CreateAccounts(_) => written(reply.at, &reply.results::<CreateAccountStatus>()),
-                    _ => written(reply.at, &reply.results::<CreateTransferStatus>()),
-                };
-                (answer, reply.resubmitted)
-            }
-            Err(error) => (failed(error), true),
-        });
-    }
-    answers
 }
 
 /// The response that an error stands for.

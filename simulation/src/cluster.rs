@@ -223,7 +223,7 @@ impl<'a> Cluster<'a> {
             nodes,
             deadline: Duration::from_millis(self.plan.tuning.deadline_ms),
             attempts_max: if rng.percent(50) { 1 } else { 6 },
-            packed: rng.percent(30),
+            sends_bursts: rng.percent(30),
             message_faults: self.message_faults.clone(),
         }
     }

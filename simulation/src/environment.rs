@@ -200,7 +200,7 @@ impl PaceNow {
     fn blocked_until_ns(&self, lane: Lane) -> u64 {
         match lane {
             Lane::Log | Lane::Spare | Lane::Flush | Lane::Snapshot => self.still_until_ns.max(self.disk_hangs_until_ns),
-            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Load | Lane::Entries => self.still_until_ns,
+            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => self.still_until_ns,
         }
     }
 }
@@ -258,7 +258,6 @@ impl Pace {
             Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => rng.range(0, 1_000),
             Lane::Spare | Lane::Flush => rng.range(500, 8_000),
             Lane::Snapshot => rng.range(500, 10_000),
-            Lane::Load => rng.range(500, 1_500_000),
         };
         let slow_us = if *slow_ms > 0 { rng.range(*slow_ms * 300, *slow_ms * 1_000) } else { 0 };
         Duration::from_micros(usual_us + slow_us)

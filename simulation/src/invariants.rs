@@ -5,7 +5,6 @@
 //!
 //! To add an invariant: a file with a type that implements [`Invariant`], and a line in [`all`] and [`TABLE`].
 
-mod a_loading_node_does_not_lead;
 mod applied_is_monotone;
 mod committed_is_durable;
 mod digests_agree;
@@ -34,12 +33,6 @@ pub struct Observation {
     /// Another number means that the node crashed or was restarted in between.
     pub life: u64,
     pub status: StatusReply,
-}
-
-impl Observation {
-    pub fn is_loading(&self) -> bool {
-        self.status.not_ready_because.contains("loading")
-    }
 }
 
 /// The durable content of all disks, those of crashed nodes included.
@@ -150,7 +143,6 @@ pub const TABLE: &[Entry] = &[
     Entry { name: "term_is_monotone", about: "a node's term never goes back, over any crash" },
     Entry { name: "votes_are_durable", about: "a leader was elected by votes that survive a power failure" },
     Entry { name: "applied_is_monotone", about: "applied index and log time never go back while a node lives" },
-    Entry { name: "a_loading_node_does_not_lead", about: "a node leads only when it can apply entries" },
     Entry { name: "indexes_are_ordered", about: "purged <= snapshot <= applied <= last" },
     Entry { name: "digests_agree", about: "replicas that applied the same index hold the same state" },
     Entry { name: "committed_is_durable", about: "committed entries are on a quorum's durable logs, the same on each" },
@@ -258,7 +250,6 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<leader_ids_rise::LeaderIdsRise>::default(),
         Box::<term_is_monotone::TermIsMonotone>::default(),
         Box::<applied_is_monotone::AppliedIsMonotone>::default(),
-        Box::new(a_loading_node_does_not_lead::ALoadingNodeDoesNotLead),
         Box::new(indexes_are_ordered::IndexesAreOrdered),
         Box::<digests_agree::DigestsAgree>::default(),
         Box::<votes_are_durable::VotesAreDurable>::default(),

@@ -44,7 +44,6 @@ marks! {
     RESTORED_STOPPED = "a follower that had lost acknowledged entries was stopped" within NEVER;
     POWER_CUT = "all machines lost power" within 100;
     DIED_RECOVERING = "a node died while it recovered" within 100;
-    FOLLOWED_LOADING = "a node took entries while it loaded its accounts" within 100;
     STEP_SPRUNG = "the power failed at a durability point" within 60;
     WRITES_TORN = "unsynced writes were torn or lost" within 30;
     TRUNCATED = "a follower's log was truncated" within 100;
@@ -123,11 +122,6 @@ pub fn seen(now: &Observation, before: Option<&Observation>, all: &BTreeMap<usiz
         |before: &Observation| before.life == now.life && status.last_log_index < before.status.last_log_index;
     if before.is_some_and(is_shorter) {
         marks.push(&TRUNCATED);
-    }
-    let took_entries =
-        |before: &Observation| before.life == now.life && status.last_log_index > before.status.last_log_index;
-    if now.is_loading() && before.is_some_and(took_entries) {
-        marks.push(&FOLLOWED_LOADING);
     }
     if status.warnings.iter().any(|warning| warning.contains("disk")) {
         marks.push(&DISK_HUNG);

@@ -83,9 +83,6 @@ pub struct Tuning {
     pub latency_ms: u64,
     /// Accounts with a small balance, from which clients pay.
     pub wallets: u64,
-    /// Whether nodes start as they do with many accounts: serving before these are loaded.
-    #[serde(default)]
-    pub loads_in_background: bool,
     /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes all.
     #[serde(default)]
     pub accounts_per_stripe: Option<usize>,
@@ -195,7 +192,6 @@ impl Plan {
                 deadline_ms: 2_000,
                 latency_ms: 2,
                 wallets: 12,
-                loads_in_background: false,
                 accounts_per_stripe: None,
                 page_text_bytes_max: None,
             },

@@ -82,14 +82,13 @@ pub fn plan(plan: &Plan) -> String {
     .expect(WRITES);
     writeln!(
         out,
-        "  deadline {} ms, latency up to {} ms, segments of {} KiB, {} entries kept behind a snapshot, a flush each {} events, {} wallets{}",
+        "  deadline {} ms, latency up to {} ms, segments of {} KiB, {} entries kept behind a snapshot, a flush each {} events, {} wallets",
         tuning.deadline_ms,
         tuning.latency_ms,
         tuning.segment_bytes >> 10,
         tuning.log_entries_kept,
         tuning.flush_events,
         tuning.wallets,
-        if tuning.loads_in_background { ", loaded in the background" } else { "" }
     )
     .expect(WRITES);
     for (index, client) in plan.clients.iter().enumerate() {

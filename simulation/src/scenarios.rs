@@ -80,18 +80,6 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
-        name: "serving-while-loading",
-        story: "Nodes open their ports before they have loaded their accounts. Leaders die while another node still \
-                loads, and all power fails. No read is answered from books that aren't loaded, and no such node leads.",
-        plan: |seed| {
-            let mut plan = Plan::quiet(seed, 3, 16_000).reaching(&marks::FOLLOWED_LOADING);
-            plan.tuning.loads_in_background = true;
-            let plan = (0..8)
-                .fold(plan, |plan, index| plan.with(1_500 + 1_200 * index, 700, Kind::Kill { node: Target::Leader }));
-            plan.with(12_500, 300, Kind::PowerCut)
-        },
-    },
-    Story {
         name: "leader-alone",
         story: "The leader loses its peers but not its clients. It must neither acknowledge a write nor answer a \
                 linearizable read; another leader is elected, and no transfer is applied twice.",

@@ -865,9 +865,15 @@ async fn no_secret_is_seen_in_logs_errors_or_metrics() {
 
 /// The metrics at a node's HTTP port.
 pub(crate) fn metrics(address: &str) -> String {
+    http_get(address, "/metrics")
+}
+
+/// Returns the status line, the headers and the body of a GET at a node's monitoring port.
+pub(crate) fn http_get(address: &str, path: &str) -> String {
     use std::io::{Read as _, Write as _};
     let mut connection = std::net::TcpStream::connect(address).expect("the HTTP port is open");
-    connection.write_all(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").expect("it listens");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
+    connection.write_all(request.as_bytes()).expect("it listens");
     let mut text = String::new();
     connection.read_to_string(&mut text).expect("it answers");
     text

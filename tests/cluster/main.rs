@@ -7,9 +7,9 @@
 //!     restored_disk          a node that runs on an earlier copy of its disk is stopped before it can lose a payment
 //!     two_clusters           a client with endpoints of two clusters uses only one of them
 //!     idempotency            a transfer id has at most one effect, however often and wherever it is sent
-//!     membership             nodes are added, removed and replaced, and an id is never reused
+//!     membership             nodes are added, removed and replaced, and a wiped or foreign node is refused
 //!     scaling                a cluster grows, shrinks and moves without an error for its clients
-//!     malformed_requests     an invalid request is refused with the field's name, and harms no other
+//!     malformed_requests     an invalid request is refused, and harms no other
 //!     access_control         authentication, roles and tokens on every call
 //!     peer_port              a certificate alone opens nothing between nodes, and a node that was away catches up
 //!     http                   the HTTP API is open to the same roles as the gRPC calls

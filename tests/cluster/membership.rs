@@ -1,4 +1,4 @@
-//! Membership: nodes are added, removed and replaced, and an id is never reused.
+//! Membership: nodes are added, removed and replaced, and a wiped or foreign node is refused.
 
 use std::time::Duration;
 
@@ -96,31 +96,6 @@ async fn a_wiped_node_is_refused_under_its_old_id_with_advice() {
     cluster.remove_member(wiped).await;
     let _wiped = cluster.detach(wiped);
     check_history(&mut cluster, &workload.stop().await).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_id_is_never_used_again() {
-    let mut cluster = Cluster::start().await;
-    let leader = cluster.leader().await;
-    let gone = cluster.other_than(&[leader]);
-    cluster.remove_member(gone).await;
-    let mut old = cluster.detach(gone);
-    old.kill();
-
-    let peer_address = {
-        let fresh = cluster.new_node(gone);
-        fresh.wipe();
-        fresh.start();
-        fresh.addresses.peer.clone()
-    };
-    until("the fresh node answers", async || cluster.client(gone).status().await.ok()).await;
-    let refused = cluster
-        .client(leader)
-        .operator()
-        .add_member(AddMemberRequest { peer_addresses: vec![peer_address] })
-        .await
-        .unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,15 @@
 //! Readiness, liveness and logs, as a service manager sees them.
 
-use std::{os::unix::net::UnixDatagram, process::Stdio};
+use std::{
+    fs,
+    net::TcpStream,
+    os::unix::net::UnixDatagram,
+    process::{Command, Stdio},
+};
 
 use jangbu_tests::{Cluster, Settings, Signal, Workload, check_history, until};
 
-use crate::access_control::metrics;
+use crate::access_control::{http_get, metrics};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_manager_gets_ready_watchdog_and_stopping_notifications() {
@@ -24,6 +29,41 @@ async fn the_service_manager_gets_ready_watchdog_and_stopping_notifications() {
     cluster.node(1).signal(Signal::Terminate);
     until("it says that it stops", async || (manager_hears(&manager)? == "STOPPING=1").then_some(())).await;
     cluster.node_ended(1, "it was told to").await.assert_clean();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_whose_load_hangs_is_alive_but_not_ready_and_ends_on_sigterm() {
+    let mut cluster = Cluster::not_started(Settings { nodes_count: 1, ..Settings::default() });
+    cluster.node_mut(1).start();
+    cluster.initialize().await;
+    cluster.until_serving().await;
+    cluster.node_mut(1).kill();
+
+    // Opening a named pipe that has no writer blocks, as a disk that hangs does.
+    let state_pointer = cluster.node(1).data.join("group-0/CURRENT");
+    let saved_pointer = cluster.node(1).config.with_extension("pointer");
+    fs::rename(&state_pointer, &saved_pointer).expect("the node has a state");
+    assert!(Command::new("mkfifo").arg(&state_pointer).status().expect("mkfifo is there").success());
+    cluster.node_mut(1).start();
+
+    let addresses = &cluster.node(1).addresses;
+    until("its peer port shows that it runs", async || TcpStream::connect(&addresses.peer).ok()).await;
+    assert!(http_get(&addresses.http, "/livez").starts_with("HTTP/1.1 200"));
+    for path in ["/readyz", "/readyz/payments", "/readyz/stale", "/metrics"] {
+        let response = http_get(&addresses.http, path);
+        assert!(response.starts_with("HTTP/1.1 503") && response.contains("loading"), "{path}: {response}");
+    }
+    TcpStream::connect(&addresses.client).expect_err("clients are refused, not kept waiting");
+
+    cluster.node(1).signal(Signal::Terminate);
+    let ended = cluster.node_ended(1, "it was told to").await;
+    ended.assert_clean();
+    assert!(ended.output.contains("stopped while loading the state"), "{}", ended.output);
+
+    fs::rename(&saved_pointer, &state_pointer).expect("the pipe can be replaced");
+    cluster.node_mut(1).start();
+    cluster.until_serving().await;
+    cluster.kill_all();
 }
 
 #[tokio::test(flavor = "multi_thread")]

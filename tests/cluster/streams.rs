@@ -1,12 +1,8 @@
 //! The packed stream: the same guarantees as single calls.
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    time::Duration,
-};
+use std::collections::BTreeMap;
 
 use futures_util::{StreamExt as _, stream};
-use jangbu_client::{Client, ClientConfig, PendingReply, StreamConfig};
 use jangbu_ledger::{CreateResult, CreateTransferStatus, Transfer};
 use jangbu_proto::{
     batch::Packed,
@@ -71,55 +67,6 @@ async fn a_stream_stays_open_while_the_leader_is_killed_and_each_request_is_answ
 
     cluster.node_mut(leader).start();
     check_history(&mut cluster, &history).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_stream_survives_crashes_of_its_node_and_of_the_leader() {
-    let mut cluster = Cluster::start().await;
-    open_accounts(&cluster, 1).await;
-    let leader = cluster.leader().await;
-    let own = cluster.other_than(&[leader]);
-    let history = History::default();
-    // Its own node is asked first.
-    let mut endpoints: Vec<String> =
-        cluster.ids().iter().map(|id| cluster.node(*id).addresses.client.clone()).collect();
-    endpoints.rotate_left(cluster.ids().iter().position(|id| *id == own).expect("it is one of them"));
-    let client =
-        Client::connect(endpoints, ClientConfig { transport: cluster.transport(), ..ClientConfig::default() }).unwrap();
-    let stream = client.stream(StreamConfig { window: WINDOW, deadline: Duration::from_secs(20) });
-
-    let mut in_flight: VecDeque<(Vec<Transfer>, PendingReply)> = VecDeque::new();
-    for round in 0..120 {
-        let batch = new_batch(&history);
-        let ticket = stream.submit_transfers(&batch).await.unwrap();
-        in_flight.push_back((batch, ticket));
-        match round {
-            30 => cluster.node_mut(own).kill(),
-            60 => {
-                cluster.node_mut(own).start();
-                cluster.until_serving().await;
-                cluster.node_mut(leader).kill();
-            }
-            _ => {}
-        }
-        if in_flight.len() == WINDOW {
-            let (batch, ticket) = in_flight.pop_front().expect("the window is full");
-            settle(&history, &batch, ticket).await;
-        }
-    }
-    for (batch, ticket) in in_flight {
-        settle(&history, &batch, ticket).await;
-    }
-    cluster.node_mut(leader).start();
-    check_history(&mut cluster, &history).await;
-}
-
-/// Within its deadline the library resolves every request: it repeats those with an unknown outcome.
-async fn settle(history: &History, batch: &[Transfer], ticket: PendingReply) {
-    let reply = ticket.await.expect("the cluster heals well within the deadline");
-    for (transfer, result) in batch.iter().zip(reply.results::<CreateTransferStatus>()) {
-        history.answered(transfer.id, result.status, result.timestamp);
-    }
 }
 
 fn new_batch(history: &History) -> Vec<Transfer> {

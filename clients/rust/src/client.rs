@@ -2,7 +2,7 @@
 
 mod batching;
 mod follower;
-mod packed_stream;
+mod pages;
 mod streamed;
 
 use std::{
@@ -28,16 +28,16 @@ use tokio::time::Instant;
 use tonic::{Code, Response, Status, service::interceptor::InterceptedService};
 
 use crate::{
-    ClientError, ClusterId, IdGenerator, Page, SessionToken,
+    ClientError, ClusterId, IdGenerator, Page, RetryTimer, SessionToken,
     attempts::{Kind, TimeLimit},
     cluster_pin::ClusterPin,
     endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
-    retry::{FailedCall, Reply, Retrier, RetryPolicy},
+    retry::{Reply, Retrier, RetryPolicy},
 };
 use batching::Batcher;
 pub use follower::{Follower, has_gaps};
-pub use packed_stream::{PackedReply, PackedStream, PendingReply, StreamConfig};
+pub use pages::Pages;
 
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
@@ -99,6 +99,8 @@ pub struct Client {
     shared: Arc<Shared>,
     pub(crate) deadline: Duration,
     pub(crate) consistency: Consistency,
+    /// How long a call is repeated after transient errors.
+    retry_timeout: Duration,
 }
 
 struct Shared {
@@ -163,7 +165,7 @@ impl Client {
             seen: AtomicU64::new(0),
         };
         let (deadline, consistency) = (config.deadline, config.consistency);
-        Ok(Self { shared: Arc::new(shared), deadline, consistency })
+        Ok(Self { shared: Arc::new(shared), deadline, consistency, retry_timeout: Duration::ZERO })
     }
 
     /// The same client with another deadline for each call.
@@ -174,6 +176,16 @@ impl Client {
     /// The same client with another consistency of reads.
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self { consistency, ..self.clone() }
+    }
+
+    /// Returns a clone that repeats each call after transient errors, until `retry_timeout` has passed since the call
+    /// began. This setting is for jobs that must outlast an outage. The default is zero, which repeats no call.
+    ///
+    /// * Each repetition has the full deadline, so a call can outlast the retry timeout by a pause and a deadline.
+    /// * A write that had an unknown outcome never ends with an error which says that nothing was done.
+    /// * A call with a retry timeout isn't batched with other calls.
+    pub fn with_retry_timeout(&self, retry_timeout: Duration) -> Self {
+        Self { retry_timeout, ..self.clone() }
     }
 
     /// A new id for an account or a transfer, above all earlier ones of this client.
@@ -191,17 +203,23 @@ impl Client {
     pub fn observe(&self, token: &SessionToken) {
         self.shared.seen.fetch_max(token.log_index, Ordering::Relaxed);
     }
-
-    /// A stream for many requests in flight. Connects on its first request.
-    pub fn stream(&self, config: StreamConfig) -> PackedStream {
-        PackedStream::open(self.clone(), config)
-    }
 }
 
 /// Writes.
 impl Client {
     /// Creates accounts; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs.
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
+        let mut timer = RetryTimer::start(self.retry_timeout);
+        loop {
+            match self.create_accounts_now(accounts).await {
+                Ok(created) => return Ok(created),
+                Err(error) => timer.wait_or_give_up(error).await?,
+            }
+        }
+    }
+
+    /// Creates accounts with one request, and its retries within the deadline.
+    async fn create_accounts_now(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
         let ids = || -> Vec<u128> { accounts.iter().map(|account| account.id.0).collect() };
         let send = |node: Arc<Endpoint>, limit: TimeLimit| {
             let request = limit.request(convert::accounts_to_wire(accounts));
@@ -220,7 +238,15 @@ impl Client {
         };
         let all_finish = !transfers.is_empty() && transfers.iter().all(finishes);
         let batcher = if all_finish { &self.shared.finishing_transfers } else { &self.shared.other_transfers };
-        admitted(|| transfer_ids(transfers), batcher.call(self, transfers).await?)
+
+        let mut timer = RetryTimer::start(self.retry_timeout);
+        loop {
+            let reply = batcher.call(self, transfers).await;
+            match reply.and_then(|reply| admitted(|| transfer_ids(transfers), reply)) {
+                Ok(created) => return Ok(created),
+                Err(error) => timer.wait_or_give_up(error).await?,
+            }
+        }
     }
 
     /// Creates transfers with one request, and its retries.
@@ -435,7 +461,7 @@ impl Client {
             Consistency::Linearizable | Consistency::Local => SessionToken::default(),
         };
         let (floor, decode) = (&floor, &decode);
-        let attempt = |node, limit| {
+        let mut attempt = |node, limit| {
             let reply = send(node, limit, read);
             async move {
                 let reply = reply.await?.map(decode);
@@ -443,8 +469,16 @@ impl Client {
                 Ok(reply)
             }
         };
-        let reply = self.shared.retrier.call(self.retry_policy(), Kind::of_read(self.consistency), attempt).await;
-        let (at, value) = reply.map_err(FailedCall::read_error)?.value;
+
+        let kind = Kind::of_read(self.consistency);
+        let mut timer = RetryTimer::start(self.retry_timeout);
+        let (at, value) = loop {
+            let error = match self.shared.retrier.call(self.retry_policy(), kind, &mut attempt).await {
+                Ok(reply) => break reply.value,
+                Err(failed) => failed.read_error(),
+            };
+            timer.wait_or_give_up(error).await?;
+        };
         self.seen(at, value)
     }
 
@@ -460,8 +494,9 @@ impl Client {
         &self.shared.retrier
     }
 
+    /// Returns whether calls may share a request. A request that is repeated would outlast the other calls' deadlines.
     pub(crate) fn is_batching(&self) -> bool {
-        self.shared.batching
+        self.shared.batching && self.retry_timeout.is_zero()
     }
 
     pub(crate) fn retry_policy(&self) -> RetryPolicy {

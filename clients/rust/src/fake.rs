@@ -88,8 +88,6 @@ pub(crate) enum Act {
     Slow(Duration),
     /// Fails after this time, and does nothing.
     FailLate(Duration, Status),
-    /// Ends the packed stream with this error, as if the request had not arrived yet.
-    EndStream(Status),
     /// Does nothing, ever.
     Hang,
     /// Carries it out after this time, when the client has given up, and never answers.
@@ -303,7 +301,7 @@ impl Node {
         self.until_not_silent().await;
         match act {
             None => Ok(self.carry_out(operation, &packed)),
-            Some(Act::Fail(status) | Act::EndStream(status)) => Err(status),
+            Some(Act::Fail(status)) => Err(status),
             Some(Act::DoAndFail(status)) => {
                 self.carry_out(operation, &packed);
                 Err(status)
@@ -530,10 +528,8 @@ impl Node {
         let tag = request.tag;
         let packed = convert::submitted(request).expect("the client checks first");
         let received = Received { packed: packed.packed, headers: MetadataMap::new() };
-        let ends_stream = matches!(self.lock().acts.front(), Some(Act::EndStream(_)));
         let outcome = match self.create(packed.operation, received).await {
             Ok((at, reply)) => Outcome::Applied(convert::applied(at, &reply)),
-            Err(status) if ends_stream => return Err(status),
             Err(status) => Outcome::Failure(reason::failure(&status)),
         };
         Ok(v1::SubmitReply { tag, outcome: Some(outcome) })

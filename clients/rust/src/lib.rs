@@ -10,16 +10,17 @@
 //! | | |
 //! |---|---|
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
-//! | [`PackedStream`] | many requests in flight, for high throughput |
+//! | [`Pages`] | all results of a query, as a stream of pages |
 //! | [`Page`] | a part of a query's results, and the filter of the next part |
 //! | [`Follower`] | the change events, page by page, as they happen |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
 //! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always safe.
 //! This crate retries by itself until the call's deadline: with the same ids, on any node that answers.
+//! A job that must outlast a longer outage sets a retry timeout ([`Client::with_retry_timeout`]).
 //!
 //! Invariants
-//! * Every call ends by its deadline.
+//! * Every call ends by its deadline. With a retry timeout, each repetition counts as a call of its own.
 //! * A retry has the same ids and the same content, byte for byte.
 //! * An error says what the caller can do, and whether the request may have been carried out: if so, it is
 //!   [`ClientError::OutcomeUnknown`].
@@ -42,12 +43,10 @@ mod id_generator;
 mod page;
 mod response_time;
 mod retry;
+mod retry_timer;
 mod session;
 
-pub use client::{
-    Client, ClientConfig, Created, Follower, PackedReply, PackedStream, PendingReply, Read, Resolution, StreamConfig,
-    has_gaps,
-};
+pub use client::{Client, ClientConfig, Created, Follower, Pages, Read, Resolution, has_gaps};
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
@@ -58,7 +57,7 @@ pub use jangbu_ledger::{
 };
 pub use jangbu_proto::{
     Malformed, Secret,
-    batch::{EVENTS_MAX, Operation, Packed},
+    batch::{EVENTS_MAX, Packed},
     cluster_id::ClusterId,
     convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal, TransferDetails},
     jangbu::v1::{AppliedAt, ReadAt},
@@ -68,4 +67,5 @@ pub use jangbu_transport::{
     CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
 };
 pub use page::{Page, Timestamped};
+pub use retry_timer::RetryTimer;
 pub use session::SessionToken;

@@ -4,20 +4,8 @@ use jangbu_ledger::{Account, AccountBalance, AccountFilter, Balances, QueryFilte
 
 /// The transfers or balances that match a filter, up to its limit.
 ///
-/// A node bounds the work of one call, so a page may be short or empty before the list ends. To read all pages:
-///
-/// ```no_run
-/// # use jangbu_client::{AccountFilter, Client, ClientError};
-/// # async fn example(client: Client, first: AccountFilter) -> Result<(), ClientError> {
-/// let mut next = Some(first);
-/// while let Some(filter) = next {
-///     let page = client.get_account_transfers(&filter).await?.value;
-///     next = page.next_account_filter(&filter);
-///     page.items.iter().for_each(|transfer| println!("{}", transfer.id));
-/// }
-/// # Ok(())
-/// # }
-/// ```
+/// A node bounds the work of one call, so a page may be short or empty before the list ends.
+/// To read all pages, use a stream of [`Pages`](crate::Pages).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
     pub items: Vec<T>,

@@ -31,8 +31,8 @@
 //! * When everything fails, retries add a tenth to the load instead of multiplying it: each call refills the budget by
 //!   a tenth. When everything is slow, hedges add a thirtieth.
 //!
-//! Not here: requests (`client`), the choice of the node (`endpoints`), and how long is longer than usual
-//! (`response_time`).
+//! Not here: requests (`client`), the choice of the node (`endpoints`), how long is longer than usual
+//! (`response_time`), and repeating a call that has failed (`retry_timer`).
 
 use std::{
     error::Error,
@@ -124,7 +124,7 @@ fn message_of(error: &ClientError) -> String {
 /// Makes the calls of a client.
 pub(crate) struct Retrier {
     pub(crate) endpoints: Endpoints,
-    pub(crate) budget: RetryBudget,
+    budget: RetryBudget,
     /// Of calls that need a quorum, and of those that don't.
     response_times: [ResponseTime; 2],
     entropy: Entropy,
@@ -310,7 +310,7 @@ impl Retrier {
     }
 
     /// Whether a failed attempt may be followed by another: free of charge, or from the budget.
-    pub(crate) fn may_retry(&self, next: Next, is_first_doubt: bool) -> bool {
+    fn may_retry(&self, next: Next, is_first_doubt: bool) -> bool {
         let is_free = match next {
             Next::OtherNode => self.endpoints.has_healthy(),
             Next::AnyNode => is_first_doubt,
@@ -351,7 +351,7 @@ impl Retrier {
 
     /// Whether requests that the node `silent` hasn't answered may be sent to the node `next` as well: free of charge
     /// if others have shown that it has failed, or from the budget.
-    pub(crate) fn may_leave(&self, silent: usize, next: usize) -> bool {
+    fn may_leave(&self, silent: usize, next: usize) -> bool {
         (self.endpoints.is_avoided(silent) && !self.endpoints.is_avoided(next)) || self.budget.spend(HEDGE_COST)
     }
 
@@ -376,12 +376,12 @@ impl Retrier {
     }
 
     /// Other nodes are used for a while.
-    pub(crate) fn avoid(&self, node: usize) {
+    fn avoid(&self, node: usize) {
         self.endpoints.mark_failed(node, self.random());
     }
 
     /// The pause before the next attempt.
-    pub(crate) fn pause(&self, next: Next, attempts_count: usize) -> Duration {
+    fn pause(&self, next: Next, attempts_count: usize) -> Duration {
         // How often each node was tried.
         let rounds = attempts_count.saturating_sub(self.endpoints.len() - 1) as u32;
         match next {
@@ -395,7 +395,7 @@ impl Retrier {
     }
 
     /// The random pause before the `rounds`-th retry in a row, from 1.
-    pub(crate) fn jitter(&self, rounds: u32) -> Duration {
+    fn jitter(&self, rounds: u32) -> Duration {
         let bound = PAUSE_MIN.saturating_mul(1 << (rounds - 1).min(10)).min(PAUSE_MAX);
         self.random_up_to(bound)
     }
@@ -417,18 +417,18 @@ pub(crate) fn overloaded(message: &str) -> ClientError {
 
 /// A failed attempt, classified by what the client can conclude and do.
 #[derive(Debug)]
-pub(crate) struct FailedAttempt {
+struct FailedAttempt {
     /// Whether it may have been carried out.
-    pub(crate) maybe_done: bool,
+    maybe_done: bool,
     /// False: there was no connection.
     was_sent: bool,
-    pub(crate) next: Next,
+    next: Next,
     /// The call's error if this was the last attempt and nothing was done.
-    pub(crate) error: ClientError,
+    error: ClientError,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+enum Next {
     Stop,
     /// This one can't serve the call, or is gone.
     OtherNode,
@@ -448,7 +448,7 @@ impl FailedAttempt {
     }
 }
 
-pub(crate) fn classify(status: &Status) -> FailedAttempt {
+fn classify(status: &Status) -> FailedAttempt {
     let details = reason::details(status);
     let message = status.message().to_owned();
     let field = |name: &str| details.field.clone().unwrap_or_else(|| Malformed::new(name, &message));
@@ -520,7 +520,7 @@ fn was_not_sent(status: &Status) -> bool {
 }
 
 /// Limits retries to a tenth of the calls in the long run.
-pub(crate) struct RetryBudget(Mutex<f64>);
+struct RetryBudget(Mutex<f64>);
 
 impl RetryBudget {
     fn full() -> Self {
@@ -528,7 +528,7 @@ impl RetryBudget {
     }
 
     /// Adds a new call's share.
-    pub(crate) fn refill(&self) {
+    fn refill(&self) {
         let mut retries = self.lock();
         *retries = (*retries + BUDGET_SHARE).min(BUDGET_MAX);
     }

@@ -40,7 +40,7 @@ use super::status::to_status;
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{Group, loading::check_readable, log_readers::LogReader},
+    group::{Group, log_readers::LogReader, read_index::check_has_state},
     process::Process,
 };
 
@@ -90,7 +90,7 @@ impl BackupApi {
         caller: &Authorization,
         requests: Streaming<ReadSnapshotRequest>,
     ) -> Result<(u64, ReceiverStream<Result<ReadSnapshotReply, Status>>), CallError> {
-        check_readable(&self.group.state)?;
+        check_has_state(&self.group.state)?;
         let permit = self.admit()?;
         let newest = self.group.raft.get_snapshot().await.map_err(|fatal| CallError::internal(fatal.to_string()))?;
         let newest = newest.ok_or_else(|| {

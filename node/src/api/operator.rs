@@ -30,13 +30,7 @@ use super::{
 use crate::{
     authorization::Authorization,
     error::CallError,
-    group::{
-        Group,
-        administration::Actor,
-        leadership::Route,
-        loading::{check_has_state, check_loaded, check_readable},
-        verification::Verifier,
-    },
+    group::{Group, administration::Actor, leadership::Route, read_index::check_has_state, verification::Verifier},
     health::Health,
     peers::{Link, Purpose, envelope},
     process::Process,
@@ -275,7 +269,7 @@ impl Operator for OperatorApi {
         request: Request<v1::ListQuotasRequest>,
     ) -> Result<Response<v1::ListQuotasReply>, Status> {
         let access = valid_authorization_of(&request)?;
-        check_readable(&self.group.state).map_err(to_status)?;
+        check_has_state(&self.group.state).map_err(to_status)?;
         let mut quotas = self.group.quotas.list();
         let ledger_of = |usage: &v1::QuotaUsage| usage.quota?.ledger.filter(|ledger| *ledger != EACH_LEDGER);
         quotas.retain(|usage| ledger_of(usage).is_none_or(|ledger| access.includes(ledger)));
@@ -322,7 +316,6 @@ impl Operator for OperatorApi {
     ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let caller = actor(&authorization_for_change(&request, deadline).await?);
-        check_loaded(&self.group.state).map_err(to_status)?;
         let taken = self
             .group
             .administration
@@ -422,7 +415,7 @@ impl OperatorApi {
         if !(1..=RECORDS_MAX).contains(&limit) {
             return Err(Malformed::new("limit", format!("{limit} is not within 1 to {RECORDS_MAX}")).into());
         }
-        check_readable(&self.group.state)?;
+        check_has_state(&self.group.state)?;
         let (records, records_count, last_hash) = self.group.state.audit(asked.from_number.max(1), limit).await?;
         Ok(v1::AuditReply { records, records_count, last_hash: last_hash.to_vec().into() })
     }

@@ -19,8 +19,8 @@ use jangbu_proto::{
     batch::{Batch, RepliesBuilder},
     cluster::v1::{
         Accepted, AppendReply, AppendRequest, AuditRecord, DigestAt, DigestsReply, DigestsRequest, ForwardReply,
-        ForwardRequest, LookupReply, LookupRequest, ReadIndexReply, ReadIndexRequest, RecordRequest, SnapshotMessage,
-        SnapshotReply, TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
+        ForwardRequest, ReadIndexReply, ReadIndexRequest, RecordRequest, SnapshotMessage, SnapshotReply,
+        TransferLeaderReply, TransferLeaderRequest, VoteReply, VoteRequest, peer_server::Peer,
         transfer_leader_reply::Outcome as Transferred,
     },
     reason,
@@ -40,7 +40,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::{authentication::peer_identity_of, status::to_status, time_left};
 use crate::{
     error::CallError,
-    group::{Group, loading},
+    group::Group,
     peers::{append, convert, envelope::PeerIdentity},
     process::Process,
 };
@@ -88,9 +88,8 @@ impl Peer for PeerApi {
             })
             .take_while(|request| ready(request.is_some()))
             .filter_map(ready);
-        let state = self.group.state.clone();
-        let answers = self.group.raft.stream_append(readable).map(move |answer| match answer {
-            Ok(result) => Ok(convert::append_result_to_wire(result, state.is_loading())),
+        let answers = self.group.raft.stream_append(readable).map(|answer| match answer {
+            Ok(result) => Ok(convert::append_result_to_wire(result)),
             Err(fatal) => Err(to_status(CallError::internal(fatal.to_string()))),
         });
         let refusal = stream::poll_fn(move |_| Poll::Ready(refusal.try_recv().ok().map(Err)));
@@ -120,10 +119,6 @@ impl Peer for PeerApi {
         let (caller, request) = (peer_identity_of(&request), request.into_inner());
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::transfer_from_wire(request).map_err(malformed)?;
-        // The leader may not have heard yet that this node loads.
-        if *asked.to_node_id() == self.process.config.node_id {
-            loading::check_loaded(&self.group.state).map_err(to_status)?;
-        }
         let outcome = match self.group.raft.handle_transfer_leader(asked).await.map_err(stopped)? {
             Ok(()) => Transferred::Accepted(Accepted {}),
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
@@ -178,14 +173,6 @@ impl Peer for PeerApi {
         Ok(Response::new(Box::pin(
             request.into_inner().and_then(move |asked| api.clone().propose_forwarded(caller, asked)),
         )))
-    }
-
-    async fn lookup(&self, request: Request<LookupRequest>) -> Result<Response<LookupReply>, Status> {
-        let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
-        self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
-        let answer = loading::answer(&self.group.reader, &self.group.state, &request, deadline).await;
-        answer.map(Response::new).map_err(to_status)
     }
 
     async fn digests(&self, request: Request<DigestsRequest>) -> Result<Response<DigestsReply>, Status> {

@@ -1,6 +1,6 @@
 //! The index of the last entry applied on this replica, and waiting for it.
 
-use jangbu_raft_store::{Raft, StateReader};
+use jangbu_raft_store::Raft;
 use tokio::{
     sync::watch,
     time::{Instant, timeout_at},
@@ -8,18 +8,16 @@ use tokio::{
 
 use crate::process::Tasks;
 
-/// The index of the last entry applied here; 0 while the state is loading. Cheap to clone.
+/// The index of the last entry applied here. Cheap to clone.
 #[derive(Clone)]
 pub struct AppliedIndex(watch::Receiver<u64>);
 
 impl AppliedIndex {
-    pub fn watch(raft: &Raft, state: StateReader, tasks: &Tasks) -> Self {
+    pub fn watch(raft: &Raft, tasks: &Tasks) -> Self {
         let mut progress = raft.watch_apply_progress();
         let index = |applied: Option<jangbu_raft_store::LogId>| applied.map_or(0, |id| id.index);
-        let (sender, receiver) = watch::channel(if state.is_loading() { 0 } else { index(progress.get()) });
+        let (sender, receiver) = watch::channel(index(progress.get()));
         tasks.spawn(async move {
-            state.loaded().await;
-            let _ = sender.send(index(progress.get()));
             while progress.changed().await.is_ok() {
                 let _ = sender.send(index(progress.get()));
             }

@@ -21,7 +21,7 @@
 use std::{io::ErrorKind, sync::Arc};
 
 use jangbu_proto::entry::NodeInfo;
-use jangbu_raft_store::{Raft, StateReader, TypeConfig, Vote};
+use jangbu_raft_store::{Raft, TypeConfig, Vote};
 use openraft::{async_runtime::WatchReceiver, errors::Fatal, raft::TransferLeaderRequest};
 use tokio::{
     io::AsyncReadExt,
@@ -34,8 +34,8 @@ use crate::peers::Peers;
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Checks whether the leader's process is gone whenever a connection to this node's peer port ends.
-pub async fn watch(raft: Raft, peers: Arc<Peers>, state: StateReader) {
-    let probe = LeaderProbe { raft, peers, state };
+pub async fn watch(raft: Raft, peers: Arc<Peers>) {
+    let probe = LeaderProbe { raft, peers };
     loop {
         probe.peers.common.connection_ended.notified().await;
         // An error: Raft has stopped, and the node ends with the cause (`node.rs`).
@@ -60,7 +60,6 @@ struct LeaderTerm {
 struct LeaderProbe {
     raft: Raft,
     peers: Arc<Peers>,
-    state: StateReader,
 }
 
 impl LeaderProbe {
@@ -78,7 +77,7 @@ impl LeaderProbe {
         let turn = self.peers.common.timings.heartbeat;
         sleep(turn * term.turn).await;
         for _ in 0..ATTEMPTS_MAX {
-            if self.state.is_loading() || self.leader_term().is_none_or(|now| now.vote != term.vote) {
+            if self.leader_term().is_none_or(|now| now.vote != term.vote) {
                 break;
             }
             self.raft.trigger().elect(true).await?;

@@ -256,9 +256,6 @@ impl Membership {
         if lag_entries(&self.metrics(), to).is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
             return Err(CallError::precondition(reason::LAGGING, format!("node {to} has yet to catch up")));
         }
-        if self.peers.common.is_loading(to) {
-            return Err(CallError::precondition(reason::LAGGING, format!("node {to} is loading its accounts")));
-        }
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)?;
         match timeout_at(deadline, leadership.wait_for(has_moved)).await {
             Ok(Ok(now)) => Ok((now.leader_id().unwrap_or_default(), now.term)),
@@ -277,13 +274,11 @@ impl Membership {
         }
         let since = Instant::now();
         let limit = deadline.saturating_duration_since(since).min(self.peers.common.timings.election_max * 2);
-        let best = |metrics: &RaftMetrics<TypeConfig>| furthest_voter(metrics, &self.peers, since);
-        let is_fit = |metrics: &RaftMetrics<TypeConfig>| {
-            best(metrics).is_some_and(|(is_loading, lag, _)| !is_loading && lag <= LAG_ENTRIES_MAX)
-        };
+        let best = |metrics: &RaftMetrics<TypeConfig>| furthest_voter(metrics, since);
+        let is_fit = |metrics: &RaftMetrics<TypeConfig>| best(metrics).is_some_and(|(lag, _)| lag <= LAG_ENTRIES_MAX);
         let wait = self.raft.wait(Some(limit));
         let metrics = wait.metrics(is_fit, "a voter can take over").await.unwrap_or_else(|_| self.metrics());
-        best(&metrics).map(|(.., id)| id).ok_or_else(none)
+        best(&metrics).map(|(_, id)| id).ok_or_else(none)
     }
 
     /// Finishes each change of the voters that was interrupted between its two entries, while this node leads.
@@ -567,9 +562,9 @@ pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTre
     answering
 }
 
-/// The most up-to-date other voter that has answered a request sent after `since`, as (is loading its accounts, lag, id); one
-/// that is loading only if all are. `None` also if those that have answered are no quorum, and so couldn't elect it.
-fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, since: Instant) -> Option<(bool, u64, u64)> {
+/// Returns the lag and the id of the most up-to-date other voter that has answered a request sent after `since`.
+/// Returns `None` if the voters that have answered are no quorum, and so couldn't elect it.
+fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> Option<(u64, u64)> {
     let answering = answered_since(metrics, since);
     let answers = |id: &u64| *id == metrics.id || answering.contains(id);
     let is_quorum = |voters: &BTreeSet<u64>| voters.iter().filter(|id| answers(id)).count() > voters.len() / 2;
@@ -577,7 +572,7 @@ fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, peers: &Peers, since: Insta
         return None;
     }
     let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && answers(id));
-    others.filter_map(|id| Some((peers.common.is_loading(id), lag_entries(metrics, id)?, id))).min()
+    others.filter_map(|id| Some((lag_entries(metrics, id)?, id))).min()
 }
 
 type Changed<T> = Result<Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;

@@ -13,7 +13,7 @@
 //!
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
-//! * A replica that is staler, or is loading its accounts, admits at most `UNCHECKED_COUNT_MAX` events before it catches up.
+//! * A replica that is staler admits at most `UNCHECKED_COUNT_MAX` events before it catches up.
 //! * The disk counts as low for a request whose pending transfers no quorum has space for.
 //! * Payments, posts and voids take no lock here while a quorum has disk space.
 //! * At a limit a request costs two rounds of lookups at most, within its own permit and deadline.
@@ -35,7 +35,7 @@ use jangbu_ledger::{AccountFlags, AccountId, Counts, IdState, Transfer, Transfer
 use jangbu_proto::{
     batch::Operation,
     cluster::v1::{Quota, QuotaUsage, Resource},
-    request::{PackedRequest, Priority},
+    request::PackedRequest,
 };
 use jangbu_raft_store::{
     StateReader, StoreError,
@@ -49,15 +49,14 @@ use crate::{
     error::CallError,
     group::{
         disk_space::{DiskSpace, Reservation},
-        loading::check_loaded,
         read_index::Reader,
     },
     health::STALENESS_MAX,
     metrics::Metrics,
 };
 
-/// What a replica admits while it doesn't know the usage: the pending transfers of the seconds that loading takes, and at most some
-/// 16 MiB of accounts, or 50 MiB with full text.
+/// The number of events that a stale replica admits without knowing the usage. It covers the pending transfers of the
+/// seconds that catching up takes, and is at most some 16 MiB of accounts, or 50 MiB with full text.
 const UNCHECKED_COUNT_MAX: u64 = 100_000;
 
 /// The resources that have a quota per ledger.
@@ -87,9 +86,7 @@ impl QuotaCheck {
         let is_within_quotas = request.counted_count == 0 || (self.may_trust_state(request) && self.fits(request));
         let reservation = self.disk_space.reserve(u64::from(request.pendings_count));
         let is_disk_low = self.disk_space.is_low() || reservation.is_none();
-        // While the accounts are loaded no id can be looked up, and posts and voids go on.
-        let goes_on = || request.priority == Priority::Finish && self.state.is_loading();
-        if is_within_quotas && (!is_disk_low || goes_on()) {
+        if is_within_quotas && !is_disk_low {
             return Ok((Refused::default(), reservation));
         }
         // Boxed, so that the usual request doesn't carry its state.
@@ -107,7 +104,7 @@ impl QuotaCheck {
     }
 
     fn is_fresh(&self) -> bool {
-        !self.state.is_loading() && self.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX)
+        self.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX)
     }
 
     /// Whether the request stays within the quotas if all its ids are new, and whichever of its ledgers they are in.
@@ -128,7 +125,6 @@ impl QuotaCheck {
         is_disk_low: bool,
         deadline: Instant,
     ) -> Result<Refused, CallError> {
-        check_loaded(&self.state)?;
         let events = Event::all_of(request);
         // An id that is used here is used everywhere, so a retry needs no quorum for this.
         if self.is_fresh() && self.select(request, &events, is_disk_low, deadline).await?.is_empty() {

@@ -34,7 +34,7 @@ use std::{
 };
 
 use jangbu_proto::{cluster::v1::ReadIndexRequest, convert::Consistency, entry::NodeInfo, reason};
-use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, LogStats, Raft, Vote, panics::poisoned};
+use jangbu_raft_store::{AppliedPoint, LeaderId, LogId, LogStats, Raft, StateReader, Vote, panics::poisoned};
 use openraft::{ReadPolicy, async_runtime::WatchReceiver as _, errors::RaftError};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch},
@@ -293,7 +293,16 @@ fn in_ns(staleness: Option<Duration>) -> u64 {
     staleness.map_or(STALENESS_UNKNOWN, |staleness| staleness.as_nanos() as u64)
 }
 
-pub fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), CallError> {
+/// Refuses a read on a node that has yet to receive its cluster's state, because it would report an empty ledger.
+pub fn check_has_state(state: &StateReader) -> Result<(), CallError> {
+    if state.has_state() {
+        return Ok(());
+    }
+    let message = "this node has no state yet: it is in no cluster, or is still joining one; use another";
+    Err(CallError::unavailable(reason::NOT_READY, message))
+}
+
+fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), CallError> {
     match staleness {
         Some(staleness) if staleness <= max => Ok(()),
         staleness => {

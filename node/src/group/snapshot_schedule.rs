@@ -83,8 +83,6 @@ impl SnapshotSchedule {
     }
 
     async fn take_when_due(&self) {
-        // Not while the accounts load: it would wait for them, and all entries behind it.
-        self.applied.past(0).await;
         let mut ticks = interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let transfers = &self.peers.outgoing_snapshots;

@@ -10,6 +10,7 @@ use std::{pin::pin, time::Duration};
 
 use jangbu_proto::reason;
 use jangbu_raft_store::{Scrubbed, StateReader, VerifyReport};
+use jangbu_transport::RateLimiter;
 use tokio::{
     sync::{Mutex, Semaphore},
     time::{Instant, sleep, timeout, timeout_at},
@@ -78,7 +79,6 @@ impl Verifier {
         let at_index = (log_index > 0).then_some(log_index);
         // An index that is past costs no recount.
         if at_index.is_none_or(|index| index >= self.state.applied().log_index) {
-            self.state.loaded().await;
             budget.take_turn(Duration::from_nanos(self.state.recount_records_count() * INTERVAL_NS_PER_RECORD)).await;
         }
         self.state.verify(at_index).await?.ok_or_else(|| {
@@ -110,23 +110,21 @@ async fn while_valid<T>(caller: &Authorization, work: impl Future<Output = T>) -
 
 struct Budget {
     open: Semaphore,
-    /// When the next recount would be due without a burst.
-    due: Mutex<Instant>,
+    recounts: Mutex<RateLimiter>,
 }
 
 impl Budget {
     fn new() -> Self {
-        Self { open: Semaphore::new(OPEN_MAX), due: Mutex::new(Instant::now()) }
+        Self { open: Semaphore::new(OPEN_MAX), recounts: Mutex::default() }
     }
 
     /// Waits until a recount may begin, in the order of arrival. A caller that gives up before costs nothing.
     async fn take_turn(&self, interval: Duration) {
-        let mut due = self.due.lock().await;
-        let early = due.saturating_duration_since(Instant::now()).saturating_sub(interval * BURST);
-        if !early.is_zero() {
-            sleep(early).await;
+        let mut recounts = self.recounts.lock().await;
+        if let Err(delay) = recounts.check(Instant::now(), interval * BURST) {
+            sleep(delay).await;
         }
-        *due = (*due).max(Instant::now()) + interval;
+        recounts.charge(Instant::now(), interval);
     }
 }
 

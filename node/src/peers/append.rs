@@ -144,7 +144,6 @@ fn answers_of<'s>(
 
 /// Decodes a follower's reply to entries or to a heartbeat, and notes what it says about the follower.
 pub fn answer_of(link: &Link, baseline: Baseline, reply: AppendReply) -> Answer {
-    link.note_loading(reply.is_loading);
     let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
     // openraft gets an error instead of such a conflict, which it would count as a sign of a healthy follower.
     link.common.follower_logs.observe(baseline, &result).map_err(|lost| network_error(lost.to_string()))?;

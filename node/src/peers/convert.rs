@@ -60,14 +60,14 @@ pub fn vote_reply_from_wire(reply: wire::VoteReply) -> Result<VoteResponse<TypeC
 }
 
 /// A conflict's hint isn't sent. Without it the leader finds the last common entry by a binary search, in a few round trips.
-pub fn append_result_to_wire(result: AppendResult<TypeConfig>, is_loading: bool) -> wire::AppendReply {
+pub fn append_result_to_wire(result: AppendResult<TypeConfig>) -> wire::AppendReply {
     use wire::append_reply::Outcome;
     let outcome = match result {
         Ok(matched) => Outcome::Matched(wire::Matched { log_id: matched.as_ref().map(log_id_to_wire) }),
         Err(AppendError::Conflict { log_id, hint: _ }) => Outcome::Conflict(log_id_to_wire(&log_id)),
         Err(AppendError::HigherVote(vote)) => Outcome::HigherVote(vote_to_wire(&vote)),
     };
-    wire::AppendReply { outcome: Some(outcome), is_loading }
+    wire::AppendReply { outcome: Some(outcome) }
 }
 
 pub fn append_result_from_wire(reply: wire::AppendReply) -> Result<AppendResult<TypeConfig>, Malformed> {

@@ -29,7 +29,7 @@ use super::{
     convert,
     envelope::{EnvelopeCheck, PeerIdentity},
 };
-use crate::{error::CallError, metrics::Metrics};
+use crate::{error::CallError, loading::log_while_loading, metrics::Metrics};
 
 pub struct SnapshotReception {
     pub raft: Raft,
@@ -71,16 +71,22 @@ impl SnapshotReception {
         tracing::info!(from, files = files.len(), "receiving a snapshot");
         reply(replies, Replied::Want(SnapshotWant { files })).await;
         self.receive_files(from, &mut messages, &mut incoming).await?;
-        let finished = incoming.finish().await;
+        let finished = log_while_loading("the snapshot to verify it", incoming.finish()).await;
         if matches!(finished, Err(ReceiveError::Unusable(_))) {
             self.metrics.snapshots_refused.inc();
         }
         let snapshot = finished.map_err(receive_error)?;
         self.envelope_check.check_replica(from)?;
-        let installed = self.raft.install_full_snapshot(vote, snapshot).await;
+        let install = self.raft.install_full_snapshot(vote, snapshot);
+        let installed = log_while_loading("the snapshot to install it", install).await;
         let installed = installed.map_err(|error| CallError::internal(error.to_string()))?;
         tracing::info!(from, "the snapshot is installed");
         self.acknowledge(&installed.vote, replies).await
+    }
+
+    /// Returns whether a snapshot is being received, verified or installed.
+    pub fn is_in_progress(&self) -> bool {
+        self.one_at_a_time.try_lock().is_err()
     }
 
     /// Raft installs no snapshot whose entries are committed here already, but this disk may not have them yet.

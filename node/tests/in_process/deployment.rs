@@ -97,7 +97,8 @@ fn in_kubernetes_ports_and_volume_match_the_configuration() {
 fn in_kubernetes_only_readiness_asks_other_nodes_and_no_client_is_cut_off_while_draining() {
     let manifests = Manifests::read();
     let (config, container) = (manifests.config(1), manifests.container());
-    for (probe, path) in [("startupProbe", "/startupz"), ("livenessProbe", "/livez"), ("readinessProbe", "/readyz")] {
+    assert!(container["startupProbe"].is_badvalue(), "loading the state has no time limit");
+    for (probe, path) in [("livenessProbe", "/livez"), ("readinessProbe", "/readyz")] {
         assert_eq!(container[probe]["httpGet"]["path"].as_str(), Some(path), "{probe}");
         assert_eq!(container[probe]["httpGet"]["port"].as_str(), Some("http"), "{probe}");
     }
@@ -149,6 +150,7 @@ fn the_systemd_unit_uses_notify_and_waits_for_the_drain() {
         line.unwrap_or_else(|| panic!("{name} is missing"))
     };
     assert_eq!(setting("Type"), "notify");
+    assert_eq!(setting("TimeoutStartSec"), "infinity", "loading the state has no time limit");
     assert_eq!(setting("RestartPreventExitStatus"), "2", "a wrong configuration doesn't fix itself");
     assert!(setting("WatchdogSec").parse::<u64>().expect("seconds") >= 10);
     let config = NodeConfig::read(include_str!("../../jangbud.example.toml"), [], []).expect("the example is good");

@@ -3,8 +3,8 @@ use std::{fs, time::Duration};
 use jangbu_node::NodeError;
 use jangbu_proto::{
     cluster::v1::{
-        AppendRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, LookupRequest, ReadIndexRequest,
-        RecordRequest, TransferLeaderRequest, Vote, VoteRequest, peer_client::PeerClient,
+        AppendRequest, DigestsRequest, Envelope, ForwardRequest, IdentifyRequest, ReadIndexRequest, RecordRequest,
+        TransferLeaderRequest, Vote, VoteRequest, peer_client::PeerClient,
     },
     reason::details,
 };
@@ -77,7 +77,6 @@ async fn every_peer_call_requires_a_valid_envelope() {
         peer.transfer_leader(transfer).await.map(|_| ()),
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(|_| ()),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(|_| ()),
-        peer.lookup(LookupRequest { envelope: envelope.clone(), ..LookupRequest::default() }).await.map(|_| ()),
         peer.digests(DigestsRequest { envelope }).await.map(|_| ()),
     ];
     for (call, answer) in answers.into_iter().enumerate() {
@@ -99,7 +98,6 @@ async fn an_unknown_node_gets_only_rafts_calls_and_only_from_a_node_that_may_hav
     let answers = [
         peer.read_index(ReadIndexRequest { envelope: envelope.clone(), vote: None }).await.map(drop),
         peer.forward(ForwardRequest { envelope: envelope.clone(), ..ForwardRequest::default() }).await.map(drop),
-        peer.lookup(LookupRequest { envelope: envelope.clone(), ..LookupRequest::default() }).await.map(drop),
         peer.record(RecordRequest { envelope, command: None }).await.map(drop),
     ];
     for (call, answer) in answers.into_iter().enumerate() {

@@ -51,6 +51,8 @@ pub struct Running {
     pub peer_address: String,
     pub http_address: Option<String>,
     pub api_address: Option<String>,
+    /// The check that resets systemd's watchdog.
+    pub core_answers: Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>,
     pub stop: CancellationToken,
     pub ended: JoinHandle<Result<(), NodeError>>,
     /// Alive while the store's own threads, which no runtime ends, may still write to the node's directory.
@@ -86,6 +88,8 @@ impl Running {
     /// Takes away what is left of the node. When this returns, nothing holds its directory or its ports.
     async fn vanish(&mut self) {
         let runtime = self.runtime.take().expect("the node runs");
+        // The check holds a handle of Raft, which must go with the node.
+        self.core_answers = Box::new(|| Box::pin(async {}));
         #[expect(clippy::disallowed_methods, reason = "a runtime must not be waited for in a task")]
         let waited = tokio::task::spawn_blocking(move || runtime.shutdown_timeout(PATIENCE));
         waited.await.expect("a runtime can be shut down");
@@ -348,6 +352,7 @@ pub async fn run(config: NodeConfig, world: &(dyn Fn() -> Environment + Sync)) -
         peer_address: node.peer_address().to_owned(),
         http_address: node.http_address().map(str::to_owned),
         api_address: node.api_address().map(str::to_owned),
+        core_answers: Box::new(node.core_answers()),
         stop: stop.clone(),
         ended: runtime.spawn(node.serve(stop)),
         runtime: Some(runtime),

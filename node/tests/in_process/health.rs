@@ -32,7 +32,7 @@ impl Cluster {
 async fn a_node_that_serves_is_ready_and_shows_its_metrics() {
     let cluster = Cluster::with_accounts(1).await;
     cluster.pay(1, 1, 10).await;
-    for path in ["/livez", "/startupz", "/readyz?verbose", "/readyz/payments"] {
+    for path in ["/livez", "/readyz?verbose", "/readyz/payments"] {
         let answer = cluster.get(1, path).await;
         assert!(answer.starts_with("HTTP/1.1 200"), "{path}: {answer}");
     }
@@ -83,7 +83,7 @@ async fn without_a_quorum_a_node_is_live_but_not_ready_within_the_bound() {
     // Its last round with a quorum is a moment old: a look at it would call this node ready. Only a read can tell.
     let answer = timeout(PATIENCE, cluster.get(leader, "/readyz?verbose")).await.expect("the proof has a bound");
     assert!(answer.starts_with("HTTP/1.1 503") && answer.contains("\n[-] read "), "{answer}");
-    for path in ["/livez", "/startupz", "/readyz/stale"] {
+    for path in ["/livez", "/readyz/stale"] {
         assert!(cluster.get(leader, path).await.starts_with("HTTP/1.1 200"), "{path} asks nobody else");
     }
 }

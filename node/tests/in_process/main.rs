@@ -18,7 +18,6 @@ mod gray_failures;
 mod harness;
 mod health;
 mod http;
-mod loading;
 mod membership;
 mod metrics;
 mod one_api;

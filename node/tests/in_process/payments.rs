@@ -3,6 +3,7 @@ use std::time::Duration;
 use futures_util::{StreamExt, future::join_all, stream};
 use jangbu_ledger::{CreateTransferStatus, TransferFlags};
 use jangbu_proto::{
+    batch::{EVENTS_MAX, RECORD_BYTES},
     convert::{pack_accounts, pack_transfers, view_of_applied},
     jangbu::v1::{
         Account, CreateAccountsRequest, CreateTransfersRequest, Operation, SubmitRequest, ledger_client::LedgerClient,
@@ -10,7 +11,7 @@ use jangbu_proto::{
     },
 };
 use tokio::time::{Instant, sleep, timeout};
-use tonic::transport::Channel;
+use tonic::{Code, transport::Channel};
 
 use crate::harness::{CREATED, Cluster, EXISTS, PATIENCE, pay_once, payment, uint};
 
@@ -48,42 +49,6 @@ async fn many_callers_share_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn payments_continue_after_a_failover() {
-    let mut cluster = Cluster::with_accounts(3).await;
-    let leader = cluster.leader(1).await;
-    let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
-    cluster.pay(others[0], 1, 10).await;
-    cluster.kill(leader).await;
-    for (id, node) in (2..).zip(&others) {
-        cluster.pay(*node, id, 10).await;
-    }
-    assert_eq!(cluster.paid(others[1], None).await.unwrap(), 30);
-    cluster.start(leader).await;
-    cluster.until_ready(leader).await;
-    assert_eq!(cluster.paid(leader, None).await.unwrap(), 30);
-    cluster.until_equal().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_restart_of_all_nodes_loses_nothing() {
-    let mut cluster = Cluster::with_accounts(3).await;
-    for id in 1..=20 {
-        cluster.pay(1 + (id as u64) % 3, id, 1).await;
-    }
-    for id in 1..=3 {
-        cluster.kill(id).await;
-    }
-    for id in 1..=3 {
-        cluster.start(id).await;
-    }
-    for id in 1..=3 {
-        cluster.until_ready(id).await;
-        assert_eq!(cluster.paid(id, None).await.unwrap(), 20);
-    }
-    cluster.until_equal().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_pending_payment_expires_by_itself() {
     let cluster = Cluster::with_accounts(3).await;
     let mut pending = payment(1, 10);
@@ -97,7 +62,7 @@ async fn a_pending_payment_expires_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packed_stream_tags_each_response() {
+async fn a_packed_stream_answers_many_requests_by_tag_and_stays_open_after_malformed_ones() {
     let cluster = Cluster::with_accounts(3).await;
     let follower = cluster.a_follower().await;
     let requests = (0..50_u64).map(|tag| {
@@ -105,20 +70,41 @@ async fn a_packed_stream_tags_each_response() {
         let records = pack_transfers(&CreateTransfersRequest { transfers }).expect("good transfers").packed.records;
         SubmitRequest { tag, operation: Operation::CreateTransfers as i32, records, ..Default::default() }
     });
-    let malformed = SubmitRequest { tag: 99, operation: 2, records: vec![0; 127].into(), ..Default::default() };
-    let requests = stream::iter(requests.chain([malformed]));
+    let malformed = |tag, operation, bytes_count: usize| SubmitRequest {
+        tag,
+        operation,
+        records: vec![0; bytes_count].into(),
+        ..Default::default()
+    };
+    let transfers = Operation::CreateTransfers as i32;
+    let malformed_requests = [
+        malformed(50, 0, RECORD_BYTES),
+        malformed(51, 77, RECORD_BYTES),
+        malformed(52, transfers, 0),
+        malformed(53, transfers, RECORD_BYTES - 1),
+        malformed(54, transfers, (EVENTS_MAX + 1) * RECORD_BYTES),
+    ];
+    let requests = stream::iter(malformed_requests.into_iter().chain(requests));
     let replies = cluster.ledger(follower).await.submit(requests).await.unwrap().into_inner();
     let mut seen = Vec::new();
     for reply in replies.collect::<Vec<_>>().await {
         let reply = reply.unwrap();
         match reply.outcome.unwrap() {
             Outcome::Applied(applied) => assert_eq!((applied.events_count, applied.exceptions.len()), (10, 0)),
-            Outcome::Failure(failure) => assert_eq!((reply.tag, failure.reason.as_str()), (99, "MALFORMED")),
+            Outcome::Failure(failure) => {
+                let field = match reply.tag {
+                    50..=51 => "operation",
+                    52..=54 => "records",
+                    tag => panic!("request {tag} is valid: {failure:?}"),
+                };
+                assert_eq!((failure.code, failure.reason.as_str()), (Code::InvalidArgument as i32, "MALFORMED"));
+                assert!(failure.message.contains(field), "{failure:?}");
+            }
         }
         seen.push(reply.tag);
     }
     seen.sort_unstable();
-    assert_eq!(seen, (0..50).chain([99]).collect::<Vec<_>>());
+    assert_eq!(seen, (0..55).collect::<Vec<_>>());
     assert_eq!(cluster.paid(follower, None).await.unwrap(), 500);
 }
 

@@ -2,17 +2,13 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use jangbu_proto::{
-    jangbu::v1::{
-        AccountFilter, BoundedStaleness, ChangeEventsFilter, CreateAccountsRequest, CreateTransfersRequest,
-        GetAccountBalancesRequest, GetAccountTransfersRequest, GetChangeEventsRequest, LookupAccountsRequest,
-        LookupTransfersRequest, QueryAccountsRequest, QueryFilter, QueryTransfersRequest, ReadOptions, Transfer,
-        read_options::Consistency,
-    },
+    batch::EVENTS_MAX,
+    jangbu::v1::{self as wire, CreateTransfersRequest, Transfer},
     reason::details,
 };
 use tonic::{Code, Request, Status};
 
-use crate::harness::{CREATED, Cluster, number, pay_once, payment, reason, uint};
+use crate::harness::{CREATED, Cluster, pay_once, payment, reason, uint};
 
 /// The refused field of a call that must be refused.
 macro_rules! field {
@@ -31,35 +27,102 @@ fn refused_field(answer: Result<(), Status>) -> String {
 async fn a_malformed_request_names_its_field_on_every_call() {
     let cluster = Cluster::with_accounts(1).await;
     let mut ledger = cluster.ledger(1).await;
-    let mut wide = payment(2, 1);
-    wide.code = 65_536;
-    let transfers = vec![payment(1, 1), wide];
-    assert_eq!(field!(ledger.create_transfers(CreateTransfersRequest { transfers })), "transfers[1].code");
-    let none = CreateTransfersRequest::default();
-    assert_eq!(field!(ledger.create_transfers(none)), "transfers");
-    assert_eq!(field!(ledger.create_accounts(CreateAccountsRequest::default())), "accounts");
-    assert_eq!(field!(ledger.lookup_accounts(LookupAccountsRequest::default())), "ids");
-    assert_eq!(field!(ledger.lookup_transfers(LookupTransfersRequest::default())), "ids");
+    let account = || wire::Account { ledger: 1, code: 1, ..Default::default() };
+    let transfer = || Transfer { amount: Some(wire::Uint128::default()), ledger: 1, code: 1, ..Default::default() };
+    let too_many = EVENTS_MAX + 1;
 
-    let filter = Some(AccountFilter { account_id: Some(number(1)), limit: 0, flags: 3, ..AccountFilter::default() });
-    let request = GetAccountTransfersRequest { filter, ..Default::default() };
-    assert_eq!(field!(ledger.get_account_transfers(request)), "filter.limit");
-    assert_eq!(field!(ledger.get_account_balances(GetAccountBalancesRequest { filter, read: None })), "filter.limit");
-    let filter = Some(QueryFilter { limit: 8_190, ..QueryFilter::default() });
-    assert_eq!(
-        field!(ledger.query_accounts(QueryAccountsRequest { filter: filter.clone(), read: None })),
-        "filter.limit"
+    macro_rules! refuses {
+        ($call:ident, $field:literal, $request:expr) => {
+            assert_eq!(field!(ledger.$call($request)), $field);
+        };
+    }
+
+    use wire::CreateAccountsRequest as Accounts;
+    refuses!(create_accounts, "accounts", Accounts { accounts: vec![] });
+    refuses!(create_accounts, "accounts", Accounts { accounts: vec![account(); too_many] });
+    refuses!(
+        create_accounts,
+        "accounts[0].code",
+        Accounts { accounts: vec![wire::Account { code: 65_536, ..account() }] }
     );
-    assert_eq!(field!(ledger.query_transfers(QueryTransfersRequest { filter, read: None })), "filter.limit");
-    let filter = Some(ChangeEventsFilter { limit: 0, ..ChangeEventsFilter::default() });
-    assert_eq!(
-        field!(ledger.get_change_events(GetChangeEventsRequest { filter, read: None, wait_ms: 0 })),
-        "filter.limit"
+    refuses!(
+        create_accounts,
+        "accounts[1].flags",
+        Accounts { accounts: vec![account(), wire::Account { flags: 65_536, ..account() }] }
     );
 
-    let read = Some(ReadOptions { consistency: Some(Consistency::BoundedStaleness(BoundedStaleness { max_ms: 0 })) });
-    let request = LookupAccountsRequest { ids: vec![number(1)], read };
-    assert_eq!(field!(ledger.lookup_accounts(request)), "read.bounded_staleness.max_ms");
+    use wire::CreateTransfersRequest as Transfers;
+    refuses!(create_transfers, "transfers", Transfers { transfers: vec![] });
+    refuses!(
+        create_transfers,
+        "transfers[2].code",
+        Transfers { transfers: vec![transfer(), transfer(), Transfer { code: u32::MAX, ..transfer() }] }
+    );
+    refuses!(
+        create_transfers,
+        "transfers[0].flags",
+        Transfers { transfers: vec![Transfer { flags: u32::MAX, ..transfer() }] }
+    );
+
+    // At once, pending, posting, balancing.
+    for flags in [0, 1 << 1, 1 << 2, 1 << 4, 1 << 5] {
+        let unset = Transfer { amount: None, flags, ..transfer() };
+        refuses!(create_transfers, "transfers[1].amount", Transfers { transfers: vec![transfer(), unset] });
+    }
+
+    let id = || wire::Uint128 { high: 0, low: 1 };
+    refuses!(lookup_accounts, "ids", wire::LookupAccountsRequest::default());
+    refuses!(lookup_accounts, "ids", wire::LookupAccountsRequest { ids: vec![id(); too_many], read: None });
+    refuses!(lookup_transfers, "ids", wire::LookupTransfersRequest::default());
+    refuses!(lookup_transfers, "ids", wire::LookupTransfersRequest { ids: vec![id(); too_many], read: None });
+    for max_ms in [0, 3_600_001] {
+        let consistency = wire::read_options::Consistency::BoundedStaleness(wire::BoundedStaleness { max_ms });
+        let read = Some(wire::ReadOptions { consistency: Some(consistency) });
+        refuses!(
+            lookup_accounts,
+            "read.bounded_staleness.max_ms",
+            wire::LookupAccountsRequest { ids: vec![id()], read }
+        );
+    }
+
+    let whole = || wire::AccountFilter { account_id: Some(id()), limit: 1, flags: 3, ..Default::default() };
+    let of_account = |filter| wire::GetAccountTransfersRequest { filter, read: None };
+    refuses!(get_account_transfers, "filter", of_account(None));
+    refuses!(
+        get_account_transfers,
+        "filter.account_id",
+        of_account(Some(wire::AccountFilter { account_id: None, ..whole() }))
+    );
+    refuses!(get_account_transfers, "filter.limit", of_account(Some(wire::AccountFilter { limit: 0, ..whole() })));
+    refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 0, ..whole() })));
+    refuses!(get_account_transfers, "filter.flags", of_account(Some(wire::AccountFilter { flags: 16 | 3, ..whole() })));
+    refuses!(get_account_transfers, "filter.code", of_account(Some(wire::AccountFilter { code: 65_536, ..whole() })));
+    refuses!(get_statement, "filter", wire::GetStatementRequest::default());
+    refuses!(lookup_refusals, "ids", wire::LookupRefusalsRequest::default());
+    refuses!(create_transfer, "transfer", wire::CreateTransferRequest::default());
+    let balances = |filter| wire::GetAccountBalancesRequest { filter, read: None };
+    refuses!(get_account_balances, "filter", balances(None));
+    refuses!(
+        get_account_balances,
+        "filter.limit",
+        balances(Some(wire::AccountFilter { limit: too_many as u32, ..whole() }))
+    );
+    refuses!(get_account_balances, "filter.limit", balances(Some(wire::AccountFilter { limit: 0, ..whole() })));
+
+    let all = || wire::QueryFilter { limit: 1, ..Default::default() };
+    let accounts = |filter| wire::QueryAccountsRequest { filter, read: None };
+    refuses!(query_accounts, "filter", accounts(None));
+    refuses!(query_accounts, "filter.limit", accounts(Some(wire::QueryFilter { limit: 0, ..all() })));
+    refuses!(query_accounts, "filter.limit", accounts(Some(wire::QueryFilter { limit: too_many as u32, ..all() })));
+    refuses!(query_accounts, "filter.flags", accounts(Some(wire::QueryFilter { flags: 2, ..all() })));
+    let transfers = |filter| wire::QueryTransfersRequest { filter, read: None };
+    refuses!(query_transfers, "filter", transfers(None));
+    refuses!(query_transfers, "filter.limit", transfers(Some(wire::QueryFilter { limit: too_many as u32, ..all() })));
+    refuses!(query_transfers, "filter.code", transfers(Some(wire::QueryFilter { code: 65_536, ..all() })));
+
+    let events = |filter| wire::GetChangeEventsRequest { filter, read: None, wait_ms: 0 };
+    refuses!(get_change_events, "filter", events(None));
+    refuses!(get_change_events, "filter.limit", events(Some(wire::ChangeEventsFilter::default())));
 }
 
 #[tokio::test(flavor = "multi_thread")]

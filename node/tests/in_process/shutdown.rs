@@ -28,6 +28,11 @@ async fn a_graceful_shutdown_transfers_leadership_and_loses_nothing() {
     assert!(paid > 0);
     assert_ne!(cluster.leader(follower).await, leader);
     assert_eq!(cluster.paid(follower, None).await.unwrap(), paid);
+
+    cluster.start(leader).await;
+    cluster.until_ready(leader).await;
+    assert_eq!(cluster.paid(leader, None).await.unwrap(), paid);
+    cluster.until_equal().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

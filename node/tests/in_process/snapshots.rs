@@ -1,11 +1,21 @@
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use jangbu_node::Environment;
 use jangbu_proto::{
-    cluster::v1::{ReadSnapshotRequest, TakeSnapshotRequest, VerifyRequest},
+    cluster::v1::{AddMemberRequest, ReadSnapshotRequest, TakeSnapshotRequest, VerifyRequest},
     jangbu::v1::CreateTransfersRequest,
 };
 
-use jangbu_raft_store::manifest::{FILE_NAME, Manifest};
+use jangbu_raft_store::{
+    blocking::Lane,
+    manifest::{FILE_NAME, Manifest},
+};
+use tokio::sync::mpsc;
 
-use crate::harness::{Cluster, payment};
+use crate::harness::{Cluster, intercepted, payment};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_behind_the_purged_log_catches_up_by_snapshot() {
@@ -33,6 +43,50 @@ async fn a_node_behind_the_purged_log_catches_up_by_snapshot() {
     assert_eq!(report.digest, report.digest_recount);
     assert_eq!(report.totals[0].debits_posted, "2000");
     assert_eq!(report.totals[0].credits_posted, "2000");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_is_alive_at_each_step_of_loading_a_snapshot() {
+    let (hold, mut held_steps) = mpsc::unbounded_channel();
+    let is_holding = Arc::new(AtomicBool::new(false));
+    let world = {
+        let is_holding = is_holding.clone();
+        move |id: u64| {
+            let hold = hold.clone();
+            let is_holding = is_holding.clone();
+            intercepted(Environment::production(), move |lane, work| {
+                if id == 2 && lane == Lane::Snapshot && is_holding.load(Ordering::SeqCst) {
+                    let _test_may_have_ended = hold.send(work);
+                    return None;
+                }
+                Some(work)
+            })
+        }
+    };
+    let mut cluster = Cluster::in_world(1, |config| config.storage.log_entries_kept = 0, world).await;
+    cluster.open_accounts().await;
+    let mut operator = cluster.operator(1).await;
+    operator.take_snapshot(TakeSnapshotRequest {}).await.unwrap();
+    cluster.until(1, "its log is purged", |status| status.purged_index > 0).await;
+    cluster.start(2).await;
+    is_holding.store(true, Ordering::SeqCst);
+    let request = AddMemberRequest { peer_addresses: vec![cluster.nodes[&2].peer_address.clone()] };
+    tokio::spawn(async move { operator.add_member(request).await });
+
+    let mut has_said_loading = false;
+    let probe_before_each_step = async {
+        while let Some(step) = held_steps.recv().await {
+            (cluster.nodes[&2].core_answers)().await;
+            assert!(cluster.get(2, "/livez").await.starts_with("HTTP/1.1 200"));
+            has_said_loading |= cluster.get(2, "/readyz").await.contains("loading a snapshot");
+            step();
+        }
+    };
+    tokio::select! {
+        () = probe_before_each_step => unreachable!("the cluster keeps a sender"),
+        _ = cluster.until(2, "it has installed the snapshot", |status| status.snapshot_index > 0) => {}
+    }
+    assert!(has_said_loading);
 }
 
 /// A thousand of the largest entries are a gigabyte, which a restart would read.

@@ -1,7 +1,7 @@
 //! `jangbu account`: creates, shows and lists accounts and their history; freezes them, and sets their limits.
 
 use clap::{Args, Subcommand};
-use jangbu_client::{Client, Page};
+use jangbu_client::Client;
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
     EVENTS_MAX, QueryFilter, QueryFilterFlags, SharedFields, Transfer, TransferFlags, TransferId,
@@ -186,7 +186,7 @@ pub struct ListArgs {
 }
 
 impl ListArgs {
-    pub fn filter(&self, timestamp_min: u64, timestamp_max: u64, limit: u32) -> QueryFilter {
+    pub fn filter(&self) -> QueryFilter {
         QueryFilter {
             reference: self.reference.clone().unwrap_or_default(),
             user_data_128: self.user_data.user_data_128,
@@ -194,9 +194,9 @@ impl ListArgs {
             user_data_32: self.user_data.user_data_32,
             ledger: self.ledger,
             code: self.code,
-            timestamp_min,
-            timestamp_max,
-            limit,
+            timestamp_min: self.window.since,
+            timestamp_max: self.window.timestamp_max(),
+            limit: self.window.page_size(),
             flags: if self.window.reversed { QueryFilterFlags::REVERSED } else { QueryFilterFlags::default() },
         }
     }
@@ -254,12 +254,7 @@ impl Command {
             Command::History(args) => transfers(args, global).await,
             Command::List(args) => {
                 let client = args.consistency.client(global)?;
-                let page = async |min, max, limit| {
-                    let accounts =
-                        client.query_accounts(&args.filter(min, max, limit)).await.map_err(connection::failure)?;
-                    Ok(Page { items: accounts.value, scanned_to: 0 })
-                };
-                let accounts = args.window.collect(page).await?;
+                let accounts = args.window.collect(client.account_pages(args.filter())).await?;
                 accounts.show(global.output, |_: &[AccountView]| accounts_text(&accounts.items))
             }
             Command::Freeze(args) => create_control(args, TransferFlags::FREEZING, None, global).await,
@@ -400,7 +395,7 @@ async fn create_control(
     transfer::create(&client, control, global).await
 }
 
-fn account_filter(args: &HistoryArgs, timestamp_min: u64, timestamp_max: u64, limit: u32) -> AccountFilter {
+fn account_filter(args: &HistoryArgs) -> AccountFilter {
     let sides = match (args.debits, args.credits) {
         (true, _) => AccountFilterFlags::DEBITS,
         (_, true) => AccountFilterFlags::CREDITS,
@@ -408,27 +403,26 @@ fn account_filter(args: &HistoryArgs, timestamp_min: u64, timestamp_max: u64, li
     };
     let options = [(args.window.reversed, AccountFilterFlags::REVERSED), (args.control, AccountFilterFlags::CONTROL)];
     let flags = sides.with(text::chosen(options));
-    AccountFilter { account_id: args.id, timestamp_min, timestamp_max, limit, flags, ..AccountFilter::default() }
+    AccountFilter {
+        account_id: args.id,
+        timestamp_min: args.window.since,
+        timestamp_max: args.window.timestamp_max(),
+        limit: args.window.page_size(),
+        flags,
+        ..AccountFilter::default()
+    }
 }
 
 async fn transfers(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
-    let page = async |min, max, limit| {
-        let filter = account_filter(&args, min, max, limit);
-        Ok(client.get_account_transfers(&filter).await.map_err(connection::failure)?.value)
-    };
-    let transfers = args.window.collect(page).await?;
+    let transfers = args.window.collect(client.account_transfer_pages(account_filter(&args))).await?;
     transfers.show(global.output, transfers_text)?;
     if transfers.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
 }
 
 async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     let client = args.consistency.client(global)?;
-    let page = async |min, max, limit| {
-        let filter = account_filter(&args, min, max, limit);
-        Ok(client.get_account_statement(&filter).await.map_err(connection::failure)?.value)
-    };
-    let statement = args.window.collect(page).await?;
+    let statement = args.window.collect(client.account_statement_pages(account_filter(&args))).await?;
     statement.show(global.output, |lines: &[StatementLine]| {
         statement_text(lines.iter().map(|line| (&line.transfer, line.balance_after.clone())))
     })?;

@@ -82,9 +82,10 @@ impl Arguments {
     }
 
     async fn read(&self, global: &Global) -> Result<BalancesAsOf, Failure> {
-        let (client, ledger) = (global.client()?, self.ledger.unwrap_or(0));
+        let client = global.client()?.with_retry_timeout(global.timeout);
+        let ledger = self.ledger.unwrap_or(0);
         let spinner = progress::spinner("reading accounts");
-        let read = BalancesAsOf::read(&client, self.at, ledger, global.timeout, |line| spinner.set_message(line)).await;
+        let read = BalancesAsOf::read(&client, self.at, ledger, |line| spinner.set_message(line)).await;
         spinner.finish_and_clear();
         read.map_err(|failure| match failure.kind {
             Kind::Denied if ledger == 0 => failure

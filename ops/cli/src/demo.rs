@@ -137,7 +137,6 @@ impl Arguments {
             read: 0,
             ids: load::Ids::Time,
             node: Vec::new(),
-            packed: false,
             ack_log: Some(self.ack_log()),
             ledger: 700,
             seed: 1,

@@ -34,6 +34,7 @@ use jangbu_archive::import::{
     csv, date,
     extract::{Extract, Origin},
 };
+use jangbu_client::Client;
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Balances, Transfer, TransferFlags};
 
 use self::{
@@ -43,7 +44,7 @@ use self::{
 use crate::{connection::Global, error::Failure, interruption, output, progress, text};
 
 /// How long to retry while the cluster is unavailable: many elections.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -259,7 +260,7 @@ impl Arguments {
             accounts: Some(accounts),
             no_dates: false,
             batch: 8_189,
-            patience: PATIENCE,
+            patience: RETRY_TIMEOUT,
             reading: ReadingOptions::default(),
         }
     }
@@ -273,14 +274,17 @@ impl Arguments {
         report.check()
     }
 
+    fn client(&self, global: &Global) -> Result<Client, Failure> {
+        Ok(global.client()?.with_retry_timeout(self.patience))
+    }
+
     async fn run_export(&self, global: &Global) -> Result<(), Failure> {
         if self.accounts.is_some() || self.no_dates || self.reading != ReadingOptions::default() {
             let message = "--accounts, --no-dates and the options for reading CSV don't apply to an export";
             return Err(Failure::usage(message).advise("leave them out"));
         }
-        let client = if self.dry_run { None } else { Some(global.client()?) };
-        let options =
-            from_export::Options { directory: &self.file, batch: self.batch as usize, patience: self.patience };
+        let client = if self.dry_run { None } else { Some(self.client(global)?) };
+        let options = from_export::Options { directory: &self.file, batch: self.batch as usize };
         from_export::run(&options, client.as_ref(), global.output).await
     }
 
@@ -292,8 +296,8 @@ impl Arguments {
         if !extract.problems.is_empty() && (!self.dry_run || extract.is_empty()) {
             return Ok(report);
         }
-        let client = if self.dry_run && !global.has_cluster()? { None } else { Some(global.client()?) };
-        let target = client.as_ref().map(|client| Target { client, patience: self.patience });
+        let client = if self.dry_run && !global.has_cluster()? { None } else { Some(self.client(global)?) };
+        let target = client.as_ref().map(|client| Target { client });
         let spinner = progress::spinner("trying the rows");
         let mut plan = Plan::of(&extract, target).await?;
         if !self.no_dates {
@@ -310,7 +314,7 @@ impl Arguments {
             report.warnings.push(plan::OTHER_LEDGERS.into());
         }
         if self.dry_run {
-            plan.controls.check_role(target.client, self.patience).await?;
+            plan.controls.check_role(target.client).await?;
         }
         // A statement's closing balance shows that a row is missing or taken for another, which can't be undone afterwards.
         let is_closing_right = extract.closing_balances.iter().all(|(id, balance)| plan.balance(*id) == Some(*balance));

@@ -48,7 +48,6 @@ pub mod query;
 pub mod quota;
 pub mod reconcile;
 pub mod recover;
-pub mod retry;
 pub mod skip_entry;
 pub mod support_bundle;
 pub mod token;

@@ -54,15 +54,13 @@ use crate::{
         tally::{Outcome, Tally},
         workload::{Shape, Workload},
     },
-    output, progress,
-    retry::retry,
-    text,
+    output, progress, text,
 };
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:
   jangbu load                                          16 clients, one transfer per request, 10 seconds
-  jangbu load --clients 4 --batch 8189 --packed        full batches on packed streams
+  jangbu load --clients 4 --batch 8189                 full batches
   jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, however slow the responses
   jangbu load --batch 8000 --ids random                random ids, which cost more as the ledger grows
   jangbu load --hot 10% --two-phase 20% --read 90%     a hot account, two-phase transfers, and mostly reads
@@ -100,9 +98,6 @@ pub struct Arguments {
     /// Use only this node, by its position in the list of endpoints, from 1. May be repeated. Default: all, in turn.
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
-    /// Use the packed stream instead of typed calls. Closed loop only.
-    #[arg(long, conflicts_with = "per_second")]
-    pub packed: bool,
     /// Write every acknowledged transfer to this file.
     #[arg(long, value_name = "FILE")]
     pub ack_log: Option<PathBuf>,
@@ -403,8 +398,9 @@ async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Durati
         ..Account::default()
     };
     let accounts: Vec<Account> = (0..arguments.accounts).map(account).collect();
+    let client = client.with_retry_timeout(arguments.patience.min(timeout));
     for accounts in accounts.chunks(EVENTS_MAX) {
-        let created = retry(arguments.patience.min(timeout), || client.create_accounts(accounts)).await?;
+        let created = client.create_accounts(accounts).await?;
         let is_there =
             |status: &CreateAccountStatus| matches!(status, CreateAccountStatus::Created | CreateAccountStatus::Exists);
         if let Some(status) = created.results.iter().map(|result| result.status).find(|status| !is_there(status)) {

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use jangbu_client::{Client, Consistency, Page, Timestamped};
-use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
-};
+use futures_util::TryStreamExt as _;
+use jangbu_client::{Client, Consistency, Pages, Timestamped};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, EVENTS_MAX, Text, TransferId};
 use jangbu_proto::json::{TransferView, difference};
 use serde::Serialize;
 
@@ -130,27 +129,22 @@ impl<T> Found<T> {
 }
 
 impl Window {
-    /// Reads pages until `limit` or the end. `read_page` gets (from, to, limit).
-    pub async fn collect<T: Timestamped, P>(&self, mut read_page: P) -> Result<Found<T>, Failure>
-    where
-        P: AsyncFnMut(u64, u64, u32) -> Result<Page<T>, Failure>,
-    {
-        let flags = if self.reversed { QueryFilterFlags::REVERSED } else { QueryFilterFlags::NONE };
-        let mut range = QueryFilter {
-            timestamp_min: self.since,
-            timestamp_max: self.until.unwrap_or(0),
-            flags,
-            ..QueryFilter::default()
-        };
+    /// Returns the end of the time range as a filter has it: 0 if there is no end.
+    pub fn timestamp_max(&self) -> u64 {
+        self.until.unwrap_or(0)
+    }
+
+    /// Returns how many items to read in one call. One more than the limit shows whether the list ends at the limit.
+    pub fn page_size(&self) -> u32 {
+        self.limit.saturating_add(1).min(EVENTS_MAX as u64) as u32
+    }
+
+    /// Reads pages until the limit is exceeded or the list ends.
+    pub async fn collect<T: Timestamped>(&self, mut pages: Pages<Vec<T>>) -> Result<Found<T>, Failure> {
         let mut items: Vec<T> = Vec::new();
-        // One more than the limit shows whether the list ends there.
         while items.len() as u64 <= self.limit {
-            range.limit = (self.limit - items.len() as u64).saturating_add(1).min(EVENTS_MAX as u64) as u32;
-            let page = read_page(range.timestamp_min, range.timestamp_max, range.limit).await?;
-            let rest = page.next_query_filter(&range);
-            items.extend(page.items);
-            let Some(rest) = rest else { break };
-            range = rest;
+            let Some(page) = pages.try_next().await? else { break };
+            items.extend(page.value);
         }
         let is_more = items.len() as u64 > self.limit;
         items.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
@@ -269,36 +263,26 @@ fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[S
 
 #[cfg(test)]
 mod tests {
+    use futures_util::{StreamExt as _, stream};
+    use jangbu_client::{Read, ReadAt};
+
     use super::*;
 
     fn window(limit: u64, reversed: bool) -> Window {
         Window { since: 0, until: None, limit, reversed }
     }
 
-    fn page_of(timestamps: Vec<u64>, scanned_to: u64) -> Page<Account> {
-        let items = timestamps.into_iter().map(|timestamp| Account { timestamp, ..Account::default() });
-        Page { items: items.collect(), scanned_to }
-    }
-
-    fn timestamps(found: &Found<Account>) -> Vec<u64> {
-        found.items.iter().map(|account| account.timestamp).collect()
-    }
-
-    /// Items 1 to 10 are there; a page gives at most three, and stops early after looking at five.
+    /// Collects the even timestamps up to 10, from pages of two.
     async fn pages(window: Window) -> (Vec<u64>, Option<String>) {
-        let page = async |since: u64, until: u64, limit: u32| {
-            let until = if until == 0 { 10 } else { until.min(10) };
-            let mut all: Vec<u64> = (since.max(1)..=until).collect();
-            if window.reversed {
-                all.reverse();
-            }
-            let seen: Vec<u64> = all.iter().copied().take(5).collect();
-            let scanned_to = if all.len() > 5 { *seen.last().unwrap() } else { 0 };
-            let even: Vec<u64> = seen.into_iter().filter(|item| item % 2 == 0).take(limit as usize).collect();
-            Ok(page_of(even, scanned_to))
-        };
-        let found = window.collect(page).await.unwrap();
-        (timestamps(&found), found.next)
+        let timestamps = [2, 4, 6, 8, 10].into_iter().filter(|timestamp| *timestamp >= window.since);
+        let mut accounts: Vec<_> = timestamps.map(|timestamp| Account { timestamp, ..Account::default() }).collect();
+        if window.reversed {
+            accounts.reverse();
+        }
+        let pages: Vec<_> =
+            accounts.chunks(2).map(|page| Ok(Read { at: ReadAt::default(), value: page.to_vec() })).collect();
+        let found = window.collect(stream::iter(pages).boxed()).await.unwrap();
+        (found.items.iter().map(|account| account.timestamp).collect(), found.next)
     }
 
     #[tokio::test]
@@ -306,18 +290,6 @@ mod tests {
         assert_eq!(pages(window(100, false)).await, (vec![2, 4, 6, 8, 10], None));
         assert_eq!(pages(window(100, true)).await, (vec![10, 8, 6, 4, 2], None));
         assert_eq!(pages(window(5, false)).await.1, None, "the limit, and nothing behind it");
-    }
-
-    #[tokio::test]
-    async fn a_scan_that_stops_at_the_end_of_the_range_ends_the_list() {
-        for (reversed, scanned_to) in [(false, 7), (true, 3)] {
-            let page = async |since: u64, until: u64, _: u32| {
-                assert!(since <= until, "a node refuses the range {since} to {until}");
-                Ok(page_of(vec![5], scanned_to))
-            };
-            let window = Window { since: 3, until: Some(7), ..window(100, reversed) };
-            assert_eq!(timestamps(&window.collect(page).await.unwrap()), [5]);
-        }
     }
 
     #[tokio::test]

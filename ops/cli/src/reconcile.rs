@@ -22,7 +22,7 @@ use self::difference::{Accepted, Difference, IN_TRANSIT};
 use crate::{
     connection::Global,
     error::{Failure, Kind},
-    import::{PATIENCE, ReadingOptions, plan::Target, report::first_lines},
+    import::{RETRY_TIMEOUT, ReadingOptions, plan::Target, report::first_lines},
     migrate::config::Migration,
     output, text,
 };
@@ -77,9 +77,9 @@ impl Arguments {
             return Err(Failure::usage("a statement needs --account")
                 .advise("the options of a migration's files are in its `import_options`"));
         }
-        let (migration, client) = (Migration::read(&self.file)?, global.client()?);
-        let (manifest, differences) =
-            source::compare(&migration, Target { client: &client, patience: PATIENCE }, self.wait).await?;
+        let migration = Migration::read(&self.file)?;
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        let (manifest, differences) = source::compare(&migration, Target { client: &client }, self.wait).await?;
         self.finish(global, manifest.pairs(), manifest, differences, &accepted)
     }
 

@@ -229,11 +229,7 @@ impl Command {
             Command::Show { ids, consistency } => show(&ids, &consistency.client(global)?, global).await,
             Command::List(args) => {
                 let client = args.consistency.client(global)?;
-                let page = async |min, max, limit| {
-                    let filter = args.filter(min, max, limit);
-                    Ok(client.query_transfers(&filter).await.map_err(connection::failure)?.value)
-                };
-                let transfers = args.window.collect(page).await?;
+                let transfers = args.window.collect(client.transfer_pages(args.filter())).await?;
                 transfers.show(global.output, transfers_text)?;
                 // A post or void doesn't inherit its hold's reference, so the list may lack it.
                 let has_hold = transfers.items.iter().any(|transfer| transfer.flags.contains(TransferFlags::PENDING));

@@ -160,11 +160,7 @@ spec:
             - { name: client, containerPort: 7400 }
             - { name: peer, containerPort: 7401 }
             - { name: http, containerPort: 7402 }
-          # The ports open when the state is open; five minutes are for slow disks.
-          startupProbe:
-            httpGet: { path: /startupz, port: http }
-            periodSeconds: 2
-            failureThreshold: 150
+          # Answers while the node loads its state, however long that takes, so no start-up probe is needed.
           # Doesn't depend on other nodes: restarting pods because there is no quorum would prevent one.
           livenessProbe:
             httpGet: { path: /livez, port: http }

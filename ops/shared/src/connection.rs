@@ -89,6 +89,12 @@ pub fn failure(error: ClientError) -> Failure {
     }
 }
 
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Failure {
+        failure(error)
+    }
+}
+
 /// Whether this reason of a refusal concerns the caller's credentials or roles.
 pub fn is_denial(reason: &str) -> bool {
     [

@@ -43,7 +43,7 @@ fn push_transfer(wire: &v1::Transfer, packer: &mut Packer) -> Result<(), Malform
 }
 
 /// Refuses an account to be created with a limit, for which its record has no place.
-pub fn check_no_limit(account: &Account) -> Result<(), Malformed> {
+fn check_no_limit(account: &Account) -> Result<(), Malformed> {
     match account.limit.is_zero() {
         true => Ok(()),
         false => Err(Malformed::new("limit", "must be 0 in a new account; a transfer with `setting_limit` sets it")),

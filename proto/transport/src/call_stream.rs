@@ -14,7 +14,7 @@
 //! * A reply is that to the request which was just sent, never a late one to an earlier request.
 //! * A server that is slow or refuses calls gets unary ones, which it can refuse by their frames (`early_refusal`).
 //!
-//! Not here: deadlines, which the messages carry; several requests in flight on one stream (`jangbu_client::PackedStream`).
+//! Not here: deadlines, which the messages carry.
 
 use std::{
     pin::Pin,

@@ -35,6 +35,7 @@ mod grpc_server;
 mod handshake_error;
 mod http_server;
 mod log_rate_limit;
+mod rate_limiter;
 mod request_memory;
 mod server;
 mod tcp;
@@ -57,6 +58,7 @@ pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, 
 pub use grpc_server::{Authorizer, CallKind, Server, serve};
 pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
+pub use rate_limiter::RateLimiter;
 pub use request_memory::Messages;
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};

@@ -7,6 +7,8 @@ use std::{
 
 use tokio::time::Instant;
 
+use crate::rate_limiter::RateLimiter;
+
 /// Often enough to see that it goes on, and what it is.
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -16,7 +18,7 @@ pub(crate) struct LogRateLimit(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    logged_at: Option<Instant>,
+    limiter: RateLimiter,
     suppressed: u64,
 }
 
@@ -25,11 +27,11 @@ impl LogRateLimit {
     pub(crate) fn acquire(&self) -> Option<u64> {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        if state.logged_at.is_some_and(|at| now - at < INTERVAL) {
+        if state.limiter.check(now, Duration::ZERO).is_err() {
             state.suppressed += 1;
             return None;
         }
-        state.logged_at = Some(now);
+        state.limiter.charge(now, INTERVAL);
         Some(std::mem::take(&mut state.suppressed))
     }
 }

@@ -36,7 +36,7 @@ pub enum Lane {
     Spare,
     /// The state's flush to disk.
     Flush,
-    /// Snapshots: built, sent, received, installed.
+    /// Snapshots: built, sent, received, installed. The state is also loaded here at the start.
     Snapshot,
     /// Reads that applying an entry needs: old ids. A lane of its own, so that no query delays a payment.
     Apply,
@@ -44,30 +44,19 @@ pub enum Lane {
     Read,
     /// Reads of everything, to verify that it is still what was written. Nothing waits behind them.
     Scrub,
-    /// The accounts of a large state, at the start.
-    Load,
     /// Reads of entries that have left the log's cache. A commit or an apply may wait for them, so they wait for no query.
     Entries,
 }
 
 /// All lanes, in the order of their numbers.
-pub const LANES: [Lane; 9] = [
-    Lane::Log,
-    Lane::Spare,
-    Lane::Flush,
-    Lane::Snapshot,
-    Lane::Apply,
-    Lane::Read,
-    Lane::Scrub,
-    Lane::Load,
-    Lane::Entries,
-];
+pub const LANES: [Lane; 8] =
+    [Lane::Log, Lane::Spare, Lane::Flush, Lane::Snapshot, Lane::Apply, Lane::Read, Lane::Scrub, Lane::Entries];
 
 impl Lane {
     /// Whether payments don't wait for this lane. One waits for a flush only if the next is due before it has ended, and by then the node
     /// has nothing else to do.
     fn can_wait(self) -> bool {
-        matches!(self, Lane::Spare | Lane::Flush | Lane::Snapshot | Lane::Scrub | Lane::Load)
+        matches!(self, Lane::Spare | Lane::Flush | Lane::Snapshot | Lane::Scrub)
     }
 }
 

@@ -44,7 +44,7 @@ impl StateReader {
         while !slots.is_empty() && found.len() < limit {
             let candidates = self.next_indexed(RecordKind::Account, filter, &mut slots).await?;
             {
-                let state = self.loaded_state();
+                let state = self.shared.read();
                 let candidates = candidates.into_iter().map(|slot| Slot(slot as u32));
                 let matching = candidates.filter(|slot| filter.matches_account(&state.books.account_at(*slot)));
                 found.extend(matching.take(limit - found.len()));
@@ -63,7 +63,7 @@ impl StateReader {
     ) -> Result<Vec<u64>, StoreError> {
         let (is_reversed, range) = (filter.is_reversed(), within.clone());
         let (key, mut values, flushed) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let key = state.flushed.hash_key.reference_key(kind, filter.ledger, &filter.reference);
             let recent = state.books.recent_references(key, range.clone());
             let recent: Vec<u64> = match is_reversed {

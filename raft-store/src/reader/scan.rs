@@ -43,7 +43,7 @@ pub enum MissingStart {
 impl StateReader {
     pub async fn query_transfers(&self, filter: QueryFilter) -> Result<Read<Page<Transfer>>, StoreError> {
         let (at, end) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             (state.point(), state.books.head().next_event)
         };
         let (min, max) = (filter.timestamp_min, filter.timestamp_max);
@@ -77,7 +77,7 @@ impl StateReader {
             },
         };
         let (at, end) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             (state.point(), state.books.head().next_event)
         };
         let Some(start) = start else { return Ok(Read { at, value: Err(MissingStart::Transfer) }) };
@@ -92,7 +92,7 @@ impl StateReader {
         };
         let limit = filter.limit as usize;
         let scan = self.run_scan(first, last, Order::ByChains, limit, matches).await?;
-        let mut events = with_accounts(&self.loaded_state(), &scan.items, self.page_text_bytes_max);
+        let mut events = with_accounts(&self.shared.read(), &scan.items, self.page_text_bytes_max);
         events.truncate(page_length(&events, limit));
         let cut_at = scan.items.get(events.len()).map(|left_out| left_out.number);
         let next = cut_at.unwrap_or(scan.first);
@@ -122,7 +122,7 @@ impl StateReader {
     async fn cursor_before(&self, next: EventNumber) -> Result<Cursor, StoreError> {
         let Some(number) = next.0.checked_sub(1) else { return Ok(Cursor::START) };
         let flushed = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             if let Some(event) = state.books.recent_event(EventNumber(number)) {
                 return Ok(Cursor { number, timestamp: event.timestamp });
             }
@@ -160,7 +160,7 @@ impl StateReader {
             Scan { first, end, order, limit, examined: 0, items: Vec::new(), last_timestamp: 0, open_chain: None };
         while !scan.is_done() {
             let flushed = {
-                let state = self.loaded_state();
+                let state = self.shared.read();
                 if scan.next() >= state.books.recent_first() {
                     scan.step_in_memory(&state, &matches);
                     None
@@ -192,7 +192,7 @@ impl StateReader {
     /// The first event at or after a log time, below `end`.
     async fn first_event_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
         let flushed = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let first = state.books.recent_first();
             if first < end && event_in_memory(&state, first).timestamp < timestamp {
                 return Ok(first_where(first, end, |number| event_in_memory(&state, number).timestamp >= timestamp));
@@ -206,7 +206,7 @@ impl StateReader {
     /// transfer's own timestamp may be earlier or later than that of its event.
     async fn first_transfer_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
         let flushed = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             if state.flushed.header.head.last_transfer_timestamp < timestamp {
                 return Ok(first_recent_transfer_at(&state, timestamp, end));
             }
@@ -218,7 +218,7 @@ impl StateReader {
     /// The number behind the last transfer below `end`.
     async fn end_of_transfers(&self, end: EventNumber) -> Result<EventNumber, StoreError> {
         let (flushed, end) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let first = state.books.recent_first();
             if let Some(last) = (first.0..end.0).rfind(|number| recent_transfer(&state, *number).is_some()) {
                 return Ok(EventNumber(last + 1));

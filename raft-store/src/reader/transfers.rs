@@ -54,7 +54,7 @@ impl StateReader {
     pub async fn lookup_refusals(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Refusal>>, StoreError> {
         // Before the ids are looked up, so that what is created in between is seen to be.
         let noted: Vec<_> = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let chain = |id| if ids.len() == 1 { state.refusals.chain(id) } else { Vec::new() };
             ids.iter().map(|id| state.refusals.get(*id).map(|noted| Refusal { chain: chain(*id), ..noted })).collect()
         };
@@ -71,7 +71,7 @@ impl StateReader {
     pub(super) async fn find_ids(&self, ids: &[TransferId]) -> Result<Read<BTreeMap<TransferId, FoundId>>, StoreError> {
         let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
         let (at, flushed) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             for id in ids.iter().copied() {
                 match state.books.recent_id(id) {
                     Some(IdState::Event(number)) => {
@@ -131,7 +131,7 @@ impl StateReader {
     /// The sum of an original's refunds, and the newest of them.
     async fn refunds_of(&self, original: EventNumber) -> Result<Read<(Amount, Vec<Transfer>)>, StoreError> {
         let (at, mut refunds, flushed) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let recent = state.books.recent_refunds(original).take(REFUNDS_LISTED_MAX);
             (state.point(), Vec::from_iter(recent), state.flushed.clone())
         };
@@ -150,9 +150,9 @@ impl StateReader {
         pending: EventNumber,
         debit: AccountId,
     ) -> Result<Read<Option<PendingOutcome>>, StoreError> {
-        let debit = self.loaded_state().books.slot(debit).expect("a transfer's accounts exist");
+        let debit = self.shared.read().books.slot(debit).expect("a transfer's accounts exist");
         let (at, recent, walk, mut flushed) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             (state.point(), state.books.recent_pending_state(pending), Walk::new(&state, debit), state.flushed.clone())
         };
         let by_transfer = matches!(recent, Some(PendingState::Posted | PendingState::Voided));
@@ -187,7 +187,7 @@ impl StateReader {
     ) -> Result<Read<Page<T>>, StoreError> {
         let limit = filter.limit as usize;
         let (at, slot, walk) = {
-            let state = self.loaded_state();
+            let state = self.shared.read();
             let account = state
                 .books
                 .slot(filter.account_id)
@@ -249,7 +249,7 @@ impl StateReader {
     ) -> (EventNumber, Arc<FlushedState>) {
         loop {
             {
-                let state = self.loaded_state();
+                let state = self.shared.read();
                 walk.step(&state, &mut visit);
                 if walk.next.is_none() {
                     return (state.books.history_first().min(walk.visited_from), state.flushed.clone());

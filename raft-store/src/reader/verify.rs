@@ -35,7 +35,6 @@ impl StateReader {
     /// The accounts are read between two entries, which delays the later one by 20 to 30 ns per account. The journal is read concurrently,
     /// by one thread for all verifications.
     pub async fn verify(&self, at_index: Option<u64>) -> Result<Option<VerifyReport>, StoreError> {
-        self.loaded().await;
         let asked = self.shared.write().recount_input_at(at_index);
         let Ok(input) = asked.await else {
             return Ok(None);

@@ -67,8 +67,7 @@ impl Snapshots {
         let number = self.state_number() + 1;
         let dir = directory.make_state(number)?;
         self.link_files(snapshot, &dir)?;
-        let (flusher, flushed) = open_flushed(directory, number, filter_bytes, None)?;
-        let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
+        let (state, flusher) = open_state(directory, number, filter_bytes, None)?;
         check_is_described(&state, snapshot.description(), &dir)?;
         // Kept before the switch: then the log is purged up to the state, and a follower that lacks that part needs the snapshot. If a crash comes
         // between the two, the kept one is ahead of the state and the next start removes it.
@@ -141,13 +140,15 @@ pub(crate) fn try_open(directory: &GroupDirectory, dir: &Path, manifest: &Manife
     check_is_described(&ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed), manifest, dir)
 }
 
-/// Opens the state in a directory, without its accounts. Blocks on the disk.
-pub(crate) fn open_flushed(
+/// Opens the state in a directory and loads its accounts. Blocks on the disk.
+pub(crate) fn open_state(
     directory: &GroupDirectory,
     number: u64,
     filter_bytes: usize,
     new_key: Option<HashKey>,
-) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
+) -> Result<(ReplicaState, Flusher), StoreError> {
     let engine = directory.engines.open(&directory.state(number))?;
-    Flusher::new(FlushedState::open(engine, new_key)?, filter_bytes)
+    let (flusher, flushed) = Flusher::new(FlushedState::open(engine, new_key)?, filter_bytes)?;
+    let state = ReplicaState::new(flushed.restore_books()?, flushed.control()?, flushed);
+    Ok((state, flusher))
 }

@@ -252,7 +252,6 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
             log_cache_bytes: Some(tuning.cache_bytes),
             filter_bytes: None,
             block_cache_bytes: None,
-            background_load_accounts_min: if tuning.loads_in_background { 0 } else { u32::MAX },
             disk_free_bytes_min: None,
         },
         logging: Logging::default(),

@@ -16,11 +16,7 @@ impl Invariant for VersionOnlyRises {
         "version_only_rises"
     }
 
-    fn check(&mut self, now @ Observation { node, status, .. }: &Observation) -> Option<String> {
-        // It knows the version of an entry that it has yet to apply again.
-        if now.is_loading() {
-            return None;
-        }
+    fn check(&mut self, Observation { node, status, .. }: &Observation) -> Option<String> {
         let (version, applied) = (status.cluster_version, status.applied_index);
         let (first, last) = self.seen.entry(version).or_insert((applied, applied));
         (*first, *last) = (applied.min(*first), applied.max(*last));

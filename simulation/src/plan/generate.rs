@@ -24,7 +24,6 @@ impl Plan {
             deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
             latency_ms: *rng.pick(&[1, 2, 5]),
             wallets: *rng.pick(&[3, 12, 60]),
-            loads_in_background: Rng::new(seed, "loading").percent(40),
             accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
             page_text_bytes_max: None,
         };

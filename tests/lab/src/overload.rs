@@ -362,7 +362,6 @@ impl Experiment<'_> {
             read,
             ids: load::Ids::Time,
             node: Vec::new(),
-            packed: false,
             ack_log: None,
             ledger: 700,
             seed: 1,

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use jangbu_proto::cluster::v1::{ReadSnapshotReply, ReadSnapshotRequest};
 use jangbu_raft_store::manifest::FileInfo;
+use jangbu_transport::RateLimiter;
 use tokio::{
     sync::mpsc,
-    time::{sleep, sleep_until, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -132,18 +133,21 @@ impl SnapshotReader {
 /// Limits how fast a node is read.
 pub struct RateLimit {
     bytes_per_second: f64,
-    due: tokio::time::Instant,
+    limiter: RateLimiter,
 }
 
 impl RateLimit {
     pub fn new(mib_per_second: u32) -> RateLimit {
-        RateLimit { bytes_per_second: f64::from(mib_per_second) * f64::from(1 << 20), due: tokio::time::Instant::now() }
+        RateLimit { bytes_per_second: f64::from(mib_per_second) * f64::from(1 << 20), limiter: RateLimiter::default() }
     }
 
     /// Waits until the limit allows for these bytes. Unused capacity isn't saved up.
     pub async fn spend(&mut self, bytes: usize) {
         let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
-        self.due = self.due.max(tokio::time::Instant::now()) + cost;
-        sleep_until(self.due).await;
+        let now = Instant::now();
+        self.limiter.charge(now, cost);
+        if let Err(delay) = self.limiter.check(now, Duration::ZERO) {
+            sleep(delay).await;
+        }
     }
 }

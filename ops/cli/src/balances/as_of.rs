@@ -16,9 +16,8 @@
 //!
 //! Not here: pending amounts; sums over accounts (`trial_balance.rs`).
 
-use std::time::Duration;
-
-use jangbu_client::{ChangeEvent, Client, Consistency};
+use futures_util::TryStreamExt as _;
+use jangbu_client::{ChangeEvent, Client, Consistency, Read};
 use jangbu_ledger::{
     Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, EventKind, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX,
 };
@@ -26,7 +25,6 @@ use jangbu_ledger::{
 use crate::{
     clock,
     error::{Failure, Kind},
-    retry::retry,
     text,
 };
 
@@ -65,20 +63,19 @@ impl From<&Account> for PostedAccount {
 impl BalancesAsOf {
     /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the last log entry); blocks on a quorum.
     ///
-    /// Retries each call for `patience`, and passes a line to `progress` for each page. Refuses a time that isn't past, or that is
-    /// before the first account: it is probably mistyped.
+    /// Passes a line to `progress` for each page. Refuses a time that isn't past, or that is before the first account:
+    /// such a time is probably mistyped.
     pub async fn read(
         client: &Client,
         at: Option<u64>,
         ledger: u32,
-        patience: Duration,
         progress: impl Fn(String),
     ) -> Result<BalancesAsOf, Failure> {
         let client = client.with_consistency(Consistency::Linearizable);
         let filter = QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
-        let latest = retry(patience, || client.query_accounts(&filter)).await?.value.first().map(|it| it.timestamp);
+        let latest = client.query_accounts(&filter).await?.value.first().map(|it| it.timestamp);
         let filter = QueryFilter { timestamp_max: at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX)), ..filter };
-        let newest = retry(patience, || client.query_accounts(&filter)).await?;
+        let newest = client.query_accounts(&filter).await?;
         let log_time = newest.at.timestamp;
         let mut balances =
             BalancesAsOf { at: at.unwrap_or(log_time), log_time, is_closed: false, accounts: Vec::new() };
@@ -96,35 +93,34 @@ impl BalancesAsOf {
         let has_later_account = latest > Some(balances.at);
 
         let (timestamp_max, limit) = (newest.timestamp, EVENTS_MAX as u32);
-        let mut filter = QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() };
+        let mut pages = client.account_pages(QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() });
         let mut end = log_time;
-        while filter.timestamp_min <= timestamp_max {
-            let page = retry(patience, || client.query_accounts(&filter)).await?;
+        while let Some(page) = pages.try_next().await? {
             balances.accounts.extend(page.value.iter().map(PostedAccount::from));
             end = end.max(page.at.timestamp);
-            filter.timestamp_min = page.value.last().map_or(timestamp_max, |last| last.timestamp) + 1;
             progress(format!("reading accounts: {}", text::grouped(balances.accounts.len() as u64)));
         }
 
         // An imported transfer's timestamp precedes the last event of its request, but may follow its own event.
         let start = balances.at.min(log_time).saturating_sub(EVENTS_MAX as u64);
-        let mut cursor = Cursor::START;
-        loop {
-            let percent = u128::from(cursor.timestamp.saturating_sub(start)) * 100 / u128::from(end - start + 1);
-            progress(format!(
-                "reading change events: {percent}% of the time since {}",
-                text::timestamp_text(balances.at)
-            ));
-            let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(cursor) };
-            let page = retry(patience, || client.get_change_events(&filter)).await?.value;
+        let since = text::timestamp_text(balances.at);
+        let progress_line = |reached: u64| {
+            let percent = u128::from(reached.saturating_sub(start)) * 100 / u128::from(end - start + 1);
+            format!("reading change events: {percent}% of the time since {since}")
+        };
+        progress(progress_line(start));
+        let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(Cursor::START) };
+        let mut pages = client.change_event_pages(filter);
+        while let Some(Read { value: page, .. }) = pages.try_next().await? {
             page.events.iter().try_for_each(|event| balances.rewind(event))?;
             let is_later = |event: &ChangeEvent| event.timestamp <= log_time && event.transfer.timestamp > balances.at;
             balances.is_closed |= has_later_account && page.events.iter().any(is_later);
-            cursor = page.cursor;
-            if !page.has_more || cursor.timestamp >= end {
-                return Ok(balances);
+            if page.cursor.timestamp >= end {
+                break;
             }
+            progress(progress_line(page.cursor.timestamp));
         }
+        Ok(balances)
     }
 
     /// Takes a posting out of its accounts if it is after the cut. Fails if the event shows that `at` wasn't past.

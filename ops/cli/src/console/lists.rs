@@ -27,7 +27,7 @@ use crate::{
 const LISTED_MAX: u32 = 100;
 
 /// For how long a read of the trial balance is retried: enough for a failover.
-const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What has a reference, newest first in each ledger.
 #[derive(Default, Serialize)]
@@ -113,7 +113,8 @@ struct TotalsView {
 
 /// The trial balance of a ledger (0: of all) as of a time (`None`: now); blocks on a quorum. The caller limits its time.
 pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Result<TrialBalanceView, Failure> {
-    let balances = BalancesAsOf::read(client, at, ledger, PATIENCE, drop::<String>).await?;
+    let client = client.with_retry_timeout(RETRY_TIMEOUT);
+    let balances = BalancesAsOf::read(&client, at, ledger, drop::<String>).await?;
     let trial = TrialBalance::of(&balances.accounts);
     let view = |ledger: u32, code: u16, totals: &Totals| TotalsView {
         ledger,

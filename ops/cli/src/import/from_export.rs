@@ -16,11 +16,7 @@
 //!
 //! Not here: the files (`archive/src/export`), what an import can't keep (docs/operating/import-export.md).
 
-use std::{
-    collections::BTreeSet,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, path::Path, time::Instant};
 
 use jangbu_archive::export::{
     columns::{Expiry, Record},
@@ -42,16 +38,13 @@ use super::{
 use crate::{
     error::{Failure, Kind},
     output::{self, Output},
-    progress,
-    retry::retry,
-    text,
+    progress, text,
 };
 
 pub struct Options<'a> {
     pub directory: &'a Path,
     /// Events per request.
     pub batch: usize,
-    pub patience: Duration,
 }
 
 #[derive(Debug, Serialize)]
@@ -104,7 +97,7 @@ pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output)
     if let Some(client) = client {
         let import = Import { options, client, manifest: &manifest, closed_later: &closed_later };
         import.check_empty().await?;
-        controls.check_role(client, options.patience).await?;
+        controls.check_role(client).await?;
         let accounts = import.accounts().await?;
         let transfers = import.transfers().await?;
         (report.accounts_created, report.accounts_already_there) = (accounts.created, accounts.exists);
@@ -228,7 +221,7 @@ impl Import<'_> {
     /// The cluster must be empty, or contain the first account of this export.
     async fn check_empty(&self) -> Result<(), Failure> {
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
-        let first = retry(self.options.patience, || self.client.query_accounts(&filter)).await?.value;
+        let first = self.client.query_accounts(&filter).await?.value;
         let Some(there) = first.first() else { return Ok(()) };
         let ours = self.rows::<Account>()?.next().transpose()?;
         if ours.is_some_and(|account| account.id == there.id && account.timestamp == there.timestamp) {
@@ -249,7 +242,7 @@ impl Import<'_> {
         let bar = progress::bar("accounts", self.manifest.sums.accounts_count);
         record_progress(&bar);
         let filter = newest_record();
-        let newest = retry(self.options.patience, || self.client.query_accounts(&filter)).await?.value;
+        let newest = self.client.query_accounts(&filter).await?.value;
         let mut counts = Counts::after(newest.first().map(|account| account.timestamp));
         let is_linked = |account: &Account| account.flags.contains(AccountFlags::LINKED);
         // One that is closed was closed by its transfer, in an interrupted import. `compare` checks all fields of every account.
@@ -260,7 +253,7 @@ impl Import<'_> {
         let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(&account)));
         let mut requests = Requests::new(rows, self.options.batch);
         while let Some(accounts) = requests.next(is_linked)? {
-            let created = retry(self.options.patience, || self.client.create_accounts(&accounts)).await?;
+            let created = self.client.create_accounts(&accounts).await?;
             for (account, result) in accounts.iter().zip(&created.results) {
                 match result.status {
                     status if status == CreateAccountStatus::Created || exists(account, status) => {
@@ -283,13 +276,13 @@ impl Import<'_> {
         let sums = &self.manifest.sums;
         let bar = progress::bar("transfers", sums.transfers_count + sums.expiries_count);
         let filter = newest_record();
-        let newest = retry(self.options.patience, || self.client.query_transfers(&filter)).await?.value.items;
+        let newest = self.client.query_transfers(&filter).await?.value.items;
         let mut counts = Counts::after(newest.first().map(|transfer| transfer.timestamp));
         let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
         let mut requests =
             Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
         while let Some(transfers) = requests.next(is_linked)? {
-            let target = Target { client: self.client, patience: self.options.patience };
+            let target = Target { client: self.client };
             for (transfer, result) in transfers.iter().zip(create_transfers(target, &transfers).await?) {
                 match result.status {
                     CreateTransferStatus::Created | CreateTransferStatus::Exists => counts.add(transfer.timestamp),
@@ -313,7 +306,7 @@ impl Import<'_> {
         while let Some(rows) = requests.next(|_| false)? {
             let ids: Vec<AccountId> = rows.iter().map(|account| account.id).collect();
             // In the order of the ids; missing ones are left out.
-            let found = retry(self.options.patience, || self.client.lookup_accounts(&ids)).await?.value;
+            let found = self.client.lookup_accounts(&ids).await?.value;
             let mut found = found.iter().peekable();
             for row in &rows {
                 let account = found.next_if(|account| account.id == row.id).cloned().unwrap_or_default();

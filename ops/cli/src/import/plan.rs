@@ -16,7 +16,6 @@ use std::{
     collections::{HashMap, HashSet, VecDeque, hash_map::Entry},
     io,
     ops::Range,
-    time::Duration,
 };
 
 use jangbu_archive::import::extract::{Extract, Origin, Problem, ProblemKind, Record, TransferRow, posted, text_id};
@@ -34,7 +33,6 @@ use super::{
 use crate::{
     clock,
     error::{Failure, Kind},
-    retry::retry,
     text,
 };
 
@@ -44,11 +42,11 @@ const SECOND: u64 = 1_000_000_000;
 /// transaction, and its place in the order the end.
 pub const DATES_SLACK: u64 = 60 * SECOND;
 
-/// A cluster, and how long to wait while it is unavailable.
+/// The cluster that rows are copied to, or compared with.
 #[derive(Clone, Copy)]
 pub struct Target<'a> {
+    /// The client should have a retry timeout, so that a failover doesn't end the command.
     pub client: &'a Client,
-    pub patience: Duration,
 }
 
 impl Target<'_> {
@@ -56,7 +54,7 @@ impl Target<'_> {
     pub async fn accounts(self, ids: impl Iterator<Item = AccountId>) -> Result<HashMap<AccountId, Account>, Failure> {
         let (ids, mut found): (Vec<AccountId>, _) = (ids.collect(), HashMap::new());
         for ids in ids.chunks(EVENTS_MAX) {
-            let accounts = retry(self.patience, || self.client.lookup_accounts(ids)).await?.value;
+            let accounts = self.client.lookup_accounts(ids).await?.value;
             found.extend(accounts.into_iter().map(|account| (account.id, account)));
         }
         Ok(found)
@@ -86,7 +84,7 @@ impl Target<'_> {
         for start in (0..extract.len()).step_by(EVENTS_MAX) {
             let rows = read(extract, start..extract.len().min(start + EVENTS_MAX))?;
             let ids: Vec<TransferId> = rows.iter().map(|row| row.transfer.id).collect();
-            for found in retry(self.patience, || self.client.lookup_transfers(&ids)).await?.value {
+            for found in self.client.lookup_transfers(&ids).await?.value {
                 let accounts = [found.debit_account_id, found.credit_account_id];
                 subtract(&mut other_posted, accounts, posted(&found));
                 if found.flags.contains(TransferFlags::PENDING) {
@@ -105,7 +103,7 @@ impl Target<'_> {
     /// Whether the credential is granted all ledgers. Blocks on a quorum.
     pub async fn sees_all_ledgers(self) -> Result<bool, Failure> {
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
-        match retry(self.patience, || self.client.query_accounts(&filter)).await {
+        match self.client.query_accounts(&filter).await.map_err(Failure::from) {
             Err(failure) if failure.kind == Kind::Denied => Ok(false),
             read => read.map(|_| true),
         }
@@ -285,7 +283,7 @@ impl Plan {
         };
         originals.retain(|id| !extract.find(*id).is_some_and(is_new));
         for id in originals {
-            if let Some(found) = retry(target.patience, || target.client.get_transfer(id)).await?.value {
+            if let Some(found) = target.client.get_transfer(id).await?.value {
                 let state = found.outcome.map(|outcome| outcome.state);
                 self.rehearsal
                     .originals
@@ -542,14 +540,14 @@ pub const NO_DATES: &str = "timestamps are ordered over the whole cluster: use a
 
 /// The latest account and transfer of the cluster; of the source's ledgers, if the credential isn't granted all.
 async fn latest_records(extract: &Extract, target: Target<'_>) -> Result<(Option<Account>, Option<Transfer>), Failure> {
-    let Target { client, patience } = target;
+    let Target { client } = target;
     let latest = |ledger| QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
     let ledgers = if target.sees_all_ledgers().await? { [0].into() } else { super::ledgers(extract) };
     let (mut accounts, mut transfers) = (Vec::new(), Vec::new());
     for filter in ledgers.into_iter().map(latest) {
-        accounts.extend(retry(patience, || client.query_accounts(&filter)).await?.value);
+        accounts.extend(client.query_accounts(&filter).await?.value);
         // One page: a transfer beyond it is older than many of other ledgers, and those decide whether dates can be kept.
-        transfers.extend(retry(patience, || client.query_transfers(&filter)).await?.value.items);
+        transfers.extend(client.query_transfers(&filter).await?.value.items);
     }
     Ok((accounts.into_iter().max_by_key(|it| it.timestamp), transfers.into_iter().max_by_key(|it| it.timestamp)))
 }
@@ -559,13 +557,13 @@ async fn used_ids(
     rows: &[TransferRow],
     target: Option<Target<'_>>,
 ) -> Result<HashMap<TransferId, Option<Transfer>>, Failure> {
-    let Some(Target { client, patience }) = target else { return Ok(HashMap::new()) };
+    let Some(Target { client }) = target else { return Ok(HashMap::new()) };
     let mut ids: Vec<TransferId> = rows.iter().map(|row| row.transfer.id).collect();
-    let found = retry(patience, || client.lookup_transfers(&ids)).await?.value;
+    let found = client.lookup_transfers(&ids).await?.value;
     let mut used: HashMap<_, _> = found.into_iter().map(|transfer| (transfer.id, Some(transfer))).collect();
     ids.retain(|id| !used.contains_key(id));
     if !ids.is_empty() {
-        let refusals = retry(patience, || client.lookup_refusals(&ids)).await?.value;
+        let refusals = client.lookup_refusals(&ids).await?.value;
         let burnt = refusals.iter().filter(|it| it.status.is_transient() || it.status == Status::IdAlreadyFailed);
         used.extend(burnt.map(|refusal| (refusal.transfer.id, None)));
     }

@@ -13,9 +13,7 @@ use super::{
 };
 use crate::{
     error::{Failure, Kind},
-    output,
-    retry::retry,
-    text,
+    output, text,
 };
 
 #[derive(Debug, Serialize)]
@@ -95,7 +93,7 @@ impl Report {
         for (id, recorded) in recorded(extract) {
             let mut sums = accounts.get(&id).map(Sums::of).unwrap_or_default();
             if sums.balance() != Some(recorded) && at != 0 {
-                let then = retry(target.patience, || target.client.get_balance_at(id, at)).await?.value;
+                let then = target.client.get_balance_at(id, at).await?.value;
                 sums = then
                     .map(|it| Sums { debits: it.debits_posted.0, credits: it.credits_posted.0 })
                     .unwrap_or_default();

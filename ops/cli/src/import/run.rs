@@ -1,14 +1,11 @@
 //! Creates the accounts and transfers of a plan, one request after the other.
 //!
 //! Invariants
-//! * Through a failover, the same request is retried with the same ids until it is answered or `patience` is over.
+//! * Through a failover, a request is retried with the same ids until it is answered or the retry timeout is over.
 //! * A chain of linked events is never split between requests.
 //! * Nothing is sent after a request with a refusal: what depends on the refused row would burn its id.
 
-use std::{
-    collections::HashSet,
-    time::{Duration, Instant},
-};
+use std::{collections::HashSet, time::Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget};
 use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
@@ -23,9 +20,7 @@ use super::plan::{NO_DATES, Plan, Target};
 use crate::{
     connection,
     error::{Failure, Kind},
-    interruption, progress,
-    retry::retry,
-    text,
+    interruption, progress, text,
 };
 
 /// What was created.
@@ -57,7 +52,7 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
         newest: plan.newest_there,
         ..Loaded::default()
     };
-    plan.controls.check_role(target.client, target.patience).await?;
+    plan.controls.check_role(target.client).await?;
     let mut timestamps = plan.timestamps(extract);
 
     let bar = bar_for("accounts", plan.accounts.len(), batch);
@@ -68,7 +63,7 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
     });
     let mut requests = Requests::new(accounts, batch);
     while let Some(accounts) = requests.next(|account| account.flags.contains(AccountFlags::LINKED))? {
-        let results = retry(target.patience, || target.client.create_accounts(&accounts)).await?.results;
+        let results = target.client.create_accounts(&accounts).await?.results;
         stop_at_limit(results.iter().map(|result| result.status.code()))?;
         for result in results {
             match result.status {
@@ -207,11 +202,11 @@ impl Controls {
     }
 
     /// Fails if the credential may not send them, so that an import doesn't stop halfway. Blocks on a quorum.
-    pub async fn check_role(&self, client: &Client, patience: Duration) -> Result<(), Failure> {
+    pub async fn check_role(&self, client: &Client) -> Result<(), Failure> {
         if self.is_empty() {
             return Ok(());
         }
-        match retry(patience, || client.create_transfers(std::slice::from_ref(&self.0))).await {
+        match client.create_transfers(std::slice::from_ref(&self.0)).await.map_err(Failure::from) {
             Err(failure) if failure.kind == Kind::Denied => {
                 let message = format!("nothing was imported: the files have freezes or limits; {}", failure.message);
                 Err(Failure::new(Kind::Denied, message).advise("use a credential with the roles writer and controller"))
@@ -226,7 +221,7 @@ pub async fn create_transfers(
     target: Target<'_>,
     transfers: &[Transfer],
 ) -> Result<Vec<CreateResult<CreateTransferStatus>>, Failure> {
-    let results = retry(target.patience, || target.client.create_transfers(transfers)).await?.results;
+    let results = target.client.create_transfers(transfers).await?.results;
     stop_at_limit(results.iter().map(|result| result.status.code()))?;
     Ok(results)
 }

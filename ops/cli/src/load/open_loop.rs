@@ -23,7 +23,7 @@ use super::{
     tally::{Outcome, Tally},
     workload::Workload,
 };
-use crate::{connection, credentials::SharedTransport, error::Failure, retry::retry};
+use crate::{connection, credentials::SharedTransport, error::Failure};
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct OpenLoop {
@@ -131,9 +131,10 @@ impl Load {
         let share = (1.0 - f64::from(arguments.read) / 1e6) * f64::from(arguments.two_phase) / 1e6 / 2.0;
         let count = (requests_count * share * f64::from(arguments.batch)).min(HOLDS_MAX) as usize / threads_count;
         let client = connection::client(&self.endpoints, arguments.cluster_id, PREPARATION_TIMEOUT, &self.transport)?;
+        let client = client.with_retry_timeout(PREPARATION_TIMEOUT);
         let holds = workload.holds(count, || arguments.ids.generate(|| id().0));
         for holds in holds.chunks(EVENTS_MAX) {
-            let created = retry(PREPARATION_TIMEOUT, || client.create_transfers(holds)).await?;
+            let created = client.create_transfers(holds).await?;
             self.run.record(workload, holds, &created.results);
         }
         Ok(())

@@ -21,7 +21,6 @@ pub struct Report {
     pub rate: Option<u32>,
     pub clients: u32,
     pub batch: u32,
-    pub packed: bool,
     /// From the first request to the end of the last, answered or not.
     pub seconds: f64,
     pub transfers_acknowledged: u64,
@@ -69,7 +68,6 @@ impl Report {
             rate: arguments.rate.map(|open| open.per_second),
             clients: arguments.clients,
             batch: arguments.batch,
-            packed: arguments.packed,
             seconds,
             transfers_acknowledged: run.acknowledged(),
             transfers_per_second: per_second(run.acknowledged(), seconds),

@@ -51,7 +51,8 @@ impl Arguments {
             report.warnings.extend(warnings_of_database(&source).await?);
         }
         let client = global.has_cluster()?.then(|| global.client()).transpose()?;
-        let target = client.as_ref().map(|client| Target { client, patience: global.timeout });
+        let client = client.map(|client| client.with_retry_timeout(global.timeout));
+        let target = client.as_ref().map(|client| Target { client });
         match plan.keep_dates(&extract, target).await {
             Err(failure) if failure.kind == Kind::Conflict => {
                 report.warnings.push(format!("{failure}; `run` needs --no-dates, or another cluster"));

@@ -33,7 +33,7 @@ use super::{
 use crate::{
     connection::{self, Global},
     error::{Failure, Kind},
-    import::{self, PATIENCE, plan::Target, report},
+    import::{self, RETRY_TIMEOUT, plan::Target, report},
     interruption,
     output::{self, Output},
     reconcile::{
@@ -100,8 +100,9 @@ impl Arguments {
             let drop = if self.finish { format!("{}\n{check}", fence::DROP) } else { String::new() };
             return output::line(&format!("BEGIN;\n{update}\n{}COMMIT;\n{drop}", statements.collect::<String>()));
         }
-        let (client, accepted) = (global.client()?, Accepted::read(self.accept.as_deref())?);
-        let target = Target { client: &client, patience: PATIENCE };
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        let accepted = Accepted::read(self.accept.as_deref())?;
+        let target = Target { client: &client };
         let mut has_seen_fence = false;
         let caught_up = persist(async || {
             let Some(mut back) = Back::start(&migration, target, &accepted, global.output).await? else {
@@ -222,8 +223,9 @@ impl<'a> Back<'a> {
             report::check(&extract.problems)?;
         }
         let (ledgers, highest) = (import::ledgers(&extract), reader.highest_position(None).await?);
-        let events =
-            target.client.follow(ChangeEventsFilter { limit: PAGE, ..source::events(&ledgers, position.cursor) });
+        // An outage is reported to the operator at once, and `persist` then starts again.
+        let client = target.client.with_retry_timeout(Duration::ZERO);
+        let events = client.follow(ChangeEventsFilter { limit: PAGE, ..source::events(&ledgers, position.cursor) });
         Ok(Some(Back {
             writer,
             target,

@@ -31,7 +31,7 @@ use super::{
 use crate::{
     connection::Global,
     error::{Failure, Kind},
-    import::{self, PATIENCE, compare::Sums, plan::Target},
+    import::{self, RETRY_TIMEOUT, compare::Sums, plan::Target},
     interruption, output,
     reconcile::{
         difference::Accepted,
@@ -108,8 +108,9 @@ impl Arguments {
             let rest = "-- The last rows are copied, all balances compared, and the ledger's cursor is stored in the state.\nCOMMIT;";
             return output::line(&format!("{prepare}\n{raise}\n{rest}"));
         }
-        let (client, accepted) = (global.client()?, Accepted::read(self.accept.as_deref())?);
-        let target = Target { client: &client, patience: PATIENCE };
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        let accepted = Accepted::read(self.accept.as_deref())?;
+        let target = Target { client: &client };
         // In this order: what is copied after the cursor is after the watermark.
         let watermark = follower.stored_watermark(target).await?;
         let reconciled = Reconciled { watermark, cursor: source::now(target).await?.0.cursor };

@@ -19,7 +19,6 @@ use crate::{
     error::{Failure, Kind},
     import::plan::Target,
     output,
-    retry::retry,
 };
 
 /// Without its `COMMIT`. Dropping a trigger locks out readers too, so it neither waits long nor keeps its locks long.
@@ -79,7 +78,7 @@ impl Position {
     /// Fails if this cluster lacks the fence's last event; a restored copy may have it. Blocks on a quorum.
     pub async fn require_in_history(self, target: Target<'_>) -> Result<(), Failure> {
         let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(self.cursor) };
-        match retry(target.patience, || target.client.get_change_events(&filter)).await {
+        match target.client.get_change_events(&filter).await.map_err(Failure::from) {
             Err(failure) if failure.kind == Kind::Conflict => Err(failure.advise(
                 "the source is fenced, and has rows that this cluster lacks. If it is the right cluster, stop all writers of both, \
                  run `DROP SCHEMA jangbu_migration CASCADE` in the source, then `jangbu migrate run` and `cutover` again",

@@ -38,16 +38,14 @@ use crate::{
     connection::{self, Global},
     error::{During as _, Failure, Kind},
     import::{
-        PATIENCE,
+        RETRY_TIMEOUT,
         plan::{OTHER_LEDGERS, Plan, Target},
         report,
         run::{self, Loaded},
     },
     interruption,
     output::{self, Output},
-    progress,
-    retry::retry,
-    text,
+    progress, text,
 };
 
 /// Keys of PostgreSQL's advisory locks: "jangbu" in ASCII, and a number.
@@ -103,9 +101,10 @@ struct Status {
 
 impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (migration, client) = (Migration::read(&self.config)?, global.client()?);
+        let migration = Migration::read(&self.config)?;
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let mut loader = Loader {
-            target: Target { client: &client, patience: PATIENCE },
+            target: Target { client: &client },
             keeps_dates: !self.no_dates,
             is_reconciled: false,
             first_load: Some(FirstLoad { allows_different: self.rescan, allows_extra: self.allow_extra }),
@@ -432,7 +431,9 @@ impl<'a> Follower<'a> {
         let stored = stored.filter(|stored| stored.source == self.source.source.fingerprint());
         let Some((Ok(cursor), watermark)) = stored.map(|it| (it.cursor.parse(), it.watermark)) else { return Ok(None) };
         let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(cursor) };
-        match target.client.get_change_events(&filter).await {
+        // This can be a command's first call to the cluster, which should report wrong endpoints soon.
+        let client = target.client.with_retry_timeout(Duration::ZERO);
+        match client.get_change_events(&filter).await {
             Err(ClientError::HistoryChanged { .. }) => Ok(None),
             read => read.map(|_| Some(watermark)).map_err(connection::failure),
         }
@@ -444,7 +445,7 @@ impl<'a> Follower<'a> {
         loaded: &Extract,
         target: Target<'_>,
     ) -> Result<(), Failure> {
-        let cursor = retry(target.patience, || target.client.latest_cursor()).await?.to_string();
+        let cursor = target.client.latest_cursor().await?.to_string();
         // A restored cluster may have begun to answer within the pass. Checked after the cursor, which shows any later loss.
         let lacking = Plan::of(loaded, Some(target)).await?;
         let has_older_rows = self.watermark.is_none() || self.stored_watermark(target).await?.is_some();

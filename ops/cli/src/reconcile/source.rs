@@ -17,8 +17,9 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::TryStreamExt as _;
 use jangbu_archive::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
-use jangbu_client::ChangeEvent;
+use jangbu_client::{ChangeEvent, Read};
 use jangbu_ledger::{Account, AccountFlags, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, Transfer};
 use serde::Serialize;
 use tokio::time::sleep;
@@ -36,9 +37,7 @@ use crate::{
         config::{Migration, Source},
         fence::Position,
     },
-    progress,
-    retry::retry,
-    text,
+    progress, text,
 };
 
 /// The default of `--wait`: a failover and a few polls.
@@ -97,7 +96,7 @@ pub async fn compare(
     let (mut left, mut progressed) = (usize::MAX, Instant::now());
     loop {
         let filter = events(&ledgers, cursor);
-        let page = retry(target.patience, || target.client.get_change_events(&filter)).await?.value;
+        let page = target.client.get_change_events(&filter).await?.value;
         page.events
             .iter()
             .filter(|it| ledgers.contains(&it.transfer.ledger))
@@ -163,7 +162,7 @@ pub async fn compare_since(
     for indexes in earlier.chunks(EVENTS_MAX) {
         let ids =
             indexes.iter().map(|index| Ok(extract.row(*index)?.transfer.id)).collect::<Result<Vec<_>, Failure>>()?;
-        let found = retry(target.patience, || target.client.lookup_transfers(&ids)).await?.value;
+        let found = target.client.lookup_transfers(&ids).await?.value;
         found.iter().filter(|it| ledgers.contains(&it.ledger)).try_for_each(|it| comparison.transfer(it, true))?;
     }
     comparison.add_missing_transfers()?;
@@ -179,22 +178,19 @@ pub async fn each_event(
     mut visit: impl FnMut(&ChangeEvent) -> Result<(), Failure>,
 ) -> Result<Position, Failure> {
     let position = now(target).await?.0;
+    let mut pages = target.client.change_event_pages(events(ledgers, cursor));
     while cursor.next_number() < position.cursor.next_number() {
-        let filter = events(ledgers, cursor);
-        let page = retry(target.patience, || target.client.get_change_events(&filter)).await?.value;
+        let Some(Read { value: page, .. }) = pages.try_next().await? else { break };
         page.events.iter().filter(|it| ledgers.contains(&it.transfer.ledger)).try_for_each(&mut visit)?;
         cursor = page.cursor;
-        if !page.has_more {
-            break;
-        }
     }
     Ok(position)
 }
 
 /// The ledger's position, and its log index. Blocks on a quorum.
 pub async fn now(target: Target<'_>) -> Result<(Position, u64), Failure> {
-    let cursor = retry(target.patience, || target.client.latest_cursor()).await?;
-    let at = retry(target.patience, || target.client.lookup_accounts(&[AccountId::ZERO])).await?.at;
+    let cursor = target.client.latest_cursor().await?;
+    let at = target.client.lookup_accounts(&[AccountId::ZERO]).await?.at;
     Ok((Position { cursor, log_time: at.timestamp }, at.log_index))
 }
 
@@ -229,14 +225,17 @@ pub async fn each_account(
     timestamps: RangeInclusive<u64>,
     mut visit: impl FnMut(Account),
 ) -> Result<(), Failure> {
+    // A node refuses an empty range.
+    if timestamps.is_empty() {
+        return Ok(());
+    }
     let (timestamp_min, timestamp_max) = timestamps.into_inner();
     for ledger in ledgers.iter().copied() {
-        let mut filter =
+        let filter =
             QueryFilter { ledger, timestamp_min, timestamp_max, limit: EVENTS_MAX as u32, ..QueryFilter::default() };
-        while filter.timestamp_min <= timestamp_max {
-            let page = retry(target.patience, || target.client.query_accounts(&filter)).await?.value;
-            filter.timestamp_min = page.last().map_or(timestamp_max, |last| last.timestamp) + 1;
-            page.into_iter().for_each(&mut visit);
+        let mut pages = target.client.account_pages(filter);
+        while let Some(page) = pages.try_next().await? {
+            page.value.into_iter().for_each(&mut visit);
         }
     }
     Ok(())

@@ -12,22 +12,20 @@
 use std::{fs::File, ops::Range, path::Path, time::Duration};
 
 use clap::Args;
+use futures_util::TryStreamExt as _;
 use jangbu_archive::import::{
     csv,
     extract::{Extract, NO_ROWS, Origin, posted, text_id},
 };
 use jangbu_client::Client;
-use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, TIMESTAMP_MAX, Transfer, TransferFlags};
+use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TIMESTAMP_MAX, Transfer, TransferFlags};
 use serde::Serialize;
 
 use super::difference::{Difference, IN_TRANSIT};
 use crate::{
     error::{Failure, Kind},
-    import::PATIENCE,
-    output,
-    query::{self, Window},
-    retry::retry,
-    text,
+    import::RETRY_TIMEOUT,
+    output, query, text,
 };
 
 const DAY_NS: u64 = 86_400 * 1_000_000_000;
@@ -247,23 +245,29 @@ async fn read(path: &Path, reading: csv::Reading) -> Result<Extract, Failure> {
 /// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it. Fails
 /// unless every sum of these fits an `i128`.
 async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<(i128, Vec<Transfer>), Failure> {
-    let ids = [account];
-    if retry(PATIENCE, || client.lookup_accounts(&ids)).await?.value.is_empty() {
+    let client = client.with_retry_timeout(RETRY_TIMEOUT);
+    if client.lookup_accounts(&[account]).await?.value.is_empty() {
         return Err(Failure::general(format!("there is no account {account}")));
     }
     // To a node, the timestamp 0 means "none".
     let reach = period.with_graces(2);
     let (since, until) = (reach.start.max(2), reach.end.min(TIMESTAMP_MAX) - 1);
-    let opening = retry(PATIENCE, || client.get_balance_at(account, since - 1)).await?.value;
+    let opening = client.get_balance_at(account, since - 1).await?.value;
     let (credits, debits) = opening.map_or((0, 0), |sums| (sums.credits_posted.0, sums.debits_posted.0));
     let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
-    let page = async |timestamp_min: u64, timestamp_max: u64, limit: u32| {
-        let filter =
-            AccountFilter { account_id: account, timestamp_min, timestamp_max, limit, flags, ..Default::default() };
-        Ok(retry(PATIENCE, || client.get_account_transfers(&filter)).await?.value)
+    let filter = AccountFilter {
+        account_id: account,
+        timestamp_min: since,
+        timestamp_max: until,
+        limit: EVENTS_MAX as u32,
+        flags,
+        ..AccountFilter::default()
     };
-    let window = Window { since, until: Some(until), limit: u64::MAX, reversed: false };
-    let transfers = window.collect(page).await?.items;
+    let mut transfers: Vec<Transfer> = Vec::new();
+    let mut pages = client.account_transfer_pages(filter);
+    while let Some(page) = pages.try_next().await? {
+        transfers.extend(page.value);
+    }
     if transfers.iter().map(posted).fold(credits.abs_diff(debits), u128::saturating_add) >= i128::MAX as u128 {
         let why =
             format!("the amounts of account {account} are too large to be compared: they add up to 2^127 or more");

@@ -9,10 +9,10 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_client::{Client, ClientError, Consistency, PackedStream, StreamConfig};
+use jangbu_client::{Client, Consistency, RetryTimer};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, CreateAccountStatus, CreateResult,
-    CreateTransferStatus, EVENTS_MAX, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus,
+    EVENTS_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_ops::{
     connection,
@@ -21,7 +21,6 @@ use jangbu_ops::{
         local_cluster::{LocalCluster, Node},
     },
     load::Ids,
-    retry::retry_every,
 };
 use jangbu_proto::convert;
 
@@ -85,18 +84,10 @@ impl System for Jangbu {
     fn open_accounts(&self, count: u64) -> BoxFuture<'_, Result<()>> {
         async move {
             let client = self.client(0)?;
-            let stream = client.stream(StreamConfig { deadline: TIMEOUT, ..StreamConfig::default() });
             let numbers: Vec<u64> = (0..count).collect();
-            let mut replies = std::collections::VecDeque::new();
             for numbers in numbers.chunks(EVENTS_MAX) {
                 let accounts: Vec<Account> = numbers.iter().map(|number| account(*number)).collect();
-                replies.push_back(stream.submit_accounts(&accounts).await.map_err(connection::failure)?);
-                if replies.len() >= 8 {
-                    opened(replies.pop_front().expect("eight are there")).await?;
-                }
-            }
-            for reply in replies {
-                opened(reply).await?;
+                create_accounts(&client, &accounts).await?;
             }
             Ok(())
         }
@@ -109,7 +100,7 @@ impl System for Jangbu {
             let leader = self.cluster.nodes.iter().position(|node| node.id == leader).unwrap_or_default();
             let clients_count = match row.access {
                 Access::ClientPerNode => PLACES.len(),
-                Access::OneClient | Access::Stream => 1,
+                Access::OneClient => 1,
                 Access::Unbatched | Access::Http => {
                     let mut nodes = self.cluster.nodes.clone();
                     nodes.rotate_left(leader);
@@ -128,8 +119,7 @@ impl System for Jangbu {
                 .collect::<Result<_>>()?;
             let caller = |number: usize| {
                 let place = number % clients_count;
-                let stream = (row.access == Access::Stream).then(|| clients[place].stream(StreamConfig::default()));
-                Box::new(JangbuCaller { client: clients[place].clone(), stream, place, ids: row.ids, held: Vec::new() })
+                Box::new(JangbuCaller { client: clients[place].clone(), place, ids: row.ids, held: Vec::new() })
                     as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
@@ -204,8 +194,8 @@ fn account(number: u64) -> Account {
     Account { id: account_id(number), ledger: LEDGER, code: CODE, ..Account::default() }
 }
 
-async fn opened(reply: jangbu_client::PendingReply) -> Result<()> {
-    let results = reply.await.map_err(connection::failure)?.results::<CreateAccountStatus>();
+async fn create_accounts(client: &Client, accounts: &[Account]) -> Result<()> {
+    let results = client.create_accounts(accounts).await.map_err(connection::failure)?.results;
     let refused = results
         .iter()
         .map(|result| result.status)
@@ -218,7 +208,6 @@ async fn opened(reply: jangbu_client::PendingReply) -> Result<()> {
 
 struct JangbuCaller {
     client: Client,
-    stream: Option<PackedStream>,
     place: usize,
     ids: Ids,
     /// The pending transfers of the last `Hold`.
@@ -244,16 +233,15 @@ impl JangbuCaller {
         payments.iter().map(transfer).collect()
     }
 
-    async fn attempt(&self, transfers: &[Transfer]) -> Result<Vec<CreateResult<CreateTransferStatus>>, ClientError> {
-        match &self.stream {
-            Some(stream) => Ok(stream.submit_transfers(transfers).await?.await?.results()),
-            None => Ok(self.client.create_transfers(transfers).await?.results),
-        }
-    }
-
     async fn create(&self, transfers: &[Transfer]) -> Result<()> {
-        let results =
-            retry_every(RETRY_PAUSE, TIMEOUT, || self.attempt(transfers)).await.map_err(connection::failure)?;
+        // The default pause would add to the measured time of a failover.
+        let mut timer = RetryTimer::start(TIMEOUT).with_pause(RETRY_PAUSE);
+        let results = loop {
+            match self.client.create_transfers(transfers).await {
+                Ok(created) => break created.results,
+                Err(error) => timer.wait_or_give_up(error).await.map_err(connection::failure)?,
+            }
+        };
         let refused = results
             .iter()
             .map(|result| result.status)

@@ -31,8 +31,6 @@ pub enum Access {
     ClientPerNode,
     /// The tasks of one program share one client, which prefers the leader.
     OneClient,
-    /// The same, and each caller pays over a stream of its own instead of with calls.
-    Stream,
     /// Without the library: each lookup is a gRPC call, on one connection per node.
     Unbatched,
     /// Without the library: each lookup is an HTTP/1.1 request, on one connection per caller.
@@ -93,7 +91,6 @@ const LOCAL: Work = Work::Lookup(Freshness::Local);
 /// history by id. The large workload is last, as its accounts remain.
 pub const ROWS: &[Row] = &[
     pay("1 caller", 1, 1, Mix::Uniform).quick(),
-    pay("1 caller, stream", 1, 1, Mix::Uniform).by(Access::Stream).quick(),
     pay("16 callers", 16, 1, Mix::Uniform).quick(),
     pay("16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient).quick(),
     pay("100 callers", 100, 1, Mix::Uniform).quick(),

@@ -235,7 +235,6 @@ async fn begin_load(
         read: 0,
         ids: Ids::Random,
         node: Vec::new(),
-        packed: false,
         ack_log: None,
         ledger: 700,
         seed: 1,

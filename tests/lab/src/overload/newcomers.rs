@@ -20,7 +20,6 @@ use jangbu_ops::{
     dev::local_cluster::LocalCluster,
     error::Failure,
     load::{open_loop::Sender as _, request::Request},
-    retry::retry,
 };
 use jangbu_transport::{
     CertificateFiles, ClientAuth, Io, Listener, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
@@ -94,7 +93,7 @@ impl Newcomers {
         let client = connection::client(&cluster.client_addresses(), None, TIMEOUT, &transport)?;
         let ids = [AccountId(id().0), AccountId(id().0)];
         let accounts = ids.map(|id| Account { id, ledger: LEDGER, code: 1, ..Account::default() });
-        retry(TIMEOUT, || client.create_accounts(&accounts)).await?;
+        client.with_retry_timeout(TIMEOUT).create_accounts(&accounts).await?;
 
         let node = &cluster.nodes[0];
         let (kind, port) = if crowd.is_http() {

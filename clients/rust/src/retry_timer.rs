@@ -1,0 +1,135 @@
+//! Decides whether a call that has failed is made again, until a retry timeout is over.
+//!
+//! A call gives up after a few attempts, which suits a caller for whom a person waits. A job such as an import must
+//! outlast an outage, so it repeats the whole call. Repeating a write is safe, because its ids stay the same.
+//!
+//! Invariants
+//! * After an unknown outcome, no error says that nothing was done: a later error says nothing about an earlier call.
+//!
+//! Not here: the attempts of one call, and the choice of their nodes (`retry`).
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::ClientError;
+
+/// The default pause before a call is repeated: long enough not to add load, and short compared with a failover.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The retry timeout of one call, and what the call's failures have shown so far.
+///
+/// Most callers only need [`Client::with_retry_timeout`](crate::Client::with_retry_timeout), which uses this timer. Use
+/// the timer directly to see each error, or to choose the pause.
+#[derive(Debug)]
+pub struct RetryTimer {
+    started_at: Instant,
+    timeout: Duration,
+    pause: Duration,
+    /// The ids of the write, once it has had an unknown outcome.
+    ids_in_doubt: Option<Vec<u128>>,
+}
+
+impl RetryTimer {
+    /// Starts the timer. Call this before the call is made for the first time.
+    pub fn start(timeout: Duration) -> Self {
+        Self { started_at: Instant::now(), timeout, pause: PAUSE, ids_in_doubt: None }
+    }
+
+    /// Sets the pause before the call is repeated. An overloaded node can ask for a longer pause.
+    pub fn with_pause(self, pause: Duration) -> Self {
+        Self { pause, ..self }
+    }
+
+    /// Waits until the call that has failed with `error` should be repeated.
+    ///
+    /// Returns the error to report instead, if `error` isn't transient or the timeout is over.
+    pub async fn wait_or_give_up(&mut self, error: ClientError) -> Result<(), ClientError> {
+        if !error.is_transient() || self.started_at.elapsed() >= self.timeout {
+            return Err(self.final_error(error));
+        }
+
+        let mut pause = self.pause;
+        match error {
+            ClientError::Overloaded { retry_after, .. } => pause = pause.max(retry_after),
+            ClientError::OutcomeUnknown { ids, .. } => self.ids_in_doubt = Some(ids),
+            _ => {}
+        }
+        sleep(pause).await;
+        Ok(())
+    }
+
+    /// Returns the last error, unless that error would hide an earlier unknown outcome.
+    fn final_error(&self, last: ClientError) -> ClientError {
+        match &self.ids_in_doubt {
+            Some(ids) if last.nothing_was_done() => {
+                let message = format!("of an earlier attempt; the last one: {last}");
+                ClientError::OutcomeUnknown { ids: ids.clone(), message }
+            }
+            _ => last,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+    use crate::{
+        Account, AccountId, Amount, Client, ClientConfig,
+        fake::{Act, Cluster, no_leader, payment, unknown},
+        reason,
+    };
+
+    const TIMEOUT: Duration = Duration::from_secs(10);
+
+    /// Returns a client whose calls have one attempt, so that each retry is due to the retry timeout.
+    fn retrying_client(cluster: &Cluster) -> Client {
+        let config = ClientConfig { attempts_max: 1, ..cluster.config() };
+        Client::connect(cluster.addresses(), config).unwrap().with_retry_timeout(TIMEOUT)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn reads_and_writes_outlast_an_outage_that_is_longer_than_their_deadline() {
+        let cluster = Cluster::start(1).await;
+        let client = retrying_client(&cluster).with_deadline(TIMEOUT / 10);
+        let accounts = [Account { id: AccountId(3), ledger: 1, code: 1, ..Account::default() }];
+        let transfers = [payment(1, 15)];
+        let ids = [AccountId(1)];
+
+        cluster.nodes[0].set_silent(true);
+        let end_outage = async {
+            sleep(TIMEOUT / 2).await;
+            cluster.nodes[0].set_silent(false);
+            Ok(())
+        };
+        tokio::try_join!(
+            client.create_accounts(&accounts),
+            client.create_transfers(&transfers),
+            client.lookup_accounts(&ids),
+            end_outage,
+        )
+        .unwrap();
+        assert_eq!(cluster.moved(), Amount(15));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_call_is_repeated_at_the_pace_that_the_node_asks_for_until_the_timeout_is_over() {
+        let cluster = Cluster::start(1).await;
+        cluster.nodes[0].script(vec![Act::Fail(reason::overloaded("full", TIMEOUT * 2 / 5)); 10]);
+        let outcome = retrying_client(&cluster).create_transfers(&[payment(1, 15)]).await;
+        assert!(matches!(outcome, Err(ClientError::Overloaded { .. })), "{outcome:?}");
+        assert_eq!(cluster.nodes[0].received().len(), 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unknown_outcome_is_not_hidden_by_later_errors() {
+        let cluster = Cluster::start(1).await;
+        let refusal = reason::status(Code::FailedPrecondition, reason::QUOTA_EXCEEDED, "full");
+        cluster.nodes[0].script([Act::DoAndFail(unknown()), Act::Fail(no_leader()), Act::Fail(refusal)]);
+        let outcome = retrying_client(&cluster).create_transfers(&[payment(1, 15)]).await;
+        assert!(matches!(&outcome, Err(ClientError::OutcomeUnknown { ids, .. }) if *ids == [1]), "{outcome:?}");
+        assert_eq!(cluster.nodes[0].received().len(), 3, "only transient errors are retried");
+    }
+}
