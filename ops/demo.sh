@@ -6,7 +6,7 @@
 #                               rows whose recorded balance doesn't agree
 #   ops/demo.sh --keep          leaves the cluster running and says what to type next
 #
-# Ends with 0 only if all of it was checked and is true. The story itself is `jangbu demo` (ops/cli/src/demo.rs).
+# Ends with 0 only if all of it was checked and is true. The story itself is `jangbu demo` (ops/cli/src/development/demo.rs).
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=ops/prepare.sh

@@ -71,7 +71,7 @@ suite_events() {
 
 suite_migration() {
     build_for --bins
-    stage "migration" retried ops/cli/tests/migrate/run.sh
+    stage "migration" retried ops/migrate/tests/run.sh
 }
 
 suite_web() {

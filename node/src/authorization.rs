@@ -33,6 +33,10 @@ use tokio::time::Instant;
 use crate::{
     credentials::{Credentials, VerifiedCredential},
     error::CallError,
+    limits::{
+        per_identity::IdentityKey,
+        tenant::{Scope, Tenant},
+    },
     operations::OPERATIONS,
 };
 
@@ -143,9 +147,18 @@ impl Authorization {
         self.ledgers().map_or(0, |ledgers| ledgers.first().copied().unwrap_or(u32::MAX))
     }
 
-    /// The ledger whose tenant limits apply to the caller; `None` if it was granted all ledgers.
-    pub fn tenant(&self) -> Option<u32> {
-        self.ledgers().map(|_| self.own_ledger())
+    /// Returns whether the caller is a tenant, and which one.
+    pub fn scope(&self) -> Scope {
+        match self.ledgers() {
+            Some(_) => Scope::Tenant(Tenant(self.own_ledger())),
+            None => Scope::AllLedgers,
+        }
+    }
+
+    /// Returns the key under which the limits per identity count this caller.
+    pub fn identity_key(&self) -> IdentityKey {
+        let address = if self.is_authenticated() { None } else { self.address() };
+        IdentityKey { name: self.name().to_owned(), address }
     }
 
     pub fn includes(&self, ledger: u32) -> bool {
@@ -406,7 +419,10 @@ mod tests {
 
     #[test]
     fn a_caller_without_ledgers_has_the_limits_of_a_tenant() {
-        assert_eq!(["all", "700", ""].map(|ledgers| granted(ledgers).tenant()), [None, Some(700), Some(u32::MAX)]);
+        assert_eq!(
+            ["all", "700", ""].map(|ledgers| granted(ledgers).scope()),
+            [Scope::AllLedgers, Scope::Tenant(Tenant(700)), Scope::Tenant(Tenant(u32::MAX))]
+        );
     }
 
     #[test]

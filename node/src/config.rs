@@ -302,7 +302,7 @@ pub struct Limits {
     /// Milliseconds a call may take at most. 1 to 3,600,000.
     pub deadline_ms_max: u64,
     /// Whether calls are refused when more arrive than can be answered in time. The limit follows what the node gets done
-    /// (`concurrency_limit.rs`), so there is nothing to tune. `false` is for experiments.
+    /// (`limits/concurrency.rs`), so there is nothing to tune. `false` is for experiments.
     pub overload_control: bool,
     /// Requests waiting or in flight at once. 1 to 1,000,000.
     pub requests_max: usize,

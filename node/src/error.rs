@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::Cursor;
-use jangbu_proto::{Malformed, cluster_id::ClusterId};
+use jangbu_proto::{Malformed, cluster_id::ClusterId, reason};
 use jangbu_raft_store::{LogId, StoreError};
 
 /// Why a call failed, by what the caller should do next.
@@ -103,6 +103,11 @@ impl CallError {
             Self::Internal { .. } => "Internal",
         }
     }
+}
+
+/// Returns the error for a call that arrives while the node stops.
+pub fn shutting_down() -> CallError {
+    CallError::unavailable(reason::SHUTTING_DOWN, "this node is stopping; use another")
 }
 
 impl From<StoreError> for CallError {

@@ -16,7 +16,7 @@ use openraft::{ServerState, async_runtime::WatchReceiver};
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
-    group::{Group, membership::lag_entries},
+    group::{Group, membership::lag_entries, read_index::STALENESS_MAX},
     metrics::{self, Readings},
     process::Process,
     process_stats::ProcessStats,
@@ -24,9 +24,6 @@ use crate::{
 };
 
 const LEADER: &str = "leader";
-
-/// How stale the state of a ready node may be: a few missed rounds, as after an election.
-pub const STALENESS_MAX: Duration = Duration::from_secs(2);
 
 /// How long [`Health::check`] may take: longer than an election on one machine or in a metropolis and than a read under
 /// overload, shorter than the timeouts of most load balancers.

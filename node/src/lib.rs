@@ -1,23 +1,23 @@
 //! The node process, `jangbud`: serves clients, takes part in Raft and keeps a replica of the ledger.
 //!
 //! ```text
-//! api ──► authorization ─► admission ─► group/write/batcher ─┬─► proposer ──► Raft ──► raft-store
+//! api ──► authorization ──► limits ───► group/write/batcher ─┬─► proposer ──► Raft ──► raft-store
 //!              │                                             └─► forwarder ──► the leader's peer port
 //!              └────────► group/read_index ────────────────────────────────► raft-store
 //! ```
 //!
 //! * `api`: gRPC for clients and operators. `peers`: RPC between nodes.
+//! * `service`: the client operations. `limits`: which calls are admitted.
 //! * `group`: one Raft group: writes, reads, leadership, membership, snapshots, expiry, administration.
 //!
 //! [`run`] is a node's whole life. It depends on an [`Environment`] alone, so the simulator runs the same code.
 //!
 //! Not here: the accounting rules (`ledger`), storage (`raft-store`), message formats (`proto`).
 
-pub mod admission;
 pub mod api;
 pub mod authorization;
+pub mod call;
 pub mod clock_skew;
-pub mod concurrency_limit;
 pub mod config;
 pub mod credentials;
 pub mod environment;
@@ -25,7 +25,7 @@ pub mod error;
 pub mod group;
 pub mod health;
 pub mod identity;
-pub mod identity_limit;
+pub mod limits;
 pub mod loading;
 pub mod log_time;
 pub mod metrics;
@@ -38,7 +38,6 @@ pub mod process;
 pub mod process_stats;
 pub mod service;
 pub mod systemd;
-pub mod tenant_reads;
 pub mod tls;
 pub mod traces;
 

@@ -196,15 +196,15 @@ impl Node {
 
     async fn drain(&self) {
         tracing::info!("stopping");
-        let Process { config, admission, clients, .. } = &*self.process;
+        let Process { config, write_capacity, clients, .. } = &*self.process;
         let deadline = Instant::now() + config.limits.drain_max();
         self.transfer_leadership(deadline).await;
         clients.stop.cancel();
-        admission.close();
+        write_capacity.close();
         // What other nodes have forwarded came by the peer port, and is answered before that one closes, too.
         let answered = async {
             clients.ended().await;
-            admission.emptied().await;
+            write_capacity.emptied().await;
             sleep(PEERS_NOTICE).await;
         };
         if timeout_at(deadline, answered).await.is_err() {
@@ -229,8 +229,8 @@ impl Node {
 
     /// Ends everything, in whatever state it is.
     async fn close(self) {
-        let Process { admission, clients, background, .. } = &*self.process;
-        admission.close();
+        let Process { write_capacity, clients, background, .. } = &*self.process;
+        write_capacity.close();
         clients.stop.cancel();
         background.stop.cancel();
         // A Raft core that hangs must not keep the process.

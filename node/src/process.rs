@@ -12,21 +12,21 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    admission::Admission,
     clock_skew::ClockSkew,
-    concurrency_limit::ConcurrencyLimit,
     config::NodeConfig,
     environment::Environment,
     error::NodeError,
     identity::Identity,
-    identity_limit::IdentityLimit,
+    limits::{
+        concurrency::ConcurrencyLimit, per_identity::IdentityLimit, tenant_reads::TenantReads,
+        write_capacity::WriteCapacity,
+    },
     metrics::Metrics,
     peers::{PeerNotice, Peers},
-    tenant_reads::TenantReads,
     tls::TlsIdentity,
 };
 
-/// Of one identity. Each reads again whenever entries were applied, and a consumer needs one.
+/// The most long polls of one identity. Each poll reads again whenever entries were applied, and a consumer needs one.
 const LONG_POLLS_MAX: usize = 16;
 
 pub struct Process {
@@ -35,10 +35,10 @@ pub struct Process {
     pub identity: Arc<Identity>,
     pub metrics: Arc<Metrics>,
     pub peers: Arc<Peers>,
-    pub admission: Arc<Admission>,
+    pub write_capacity: Arc<WriteCapacity>,
     pub concurrency: Arc<ConcurrencyLimit>,
     pub tenant_reads: Arc<TenantReads>,
-    /// Of both protocols together.
+    /// The limit on long polls, which gRPC and HTTP share.
     pub long_polls: Arc<IdentityLimit>,
     pub clock_skew: Arc<ClockSkew>,
     /// While true, this node reports that it isn't ready and transfers its leadership away.
@@ -68,7 +68,7 @@ impl Process {
         let peers = Peers::new(identity.clone(), timings, config.http2(), &environment, to_nodes, notices);
         Self {
             peers: Arc::new(peers),
-            admission: Arc::new(Admission::new(limits, environment.entropy.clone(), metrics.clone())),
+            write_capacity: Arc::new(WriteCapacity::new(limits, environment.entropy.clone(), metrics.clone())),
             concurrency: ConcurrencyLimit::new(latency_target, environment.entropy.clone(), metrics.clone()),
             tenant_reads: Arc::new(TenantReads::new(limits.reads_max, metrics.clone())),
             long_polls: Arc::new(IdentityLimit::new(LONG_POLLS_MAX, "long polls of this identity")),

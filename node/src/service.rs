@@ -1,7 +1,6 @@
 //! The client operations, whatever the protocol: authorize, admit, then write through the log or read the state.
 //!
-//! A protocol authenticates the caller, decodes the request and encodes the response (`api` does so for gRPC). What is
-//! admitted is a priority and a size, so a protocol that knows them can ask for the permit before it decodes a body.
+//! A protocol authenticates the caller, decodes the request and encodes the response (`api` does so for gRPC).
 //!
 //! Invariants
 //! * A caller changes nothing in a ledger that it wasn't granted, and sees its records as if they didn't exist.
@@ -10,7 +9,8 @@
 //! * Once a write is applied, its only error is "outcome unknown".
 //! * A read is answered only if its credential is still valid after the state was read.
 //!
-//! Not here: what a caller may do (`authorization.rs`), what the accounting rules refuse, which is in the replies.
+//! Not here: what a caller may do (`authorization.rs`), which calls are admitted (`limits.rs`), the accounting rules
+//! (`ledger`).
 
 mod change_events;
 mod event_status;
@@ -25,59 +25,38 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     Malformed,
-    batch::{BatchBuilder, Operation, ReplyView},
+    batch::{Operation, ReplyView},
     convert::{Consistency, PostedBalance, Refusal, TransferDetails},
-    identity::{Role, Roles},
     reason,
-    request::{PackedRequest, Priority},
+    request::PackedRequest,
 };
 use jangbu_raft_store::{Page, Read, StateReader, StoreError};
-use tokio::{
-    sync::OwnedSemaphorePermit,
-    time::{Instant, timeout_at},
-};
 use tokio_util::sync::CancellationToken;
 
 pub use self::{event_status::EventStatus, single_transfer::CreatedTransfer};
+pub use crate::call::CallContext;
 use crate::{
-    admission::Admission,
     authorization::Authorization,
     clock_skew::ClockSkew,
-    concurrency_limit::{ConcurrencyLimit, Demand, Permit},
     error::CallError,
     group::{
         Group,
-        quotas::QuotaCheck,
-        read_index::{ReadAt, ReadPermit, Reader, check_has_state},
+        read_index::{ReadAt, Reader},
         write::batcher::Batcher,
     },
-    identity_limit::IdentityLimit,
+    limits::admission::{Admission, QUERY_ITEMS, ReadCost, ReadSource},
     process::Process,
-    tenant_reads::{ALL_LEDGERS, TenantReads},
-    traces::TraceContext,
 };
 
-/// What a page of a query counts as, in records looked up: some ten rows, each read from the journal.
-pub const QUERY_ITEMS: usize = 16;
-
-/// Bloom filters fail to rule out some new ids: one in 1,000 for each run, and ten billion transfers have under 50. A tenant isn't charged for those.
-const EVENTS_PER_FREE_LOOKUP: usize = 16;
-
-/// So few ids share no pages of filters on disk, and cost about as much new as stored: a payment needn't wait to be told apart.
-const UNCHECKED_IDS_MAX: usize = 16;
-
+/// The operations that clients can call on one group.
 #[derive(Clone)]
 pub struct LedgerService {
     admission: Arc<Admission>,
-    concurrency: Arc<ConcurrencyLimit>,
-    tenant_reads: Arc<TenantReads>,
     batcher: Batcher,
-    quotas: Arc<QuotaCheck>,
     reader: Arc<Reader>,
     state: StateReader,
-    long_polls: Arc<IdentityLimit>,
     clock: Arc<ClockSkew>,
-    /// Ends long polls when the node stops.
+    /// This token is cancelled when the node stops, which ends the long polls.
     stop: CancellationToken,
 }
 
@@ -91,7 +70,7 @@ pub struct Created {
 }
 
 impl Created {
-    /// One per event, in the request's order.
+    /// Returns the outcome of each event, in the request's order.
     pub fn outcomes(&self) -> Vec<EventOutcome> {
         let status = |code| EventStatus::from_code(self.operation, code);
         self.reply
@@ -109,32 +88,19 @@ pub struct EventOutcome {
 }
 
 impl EventOutcome {
-    /// Whether the event stands in the ledger, by this request or an earlier one.
-    pub fn stands(&self) -> bool {
+    /// Returns whether the event's record exists in the ledger, created by this request or by an earlier one.
+    pub fn exists(&self) -> bool {
         self.status.is_created() || self.status.existed_already()
     }
-}
-
-/// On whose behalf a call is made, and when it must be answered.
-pub struct CallContext {
-    pub caller: Authorization,
-    pub deadline: Instant,
-    pub trace: TraceContext,
-    /// Whether it waits for a moment before it is refused for overload ([`ConcurrencyLimit::start_or_wait`]).
-    pub waits_for_capacity: bool,
 }
 
 impl LedgerService {
     pub fn new(process: &Process, group: &Group) -> Self {
         Self {
-            admission: process.admission.clone(),
-            concurrency: process.concurrency.clone(),
-            tenant_reads: process.tenant_reads.clone(),
+            admission: Arc::new(Admission::new(process, group)),
             batcher: group.batcher.clone(),
-            quotas: group.quotas.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
-            long_polls: process.long_polls.clone(),
             clock: process.clock_skew.clone(),
             stop: process.clients.stop.clone(),
         }
@@ -142,73 +108,60 @@ impl LedgerService {
 
     /// Refuses a write that would be refused whatever its priority, for protocols that can ask before they read a body.
     pub fn check_capacity(&self) -> Result<(), CallError> {
-        self.admission.admit(Priority::Finish, None, 0).map(drop)
+        self.admission.check_write_capacity()
     }
 
-    /// Creates accounts or transfers. Blocks on a quorum; for a linked chain that is sent again, twice.
+    /// Creates accounts or transfers. Blocks on a quorum, and does so twice for a linked chain that is sent again.
     pub async fn create(&self, call: &CallContext, mut request: PackedRequest) -> Result<Created, CallError> {
+        // Authorize.
         call.caller.check_roles(request.roles)?;
         call.caller.check_request(&request.ledgers)?;
-        let started = self.start(call, Demand::write(&request)).await?;
-        let tenant = call.caller.tenant().filter(|_| !is_one_control(&request));
-        let permit = self.admission.admit(request.priority, tenant, BatchBuilder::bytes_of(request.packed.bytes()))?;
-        if let Some(tenant) = tenant {
-            self.admit_lookups(call, tenant, &request).await?;
-        }
-        let (operation, packed) = (request.operation, request.packed.clone());
-        let outcome_unknown = || CallError::OutcomeUnknown { ids: packed.ids().collect() };
-        let (refused, _reservation) = self.quotas.admit(&mut request, call.deadline).await?;
+
+        // Admission may blank events in the request, so the events are kept as they were sent.
+        let operation = request.operation;
+        let sent = request.packed.clone();
+        let outcome_unknown = || CallError::OutcomeUnknown { ids: sent.ids().collect() };
+
+        // Admit. That may wait, so the credential is checked again afterwards.
+        let (mut permit, refused_events) = self.admission.admit_write(call, &mut request).await?;
         call.caller.check_credential_for_change(call.deadline).await?;
-        let applied = self.batcher.submit(vec![request], permit, call.deadline, call.trace.clone()).await;
-        let applied = applied.map_err(|error| match error {
-            CallError::OutcomeUnknown { .. } => outcome_unknown(),
-            error => error,
-        })?;
-        let mut reply = refused.mark(applied.replies.into_iter().next().expect("one request, one reply"));
+
+        // Propose.
+        let queue_slot = permit.take_queue_slot();
+        let applied = match self.batcher.submit(vec![request], queue_slot, call.deadline, call.trace.clone()).await {
+            Ok(applied) => applied,
+            Err(CallError::OutcomeUnknown { .. }) => return Err(outcome_unknown()),
+            Err(error) => return Err(error),
+        };
+
+        // Respond.
+        let ledger_reply = applied.replies.into_iter().next().expect("one request, one reply");
+        let mut reply = refused_events.mark(ledger_reply);
         if repeated_chain::has_failed_chain(&reply) {
-            // The lookup is admitted by itself. Boxed, so that the usual write doesn't carry its state.
-            drop(started);
-            let corrected = Box::pin(self.correct_repeated_chains(call, operation, &packed, reply)).await;
+            // The correction's lookup is admitted as a read, and the call must not count twice.
+            permit.end_work();
+            // The future is boxed, so that the usual write doesn't carry its state.
+            let corrected = Box::pin(self.correct_repeated_chains(call, operation, &sent, reply)).await;
             reply = corrected.map_err(|_| outcome_unknown())?;
         }
         Ok(Created { log_index: applied.log_index, term: applied.term, reply, operation })
     }
 
-    /// Charges a tenant for the stored ids and timestamps that its request names. Blocks on the disk where the filters of ids
-    /// aren't in memory.
-    async fn admit_lookups(&self, call: &CallContext, tenant: u32, request: &PackedRequest) -> Result<(), CallError> {
-        let (mut count, undecided) = match request.operation {
-            Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(request.packed.accounts()), &[]),
-            Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(request.packed.transfers())),
-        };
-        let free = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
-        if undecided.len() > UNCHECKED_IDS_MAX {
-            // Only the filters can tell new ids, which pass in debt too; they can't save a request that is charged already.
-            if count > free {
-                self.admission.check_debt(request.priority, tenant)?;
-            }
-            // Boxed, so that the usual write doesn't carry its state.
-            let stored = Box::pin(timeout_at(
-                call.deadline,
-                self.tenant_reads.run(Some(tenant), self.state.count_likely_stored(undecided)),
-            ));
-            count += stored.await.map_err(|_| slow())??;
-        }
-        self.admission.admit_lookups(request.priority, tenant, count.saturating_sub(free))
-    }
-
+    /// Returns the accounts with these ids that exist in the caller's ledgers.
     pub async fn lookup_accounts(
         &self,
         call: &CallContext,
         consistency: Consistency,
         ids: Vec<AccountId>,
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
-        let count = ids.len();
-        let (at, mut accounts) = self.read_unqueued(call, consistency, count, self.state.lookup_accounts(ids)).await?;
+        let cost = ReadCost { items_count: ids.len(), source: ReadSource::Memory };
+        let (at, mut accounts) =
+            self.admission.run_read(call, consistency, cost, self.state.lookup_accounts(ids)).await?;
         accounts.retain(|account| call.caller.includes(account.ledger));
         Ok((at, accounts))
     }
 
+    /// Returns the transfers with these ids that exist in the caller's ledgers.
     pub async fn lookup_transfers(
         &self,
         call: &CallContext,
@@ -221,7 +174,8 @@ impl LedgerService {
         Ok((at, transfers))
     }
 
-    /// A refusal that names no ledger is only for callers with all ledgers.
+    /// Returns the recorded refusals of these transfer ids in the caller's ledgers. A refusal that names no ledger is
+    /// shown only to callers of all ledgers.
     pub async fn lookup_refusals(
         &self,
         call: &CallContext,
@@ -232,7 +186,9 @@ impl LedgerService {
         let (at, mut refusals) = self.read(call, consistency, count, self.state.lookup_refusals(ids)).await?;
         let is_granted = |refusal: &Refusal| call.caller.includes(refusal.transfer.ledger);
         refusals.retain(is_granted);
-        refusals.iter_mut().for_each(|refusal| refusal.chain.retain(is_granted));
+        for refusal in &mut refusals {
+            refusal.chain.retain(is_granted);
+        }
         Ok((at, refusals))
     }
 
@@ -259,8 +215,8 @@ impl LedgerService {
         self.read(call, consistency, QUERY_ITEMS, self.of_granted_account(&call.caller, filter.account_id, query)).await
     }
 
-    /// The posted sums of an account after its transfers with a timestamp up to `time`, which must be past. `None`: the
-    /// account didn't exist then.
+    /// Returns an account's posted sums after its transfers with a timestamp up to `time`, which must be in the past.
+    /// Returns `None` if the account didn't exist at that time.
     pub async fn get_balance_at(
         &self,
         call: &CallContext,
@@ -271,10 +227,10 @@ impl LedgerService {
         if time == 0 {
             return Err(Malformed::new("at", "must be set, to a time after the start of 1970").into());
         }
-        // Before the read: a time that passes during it is later than the state that it sees.
+        // The clock is read first: a time that passes during the read is later than the state that the read sees.
         let now = self.clock.timestamp();
         let (at, balance) = self.read(call, consistency, QUERY_ITEMS, self.balance_at(&call.caller, id, time)).await?;
-        // The log's time stands still in an idle cluster, and may be ahead of this node's clock in a busy one.
+        // The log's time stops in an idle cluster, and may be ahead of this node's clock in a busy one.
         if time > at.timestamp {
             let now = now.ok_or_else(|| CallError::unavailable(reason::NOT_READY, "this node's clock is wrong"))?;
             if time >= now {
@@ -305,7 +261,7 @@ impl LedgerService {
         Ok(Read { at, value: Some(PostedBalance { debits_posted, credits_posted }) })
     }
 
-    /// A transfer and what became of it: the outcome of a pending one, the refunds of a refundable one.
+    /// Returns a transfer with its outcome if it is a pending transfer, and with its refunds if it is refundable.
     pub async fn get_transfer(
         &self,
         call: &CallContext,
@@ -314,7 +270,7 @@ impl LedgerService {
     ) -> Result<(ReadAt, Option<TransferDetails>), CallError> {
         let details = self.state.transfer_details(id, |ledger| call.caller.includes(ledger));
         let (at, mut found) = self.read(call, consistency, 1, details).await?;
-        // What is due can't be posted any more, whether or not the ledger has released it yet.
+        // A pending transfer that is due can't be posted any more, whether or not the ledger has released it yet.
         if let Some(TransferDetails { transfer: pending, outcome: Some(outcome), .. }) = &mut found
             && outcome.state == PendingState::Open
             && pending.expires_at().is_some_and(|expires_at| expires_at <= at.timestamp)
@@ -351,10 +307,10 @@ impl LedgerService {
         filter: QueryFilter,
     ) -> Result<(ReadAt, Vec<Account>), CallError> {
         call.caller.check_query(filter.ledger)?;
-        // The index by reference is on the disk.
-        let queue = (!filter.reference.is_empty()).then(|| queue_of(call));
-        let query = self.tenant_reads.run(queue, self.state.query_accounts(filter));
-        self.read_unqueued(call, consistency, QUERY_ITEMS, query).await
+        // Accounts are in memory, but their index by reference is on the disk.
+        let source = if filter.reference.is_empty() { ReadSource::Memory } else { ReadSource::Disk };
+        let cost = ReadCost { items_count: QUERY_ITEMS, source };
+        self.admission.run_read(call, consistency, cost, self.state.query_accounts(filter)).await
     }
 
     pub async fn query_transfers(
@@ -393,32 +349,7 @@ impl LedgerService {
         Ok(Read { at, value: Some(page) })
     }
 
-    async fn start(&self, call: &CallContext, demand: Demand) -> Result<Permit, CallError> {
-        Ok(match call.waits_for_capacity {
-            true => self.concurrency.start_or_wait(demand, call.deadline).await?,
-            false => self.concurrency.start(demand)?,
-        })
-    }
-
-    /// Admits a read of so many items, and waits until the state here is fresh enough. Linearizable reads block on a quorum.
-    async fn start_read(
-        &self,
-        call: &CallContext,
-        consistency: Consistency,
-        items_count: usize,
-    ) -> Result<(Permit, ReadPermit, Option<OwnedSemaphorePermit>), CallError> {
-        let started = self.start(call, Demand::read(consistency, call.caller.own_ledger(), items_count)).await?;
-        if consistency != Consistency::Linearizable {
-            started.take_turn().await;
-        }
-        let permit = self.reader.prepare(consistency, call.deadline).await?;
-        // After the round: a read that a quorum confirms waits for the state to arrive.
-        check_has_state(&self.state)?;
-        // Only now: a tenant's reads that wait for a round may take all slots, as they free them together and soon.
-        Ok((started, permit, self.tenant_reads.admit(call.caller.tenant())?))
-    }
-
-    /// The same, and runs a query that can go to the disk.
+    /// Admits a read of `items_count` records, and runs its query, which may go to the disk.
     fn read<T>(
         &self,
         call: &CallContext,
@@ -426,35 +357,7 @@ impl LedgerService {
         items_count: usize,
         query: impl Future<Output = Result<Read<T>, StoreError>>,
     ) -> impl Future<Output = Result<(ReadAt, T), CallError>> {
-        // A few ids take one visit to the disk, and needn't wait for the scans of other callers of all ledgers.
-        let queue = Some(queue_of(call)).filter(|queue| *queue != ALL_LEDGERS || items_count >= QUERY_ITEMS);
-        self.read_unqueued(call, consistency, items_count, self.tenant_reads.run(queue, query))
+        let cost = ReadCost { items_count, source: ReadSource::Disk };
+        self.admission.run_read(call, consistency, cost, query)
     }
-
-    /// Admits a read and runs its query outside the tenant's queue, which suits accounts: they are all in memory.
-    async fn read_unqueued<T>(
-        &self,
-        call: &CallContext,
-        consistency: Consistency,
-        items_count: usize,
-        query: impl Future<Output = Result<Read<T>, StoreError>>,
-    ) -> Result<(ReadAt, T), CallError> {
-        let (_started, permit, _of_tenant) = self.start_read(call, consistency, items_count).await?;
-        let Read { at, value } = timeout_at(call.deadline, query).await.map_err(|_| slow())??;
-        call.caller.check_credential()?;
-        Ok((self.reader.read_at(&permit, &at)?, value))
-    }
-}
-
-fn queue_of(call: &CallContext) -> u32 {
-    call.caller.tenant().unwrap_or(ALL_LEDGERS)
-}
-
-/// Such a request is exempt from its tenant's limits of bytes and lookups, or a writer could keep out the freeze that stops it.
-fn is_one_control(request: &PackedRequest) -> bool {
-    request.events_count == 1 && !request.roles.has_any_of(Roles::of([Role::Writer]))
-}
-
-fn slow() -> CallError {
-    CallError::unavailable(reason::NOT_READY, "the read exceeded its deadline")
 }

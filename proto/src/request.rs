@@ -33,7 +33,7 @@ pub struct PackedRequest {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
     /// Posts and voids, whose money is already held, and freezes, which can't wait.
-    Finish = 0,
+    PostOrVoid = 0,
     /// New transfers and accounts.
     Start = 1,
     /// Imports of past records.
@@ -41,11 +41,11 @@ pub enum Priority {
 }
 
 impl Priority {
-    pub const ALL: [Priority; 3] = [Priority::Finish, Priority::Start, Priority::Import];
+    pub const ALL: [Priority; 3] = [Priority::PostOrVoid, Priority::Start, Priority::Import];
 
     pub fn name(self) -> &'static str {
         match self {
-            Self::Finish => "finish",
+            Self::PostOrVoid => "finish",
             Self::Start => "start",
             Self::Import => "import",
         }
@@ -58,7 +58,7 @@ impl Priority {
     fn of_transfer(transfer: &Transfer) -> Self {
         match transfer.flags {
             flags if flags.contains(TransferFlags::IMPORTED) => Self::Import,
-            flags if flags.intersects(TransferFlags::RESOLVING.with(TransferFlags::FREEZING)) => Self::Finish,
+            flags if flags.intersects(TransferFlags::RESOLVING.with(TransferFlags::FREEZING)) => Self::PostOrVoid,
             _ => Self::Start,
         }
     }
@@ -124,7 +124,7 @@ impl From<RequestView> for PackedRequest {
 
 /// `events` is advanced in one place, so that it is inlined and decodes only the fields that are needed.
 fn summarize(events: impl Iterator<Item = (Priority, u32, bool)>) -> (Priority, RequestLedgers, u32) {
-    let (mut priority, mut counted_count) = (Priority::Finish, 0);
+    let (mut priority, mut counted_count) = (Priority::PostOrVoid, 0);
     let (mut first, mut others) = (None, BTreeMap::new());
     for (index, (event_priority, ledger, is_counted)) in events.enumerate() {
         counted_count += u32::from(is_counted);
@@ -159,8 +159,8 @@ mod tests {
     fn a_request_has_the_last_of_its_events_priorities() {
         use TransferFlags as Flags;
         let priority = |flags: &[Flags]| request(&flags.iter().map(|flags| (*flags, 1)).collect::<Vec<_>>()).priority;
-        assert_eq!(priority(&[Flags::POST_PENDING_TRANSFER, Flags::VOID_PENDING_TRANSFER]), Priority::Finish);
-        assert_eq!(priority(&[Flags::FREEZING]), Priority::Finish);
+        assert_eq!(priority(&[Flags::POST_PENDING_TRANSFER, Flags::VOID_PENDING_TRANSFER]), Priority::PostOrVoid);
+        assert_eq!(priority(&[Flags::FREEZING]), Priority::PostOrVoid);
         assert_eq!(priority(&[Flags::POST_PENDING_TRANSFER, Flags::PENDING]), Priority::Start);
         assert_eq!(priority(&[Flags::IMPORTED, Flags::NONE, Flags::POST_PENDING_TRANSFER]), Priority::Import);
     }

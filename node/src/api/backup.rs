@@ -142,7 +142,7 @@ impl BackupApi {
             let _permit = permit;
             let done = tokio::select! {
                 biased;
-                () = closing.cancelled() => Err(crate::admission::shutting_down()),
+                () = closing.cancelled() => Err(crate::error::shutting_down()),
                 () = replies.closed() => Ok(()),
                 done = work => done,
             };
@@ -172,7 +172,7 @@ impl BackupApi {
             }
             sleep(GATHER).await;
             if timeout(LOG_STALENESS_MAX / 5, self.group.applied.past(after.index)).await == Ok(false) {
-                return Err(crate::admission::shutting_down());
+                return Err(crate::error::shutting_down());
             }
         }
     }

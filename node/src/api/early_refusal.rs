@@ -1,6 +1,6 @@
 //! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency limit.
 //!
-//! Not here: the frames (`proto/transport/src/early_refusal.rs`), the limit (`concurrency_limit.rs`).
+//! Not here: the frames (`proto/transport/src/early_refusal.rs`), the limit (`limits/concurrency.rs`).
 
 use std::{
     sync::{Arc, Mutex},
@@ -18,9 +18,12 @@ use prost::Message as _;
 
 use super::status::to_status;
 use crate::{
-    concurrency_limit::{ConcurrencyLimit, Demand, Refused},
+    limits::{
+        admission::QUERY_ITEMS,
+        concurrency::{ConcurrencyLimit, Demand, Refused},
+        tenant::{Scope, Tenant},
+    },
     metrics, operations,
-    service::QUERY_ITEMS,
 };
 
 const CREATE_TRANSFERS: &str = operations::CREATE_TRANSFERS.grpc_path;
@@ -90,7 +93,7 @@ impl EarlyRefusal for LedgerRefusal {
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
         let is_in_vain = call.is_late || call.is_connection_full;
         let reserved = match demand_of(call) {
-            Some(demand) if is_in_vain && !demand.finishes() => Err(self.limit.refuse(demand.class_name())),
+            Some(demand) if is_in_vain && !demand.is_post_or_void() => Err(self.limit.refuse(demand.class_name())),
             Some(demand) => self.limit.reserve(demand),
             // HTTP/2 would soon refuse it, at a much higher cost, and close the connection if many such calls were cancelled.
             None if call.is_connection_full && call.is_message_missing && call.client.identity().is_some() => {
@@ -140,15 +143,15 @@ fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
 fn write_demand(client: &ConnectionInfo, request: &PackedRequest) -> Demand {
     let demand = Demand::write(request);
     // The message's ledger isn't authorized yet, and may be another tenant's.
-    match client.tenant() {
-        0 => demand,
-        tenant => demand.of_ledger(tenant),
+    match Scope::from_key(client.tenant()) {
+        Scope::AllLedgers => demand,
+        Scope::Tenant(Tenant(tenant)) => demand.of_ledger(tenant),
     }
 }
 
 fn read_demand(client: &ConnectionInfo, options: Option<v1::ReadOptions>, items_count: usize) -> Option<Demand> {
     let consistency = convert::consistency(options.as_ref()).ok()?;
-    Some(Demand::read(consistency, client.tenant(), items_count))
+    Some(Demand::read(consistency, Scope::from_key(client.tenant()), items_count))
 }
 
 fn is_write(path: usize) -> bool {

@@ -259,7 +259,7 @@ impl PeerApi {
         self.must_lead()?;
         let limit = Duration::from_millis(request.deadline_ms.into()).min(self.process.config.limits.deadline_max());
         let requests: Vec<_> = batch.requests().cloned().map(PackedRequest::from).collect();
-        let permit = self.process.admission.admit_forwarded(&requests).map_err(to_status)?;
+        let permit = self.process.write_capacity.admit_forwarded(&requests).map_err(to_status)?;
         let trace = self.process.environment.traces.forwarded(&request.traceparents);
         let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;
         // Its clients may read there next.

@@ -272,7 +272,7 @@ impl Administration {
         deadline: Instant,
     ) -> Result<FinalizeUpgradeReply, CallError> {
         // No node joins between the check and the entry.
-        let _alone = self.membership.alone()?;
+        let _changes_lock = self.membership.try_lock_changes()?;
         let nodes = self.membership.versions(deadline).await?;
         let version_before = self.state.version();
         let version = nodes.iter().map(|node| node.cluster_version_max).min().unwrap_or(version_before);

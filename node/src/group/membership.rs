@@ -84,7 +84,7 @@ pub struct Membership {
 impl Membership {
     /// Creates a cluster of fresh nodes, including this one. Blocks on all of them.
     pub async fn initialize(&self, peer_addresses: &[String], deadline: Instant) -> Result<(), CallError> {
-        let _alone = self.alone()?;
+        let _changes_lock = self.try_lock_changes()?;
         if self.raft.is_initialized().await.map_err(stopped)? {
             return Err(CallError::precondition(reason::ALREADY_INITIALIZED, "this node is in a cluster already"));
         }
@@ -115,7 +115,7 @@ impl Membership {
 
     /// Adds fresh nodes as learners, all or none, and returns their ids. Blocks on them and on a quorum.
     pub async fn add(&self, peer_addresses: &[String], deadline: Instant) -> Result<Vec<u64>, CallError> {
-        let _alone = self.alone()?;
+        let _changes_lock = self.try_lock_changes()?;
         let highest = self.state.highest_node_id();
         let (mut ids, mut fresh) = (Vec::new(), BTreeMap::new());
         for address in peer_addresses {
@@ -143,7 +143,7 @@ impl Membership {
     /// Changes a member's address, and returns its id. It is accepted because the member itself answers there, from the
     /// data directory that the cluster knows. Blocks on it and on a quorum.
     pub async fn update(&self, peer_address: &str, deadline: Instant) -> Result<u64, CallError> {
-        let _alone = self.alone()?;
+        let _changes_lock = self.try_lock_changes()?;
         let (id, known, node) = self.identify_member(peer_address, deadline).await?;
         if known != node {
             self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, node)])), deadline).await?;
@@ -176,7 +176,7 @@ impl Membership {
 
     /// Makes learners voters, all or none, if they have caught up and answer now. Blocks on a quorum.
     pub async fn promote(&self, ids: &[u64], deadline: Instant) -> Result<(), CallError> {
-        let _alone = self.alone()?;
+        let _changes_lock = self.try_lock_changes()?;
         let metrics = self.metrics();
         let voters = final_voters(&metrics);
         if let Some(id) = ids.iter().find(|id| self.member(**id).is_none()) {
@@ -208,7 +208,7 @@ impl Membership {
 
     /// Removes a node for good. Blocks on a quorum.
     pub async fn remove(&self, id: u64, force: bool, deadline: Instant) -> Result<(), CallError> {
-        let _alone = self.alone()?;
+        let _changes_lock = self.try_lock_changes()?;
         if self.member(id).is_none() {
             // A retry after it was done.
             return if id <= self.state.highest_node_id() { Ok(()) } else { Err(unknown_node(id)) };
@@ -292,7 +292,7 @@ impl Membership {
             while is_half_done() {
                 // Usually its caller is about to finish it.
                 sleep(FINISH_LIMIT).await;
-                if let Some(_alone) = self.alone().ok().filter(|_| is_half_done()) {
+                if let Some(_changes_lock) = self.try_lock_changes().ok().filter(|_| is_half_done()) {
                     let outcome = self.finish_change(Instant::now() + FINISH_LIMIT).await;
                     tracing::info!(?outcome, "an interrupted change of the voters is continued");
                 }
@@ -329,7 +329,8 @@ impl Membership {
         self.leadership.borrow().route()
     }
 
-    pub(crate) fn alone(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, CallError> {
+    /// Takes the lock that allows one change at a time, or fails if another change is in progress.
+    pub(crate) fn try_lock_changes(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, CallError> {
         self.changing.try_lock().map_err(|_| busy())
     }
 

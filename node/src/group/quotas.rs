@@ -49,9 +49,8 @@ use crate::{
     error::CallError,
     group::{
         disk_space::{DiskSpace, Reservation},
-        read_index::Reader,
+        read_index::{Reader, STALENESS_MAX},
     },
-    health::STALENESS_MAX,
     metrics::Metrics,
 };
 

@@ -43,17 +43,20 @@ use tokio::{
 
 use self::read_confirmer::ReadConfirmer;
 use crate::{
-    concurrency_limit::ConcurrencyLimit,
     error::CallError,
     group::{
         applied_index::AppliedIndex,
         leadership::{self, Leadership, Route},
         membership::answered_since,
     },
+    limits::concurrency::ConcurrencyLimit,
     metrics::{self, Metrics},
     peers::{Peers, Purpose, convert},
     process::{Process, Tasks},
 };
+
+/// How stale the state of a ready node may be: a few missed rounds, as after an election.
+pub const STALENESS_MAX: Duration = Duration::from_secs(2);
 
 /// Concurrent rounds. More than one, so that a slow round doesn't delay the reads after it.
 const ROUNDS_MAX: usize = 4;
@@ -240,7 +243,7 @@ impl Reader {
 
     async fn round(&self, for_peer: bool, deadline: Instant) -> Result<Confirmed, CallError> {
         let (answer, confirmed) = oneshot::channel();
-        self.rounds.send(Waiter { for_peer, deadline, answer }).map_err(|_| crate::admission::shutting_down())?;
+        self.rounds.send(Waiter { for_peer, deadline, answer }).map_err(|_| crate::error::shutting_down())?;
         match timeout_at(deadline, confirmed).await {
             Ok(Ok(confirmed)) => Ok(confirmed),
             _ => Err(self.unconfirmed()),

@@ -178,7 +178,7 @@ impl SnapshotSchedule {
                 let taken = progress.wait_until(move |at| at.as_ref().is_some_and(|id| id.index >= applied));
                 match timeout(RETRY_AFTER, taken).await {
                     Ok(Ok(at)) => return Ok(at.map_or(0, |id| id.index)),
-                    Ok(Err(_)) => return Err(crate::admission::shutting_down()),
+                    Ok(Err(_)) => return Err(crate::error::shutting_down()),
                     Err(_) => {}
                 }
             }

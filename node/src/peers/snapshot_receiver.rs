@@ -55,7 +55,7 @@ impl SnapshotReception {
         };
         let from = self.envelope_check.replica(caller, offer.envelope.as_ref()).await?;
         let vote = convert::vote_from_wire(offer.vote)?;
-        let _alone = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
+        let _changes_lock = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
         self.envelope_check.check_replica(from)?;
         let mut incoming = match self.receiver.begin(offer.manifest).await.map_err(receive_error)? {
             Offered::Wanted(incoming) => incoming,

@@ -1,8 +1,10 @@
 //! Reads change events, and waits for them (long poll).
 //!
 //! Invariants
-//! * Only a replica that has the event of a cursor, or is known to be current, judges it: staleness is never HISTORY_CHANGED.
-//! * Each read of a long poll is admitted and checked like a call of its own, so nothing is delivered after a revocation.
+//! * Only a replica that has the event of a cursor, or is known to be current, judges it: staleness is never
+//!   HISTORY_CHANGED.
+//! * Each read of a long poll is admitted and checked like a call of its own, so nothing is delivered after a
+//!   revocation.
 
 use std::{sync::Arc, time::Duration};
 
@@ -21,12 +23,13 @@ use crate::{error::CallError, group::read_index::ReadAt};
 /// The longest that a long poll waits.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// After something was applied: events that come together are answered together, and a node under load isn't asked at each entry.
+/// How long a long poll waits after an entry was applied. Events that come close together then share a response, and a
+/// busy node isn't read after each entry.
 const PAUSE: Duration = Duration::from_millis(10);
 
 impl LedgerService {
-    /// The change events of the ledgers that the caller was granted. Returns as soon as there are some, or when `wait` is over;
-    /// also after a scan that has reached its limit, so that each such scan counts as a call.
+    /// Returns the change events of the caller's ledgers, as soon as there are any, or when `wait` is over. It also
+    /// returns when a scan has reached its limit, so that each such scan counts as a call.
     pub async fn get_change_events(
         &self,
         mut call: CallContext,
@@ -40,12 +43,16 @@ impl LedgerService {
         if filter.ledger != 0 {
             call.caller.check_query(filter.ledger)?;
         }
-        let _polling = (!wait.is_zero()).then(|| self.long_polls.acquire(&call.caller)).transpose()?;
+        let _polling = if wait.is_zero() { None } else { Some(self.admission.open_long_poll(&call)?) };
+
         let arrived = Instant::now();
-        let (wait_until, time_limit) = (arrived + wait, call.deadline.saturating_duration_since(arrived));
+        let wait_until = arrived + wait;
+        let read_timeout = call.deadline.saturating_duration_since(arrived);
         loop {
             let (at, page) = self.read_change_events(&call, consistency, filter).await?;
-            let is_over = (1..=at.timestamp).contains(&filter.timestamp_max) || Instant::now() >= wait_until;
+            let has_end_time = filter.timestamp_max != 0;
+            let is_past_end_time = has_end_time && filter.timestamp_max <= at.timestamp;
+            let is_over = is_past_end_time || Instant::now() >= wait_until;
             if !page.events.is_empty() || page.has_more || is_over || self.stop.is_cancelled() {
                 return Ok((at, page));
             }
@@ -56,12 +63,13 @@ impl LedgerService {
                 () = self.reader.applied_past(at.log_index) => sleep(PAUSE).await,
             }
             filter.start = EventsStart::After(page.cursor);
-            call.deadline = Instant::now() + time_limit;
+            call.deadline = Instant::now() + read_timeout;
             // The state only advances, so it stays as fresh as the call's arrival requires.
             consistency = Consistency::Local;
         }
     }
 
+    /// Reads one page of change events, and turns a start that this replica doesn't have into the fitting error.
     async fn read_change_events(
         &self,
         call: &CallContext,

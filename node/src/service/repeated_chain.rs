@@ -1,13 +1,13 @@
 //! Corrects the results of a linked chain that is sent again: each event gets the status that it would get alone.
 //!
-//! The ledger ends a chain at the first event whose id exists, and answers `linked_event_failed` to the others, which reads
-//! as if they had never been created. So the events after it are looked up, and compared as the ledger itself compares:
-//! they get `exists`, or the first field that differs.
+//! The ledger ends a chain at the first event whose id exists, and answers `linked_event_failed` to the others, which
+//! reads as if they had never been created. So the events after it are looked up, and compared as the ledger itself
+//! compares: they get `exists`, or the first field that differs.
 //!
 //! Invariants
-//! * An event has the status `exists` only if it was in the ledger before, with the same body: not if it repeats an earlier event
-//!   of its own chain, which the ledger undoes. The exception is an imported record that was created just after the event, and
-//!   looks older by its timestamp.
+//! * An event has the status `exists` only if it was in the ledger before, with the same body: not if it repeats an
+//!   earlier event of its own chain, which the ledger undoes. The exception is an imported record that was created just
+//!   after the event, and looks older by its timestamp.
 //! * Records of a ledger that the caller wasn't granted aren't compared.
 //! * Nothing is read for a request without such a chain.
 
@@ -24,11 +24,15 @@ use jangbu_proto::{
 use super::{CallContext, EventStatus, LedgerService};
 use crate::error::CallError;
 
-/// The same for accounts and transfers.
+/// The code of `linked_event_failed`, which is the same for accounts and transfers.
 const LINKED_EVENT_FAILED: u32 = CreateTransferStatus::LinkedEventFailed.code();
 
 /// The status of an event whose id exists, and the timestamp of the existing record.
-type Repetition = (u32, u64);
+#[derive(Debug, PartialEq, Eq)]
+struct Repetition {
+    status: u32,
+    timestamp: u64,
+}
 
 pub(super) fn has_failed_chain(reply: &ReplyView) -> bool {
     reply.exceptions().any(|exception| exception.result.status == LINKED_EVENT_FAILED)
@@ -44,15 +48,18 @@ impl LedgerService {
         reply: ReplyView,
     ) -> Result<ReplyView, CallError> {
         let mut results: Vec<EventResult> = reply.results().collect();
-        let Doubtful { unresolved, undone } = doubtful(operation, packed, &results);
+        let Doubtful { unresolved, undone } = find_doubtful(operation, packed, &results);
         if unresolved.is_empty() && undone.is_empty() {
             return Ok(reply);
         }
+
+        // The events of a request have consecutive timestamps, and the reply has that of the last event.
         let last = results.len() - 1;
         let timestamp_of = |index: usize| reply.timestamp - (last - index) as u64;
         for index in undone {
             results[index] = EventResult { status: LINKED_EVENT_FAILED, timestamp: timestamp_of(index) };
         }
+
         let repetitions = match operation {
             _ if unresolved.is_empty() => Vec::new(),
             Operation::CreateAccounts => self.compare_accounts(call, packed, &unresolved).await?,
@@ -60,18 +67,22 @@ impl LedgerService {
         };
         for (index, repetition) in unresolved.into_iter().zip(repetitions) {
             // The lookup reads a later state, which may have records that were created after this event.
-            if let Some((status, timestamp)) = repetition.filter(|(_, timestamp)| *timestamp < timestamp_of(index)) {
+            if let Some(Repetition { status, timestamp }) = repetition
+                && timestamp < timestamp_of(index)
+            {
                 results[index].status = status;
                 if EventStatus::from_code(operation, status).existed_already() {
                     results[index].timestamp = timestamp;
                 }
             }
         }
+
         let mut replies = RepliesBuilder::new();
         replies.push(reply.timestamp, results.into_iter());
         Ok(Replies::parse(replies.finish()).expect("it was built here").into_views().remove(0))
     }
 
+    /// Looks up the accounts at these indexes of a request, and compares each with its stored record, if it has one.
     async fn compare_accounts(
         &self,
         call: &CallContext,
@@ -85,6 +96,7 @@ impl LedgerService {
         Ok(indexes.iter().map(|index| compare_account(&events[*index], &found)).collect())
     }
 
+    /// Looks up the transfers at these indexes of a request, and compares each with its stored record, if it has one.
     async fn compare_transfers(
         &self,
         call: &CallContext,
@@ -103,13 +115,15 @@ impl LedgerService {
 /// The indexes of events whose status would mislead.
 #[derive(Default)]
 struct Doubtful {
-    /// They failed because an earlier event of their chain has an id that exists.
+    /// These events failed because an earlier event of their chain has an id that exists.
     unresolved: Vec<usize>,
-    /// They got `exists`, or a field that differs, from an earlier event of their own chain, which was undone with it.
+    /// These events repeat the id of an earlier event of their own chain. Their status says that the id is taken, but
+    /// the earlier event was undone with the chain.
     undone: Vec<usize>,
 }
 
-fn doubtful(operation: Operation, packed: &Packed, results: &[EventResult]) -> Doubtful {
+/// Walks through the chains of a request, and finds the events whose status must be corrected.
+fn find_doubtful(operation: Operation, packed: &Packed, results: &[EventResult]) -> Doubtful {
     let ids: Vec<u128> = packed.ids().collect();
     let linked: Vec<bool> = match operation {
         Operation::CreateAccounts => {
@@ -119,35 +133,45 @@ fn doubtful(operation: Operation, packed: &Packed, results: &[EventResult]) -> D
             packed.transfers().map(|event| event.flags.contains(TransferFlags::LINKED)).collect()
         }
     };
-    let (mut doubtful, mut chain_start, mut is_repeated) = (Doubtful::default(), 0, false);
+
+    let mut doubtful = Doubtful::default();
+    let mut chain_start = 0;
+    let mut follows_taken_id = false;
     for (index, result) in results.iter().enumerate() {
         let status = EventStatus::from_code(operation, result.status);
-        if is_repeated && result.status == LINKED_EVENT_FAILED {
+        if follows_taken_id && result.status == LINKED_EVENT_FAILED {
             doubtful.unresolved.push(index);
         } else if status.is_id_taken() && ids[chain_start..index].contains(&ids[index]) {
             doubtful.undone.push(index);
         }
-        is_repeated = linked[index] && (is_repeated || status.is_id_taken());
-        chain_start = if linked[index] { chain_start } else { index + 1 };
+
+        if !linked[index] {
+            // This event ends its chain.
+            chain_start = index + 1;
+            follows_taken_id = false;
+        } else if status.is_id_taken() {
+            follows_taken_id = true;
+        }
     }
     doubtful
 }
 
 fn compare_account(event: &Account, found: &BTreeMap<AccountId, Account>) -> Option<Repetition> {
     let existing = found.get(&event.id)?;
-    // It may have been closed or reopened between the write and the lookup.
+    // The account may have been closed or reopened between the write and the lookup.
     let open = |account: &Account| Account { flags: account.flags.without(AccountFlags::CLOSED), ..account.clone() };
     let status: CreateAccountStatus = open(event).status_of_repetition(&open(existing));
-    Some((status.code(), existing.timestamp))
+    Some(Repetition { status: status.code(), timestamp: existing.timestamp })
 }
 
-/// `found` also has the transfer that a post, void or refund names, from which that inherits its unset fields.
+/// Compares a transfer with the stored one of the same id, if there is one. `found` also has the transfer that a post,
+/// void or refund names, from which the event inherits its unset fields.
 fn compare_transfer(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Repetition> {
     let existing = found.get(&event.id)?;
     let has_pending = event.named_id() != TransferId::ZERO && event.named_id() == existing.named_id();
     let pending = if has_pending { found.get(&event.named_id())? } else { existing };
     let status = event.status_of_repetition(existing, || pending);
-    Some((status.code(), existing.timestamp))
+    Some(Repetition { status: status.code(), timestamp: existing.timestamp })
 }
 
 #[cfg(test)]
@@ -172,7 +196,7 @@ mod tests {
             results.push(EventResult { status: status.code(), timestamp: 1 });
         }
         assert_eq!(
-            doubtful(Operation::CreateTransfers, &Packed::of_transfers(&transfers), &results).unresolved,
+            find_doubtful(Operation::CreateTransfers, &Packed::of_transfers(&transfers), &results).unresolved,
             [1, 2, 9]
         );
     }
@@ -182,9 +206,15 @@ mod tests {
         let event = Account { id: AccountId(1), ledger: 1, code: 1, ..Account::default() };
         let flags = AccountFlags::CLOSED.with(AccountFlags::FROZEN);
         let found = BTreeMap::from([(event.id, Account { flags, timestamp: 5, limit: Amount(9), ..event.clone() })]);
-        assert_eq!(compare_account(&event, &found), Some((CreateAccountStatus::Exists.code(), 5)));
+        assert_eq!(
+            compare_account(&event, &found),
+            Some(Repetition { status: CreateAccountStatus::Exists.code(), timestamp: 5 })
+        );
         let changed = compare_account(&Account { code: 2, ..event }, &found);
-        assert_eq!(changed, Some((CreateAccountStatus::ExistsWithDifferentCode.code(), 5)));
+        assert_eq!(
+            changed,
+            Some(Repetition { status: CreateAccountStatus::ExistsWithDifferentCode.code(), timestamp: 5 })
+        );
     }
 
     #[test]
@@ -220,23 +250,29 @@ mod tests {
         };
         let found = BTreeMap::from([(held.id, held.clone()), (posted.id, posted), (refund.id, refunded)]);
         let compare = |event: Transfer| compare_transfer(&event, &found);
-        assert_eq!(compare(Transfer { timestamp: 0, ..held.clone() }), Some((Exists.code(), 5)));
+        assert_eq!(
+            compare(Transfer { timestamp: 0, ..held.clone() }),
+            Some(Repetition { status: Exists.code(), timestamp: 5 })
+        );
         assert_eq!(
             compare(Transfer { amount: Amount(99), ..held.clone() }),
-            Some((ExistsWithDifferentAmount.code(), 5))
+            Some(Repetition { status: ExistsWithDifferentAmount.code(), timestamp: 5 })
         );
         assert_eq!(compare(Transfer { id: TransferId(3), ..held.clone() }), None);
         let text = Text::new("A-17", "").unwrap();
-        assert_eq!(compare(Transfer { text, ..held }), Some((ExistsWithDifferentText.code(), 5)));
-        assert_eq!(compare(refund), Some((Exists.code(), 7)));
+        assert_eq!(
+            compare(Transfer { text, ..held }),
+            Some(Repetition { status: ExistsWithDifferentText.code(), timestamp: 5 })
+        );
+        assert_eq!(compare(refund), Some(Repetition { status: Exists.code(), timestamp: 7 }));
         // What a post leaves out is that of the pending transfer.
         let post = Transfer { id, pending_id, flags, amount: Amount::MAX, ..Transfer::default() };
-        assert_eq!(compare(post.clone()), Some((Exists.code(), 6)));
+        assert_eq!(compare(post.clone()), Some(Repetition { status: Exists.code(), timestamp: 6 }));
         assert_eq!(
             compare(Transfer { amount: Amount(1), ..post.clone() }),
-            Some((ExistsWithDifferentAmount.code(), 6))
+            Some(Repetition { status: ExistsWithDifferentAmount.code(), timestamp: 6 })
         );
         let of_another = Transfer { pending_id: TransferId(9), ..post };
-        assert_eq!(compare(of_another), Some((ExistsWithDifferentPendingId.code(), 6)));
+        assert_eq!(compare(of_another), Some(Repetition { status: ExistsWithDifferentPendingId.code(), timestamp: 6 }));
     }
 }

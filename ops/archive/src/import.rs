@@ -7,7 +7,7 @@
 //!     problem        what is wrong with a row
 //! ```
 //!
-//! Not here: applying the ledger's rules to the rows, and creating them (`ops/cli/src/import`).
+//! Not here: applying the ledger's rules to the rows, and creating them (`ops/migrate/src/import`).
 
 pub mod amount;
 pub mod csv;

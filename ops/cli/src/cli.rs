@@ -2,18 +2,24 @@
 //!
 //! A test generates docs/reference/cli.md from these definitions.
 //!
-//! Not here: what a subcommand does (its own file), global options (`connection.rs`).
+//! Not here: what a subcommand does (its own file), global options (`common/connection.rs`).
 
 use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
+use jangbu_migrate::{import, migrate, reconcile};
+use jangbu_shared::{
+    failure::{EXIT_CODES, Failure},
+    output,
+};
 use serde::Serialize;
 
 use crate::{
-    account, audit, backup, balances, cert, cluster,
-    connection::Global,
-    console, demo, dev,
-    error::{EXIT_CODES, Failure},
-    events, export, import, inspect, leader, load, member, migrate, node, output, quota, reconcile, recover,
-    skip_entry, support_bundle, token, top, transfer, upgrade, verify,
+    cluster_admin::{cluster, leader, member, node, quota, upgrade},
+    common::connection::Global,
+    development::{demo, dev, load},
+    ledger::{account, balances, events, export, transfer},
+    monitoring::{console, inspect, support_bundle, top, verify},
+    recovery::{backup, recover, skip_entry},
+    security::{audit, cert, token},
 };
 
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.

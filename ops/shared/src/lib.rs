@@ -8,10 +8,12 @@
 //!     dialer       connections to other systems, by TCP and TLS 1.3;  backoff: pauses between retries
 //!     metrics      the listener for Prometheus;  output: table or JSON
 //!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
+//!     clock        this machine's time;  progress: progress bars
 //! ```
 
 pub mod atomic_file;
 pub mod backoff;
+pub mod clock;
 pub mod connection;
 pub mod credentials;
 pub mod dialer;
@@ -20,6 +22,7 @@ pub mod interruption;
 pub mod metrics;
 pub mod output;
 pub mod program;
+pub mod progress;
 mod s3;
 pub mod small_file;
 pub mod storage;

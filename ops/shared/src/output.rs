@@ -1,11 +1,14 @@
 //! The option `--output`, standard output, and lines for standard error.
 
+mod results;
+
 use std::{
     env,
     io::{self, Write},
     sync::LazyLock,
 };
 
+pub use self::results::{json_line, line, note_more, pairs, shell_word, show, stream, table};
 use crate::text::printable;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]

@@ -36,8 +36,8 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
-use jangbu_ops::{
-    error::{During as _, Failure},
+use jangbu_shared::{
+    failure::{During as _, Failure},
     interruption,
     output::{self, Output},
     progress,

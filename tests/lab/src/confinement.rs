@@ -12,8 +12,8 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ops::{
-    error::{During as _, Failure},
+use jangbu_shared::{
+    failure::{During as _, Failure},
     output,
 };
 

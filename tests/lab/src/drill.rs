@@ -34,15 +34,20 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use jangbu_drill_plan::{self as plan, Event, Plan, What};
+use jangbu_drill_plan as plan;
+use jangbu_drill_plan::{Event, Plan, What};
 use jangbu_ops::{
-    dev,
-    error::{During as _, Failure, Kind},
-    load::driver::{self, Step},
+    common::verdict::Verdict,
+    development::{
+        dev,
+        load::driver::{self, Step},
+    },
+    monitoring::verify,
+};
+use jangbu_shared::{
+    failure::{During as _, Failure, Kind},
     output::{self, Output},
     text,
-    verdict::Verdict,
-    verify,
 };
 use serde::Serialize;
 use tokio::time::sleep_until;

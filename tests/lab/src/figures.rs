@@ -15,8 +15,8 @@ mod reconnect;
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use jangbu_ops::{
-    error::Failure,
+use jangbu_shared::{
+    failure::Failure,
     output::{self, Output},
 };
 use serde::Serialize;

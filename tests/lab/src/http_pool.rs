@@ -7,7 +7,7 @@
 
 use std::{cell::RefCell, io};
 
-use jangbu_ops::credentials::SharedTransport;
+use jangbu_shared::credentials::SharedTransport;
 use jangbu_transport::Io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

@@ -37,7 +37,7 @@ mod usage;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use jangbu_ops::{error::Failure, output::Output};
+use jangbu_shared::{failure::Failure, output::Output};
 
 /// Measures Jangbu on this machine. Each experiment starts its own clusters, and needs an idle machine.
 #[derive(Debug, Parser)]
@@ -68,7 +68,7 @@ enum Experiment {
 
 fn main() -> ExitCode {
     raise_open_files_limit();
-    jangbu_ops::main(Cli::run)
+    jangbu_shared::program::main(Cli::run)
 }
 
 impl Cli {

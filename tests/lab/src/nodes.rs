@@ -8,8 +8,11 @@ use std::{
 };
 
 use jangbu_ops::{
-    dev::{self, StartArgs, local_cluster::LocalCluster, process::ProcessHandle},
-    error::{During as _, Failure},
+    common::{local_cluster::LocalCluster, process::ProcessHandle},
+    development::dev::{self, StartArgs},
+};
+use jangbu_shared::{
+    failure::{During as _, Failure},
     temporary_directory::TemporaryDirectory,
 };
 

@@ -32,14 +32,19 @@ use std::{
 use clap::Args;
 use futures_util::future::try_join3;
 use jangbu_ops::{
-    connection::Global,
+    common::connection::Global,
+    development::{
+        dev::{self, StartArgs},
+        load::{self, Run, driver::Step, open_loop::Load, report::Summary, tally::Tally},
+    },
+    monitoring::verify,
+};
+use jangbu_shared::{
     credentials::SharedTransport,
-    dev::{self, StartArgs},
-    error::{During as _, Failure},
+    failure::{During as _, Failure},
     interruption::{self, Shutdown},
-    load::{self, Run, driver::Step, open_loop::Load, report::Summary, tally::Tally},
     output::{self, Output},
-    progress, text, verify,
+    progress, text,
 };
 
 use crate::{

@@ -26,8 +26,11 @@ use std::{
 
 use clap::Args;
 use jangbu_ops::{
-    dev::{self, StartArgs, local_cluster::LocalCluster},
-    error::{During as _, Failure, Kind},
+    common::local_cluster::LocalCluster,
+    development::dev::{self, StartArgs},
+};
+use jangbu_shared::{
+    failure::{During as _, Failure, Kind},
     interruption::{self, Shutdown},
     output::{self, Output},
     progress, text,

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use jangbu_ops::text;
+use jangbu_shared::text;
 
 use crate::usage;
 

@@ -174,7 +174,7 @@ struct CreatedOne {
 fn created_one(id: u128, created: &Created, amount: Option<Amount>) -> Response<Bytes> {
     let outcomes = created.outcomes();
     let outcome = outcomes.first().expect("one event, one outcome");
-    if !outcome.stands() {
+    if !outcome.exists() {
         return Problem::refused(outcome).about(id).into_response();
     }
     let status = if outcome.status.is_created() { StatusCode::CREATED } else { StatusCode::OK };
@@ -213,7 +213,7 @@ async fn create_many(service: &LedgerService, call: &CallContext, request: Packe
     };
     let created = CreatedMany {
         results: packed.ids().zip(&outcomes).map(result).collect(),
-        refused_count: outcomes.iter().filter(|outcome| !outcome.stands()).count(),
+        refused_count: outcomes.iter().filter(|outcome| !outcome.exists()).count(),
         log_index: created.log_index.to_string(),
     };
     if created.refused_count < outcomes.len() {

@@ -1,6 +1,6 @@
 //! Connects the HTTP port to the concurrency limit, which decides which new connections get a handshake.
 //!
-//! Not here: when handshakes are limited, and to what rate (`concurrency_limit.rs`); how connections wait for them
+//! Not here: when handshakes are limited, and to what rate (`limits/concurrency.rs`); how connections wait for them
 //! (`proto/transport/src/accept_queue.rs`).
 
 use std::{sync::Arc, time::Duration};
@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use jangbu_transport::{ConnectionGate, ConnectionInfo};
 
 use crate::{
-    concurrency_limit::ConcurrencyLimit,
+    limits::concurrency::ConcurrencyLimit,
     metrics::{self, Metrics},
 };
 

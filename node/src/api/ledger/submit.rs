@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
 use super::{LedgerApi, StreamCaller, applied_at};
-use crate::{admission::shutting_down, api::status::to_status, service::CallContext};
+use crate::{api::status::to_status, error::shutting_down, service::CallContext};
 
 type Reply = Result<v1::SubmitReply, Status>;
 

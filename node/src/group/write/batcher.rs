@@ -31,7 +31,7 @@
 //! * Requests keep their boundaries, and those of one submission stay together in one entry.
 //! * What another node has forwarded is proposed here or returned to that node, never forwarded again.
 //!
-//! Not here: which requests are admitted (`admission.rs`), timestamps (`proposer.rs`).
+//! Not here: which requests are admitted (`limits.rs`), timestamps (`proposer.rs`).
 
 use std::{
     collections::VecDeque,
@@ -64,10 +64,12 @@ use super::{
     trace::{EntryObserver, WriteTrace},
 };
 use crate::{
-    admission::{Admission, Permit, shutting_down},
-    concurrency_limit::ConcurrencyLimit,
-    error::CallError,
+    error::{CallError, shutting_down},
     group::leadership::{Leadership, Route},
+    limits::{
+        concurrency::ConcurrencyLimit,
+        write_capacity::{QueueSlot, WriteCapacity},
+    },
     metrics::Metrics,
     process::Process,
     traces::TraceContext,
@@ -109,7 +111,7 @@ pub struct Batcher {
 impl Batcher {
     /// Starts the batcher's task. Needs a runtime.
     pub fn start(process: &Process, leadership: watch::Receiver<Leadership>, proposer: Arc<Proposer>) -> Self {
-        let Process { config, admission, metrics, background, .. } = process;
+        let Process { config, write_capacity, metrics, background, .. } = process;
         // Unbounded, because admission bounds what can be in it.
         let (inbox, submissions) = mpsc::unbounded_channel();
         let (finished_sender, finished) = mpsc::unbounded_channel();
@@ -131,7 +133,7 @@ impl Batcher {
             entry_takes: Duration::ZERO,
             linger: Linger::default(),
             in_flight_max: config.limits.entries_in_flight_max,
-            admission: admission.clone(),
+            write_capacity: write_capacity.clone(),
             concurrency: process.concurrency.clone(),
             leadership: leadership.clone(),
             dispatcher: Arc::new(Dispatcher {
@@ -153,7 +155,7 @@ impl Batcher {
     pub async fn submit(
         &self,
         requests: Vec<PackedRequest>,
-        permit: Permit,
+        permit: QueueSlot,
         deadline: Instant,
         trace: TraceContext,
     ) -> Result<EntryReplies, CallError> {
@@ -200,7 +202,7 @@ struct Submission {
     ticket: Arc<Ticket>,
     reply: oneshot::Sender<Result<EntryReplies, CallError>>,
     trace: WriteTrace,
-    permit: Permit,
+    permit: QueueSlot,
 }
 
 /// A number of requests, events and bytes. Events and bytes count against the bounds of an entry.
@@ -385,7 +387,7 @@ struct BatchLoop {
     entry_takes: Duration,
     linger: Linger,
     in_flight_max: usize,
-    admission: Arc<Admission>,
+    write_capacity: Arc<WriteCapacity>,
     concurrency: Arc<ConcurrencyLimit>,
     leadership: watch::Receiver<Leadership>,
     dispatcher: Arc<Dispatcher>,
@@ -483,7 +485,7 @@ impl BatchLoop {
         // Otherwise waiting says nothing of the load.
         let known = !matches!(route, Route::Unknown) && !self.is_silent(Instant::now());
         let since = |queue: &VecDeque<Submission>| Some(queue.front()?.arrived.max(self.led_since)).filter(|_| known);
-        self.admission.set_oldest(self.queues.each_ref().map(since));
+        self.write_capacity.set_oldest(self.queues.each_ref().map(since));
         wake
     }
 
@@ -561,7 +563,8 @@ impl BatchLoop {
                 let work = self.queues[priority as usize].pop_front().expect("the queue isn't empty");
                 self.waiting = self.waiting.minus(work.size);
                 if work.ticket.claim() {
-                    let _ = work.reply.send(Err(self.admission.refuse(priority, "time in the queue", self.wait_max)));
+                    let _ =
+                        work.reply.send(Err(self.write_capacity.refuse(priority, "time in the queue", self.wait_max)));
                 }
             }
         }
@@ -599,9 +602,11 @@ impl BatchLoop {
             if work.ticket.claim() {
                 let error = match route {
                     Route::Unknown => no_leader(),
-                    Route::Here if self.dispatcher.proposer.has_unapplied_commits() => {
-                        self.admission.refuse(work.permit.priority, "entries that wait to be applied", self.silence_max)
-                    }
+                    Route::Here if self.dispatcher.proposer.has_unapplied_commits() => self.write_capacity.refuse(
+                        work.permit.priority,
+                        "entries that wait to be applied",
+                        self.silence_max,
+                    ),
                     Route::Here | Route::There(..) => no_quorum(),
                 };
                 let _ = work.reply.send(Err(error));
@@ -616,7 +621,8 @@ impl BatchLoop {
         let mut size = Size::default();
         for priority in Priority::ALL {
             let oldest = self.queues[priority as usize].front();
-            let newest_first = priority != Priority::Finish && oldest.is_some_and(|work| self.waited(work, now) > LATE);
+            let newest_first =
+                priority != Priority::PostOrVoid && oldest.is_some_and(|work| self.waited(work, now) > LATE);
             let queue = &mut self.queues[priority as usize];
             while let Some(work) = if newest_first { queue.back() } else { queue.front() } {
                 if !size.plus(work.size).fits_one_entry() && !entry.is_empty() {

@@ -14,7 +14,7 @@
 //!   object can be exchanged for another cluster's. A whole repository of the same key can: only its cluster id shows that.
 //! * Damage is reported by name.
 //!
-//! Not here: what the objects contain (`segment.rs`, `ops/cli/src/backup/catalog.rs`).
+//! Not here: what the objects contain (`segment.rs`, `ops/cli/src/recovery/backup/catalog.rs`).
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 

@@ -5,7 +5,7 @@
 //! * Each row of the source is among the rows or among the problems, and no two rows have one id.
 //! * A transfer takes 44 bytes of memory, whatever its row holds; more only if it has a problem or names another.
 //!
-//! Not here: the ledger's rules (`ops/cli/src/import/plan.rs`).
+//! Not here: the ledger's rules (`ops/migrate/src/import/plan.rs`).
 
 mod journals;
 

@@ -40,7 +40,7 @@ const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), words, { cwd
 
 /** The messages of the pages, which are JSON behind `export default`. */
 function messages(language) {
-  const text = readFileSync(new URL(`../../src/console/web/${language}.js`, import.meta.url), "utf8");
+  const text = readFileSync(new URL(`../../src/monitoring/console/web/${language}.js`, import.meta.url), "utf8");
   return JSON.parse(text.split("export default ")[1].trim().replace(/;$/, ""));
 }
 const WORDS = { en: messages("en"), ko: messages("ko") };

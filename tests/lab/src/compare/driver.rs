@@ -1,4 +1,4 @@
-//! Runs the load driver (`jangbu_ops::load::driver`) once per caller of a system, with a warm-up and sub-millisecond pacing.
+//! Runs the load driver (`jangbu_ops::development::load::driver`) once per caller of a system, with a warm-up and sub-millisecond pacing.
 //!
 //! In a closed loop, each caller sends its next request after the answer, which finds the highest rate. In an open loop, every request has a
 //! time at which it should be sent, and latency counts from then, even if a slow answer delayed it.
@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::Result;
 use futures_util::stream::{self, BoxStream};
-use jangbu_ops::load::{
+use jangbu_ops::development::load::{
     driver::{self, Call},
     tally::{Answers, Outcome, Tally},
 };

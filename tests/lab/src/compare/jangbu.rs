@@ -15,12 +15,11 @@ use jangbu_ledger::{
     EVENTS_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_ops::{
-    connection,
-    dev::{
-        self,
+    common::{
+        connection,
         local_cluster::{LocalCluster, Node},
     },
-    load::Ids,
+    development::{dev, load::Ids},
 };
 use jangbu_proto::convert;
 

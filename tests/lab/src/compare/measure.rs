@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use jangbu_ops::load::tally::{Answers, Quantiles};
+use jangbu_ops::development::load::tally::{Answers, Quantiles};
 use serde::Serialize;
 
 use super::{

@@ -18,9 +18,8 @@ use std::{
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_ops::{
-    dev,
-    dev::{local_cluster::free_ports, process::ProcessHandle},
-    load::Ids,
+    common::{local_cluster::free_ports, process::ProcessHandle},
+    development::{dev, load::Ids},
 };
 use tokio::process::Command;
 use tokio_postgres::{Client, NoTls, Statement, error::SqlState};

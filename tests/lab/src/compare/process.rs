@@ -4,8 +4,8 @@ use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command, 
 
 use anyhow::{Context as _, Result, anyhow};
 use jangbu_ops::{
-    dev,
-    dev::process::{self, Lifetime, ProcessHandle, Stat},
+    common::process::{self, Lifetime, ProcessHandle, Stat},
+    development::dev,
 };
 
 /// The user of a program that refuses to run as root.

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_ops::{load::tally::Quantiles, output};
+use jangbu_ops::development::load::tally::Quantiles;
+use jangbu_shared::output;
 use serde::Serialize;
 
 use super::{

@@ -19,8 +19,8 @@ use ::tigerbeetle::{
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_ops::{
-    dev::{self, local_cluster::free_ports, process::ProcessHandle},
-    load::Ids,
+    common::{local_cluster::free_ports, process::ProcessHandle},
+    development::{dev, load::Ids},
 };
 use tokio::{
     process::Command,

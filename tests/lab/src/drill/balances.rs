@@ -9,10 +9,8 @@ use std::{
 };
 
 use jangbu_ledger::{AccountId, TransferId};
-use jangbu_ops::{
-    error::{During as _, Failure},
-    import,
-};
+use jangbu_migrate::import;
+use jangbu_shared::failure::{During as _, Failure};
 
 /// The ledger of the voucher service.
 pub const LEDGER: u32 = 410;

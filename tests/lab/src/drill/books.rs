@@ -6,7 +6,8 @@
 use std::collections::HashMap;
 
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ops::{error::Failure, events};
+use jangbu_ops::ledger::events;
+use jangbu_shared::failure::Failure;
 use serde::Serialize;
 
 use super::{

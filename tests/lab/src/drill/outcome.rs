@@ -5,10 +5,10 @@
 use std::{ops::Range, time::Duration};
 
 use jangbu_ops::{
-    load::tally::{ClassSummary, Tally},
-    text,
-    verdict::{Check, Verdict},
+    common::verdict::{Check, Verdict},
+    development::load::tally::{ClassSummary, Tally},
 };
+use jangbu_shared::text;
 
 use super::{
     books::Books,
@@ -195,7 +195,7 @@ impl Outcome {
 pub mod tests {
     use std::time::Instant;
 
-    use jangbu_ops::load::tally;
+    use jangbu_ops::development::load::tally;
 
     use super::{super::status::State, *};
 

@@ -17,7 +17,7 @@ use std::{
 };
 
 use jangbu_client::id;
-use jangbu_ops::load::{
+use jangbu_ops::development::load::{
     driver::{self, Call, Pace, Schedule, Step},
     tally::{Outcome, Tally},
 };

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use jangbu_ops::{text::grouped, verdict::Check};
+use jangbu_ops::common::verdict::Check;
+use jangbu_shared::text::grouped;
 
 use super::{
     outcome::{Happened, Outcome},

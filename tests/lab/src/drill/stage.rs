@@ -17,20 +17,23 @@ use std::{
 };
 
 use jangbu_client::id;
+use jangbu_migrate::import;
 use jangbu_ops::{
-    connection::Global,
-    credentials::Credentials,
-    dev::{
-        self,
+    cluster_admin::member,
+    common::{
+        connection::Global,
+        http,
         local_cluster::{ClusterSpec, LocalCluster, Node, free_ports},
         process::{self, Lifetime, ProcessHandle},
     },
-    error::{During as _, Failure, Kind},
-    http, import,
-    load::tally::Outcome,
-    member, text,
+    development::{dev, load::tally::Outcome},
 };
 use jangbu_proto::identity::{Grant, Ledgers, Role};
+use jangbu_shared::{
+    credentials::Credentials,
+    failure::{During as _, Failure, Kind},
+    text,
+};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;

@@ -7,7 +7,7 @@ use std::{
 };
 
 use jangbu_ledger::{CreateTransferStatus, TransferId};
-use jangbu_ops::load::{
+use jangbu_ops::development::load::{
     driver::{self, Call, Pace, Schedule, Step},
     tally::Outcome,
 };

@@ -16,11 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_ops::{
-    error::Failure,
-    load::{self, Ids, Run, Workers},
-    output, text,
-};
+use jangbu_ops::development::load::{self, Ids, Run, Workers};
+use jangbu_shared::{failure::Failure, output, text};
 use jangbu_tests::{Cluster, Settings, Signal, Sizes, damage, jangbu, scratch_dir, until, until_ok};
 use serde::Serialize;
 use serde_json::Value;

@@ -10,10 +10,8 @@ use clap::ValueEnum;
 use http::Uri;
 use jangbu_client::Client;
 use jangbu_ops::{
-    connection,
-    credentials::SharedTransport,
-    error::Failure,
-    load::{
+    common::connection,
+    development::load::{
         open_loop::Sender,
         request::{Request, Results},
         tally::Outcome,
@@ -24,6 +22,7 @@ use jangbu_proto::{
     jangbu::v1::{CreateTransfersReply, LookupAccountsReply, LookupAccountsRequest},
     reason,
 };
+use jangbu_shared::{credentials::SharedTransport, failure::Failure};
 use serde::Serialize;
 use tokio::{
     sync::Mutex,

@@ -5,14 +5,12 @@
 use std::cell::Cell;
 
 use jangbu_ledger::{CreateResult, CreateTransferStatus};
-use jangbu_ops::{
-    credentials::SharedTransport,
-    load::{
-        request::{Class, Request, Results},
-        tally::Outcome,
-    },
+use jangbu_ops::development::load::{
+    request::{Class, Request, Results},
+    tally::Outcome,
 };
 use jangbu_proto::json::TransferView;
+use jangbu_shared::credentials::SharedTransport;
 use serde::Deserialize;
 
 use crate::http_pool::{self, Pool};

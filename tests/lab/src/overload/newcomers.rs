@@ -15,12 +15,10 @@ use futures_util::future::{BoxFuture, join};
 use jangbu_client::id;
 use jangbu_ledger::{Account, AccountId, Amount, CreateTransferStatus, Transfer};
 use jangbu_ops::{
-    connection,
-    credentials::SharedTransport,
-    dev::local_cluster::LocalCluster,
-    error::Failure,
-    load::{open_loop::Sender as _, request::Request},
+    common::{connection, local_cluster::LocalCluster},
+    development::load::{open_loop::Sender as _, request::Request},
 };
+use jangbu_shared::{credentials::SharedTransport, failure::Failure};
 use jangbu_transport::{
     CertificateFiles, ClientAuth, Io, Listener, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
 };

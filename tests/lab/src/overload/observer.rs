@@ -10,9 +10,8 @@ use std::{
 
 use jangbu_client::{Client, id};
 use jangbu_ledger::{Account, AccountFlags, AccountId, CreateAccountStatus};
-use jangbu_ops::{
-    connection, credentials::SharedTransport, dev::local_cluster::LocalCluster, error::Failure, http, output,
-};
+use jangbu_ops::common::{connection, http, local_cluster::LocalCluster};
+use jangbu_shared::{credentials::SharedTransport, failure::Failure, output};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::TIMEOUT;

@@ -1,9 +1,7 @@
 //! Result of the overload experiment: a table for each kind of client, or JSON.
 
-use jangbu_ops::{
-    load::{report::Summary, tally::ClassSummary},
-    output, text,
-};
+use jangbu_ops::development::load::{report::Summary, tally::ClassSummary};
+use jangbu_shared::{output, text};
 use serde::Serialize;
 
 use super::{client::Kind, newcomers::NewcomersResult};
@@ -206,7 +204,7 @@ fn percent(part: f64, whole: f64) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use jangbu_ops::load::report::ByClass;
+    use jangbu_ops::development::load::report::ByClass;
 
     use super::*;
 

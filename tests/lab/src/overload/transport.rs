@@ -10,8 +10,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_ops::credentials::SharedTransport;
 use jangbu_proto::Secret;
+use jangbu_shared::credentials::SharedTransport;
 use jangbu_transport::{Io, Listener, Transport};
 use tokio_util::io::InspectWriter;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, path::PathBuf};
 
 use clap::ValueEnum;
-use jangbu_ops::output;
+use jangbu_shared::output;
 use serde::{Deserialize, Serialize};
 
 use crate::results::recovered_after;

@@ -1,0 +1,225 @@
+//! The entry points of admission: one for a write, and one for a read. The head of `limits.rs` lists their stages.
+
+use std::sync::Arc;
+
+use jangbu_proto::{
+    batch::{BatchBuilder, Operation},
+    convert::Consistency,
+    identity::{Role, Roles},
+    reason,
+    request::{PackedRequest, Priority},
+};
+use jangbu_raft_store::{Read, StateReader, StoreError};
+use tokio::time::timeout_at;
+
+use super::{
+    concurrency::{ConcurrencyLimit, Demand, WorkSlot},
+    per_identity::{IdentityLimit, OpenCall},
+    tenant::{Scope, Tenant},
+    tenant_reads::{ReadQueue, TenantReads},
+    write_capacity::{QueueSlot, WriteCapacity},
+};
+use crate::{
+    call::CallContext,
+    error::CallError,
+    group::{
+        Group,
+        disk_space::Reservation,
+        quotas::{QuotaCheck, Refused},
+        read_index::{ReadAt, Reader, check_has_state},
+    },
+    process::Process,
+};
+
+/// The number of looked-up records that a page of a query counts as. A page has some ten rows, each from the journal.
+pub const QUERY_ITEMS: usize = 16;
+
+/// A tenant gets one free lookup for this many events, because Bloom filters mistake some new ids for stored ones:
+/// one in 1,000 for each sorted run of ids, and ten billion transfers have fewer than 50 runs.
+const EVENTS_PER_FREE_LOOKUP: usize = 16;
+
+/// The most ids that pass without a check against the filters on disk. So few ids share no pages of filters, and cost
+/// about the same whether they are new or stored, so a single payment needn't wait for the check.
+const UNCHECKED_IDS_MAX: usize = 16;
+
+/// Applies all limits of the node and of one group to clients' calls.
+pub struct Admission {
+    concurrency: Arc<ConcurrencyLimit>,
+    write_capacity: Arc<WriteCapacity>,
+    tenant_reads: Arc<TenantReads>,
+    long_polls: Arc<IdentityLimit>,
+    quotas: Arc<QuotaCheck>,
+    reader: Arc<Reader>,
+    state: StateReader,
+}
+
+/// The capacity that an admitted write holds. Dropping the permit releases it, the last stage first.
+pub struct Permit<'a> {
+    _disk_space: Option<Reservation<'a>>,
+    queue_slot: Option<QueueSlot>,
+    work_slot: Option<WorkSlot>,
+}
+
+impl Permit<'_> {
+    /// Takes the write's place in the queue, for the batcher: a queued request may outlive its call.
+    pub fn take_queue_slot(&mut self) -> QueueSlot {
+        self.queue_slot.take().expect("a write is queued only once")
+    }
+
+    /// Stops counting the write against the concurrency limit.
+    pub fn end_work(&mut self) {
+        self.work_slot = None;
+    }
+}
+
+/// The estimated cost of a read.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadCost {
+    pub items_count: usize,
+    pub source: ReadSource,
+}
+
+/// The slowest place that a query may have to read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReadSource {
+    Memory,
+    Disk,
+}
+
+impl Admission {
+    pub fn new(process: &Process, group: &Group) -> Self {
+        Self {
+            concurrency: process.concurrency.clone(),
+            write_capacity: process.write_capacity.clone(),
+            tenant_reads: process.tenant_reads.clone(),
+            long_polls: process.long_polls.clone(),
+            quotas: group.quotas.clone(),
+            reader: group.reader.clone(),
+            state: group.state.clone(),
+        }
+    }
+
+    /// Admits a write, or refuses it. May block on the disk, and at a quota on a quorum.
+    ///
+    /// If only some events exceed a quota or the disk space, they are blanked in `request`, and their statuses are
+    /// returned beside the permit.
+    pub async fn admit_write(
+        &self,
+        call: &CallContext,
+        request: &mut PackedRequest,
+    ) -> Result<(Permit<'_>, Refused), CallError> {
+        let work_slot = self.start_work(call, Demand::write(request)).await?;
+
+        // Without this exemption, a writer could use up its tenant's limits and keep out the freeze that stops it.
+        let scope = if is_single_control(request) { Scope::AllLedgers } else { call.caller.scope() };
+        let bytes = BatchBuilder::bytes_of(request.packed.bytes());
+        let queue_slot = self.write_capacity.admit(request.priority, scope, bytes)?;
+
+        if let Scope::Tenant(tenant) = scope {
+            self.charge_lookups(call, tenant, request).await?;
+        }
+
+        let (refused, disk_space) = self.quotas.admit(request, call.deadline).await?;
+        let permit = Permit { _disk_space: disk_space, queue_slot: Some(queue_slot), work_slot: Some(work_slot) };
+        Ok((permit, refused))
+    }
+
+    /// Admits a read, and runs its query once the replica is fresh enough. A linearizable read blocks on a quorum.
+    pub async fn run_read<T>(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        cost: ReadCost,
+        query: impl Future<Output = Result<Read<T>, StoreError>>,
+    ) -> Result<(ReadAt, T), CallError> {
+        let scope = call.caller.scope();
+        let work_slot = self.start_work(call, Demand::read(consistency, scope, cost.items_count)).await?;
+        if consistency != Consistency::Linearizable {
+            work_slot.take_turn().await;
+        }
+
+        let freshness = self.reader.prepare(consistency, call.deadline).await?;
+        // This check comes second, so that a read that a quorum has confirmed waits for the state to arrive.
+        check_has_state(&self.state)?;
+
+        // Reads that wait for a quorum don't count against their tenant, because they end together and soon.
+        let _tenant_slot = self.tenant_reads.admit(scope)?;
+        let result = timeout_at(call.deadline, self.tenant_reads.run(read_queue(scope, cost), query)).await;
+        let Read { at, value } = result.map_err(|_| read_timed_out())??;
+
+        // The credential may have expired or been revoked during the waits above.
+        call.caller.check_credential()?;
+        Ok((self.reader.read_at(&freshness, &at)?, value))
+    }
+
+    /// Returns an error if the write queue would refuse even an empty request of the highest priority.
+    pub fn check_write_capacity(&self) -> Result<(), CallError> {
+        self.write_capacity.admit(Priority::PostOrVoid, Scope::AllLedgers, 0)?;
+        Ok(())
+    }
+
+    /// Counts a long poll against its caller until the result is dropped. Each of its reads is admitted separately.
+    pub fn open_long_poll(&self, call: &CallContext) -> Result<OpenCall<'_>, CallError> {
+        self.long_polls.acquire(call.caller.identity_key())
+    }
+
+    async fn start_work(&self, call: &CallContext, demand: Demand) -> Result<WorkSlot, CallError> {
+        if call.waits_for_capacity {
+            Ok(self.concurrency.start_or_wait(demand, call.deadline).await?)
+        } else {
+            Ok(self.concurrency.start(demand)?)
+        }
+    }
+
+    /// Charges a tenant for the stored ids and timestamps that its request names, which each replica must look up on
+    /// disk. Blocks on the disk if the Bloom filters of the ids aren't in memory.
+    async fn charge_lookups(
+        &self,
+        call: &CallContext,
+        tenant: Tenant,
+        request: &PackedRequest,
+    ) -> Result<(), CallError> {
+        let (mut lookups_count, undecided_ids) = match request.operation {
+            Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(request.packed.accounts()), &[]),
+            Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(request.packed.transfers())),
+        };
+        let free_count = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
+
+        // A request of new ids passes even if its tenant is over the rate, and only the filters show that ids are new.
+        if undecided_ids.len() > UNCHECKED_IDS_MAX {
+            if lookups_count > free_count {
+                // This request is charged whatever the filters say, so it can be refused without reading them.
+                self.write_capacity.check_lookup_rate(request.priority, tenant)?;
+            }
+            // The future is boxed, so that the usual write doesn't carry its state.
+            let stored_count = Box::pin(timeout_at(
+                call.deadline,
+                self.tenant_reads.run(ReadQueue::Tenant(tenant), self.state.count_likely_stored(undecided_ids)),
+            ));
+            lookups_count += stored_count.await.map_err(|_| read_timed_out())??;
+        }
+        self.write_capacity.admit_lookups(request.priority, tenant, lookups_count.saturating_sub(free_count))
+    }
+}
+
+/// Returns the queue in which a query waits for its turn.
+fn read_queue(scope: Scope, cost: ReadCost) -> ReadQueue {
+    if cost.source == ReadSource::Memory {
+        return ReadQueue::Bypass;
+    }
+    match scope {
+        Scope::Tenant(tenant) => ReadQueue::Tenant(tenant),
+        // A few ids take one visit to the disk, and needn't wait for the scans of other callers.
+        Scope::AllLedgers if cost.items_count < QUERY_ITEMS => ReadQueue::Bypass,
+        Scope::AllLedgers => ReadQueue::AllLedgers,
+    }
+}
+
+/// Returns whether a request is one event that needs another role than the writer's, such as a freeze.
+fn is_single_control(request: &PackedRequest) -> bool {
+    request.events_count == 1 && !request.roles.has_any_of(Roles::of([Role::Writer]))
+}
+
+fn read_timed_out() -> CallError {
+    CallError::unavailable(reason::NOT_READY, "the read exceeded its deadline")
+}

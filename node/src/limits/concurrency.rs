@@ -1,0 +1,565 @@
+//! An adaptive limit on concurrent work for clients: it admits only requests that can meet the latency target.
+//!
+//! By Little's law, work in progress = work done per second × the time that it takes. So the limit falls while
+//! responses take longer than a target, and rises while they are faster. It follows the machine, the mix of calls and
+//! everything else that runs there, and has no setting.
+//!
+//! ```text
+//! call ─► its frames: reserve ─► HTTP/2, gRPC ─► the service: start ─► answer
+//!            └► refused for little CPU time          └► refused for a third of what the call costs
+//! ```
+//!
+//! Hundreds of calls are read at once, long before the first of them starts. Without reservations all of them would
+//! pass, and be refused at the higher price. The same measurements pace entries and read rounds
+//! ([`ConcurrencyLimit::pace`]), connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones
+//! ([`ConcurrencyLimit::admit_grpc_connection`], [`ConcurrencyLimit::admit_http_connection`]).
+//!
+//! Invariants
+//! * Some work of each class is always admitted, however many calls arrive (`shares`).
+//! * The limit doesn't fall while no write ends (no leader, a disk that hangs). The backlog afterwards may lower it for
+//!   a moment.
+//!
+//! Not here: what a call's frames show (`api/early_refusal.rs`), limits on memory and on time in the queue
+//! (`limits/write_capacity.rs`). Why it is done so: docs/internals/decisions/0021-overload.md.
+
+mod handshakes;
+mod http_handshakes;
+mod shares;
+
+use std::{
+    collections::VecDeque,
+    iter::Sum,
+    net::IpAddr,
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use jangbu_raft_store::panics::poisoned;
+use jangbu_transport::RETRY_AFTER_MIN;
+use tokio::{
+    sync::oneshot,
+    task::yield_now,
+    time::{Instant, Timeout, timeout_at},
+};
+
+pub use self::shares::Demand;
+use self::{handshakes::Handshakes, http_handshakes::HttpHandshakes, shares::Shares};
+use crate::{
+    environment::Entropy,
+    error::CallError,
+    metrics::{self, Metrics},
+};
+
+/// How often the limit is adjusted.
+const TICK: Duration = Duration::from_millis(100);
+/// The number of recent ticks whose measurements an adjustment uses.
+const TICKS: usize = 5;
+/// How many ticks in a row must be a little late before a node that isn't refusing calls lowers its limit. A short
+/// pause of the disk or of the machine isn't an overload.
+const LATE_TICKS_MIN: u32 = 3;
+
+/// The part of its error by which a tick corrects the limit. The measurement lags by some three ticks, so more would
+/// swing.
+const GAIN: f64 = 0.2;
+
+/// The most by which a tick raises the limit.
+const GROWTH_MAX: f64 = 1.25;
+
+/// While responses are late, the limit is at most so many times the work that is done within the target. More than 1,
+/// because calls end in batches: on average less is in progress than may be.
+const HEADROOM: f64 = 1.5;
+
+/// A burst may bring so many times the work that was in progress at the last overload: it is done within twice the
+/// target.
+const BURST: f64 = 2.0;
+
+/// How long early refusal stays on after a call was refused. Switching it on and off isn't free.
+const REFUSES_FOR: Duration = Duration::from_secs(5);
+
+/// Entries and read rounds are paced once the mean latency is this close to the target.
+const PACED_WITHIN: Duration = Duration::from_millis(136);
+/// Nothing is paced while fewer calls than this are in progress.
+const PACED_CALLS: f64 = 8.0;
+/// The pace is this fraction of the latency above the point where pacing begins. It is less than 1, so that the delay
+/// that pacing adds doesn't sustain the pacing.
+const PACE_PART: f64 = 0.7;
+const PACE_MAX: Duration = Duration::from_millis(80);
+
+/// The longest that a paced entry or read round waits for the response to the previous one.
+const PACE_UNANSWERED: Duration = Duration::from_millis(110);
+
+/// How many times connections are read only to refuse calls, for each call that is answered.
+const REFUSING_READS: f64 = 0.3;
+/// The number of refusing reads for each answered call above which pauses grow beyond [`PAUSE_LONG`].
+const REFUSING_READS_MAX: f64 = 0.7;
+
+/// The most that one connection adds to the others' pauses: while hardly any call ends, the node waits for something
+/// else than its CPU.
+const PAUSE_STEP_MAX: Duration = Duration::from_millis(10);
+
+/// The usual bound on a pause. Most callers wait for a second, so after a longer pause even posts and voids are late.
+const PAUSE_LONG: Duration = Duration::from_millis(700);
+
+/// The longest pause. A node closes a connection if it hasn't read the response to its ping within ten seconds.
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+
+/// Pauses exceed [`PAUSE_LONG`] only if a quorum has answered within this time. Under overload it does so a few times.
+const QUORUM_AGE_MAX: Duration = Duration::from_millis(400);
+
+/// The quorum counts as lost after this time without a response. Even a node that is far behind gets one sooner.
+const QUORUM_LOST: Duration = Duration::from_secs(2);
+
+/// The longest that a call waits for capacity.
+const WAIT_MAX: Duration = Duration::from_millis(700);
+
+/// Tasks that wait so long for a thread show that threads are short.
+const TURN_LATE: Duration = Duration::from_millis(10);
+
+/// The longest that a refused caller is asked to wait.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(10);
+
+pub struct ConcurrencyLimit {
+    entropy: Arc<dyn Entropy>,
+    metrics: Arc<Metrics>,
+    /// Whether a call was refused lately.
+    is_refusing: AtomicBool,
+    /// Whether stale reads yield to other tasks before they run ([`WorkSlot::take_turn`]).
+    takes_turns: AtomicBool,
+    /// The controller's state, which is absent if overload control is turned off.
+    state: Option<Mutex<State>>,
+}
+
+struct State {
+    target: Duration,
+    /// The calls that have started.
+    started: Shares,
+    /// The calls that have started or have a reservation.
+    admitted: Shares,
+    /// Calls that wait for capacity, the oldest first.
+    waiting: VecDeque<Waiter>,
+    /// The work that may be in progress, in the units of [`Demand`].
+    limit: f64,
+    /// The limit at the last overload, if there was one.
+    overload_limit: Option<f64>,
+    /// When the state was last locked. The holder of the lock uses it as the current time.
+    changed_at: Instant,
+    tick_began: Instant,
+    tick: Tick,
+    recent: VecDeque<Tick>,
+    late_ticks_count: u32,
+    refused_at: Option<Instant>,
+    retry_after: Duration,
+    pace: Duration,
+    /// The end of the latest pause.
+    paused_until: Instant,
+    /// When a quorum last answered an entry or a read round.
+    quorum_at: Instant,
+    grpc_handshakes: Handshakes,
+    http_handshakes: HttpHandshakes,
+}
+
+/// A call that waits for capacity.
+struct Waiter {
+    demand: Demand,
+    sender: oneshot::Sender<WorkSlot>,
+}
+
+/// How far an admitted call has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The call's frames have arrived, but it hasn't reached the service.
+    Reserved,
+    Started,
+}
+
+/// The measurements of one tick, or the sum of several.
+#[derive(Debug, Clone, Copy, Default)]
+struct Tick {
+    seconds: f64,
+    /// The integral of the work in progress over time.
+    work_seconds: f64,
+    work_done: u64,
+    calls_done: u64,
+    writes_done: u64,
+    refused_count: u64,
+}
+
+impl<'a> Sum<&'a Tick> for Tick {
+    fn sum<I: Iterator<Item = &'a Tick>>(ticks: I) -> Self {
+        ticks.fold(Self::default(), |sum, tick| Self {
+            seconds: sum.seconds + tick.seconds,
+            work_seconds: sum.work_seconds + tick.work_seconds,
+            work_done: sum.work_done + tick.work_done,
+            calls_done: sum.calls_done + tick.calls_done,
+            writes_done: sum.writes_done + tick.writes_done,
+            refused_count: sum.refused_count + tick.refused_count,
+        })
+    }
+}
+
+/// A call is refused, and nothing was done.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Refused {
+    pub retry_after: Duration,
+}
+
+impl From<Refused> for CallError {
+    fn from(Refused { retry_after }: Refused) -> Self {
+        Self::Overloaded { what: "more calls than this node can serve within its latency target", retry_after }
+    }
+}
+
+impl ConcurrencyLimit {
+    /// Creates a limit that aims at a mean latency of `target`. Without a target, every call is admitted.
+    pub fn new(target: Option<Duration>, entropy: Arc<dyn Entropy>, metrics: Arc<Metrics>) -> Arc<Self> {
+        let state = target.map(|target| Mutex::new(State::new(target)));
+        Arc::new(Self { entropy, metrics, is_refusing: false.into(), takes_turns: false.into(), state })
+    }
+
+    /// Starts a call, which counts as work until the slot is dropped.
+    pub fn start(self: &Arc<Self>, demand: Demand) -> Result<WorkSlot, Refused> {
+        self.admit(demand, Stage::Started)
+    }
+
+    /// Starts a call, after a short wait for capacity if necessary, in order of arrival. This suits callers with a
+    /// connection for each call: a refusal would cost half as much as a response, and only free the connection for the
+    /// next call.
+    pub async fn start_or_wait(self: &Arc<Self>, demand: Demand, deadline: Instant) -> Result<WorkSlot, Refused> {
+        let Some(demand) = demand.waiting() else { return self.start(demand) };
+        if let Some(turn) = self.enqueue_if_full(demand, deadline)
+            && let Ok(Ok(slot)) = turn.await
+        {
+            return Ok(slot);
+        }
+        // Either there was capacity at once, or the wait has timed out and this is the last attempt.
+        self.start(demand)
+    }
+
+    /// Queues a call for which there is no capacity, and returns the future of its slot.
+    fn enqueue_if_full(&self, demand: Demand, deadline: Instant) -> Option<Timeout<oneshot::Receiver<WorkSlot>>> {
+        let mut state = self.lock()?;
+        if state.started.has_capacity(demand, state.limit) {
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        state.drop_cancelled_waiters();
+        state.waiting.push_back(Waiter { demand, sender });
+
+        // A quarter of the call's time is left for the work.
+        let now = state.changed_at;
+        let wait = WAIT_MAX.min((deadline - now) * 3 / 4);
+        Some(timeout_at(now + wait, receiver))
+    }
+
+    /// Keeps the place of a call that is about to start. Reservations count against each other, and never against a
+    /// start.
+    pub fn reserve(self: &Arc<Self>, demand: Demand) -> Result<WorkSlot, Refused> {
+        self.admit(demand, Stage::Reserved)
+    }
+
+    fn admit(self: &Arc<Self>, demand: Demand, stage: Stage) -> Result<WorkSlot, Refused> {
+        if let Some(mut state) = self.lock() {
+            let shares = if stage == Stage::Started { &state.started } else { &state.admitted };
+            if !shares.has_capacity(demand, state.limit) {
+                self.metrics.shed(demand.class_name());
+                state.refused_at = Some(state.changed_at);
+                return Err(state.refuse());
+            }
+            state.admitted.add(demand);
+            if stage == Stage::Started {
+                state.started.add(demand);
+            }
+        }
+        Ok(WorkSlot { limit: self.clone(), demand, stage })
+    }
+
+    /// Refuses a call for the state of its connection, whatever the limit is. That doesn't prolong an overload.
+    pub fn refuse(&self, class_name: &'static str) -> Refused {
+        self.metrics.shed(class_name);
+        match self.lock() {
+            Some(mut state) => state.refuse(),
+            None => Refused { retry_after: RETRY_AFTER_MIN },
+        }
+    }
+
+    /// Whether calls are refused, or were a moment ago.
+    pub fn is_refusing(&self) -> bool {
+        self.is_refusing.load(Ordering::Relaxed)
+    }
+
+    /// Returns the least time between two entries, or two read rounds, which is zero while responses are fast. Raft's
+    /// threads have priority, so without pacing they would leave little time to the clients' threads. `for_peer` says
+    /// that another node asks, which has paced its request already.
+    pub fn pace(&self, for_peer: bool, in_flight: usize) -> Duration {
+        let Some(state) = self.lock() else { return Duration::ZERO };
+        if state.pace.is_zero() {
+            return Duration::ZERO;
+        }
+        if in_flight > 0 {
+            return PACE_UNANSWERED;
+        }
+        if for_peer { Duration::ZERO } else { state.pace }
+    }
+
+    /// Notes that an entry or a read round was answered. Calls don't show that: they also end when they fail.
+    pub fn note_quorum(&self) {
+        if let Some(mut state) = self.lock() {
+            state.quorum_at = state.changed_at;
+        }
+    }
+
+    /// Returns how long a connection isn't read after a refusal. Each pause is scheduled to end after the previous one,
+    /// so refused connections together cost a fixed part of the node's time, however many they are.
+    pub fn pause(&self) -> Duration {
+        let Some(mut state) = self.lock() else { return Duration::ZERO };
+        let recent: Tick = state.recent.iter().sum();
+        let now = state.changed_at;
+        let interval = |reads: f64| {
+            Duration::from_secs_f64(recent.seconds / recent.calls_done.max(1) as f64 / reads).min(PAUSE_STEP_MAX)
+        };
+        let last = state.paused_until.saturating_duration_since(now);
+        let mut pause = (last + interval(REFUSING_READS)).min(PAUSE_LONG);
+        // Without a leader, long pauses would gain nothing, and outlast the election.
+        if now - state.quorum_at < QUORUM_AGE_MAX {
+            pause = pause.max(last + interval(REFUSING_READS_MAX)).min(PAUSE_MAX);
+        }
+        state.paused_until = now + pause.max(last);
+        pause
+    }
+
+    /// Whether a new gRPC connection gets its handshake. Thousands of clients that turn from one overloaded node to the
+    /// next would otherwise take all their time. Calls that are refused for want of a leader don't show that time is
+    /// short.
+    pub fn admit_grpc_connection(&self, from: Option<IpAddr>) -> bool {
+        let Some(mut state) = self.lock() else { return true };
+        if !state.is_far_behind() || !state.has_quorum() {
+            return true;
+        }
+        let is_admitted = state.grpc_handshakes.admit(from);
+        if !is_admitted {
+            self.metrics.shed(metrics::CONNECTIONS);
+        }
+        is_admitted
+    }
+
+    /// Whether a new HTTP connection gets its handshake now.
+    ///
+    /// The node's calls show an overload if it has a quorum, and either is far behind or has HTTP calls that wait for
+    /// capacity. `http_handshakes.rs` decides from that, and from how long tasks wait for a thread.
+    pub fn admit_http_connection(&self, from: Option<IpAddr>) -> bool {
+        let Some(mut state) = self.lock() else { return true };
+        state.drop_cancelled_waiters();
+        let are_calls_waiting = !state.waiting.is_empty();
+        let is_overloaded = state.has_quorum() && (are_calls_waiting || state.is_far_behind());
+        state.http_handshakes.admit(from, is_overloaded)
+    }
+
+    /// Ends a round of the HTTP port's accept queue, whose timer has waited for a thread for `scheduling_delay`.
+    pub fn end_http_round(&self, scheduling_delay: Duration) {
+        if let Some(mut state) = self.lock() {
+            state.http_handshakes.end_round(scheduling_delay);
+        }
+    }
+
+    /// Locks the state, and ends the tick if it is due. Returns `None` if overload control is turned off.
+    fn lock(&self) -> Option<MutexGuard<'_, State>> {
+        let mut state = self.state.as_ref()?.lock().unwrap_or_else(poisoned);
+        if state.advance(Instant::now()) {
+            self.is_refusing.store(state.is_refusing(), Ordering::Relaxed);
+            self.takes_turns.store(true, Ordering::Relaxed);
+            if state.is_refusing() {
+                // Callers that were refused together must not return together.
+                let random = (self.entropy.next_u64() % 1_024) as f64 / 1_024.0;
+                state.retry_after = state.retry_after().mul_f64(1.0 + random / 2.0);
+            }
+        }
+        Some(state)
+    }
+}
+
+impl State {
+    fn new(target: Duration) -> Self {
+        let now = Instant::now();
+        Self {
+            target,
+            started: Shares::default(),
+            admitted: Shares::default(),
+            waiting: VecDeque::new(),
+            limit: f64::INFINITY,
+            overload_limit: None,
+            changed_at: now,
+            tick_began: now,
+            tick: Tick::default(),
+            recent: VecDeque::new(),
+            late_ticks_count: 0,
+            refused_at: None,
+            retry_after: RETRY_AFTER_MIN,
+            pace: Duration::ZERO,
+            paused_until: now,
+            quorum_at: now,
+            grpc_handshakes: Handshakes::new(),
+            http_handshakes: HttpHandshakes::new(),
+        }
+    }
+
+    /// Adds the elapsed time to the current tick. If the tick is over, adjusts the limit unless writes are stalled, and
+    /// returns `true`.
+    fn advance(&mut self, now: Instant) -> bool {
+        self.tick.work_seconds += self.admitted.work() as f64 * (now - self.changed_at).as_secs_f64();
+        self.changed_at = now;
+        if now - self.tick_began < TICK {
+            return false;
+        }
+        self.tick.seconds = (now - self.tick_began).as_secs_f64();
+        self.tick_began = now;
+        self.grpc_handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        self.http_handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
+        self.recent.push_back(std::mem::take(&mut self.tick));
+        if self.recent.len() > TICKS {
+            self.recent.pop_front();
+        }
+        if !is_stalled {
+            self.adjust();
+        }
+        true
+    }
+
+    /// Sets the pace and the limit from the recent ticks. The limit rises while the mean latency is within the target,
+    /// and falls once the latency has clearly exceeded the target.
+    fn adjust(&mut self) {
+        let recent: Tick = self.recent.iter().sum();
+        self.pace = Duration::ZERO;
+        if recent.work_done == 0 {
+            return;
+        }
+
+        // The mean latency follows from Little's law.
+        let latency = recent.work_seconds / recent.work_done as f64;
+        let target = self.target.as_secs_f64();
+        tracing::trace!(latency, limit = self.limit, ?recent, "the concurrency limit is adjusted");
+        let calls_in_progress = recent.calls_done as f64 / recent.seconds * latency;
+        if calls_in_progress >= PACED_CALLS {
+            let beyond = Duration::from_secs_f64(latency).saturating_sub(self.target.saturating_sub(PACED_WITHIN));
+            self.pace = beyond.mul_f64(PACE_PART).min(PACE_MAX);
+        }
+
+        // This much work in progress would take exactly the target time, at the recent throughput.
+        let at_target = recent.work_done as f64 / recent.seconds * target;
+        let corrected = self.limit * (1.0 + GAIN * (target / latency - 1.0)).min(GROWTH_MAX);
+        if latency <= target {
+            self.late_ticks_count = 0;
+            let burst_max = match self.overload_limit {
+                Some(limit) => limit * BURST,
+                None => f64::INFINITY,
+            };
+            self.limit = corrected.min(burst_max.max(at_target * BURST)).max(at_target);
+            return;
+        }
+        self.late_ticks_count += 1;
+        if self.late_ticks_count >= LATE_TICKS_MIN || latency > 2.0 * target || self.is_refusing() {
+            self.limit = corrected.clamp(at_target / HEADROOM, at_target * HEADROOM);
+            // The remembered limit falls by at most 1 % in a tick.
+            let decayed = self.overload_limit.unwrap_or(0.0) * 0.99;
+            self.overload_limit = Some(self.limit.max(decayed));
+        }
+    }
+
+    fn drop_cancelled_waiters(&mut self) {
+        while self.waiting.front().is_some_and(|waiter| waiter.sender.is_closed()) {
+            self.waiting.pop_front();
+        }
+    }
+
+    /// Starts the call that has waited longest, if there is capacity for it.
+    fn start_waiting(&mut self) -> Option<Waiter> {
+        self.drop_cancelled_waiters();
+        let demand = self.waiting.front()?.demand;
+        if !self.started.has_capacity(demand, self.limit) {
+            return None;
+        }
+        self.admitted.add(demand);
+        self.started.add(demand);
+        self.waiting.pop_front()
+    }
+
+    fn refuse(&mut self) -> Refused {
+        self.tick.refused_count += 1;
+        Refused { retry_after: self.retry_after }
+    }
+
+    fn is_refusing(&self) -> bool {
+        self.refused_at.is_some_and(|at| self.changed_at - at < REFUSES_FOR)
+    }
+
+    /// Whether many calls are late, or more than a fifth is refused.
+    fn is_far_behind(&self) -> bool {
+        let recent: Tick = self.recent.iter().sum();
+        let are_many_late = self.late_ticks_count >= LATE_TICKS_MIN && !self.pace.is_zero();
+        are_many_late || (self.is_refusing() && recent.refused_count > recent.calls_done / 4)
+    }
+
+    /// Whether an entry or a read round was answered lately. Without a quorum, late calls don't show that time is
+    /// short.
+    fn has_quorum(&self) -> bool {
+        self.changed_at - self.quorum_at <= QUORUM_LOST
+    }
+
+    /// Returns a retry delay that grows with the ratio of offered to answered calls. A caller that returns too early is
+    /// only refused again.
+    fn retry_after(&self) -> Duration {
+        let recent: Tick = self.recent.iter().sum();
+        let load = 1.0 + recent.refused_count as f64 / recent.calls_done.max(1) as f64;
+        RETRY_AFTER_MIN.mul_f64(load).min(RETRY_AFTER_MAX)
+    }
+}
+
+/// A call in progress, or its reservation.
+pub struct WorkSlot {
+    limit: Arc<ConcurrencyLimit>,
+    demand: Demand,
+    stage: Stage,
+}
+
+impl WorkSlot {
+    /// Yields to other tasks, so that the limit measures the wait for a thread. Calls that await nothing would
+    /// otherwise never be in progress together, however many are waiting. One call in each tick yields. If that takes
+    /// long, or the node is refusing calls, the following calls yield too.
+    pub async fn take_turn(&self) {
+        let takes_turns = &self.limit.takes_turns;
+        if takes_turns.load(Ordering::Relaxed) {
+            let since = Instant::now();
+            yield_now().await;
+            takes_turns.store(since.elapsed() > TURN_LATE || self.limit.is_refusing(), Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for WorkSlot {
+    fn drop(&mut self) {
+        let Some(mut state) = self.limit.lock() else { return };
+        state.admitted.remove(self.demand);
+        if self.stage == Stage::Started {
+            state.started.remove(self.demand);
+            state.tick.work_done += self.demand.work;
+            state.tick.calls_done += 1;
+            state.tick.writes_done += u64::from(self.demand.is_write());
+        }
+
+        let mut started = Vec::new();
+        while let Some(waiter) = state.start_waiting() {
+            started.push(waiter);
+        }
+        // If a waiter has just been cancelled, its slot is dropped below, which takes the lock again.
+        drop(state);
+        for Waiter { demand, sender } in started {
+            let _ = sender.send(WorkSlot { limit: self.limit.clone(), demand, stage: Stage::Started });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

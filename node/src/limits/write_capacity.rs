@@ -1,0 +1,309 @@
+//! Bounds the writes that this node queues, by priority, and refuses the rest before any work is done for them.
+//!
+//! The bounds are on requests, bytes and time: when the oldest request has waited too long, more arrives than gets
+//! done, and a longer queue would only delay every caller.
+//!
+//! Posts and voids go before new payments, and those before imports: imports may
+//! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money.
+//!
+//! Tenants have much smaller bounds of their own, on bytes and on lookups on disk: a full request of stored ids takes
+//! every replica a third of a second, and a stream of those would keep all other ledgers out.
+//!
+//! Invariants
+//! * A refusal means that nothing was done: `RESOURCE_EXHAUSTED`, with a delay before the retry.
+//! * Capacity is released exactly once, when its [`QueueSlot`] is dropped.
+//!
+//! Not here: the order of what was admitted (`group/write/batcher.rs`), limits on connections (`transport`).
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use jangbu_proto::{
+    batch::BatchBuilder,
+    request::{PackedRequest, Priority},
+};
+use jangbu_raft_store::panics::poisoned;
+use jangbu_transport::RateLimiter;
+use tokio::{sync::Notify, time::Instant};
+
+use super::tenant::{Scope, Tenant};
+use crate::{
+    config::Limits,
+    environment::Entropy,
+    error::{CallError, shutting_down},
+    metrics::Metrics,
+};
+
+/// Returns how full the queue may be, in tenths, for a request of this priority to be admitted.
+fn share_tenths(priority: Priority) -> usize {
+    match priority {
+        Priority::PostOrVoid => 10,
+        Priority::Start => 9,
+        Priority::Import => 5,
+    }
+}
+
+/// A tenant may use its allowance of lookups for this much time in one burst, and one request beyond that.
+const LOOKUPS_BURST: Duration = Duration::from_secs(1);
+
+/// The capacity for writes.
+pub struct WriteCapacity {
+    requests_max: usize,
+    bytes_max: usize,
+    tenant_bytes_max: usize,
+    /// The time in which a tenant earns one lookup on disk.
+    lookup_interval: Duration,
+    wait_max: Duration,
+    entropy: Arc<dyn Entropy>,
+    metrics: Arc<Metrics>,
+    usage: Mutex<Usage>,
+    emptied: Notify,
+}
+
+#[derive(Default)]
+struct Usage {
+    requests: usize,
+    bytes: usize,
+    /// The queued bytes of each tenant that has requests in progress.
+    tenant_bytes: BTreeMap<Tenant, usize>,
+    /// The limiter of each tenant's lookups on disk. There is at most one entry for each ledger that was granted.
+    lookups: BTreeMap<Tenant, RateLimiter>,
+    closed: bool,
+    /// The time since which each priority's oldest request has waited while a leader was known. The batcher sets it.
+    oldest: [Option<Instant>; Priority::ALL.len()],
+}
+
+impl Usage {
+    /// Returns the longest wait among the requests of this or a higher priority. So waiting imports keep no payment
+    /// out.
+    fn waited(&self, priority: Priority) -> Duration {
+        let oldest = self.oldest[..=priority as usize].iter().flatten().min();
+        oldest.map_or(Duration::ZERO, |oldest| oldest.elapsed())
+    }
+}
+
+/// A request's place in the write queue, which is dropped when the request is answered.
+pub struct QueueSlot {
+    pub priority: Priority,
+    /// Whether another node has admitted the requests.
+    pub is_forwarded: bool,
+    capacity: Arc<WriteCapacity>,
+    scope: Scope,
+    requests: usize,
+    bytes: usize,
+}
+
+impl Drop for QueueSlot {
+    fn drop(&mut self) {
+        let mut usage = self.capacity.usage();
+        usage.requests -= self.requests;
+        usage.bytes -= self.bytes;
+        if let Scope::Tenant(tenant) = self.scope {
+            match usage.tenant_bytes.get_mut(&tenant) {
+                Some(bytes) if *bytes > self.bytes => *bytes -= self.bytes,
+                _ => drop(usage.tenant_bytes.remove(&tenant)),
+            }
+        }
+        self.capacity.metrics.queue(usage.requests, usage.bytes);
+        if usage.requests == 0 {
+            self.capacity.emptied.notify_waiters();
+        }
+    }
+}
+
+impl WriteCapacity {
+    pub fn new(limits: &Limits, entropy: Arc<dyn Entropy>, metrics: Arc<Metrics>) -> Self {
+        Self {
+            requests_max: limits.requests_max,
+            bytes_max: limits.requests_bytes_max,
+            tenant_bytes_max: limits.tenant_bytes_max,
+            lookup_interval: Duration::from_secs(1) / limits.tenant_lookups_per_second,
+            wait_max: limits.queue_wait_max(),
+            entropy,
+            metrics,
+            usage: Mutex::default(),
+            emptied: Notify::new(),
+        }
+    }
+
+    /// Reserves a place in the queue for a request of this size, or refuses the request.
+    pub fn admit(self: &Arc<Self>, priority: Priority, scope: Scope, bytes: usize) -> Result<QueueSlot, CallError> {
+        let mut usage = self.usage();
+        if usage.closed {
+            return Err(shutting_down());
+        }
+        let waited = usage.waited(priority);
+        if let Some(what) = self.exceeded_bound(&usage, priority, scope, bytes, waited) {
+            return Err(self.refuse(priority, what, waited));
+        }
+
+        let mut slot = self.grant(&mut usage, priority, 1, bytes);
+        if let Scope::Tenant(tenant) = scope {
+            *usage.tenant_bytes.entry(tenant).or_default() += bytes;
+            slot.scope = scope;
+        }
+        Ok(slot)
+    }
+
+    /// Returns the name of the first bound that leaves no room for a request, if there is one.
+    fn exceeded_bound(
+        &self,
+        usage: &Usage,
+        priority: Priority,
+        scope: Scope,
+        bytes: usize,
+        waited: Duration,
+    ) -> Option<&'static str> {
+        // Every priority gets the remainder of the division, so that no share of a tiny capacity is zero.
+        let share = |whole: usize| whole / 10 * share_tenths(priority) + whole % 10;
+        if usage.requests >= share(self.requests_max) {
+            return Some("requests in the queue");
+        }
+        if usage.bytes + bytes > share(self.bytes_max) {
+            return Some("bytes in the queue");
+        }
+        if let Scope::Tenant(tenant) = scope
+            && let Some(tenant_bytes) = usage.tenant_bytes.get(&tenant)
+            && *tenant_bytes >= share(self.tenant_bytes_max)
+        {
+            return Some("bytes of this ledger in the queue");
+        }
+        if waited > self.wait_max / 10 * share_tenths(priority) as u32 {
+            return Some("time in the queue");
+        }
+        None
+    }
+
+    /// Charges a tenant for the lookups on disk that its request needs, or refuses it. A request that needs none always
+    /// passes.
+    pub fn admit_lookups(&self, priority: Priority, tenant: Tenant, count: usize) -> Result<(), CallError> {
+        if count == 0 {
+            return Ok(());
+        }
+        let mut usage = self.usage();
+        self.check_lookup_rate_in(&usage, priority, tenant)?;
+        let limiter = usage.lookups.entry(tenant).or_default();
+        limiter.charge(Instant::now(), self.lookup_interval * count as u32);
+        Ok(())
+    }
+
+    /// Refuses a tenant that may cause no more lookups on disk for now.
+    pub fn check_lookup_rate(&self, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
+        self.check_lookup_rate_in(&self.usage(), priority, tenant)
+    }
+
+    fn check_lookup_rate_in(&self, usage: &Usage, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
+        let Some(limiter) = usage.lookups.get(&tenant) else { return Ok(()) };
+        let Err(delay) = limiter.check(Instant::now(), LOOKUPS_BURST) else { return Ok(()) };
+        self.metrics.shed(priority.name());
+        // An earlier retry would be refused again, so jitter only adds to the delay.
+        let retry_after = delay + self.retry_after(Duration::ZERO);
+        Err(CallError::TenantLookups { retry_after })
+    }
+
+    /// Reserves a place for requests that another node has admitted and forwarded. They are never refused for overload:
+    /// their callers would have waited in vain, and each node forwards only a few entries at a time.
+    pub fn admit_forwarded(self: &Arc<Self>, requests: &[PackedRequest]) -> Result<QueueSlot, CallError> {
+        let bytes = requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum();
+        let mut usage = self.usage();
+        if usage.closed {
+            return Err(shutting_down());
+        }
+        // Forwarded requests have waited already, so they go first.
+        let mut slot = self.grant(&mut usage, Priority::PostOrVoid, requests.len(), bytes);
+        slot.is_forwarded = true;
+        Ok(slot)
+    }
+
+    fn grant(self: &Arc<Self>, usage: &mut Usage, priority: Priority, requests: usize, bytes: usize) -> QueueSlot {
+        usage.requests += requests;
+        usage.bytes += bytes;
+        self.metrics.queue(usage.requests, usage.bytes);
+        QueueSlot { priority, is_forwarded: false, capacity: self.clone(), scope: Scope::AllLedgers, requests, bytes }
+    }
+
+    /// Counts a refusal, and returns its error. `what` names the exceeded bound, and `waited` is the queue's delay.
+    pub fn refuse(&self, priority: Priority, what: &'static str, waited: Duration) -> CallError {
+        self.metrics.shed(priority.name());
+        CallError::Overloaded { what, retry_after: self.retry_after(waited) }
+    }
+
+    /// Refuses all requests from now on.
+    pub fn close(&self) {
+        self.usage().closed = true;
+    }
+
+    /// Waits until everything that was admitted is answered.
+    pub async fn emptied(&self) {
+        loop {
+            let emptied = self.emptied.notified();
+            if self.usage().requests == 0 {
+                return;
+            }
+            emptied.await;
+        }
+    }
+
+    pub fn set_oldest(&self, oldest: [Option<Instant>; Priority::ALL.len()]) {
+        self.usage().oldest = oldest;
+    }
+
+    /// Returns a retry delay close to the queue's delay, with jitter, so that refused callers don't return together.
+    fn retry_after(&self, waited: Duration) -> Duration {
+        let base = waited.clamp(Duration::from_millis(50), Duration::from_secs(1));
+        base / 2 + base.mul_f64((self.entropy.next_u64() % 1_024) as f64 / 1_024.0)
+    }
+
+    fn usage(&self) -> std::sync::MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(poisoned)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_proto::batch::{EVENTS_MAX, RECORD_BYTES, REQUEST_BYTES_MAX};
+
+    use super::*;
+    use crate::{Environment, config::REQUESTS_BYTES_MIN};
+
+    #[test]
+    fn large_requests_of_one_tenant_leave_capacity_to_the_others() {
+        let entropy = Environment::production().entropy;
+        let capacity = Arc::new(WriteCapacity::new(&Limits::default(), entropy, Metrics::new(1)));
+        let full = |tenant| capacity.admit(Priority::PostOrVoid, tenant, EVENTS_MAX * RECORD_BYTES).ok();
+        let admitted: Vec<QueueSlot> = (0..300).map_while(|_| full(Scope::Tenant(Tenant(700)))).collect();
+        assert_eq!(admitted.len(), 2);
+        assert!(capacity.admit(Priority::Start, Scope::Tenant(Tenant(710)), RECORD_BYTES).is_ok());
+        assert_eq!(
+            (0..10).map_while(|_| full(Scope::AllLedgers)).collect::<Vec<_>>().len(),
+            10,
+            "callers of all ledgers"
+        );
+        drop(admitted);
+        assert!(capacity.usage().tenant_bytes.is_empty());
+    }
+
+    #[test]
+    fn the_smallest_limits_admit_the_largest_request_of_each_priority() {
+        let limits = Limits { requests_bytes_max: REQUESTS_BYTES_MIN, tenant_bytes_max: 64 << 10, ..Limits::default() };
+        let capacity = Arc::new(WriteCapacity::new(&limits, Environment::production().entropy, Metrics::new(1)));
+        for priority in Priority::ALL {
+            assert!(
+                capacity.admit(priority, Scope::Tenant(Tenant(700)), BatchBuilder::bytes_of(REQUEST_BYTES_MAX)).is_ok()
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_tenant_with_too_many_lookups_is_admitted_after_its_retry_delay() {
+        let capacity = WriteCapacity::new(&Limits::default(), Environment::production().entropy, Metrics::new(1));
+        let admit = || capacity.admit_lookups(Priority::Start, Tenant(700), 2 * EVENTS_MAX);
+        assert!(admit().is_ok());
+        let Err(CallError::TenantLookups { retry_after }) = admit() else { panic!("it isn't refused") };
+        tokio::time::advance(retry_after).await;
+        assert!(admit().is_ok(), "after {retry_after:?}");
+    }
+}

@@ -1,0 +1,406 @@
+//! `jangbu cluster`: creates a cluster, and shows its status and health.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Subcommand;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use serde::Serialize;
+
+use crate::{
+    cluster_admin::member,
+    common::{
+        connection::Global,
+        nodes::{self, Node, NodeStatus},
+    },
+};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a cluster of new nodes. Sent once, to one of them.
+    #[command(after_help = "Example:
+  jangbu cluster init 10.0.1.5:7401,10.0.2.5:7401,10.0.3.5:7401 --endpoints 10.0.1.5:7400")]
+    Init {
+        /// Peer addresses of all nodes, host:port, separated by commas.
+        #[arg(value_delimiter = ',', required = true)]
+        peers: Vec<String>,
+    },
+    /// Show the status of each node.
+    #[command(after_help = "Examples:\n  jangbu cluster status\n  jangbu cluster status -o json")]
+    Status,
+    /// Check that every node is ready, that there is a leader, and that the replicas agree. Exit code 3 if not, 4
+    /// without a leader; 4 or 5 if no node could be queried.
+    #[command(after_help = "Example:\n  jangbu cluster health && echo all is well")]
+    Health,
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            Command::Init { peers } => {
+                if global.cluster_id.is_some() {
+                    return Err(Failure::usage("a new cluster draws its own id")
+                        .advise("leave out --cluster-id, and unset JANGBU_CLUSTER_ID"));
+                }
+                let reply = global.operator(&global.endpoints()?[0])?.initialize(peers).await?;
+                member::show(global.output, &reply)
+            }
+            Command::Status => {
+                let nodes = nodes::ask_all(global).await?;
+                output::show(global.output, &nodes, |nodes| status_text(nodes))?;
+                nodes::check_any_answer(&nodes)
+            }
+            Command::Health => {
+                let nodes = nodes::ask_all(global).await?;
+                let health = Health::of(&nodes);
+                output::show(global.output, &health, health_text)?;
+                nodes::check_any_answer(&nodes)?;
+                health.verdict()
+            }
+        }
+    }
+}
+
+fn status_text(nodes: &[Node]) -> String {
+    let newest = nodes.iter().filter_map(|node| node.status.as_ref()).max_by_key(|status| status.recency());
+    let role = |status: &NodeStatus| match newest {
+        _ if status.cluster_id.is_empty() => "in no cluster".into(),
+        // It was removed, and doesn't know it yet.
+        Some(newest) if !newest.voters.contains(&status.node_id) && !newest.learners.contains(&status.node_id) => {
+            "no member".into()
+        }
+        _ => status.role.clone(),
+    };
+    let rows = nodes.iter().map(|node| match &node.status {
+        Some(status) => vec![
+            status.node_id.to_string(),
+            status.data_center.clone(),
+            node.endpoint.clone(),
+            role(status),
+            status.term.to_string(),
+            status.committed_index.to_string(),
+            status.applied_index.to_string(),
+            text::grouped(status.accounts_count),
+            text::grouped(status.events_count),
+            status.digest.chars().take(12).collect(),
+            if status.ready { "yes".into() } else { format!("no: {}", status.not_ready_because) },
+        ],
+        None => vec![
+            node.member.as_ref().map_or_else(|| "?".into(), |(id, _)| id.to_string()),
+            node.member.as_ref().map_or_else(|| "-".into(), |(_, data_center)| data_center.clone()),
+            node.endpoint.clone(),
+            match &node.refusal {
+                Some(refusal) if refusal.kind == Kind::Denied => format!("denied: {refusal}"),
+                Some(refusal) => format!("refused: {refusal}"),
+                None => format!("no response: {}", node.error.as_deref().unwrap_or("")),
+            },
+        ],
+    });
+    output::table(
+        &[
+            "node",
+            "data centre",
+            "endpoint",
+            "role",
+            "term",
+            "committed",
+            "applied",
+            "accounts",
+            "events",
+            "digest",
+            "ready",
+        ],
+        rows,
+    )
+}
+
+#[derive(Debug, Serialize)]
+pub struct Health {
+    /// `None`, like `quorum_margin`: not known, as no node could be asked.
+    healthy: Option<bool>,
+    /// Nodes answer, but none of them is in a cluster.
+    #[serde(rename = "unmade")]
+    uninitialized: bool,
+    pub leader_id: Option<u64>,
+    /// How many members the cluster has, whether they respond or not; at how many of them payments get through, and at how
+    /// many balances can be read. Without a cluster, the nodes that respond are counted.
+    nodes_count: usize,
+    nodes_paying: usize,
+    nodes_reading: usize,
+    pub voters: usize,
+    pub voters_serving: usize,
+    /// How many voters may still be lost before writes stop.
+    pub quorum_margin: Option<i64>,
+    /// How far log time is ahead of the clocks, milliseconds. No problem: it is made up without help.
+    log_time_ahead_ms: u64,
+    pub problems: Vec<String>,
+}
+
+impl Health {
+    pub fn of(nodes: &[Node]) -> Health {
+        let answers: Vec<(&str, &NodeStatus)> =
+            nodes.iter().filter_map(|node| Some((node.endpoint.as_str(), node.status.as_ref()?))).collect();
+        let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
+        let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
+        let with_lost_entries: BTreeSet<u64> =
+            answers.iter().flat_map(|(_, status)| status.members_with_lost_entries.iter().copied()).collect();
+        let mut problems: Vec<String> = with_lost_entries.into_iter().map(lost_entries_problem).collect();
+        for node in nodes.iter().filter(|node| node.status.is_none()) {
+            let what = if node.refusal.is_some() { "refuses this call" } else { "doesn't answer" };
+            let is_stray = node.member.is_none() && newest.is_some_and(|newest| !newest.voters.is_empty());
+            let hint = if is_stray { " (no member has this address: is it outdated in --endpoints?)" } else { "" };
+            problems.push(format!("{} {what}: {}{hint}", node.endpoint, node.error.as_deref().unwrap_or("")));
+        }
+        for (_, status) in answers.iter().filter(|(_, status)| !status.ready) {
+            let why = if status.draining && !is_member(status) { "it is no member" } else { &status.not_ready_because };
+            problems.push(format!("node {} isn't ready: {why}", status.node_id));
+        }
+        for (_, status) in answers.iter().filter(|(_, status)| status.ready && !status.pays()) {
+            problems.push(format!("payments fail at node {}: {}", status.node_id, status.payments_fail_because));
+        }
+        for (_, status) in &answers {
+            problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
+        }
+        // A ready node has heard from a quorum under its leader, which may be out of reach from here. A leader that has
+        // lost its quorum leads no node, whether or not it knows that.
+        let leaders = answers.iter().filter_map(|(_, status)| match status.role.as_str() {
+            "Leader" => Some((status.term, status.node_id)).filter(|_| status.has_quorum()),
+            _ => Some((status.term, status.leader_id)).filter(|(_, leader)| status.ready && *leader > 0),
+        });
+        let leader_id = leaders.max().map(|(_, id)| id);
+        if leader_id.is_none() && !answers.is_empty() {
+            problems.push("there is no leader".into());
+        }
+        let voters: BTreeSet<u64> = newest.map(|status| status.voters.iter().copied().collect()).unwrap_or_default();
+        let members_count = newest.map_or(0, |status| status.voters.len() + status.learners.len());
+        let serving = answers.iter().filter(|(_, status)| status.serves() && voters.contains(&status.node_id)).count();
+        let margin = serving as i64 - (voters.len() as i64 / 2 + 1);
+        // Again, others may be out of reach from here only.
+        let margin = if answers.iter().any(|(_, status)| status.ready) { margin.max(0) } else { margin };
+        let mut digests: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
+        for (_, status) in &answers {
+            digests.entry(status.applied_index).or_default().insert(&status.digest);
+        }
+        for index in digests.iter().filter(|(_, digests)| digests.len() > 1).map(|(index, _)| index) {
+            problems.push(format!("replicas differ at log index {index}: run `jangbu verify`"));
+        }
+        Health {
+            healthy: (!answers.is_empty()).then_some(problems.is_empty()),
+            uninitialized: !answers.is_empty() && answers.iter().all(|(_, status)| status.cluster_id.is_empty()),
+            leader_id,
+            nodes_count: if members_count == 0 { answers.len() } else { members_count },
+            nodes_paying: answers.iter().filter(|(_, status)| is_member(status) && status.pays()).count(),
+            nodes_reading: answers.iter().filter(|(_, status)| is_member(status) && status.ready).count(),
+            voters: voters.len(),
+            voters_serving: serving,
+            quorum_margin: (!answers.is_empty()).then_some(margin),
+            log_time_ahead_ms: answers.iter().map(|(_, status)| status.log_time_ahead_ms).max().unwrap_or(0),
+            problems,
+        }
+    }
+
+    pub fn log_time_note(&self) -> Option<String> {
+        // Less than a second is how far two good clocks may differ.
+        let seconds = Some(self.log_time_ahead_ms / 1_000).filter(|seconds| *seconds > 0)?;
+        Some(format!("log time is {seconds} s ahead of the clocks: pending transfers last up to a tenth longer"))
+    }
+
+    fn verdict(&self) -> Result<(), Failure> {
+        if self.uninitialized {
+            return Err(Failure::new(Kind::Unavailable, "these nodes are in no cluster yet")
+                .advise("create one: jangbu cluster init PEER,PEER,PEER (their peer addresses, host:port)"));
+        }
+        if self.leader_id.is_none() {
+            return Err(Failure::new(Kind::Unavailable, "no leader: writes fail, local reads continue")
+                .advise(nodes::NO_QUORUM));
+        }
+        if self.healthy != Some(true) {
+            return Err(Failure::new(Kind::Unhealthy, format!("{} problem(s)", self.problems.len()))
+                .advise("see each node: jangbu cluster status"));
+        }
+        Ok(())
+    }
+}
+
+fn lost_entries_problem(node_id: u64) -> String {
+    format!(
+        "node {node_id} has lost entries that it had acknowledged, as after a restore from a disk snapshot, and must not \
+         vote again: start a node with a new id, and run `jangbu node replace {node_id} PEER`"
+    )
+}
+
+fn health_text(health: &Health) -> String {
+    let mut lines = vec![match (health.healthy, health.quorum_margin) {
+        (Some(healthy), Some(margin)) => output::pairs([
+            ("healthy", if healthy { "yes".into() } else { "no".into() }),
+            ("writes available at", format!("{} of {} nodes", health.nodes_paying, health.nodes_count)),
+            ("reads available at", format!("{} of {} nodes", health.nodes_reading, health.nodes_count)),
+            ("leader", health.leader_id.map_or_else(|| "none".into(), |id| format!("node {id}"))),
+            ("voters serving", format!("{} of {}", health.voters_serving, health.voters)),
+            ("quorum margin", if health.uninitialized { "-".into() } else { margin_text(margin) }),
+        ]),
+        _ => output::pairs([("healthy", "unknown: no node is reachable".into())]),
+    }];
+    lines.extend(health.log_time_note());
+    lines.extend(health.problems.iter().map(|problem| format!("- {problem}")));
+    lines.join("\n")
+}
+
+fn margin_text(quorum_margin: i64) -> String {
+    match quorum_margin {
+        margin @ 0.. => margin.to_string(),
+        missing => format!("none: {} more must serve before writes continue", -missing),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::nodes::tests::{gone, node};
+
+    #[test]
+    fn three_agreeing_nodes_with_one_leader_are_healthy() {
+        let health = Health::of(&[node(1, "Follower", 7), node(2, "Leader", 7), node(3, "Follower", 7)]);
+        assert_eq!(health.healthy, Some(true), "{health:?}");
+        assert_eq!((health.leader_id, health.quorum_margin), (Some(2), Some(1)));
+    }
+
+    #[test]
+    fn the_status_names_a_member_that_is_down() {
+        let text = status_text(&[Node { member: Some((3, "busan".into())), ..gone("a") }, gone("b")]);
+        let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(words.contains("3 busan a no response") && words.contains("? - b no response"), "{text}");
+    }
+
+    #[test]
+    fn the_status_shows_a_denial_as_one() {
+        let text = status_text(&[Node { refusal: Some(Failure::new(Kind::Denied, "revoked")), ..gone("a") }]);
+        assert!(text.contains("denied: revoked") && !text.contains("no response"), "{text}");
+    }
+
+    #[test]
+    fn log_time_that_is_ahead_is_shown_and_no_problem() {
+        let mut leader = node(1, "Leader", 7);
+        let text = |leader: &Node| health_text(&Health::of(&[leader.clone(), node(2, "Follower", 7)]));
+        leader.status.as_mut().unwrap().log_time_ahead_ms = 999;
+        assert!(!text(&leader).contains("log time"));
+        leader.status.as_mut().unwrap().log_time_ahead_ms = 600_000;
+        assert!(text(&leader).contains("log time is 600 s ahead of the clocks"));
+        assert_eq!(Health::of(&[leader]).healthy, Some(true));
+    }
+
+    #[test]
+    fn write_and_read_availability_are_reported_separately() {
+        let mut nodes = [node(1, "Leader", 7), node(2, "Follower", 7), node(3, "Follower", 7)];
+        for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+            status.payments_fail_because = "commits have stalled for 3 s".into();
+        }
+        nodes[0].status.as_mut().unwrap().warnings = vec!["its disk has stalled for 3 s".into()];
+        let health = Health::of(&nodes);
+        assert_eq!((health.nodes_paying, health.nodes_reading, health.healthy), (0, 3, Some(false)));
+        assert!(health.problems.contains(&"node 1: its disk has stalled for 3 s".into()), "{health:?}");
+    }
+
+    #[test]
+    fn uninitialized_nodes_are_reported_with_advice() {
+        let mut fresh = node(1, "Uninitialized", 0);
+        let status = fresh.status.as_mut().unwrap();
+        (status.cluster_id, status.voters, status.ready) = (String::new(), Vec::new(), false);
+        let failure = Health::of(&[fresh]).verdict().unwrap_err();
+        assert_eq!(failure.kind, Kind::Unavailable);
+        assert!(failure.advice.unwrap().contains("jangbu cluster init"));
+    }
+
+    #[test]
+    fn a_cluster_with_one_node_down_serves_but_is_unhealthy() {
+        let health = Health::of(&[node(1, "Follower", 7), node(2, "Leader", 7), gone("127.0.0.1:3")]);
+        assert_eq!(health.verdict().unwrap_err().kind, Kind::Unhealthy);
+        assert_eq!(health.quorum_margin, Some(0));
+    }
+
+    #[test]
+    fn availability_counts_the_members_and_not_the_responses() {
+        let counts = |third: Node| {
+            let health = Health::of(&[third, node(1, "Follower", 7), node(2, "Leader", 7)]);
+            (health.nodes_paying, health.nodes_reading, health.nodes_count)
+        };
+        assert_eq!(counts(gone("127.0.0.1:3")), (2, 2, 3));
+        assert_eq!(counts(node(4, "Follower", 7)), (2, 2, 3), "node 4 is no member");
+    }
+
+    #[test]
+    fn the_health_of_an_unreachable_cluster_is_unknown() {
+        let mut refusing = gone("a");
+        refusing.refusal = Some(Failure::new(Kind::Denied, "a: the node speaks TLS"));
+        let nodes = [gone("b"), refusing];
+        let health = Health::of(&nodes);
+        assert_eq!((health.healthy, health.leader_id, health.quorum_margin), (None, None, None));
+        let text = health_text(&health);
+        assert!(text.contains("unknown") && !text.contains("leader"), "{text}");
+        assert_eq!(nodes::check_any_answer(&nodes).unwrap_err().kind, Kind::Denied, "it runs, so it isn't down");
+        assert_eq!(nodes::check_any_answer(&nodes[..1]).unwrap_err().kind, Kind::Unavailable);
+    }
+
+    #[test]
+    fn of_two_leaders_of_one_term_the_one_with_the_higher_id_knows_the_voters() {
+        let (mut earlier, mut later) = (node(1, "Leader", 7), node(2, "Leader", 7));
+        earlier.status.as_mut().unwrap().leader_id = 1;
+        let status = later.status.as_mut().unwrap();
+        (status.leader_id, status.voters) = (2, vec![2]);
+        let health = Health::of(&[later, earlier]);
+        assert_eq!((health.leader_id, health.voters_serving), (Some(2), 1));
+    }
+
+    #[test]
+    fn a_drained_voter_counts_for_the_quorum() {
+        let mut drained = node(1, "Follower", 7);
+        let status = drained.status.as_mut().unwrap();
+        (status.ready, status.draining) = (false, true);
+        let health = Health::of(&[drained, node(2, "Leader", 7), gone("c")]);
+        assert_eq!((health.voters_serving, health.quorum_margin), (2, Some(0)));
+    }
+
+    #[test]
+    fn a_leader_unreachable_from_the_command_is_no_outage() {
+        let mut follower = node(1, "Follower", 7);
+        follower.status.as_mut().unwrap().leader_id = 2;
+        let health = Health::of(&[follower, gone("b"), gone("c")]);
+        assert_eq!((health.leader_id, health.quorum_margin), (Some(2), Some(0)));
+        assert_eq!(health.verdict().unwrap_err().kind, Kind::Unhealthy);
+    }
+
+    #[test]
+    fn a_leader_without_a_quorum_does_not_count() {
+        let mut cut_off = node(1, "Leader", 7);
+        let status = cut_off.status.as_mut().unwrap();
+        (status.ready, status.staleness_ns) = (false, "2500000000".into());
+        let health = Health::of(&[cut_off.clone(), gone("b"), gone("c")]);
+        assert_eq!((health.leader_id, health.verdict().unwrap_err().kind), (None, Kind::Unavailable));
+        // The others have elected one of them.
+        let mut follower = node(2, "Follower", 7);
+        follower.status.as_mut().unwrap().leader_id = 3;
+        assert_eq!(Health::of(&[cut_off, follower, gone("c")]).leader_id, Some(3));
+    }
+
+    #[test]
+    fn a_draining_leader_leads_until_another_one_does() {
+        let mut draining = node(1, "Leader", 7);
+        let status = draining.status.as_mut().unwrap();
+        (status.ready, status.draining) = (false, true);
+        assert_eq!(Health::of(&[draining]).leader_id, Some(1));
+    }
+
+    #[test]
+    fn the_exit_code_reports_a_missing_leader() {
+        let health = Health::of(&[node(1, "Candidate", 7), gone("a"), gone("b")]);
+        assert_eq!(health.verdict().unwrap_err().kind, Kind::Unavailable);
+    }
+
+    #[test]
+    fn replicas_that_differ_at_one_index_are_a_problem() {
+        let health = Health::of(&[node(1, "Leader", 7), node(2, "Follower", 8), node(3, "Follower", 7)]);
+        assert!(health.problems[0].contains("differ at log index 9"), "{:?}", health.problems);
+    }
+}

@@ -1,0 +1,70 @@
+//! `jangbu leader`: shows the leader, and transfers leadership.
+
+mod balance;
+
+use clap::Subcommand;
+use jangbu_shared::{failure::Failure, output};
+use serde::Serialize;
+
+use crate::common::{connection::Global, nodes};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show the leader.
+    Show,
+    /// Transfer leadership to another voter that has caught up.
+    #[command(after_help = "Examples:
+  # to any other voter
+  jangbu leader move
+  jangbu leader move 2")]
+    Move {
+        /// The id of the new leader. Default: any other voter.
+        node: Option<u64>,
+    },
+    /// Transfer leadership back to the preferred data centre.
+    #[command(
+        after_help = "A cluster has one leader, so there is no load to balance: use this after a failover or an upgrade that left the leader far from its
+clients. Transfers leadership at most once, and refuses while a voter is missing or the new leader would lag.
+
+Examples:
+  jangbu leader balance --prefer seoul,daejeon --dry-run
+  jangbu leader balance --prefer seoul,daejeon"
+    )]
+    Balance {
+        /// Preferred data centres, best first. One whose voters are all drained is skipped.
+        #[arg(long, required = true, value_name = "NAMES", value_delimiter = ',', env = "JANGBU_LEADER_PREFER")]
+        prefer: Vec<String>,
+        /// Only show what would happen.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct Leader {
+    leader_id: u64,
+    term: u64,
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let leader = match self {
+            Command::Show => {
+                let (operator, status) = nodes::any(global).await?;
+                if status.leader_id == 0 || !nodes::has_quorum(&status) {
+                    return Err(nodes::no_leader(&operator.address));
+                }
+                Leader { leader_id: status.leader_id, term: status.term }
+            }
+            Command::Balance { prefer, dry_run } => return balance::run(global, &prefer, dry_run).await,
+            Command::Move { node } => {
+                let (operator, _) = nodes::leader(global).await?;
+                let reply = operator.move_leader(node.unwrap_or(0)).await?;
+                Leader { leader_id: reply.leader_id, term: reply.term }
+            }
+        };
+        output::show(global.output, &leader, |leader| {
+            format!("the leader is node {} in term {}", leader.leader_id, leader.term)
+        })
+    }
+}

@@ -1,0 +1,257 @@
+//! `jangbu member`: lists, adds, moves, promotes and removes nodes of a cluster.
+
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use futures_util::future::join_all;
+use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output::{self, Output},
+};
+use serde::Serialize;
+use tokio::time::{sleep, timeout};
+
+use crate::common::{connection::Global, nodes, operator::Operator};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// List all nodes of the cluster, with their lag and the time since they last answered the leader.
+    List,
+    /// Add new nodes as learners: they receive the log, and don't vote until they are promoted.
+    #[command(
+        after_help = "Four voters tolerate the loss of one, as three do, and five the loss of two: add and promote two at once.
+
+Examples:
+  # adds learners; then: jangbu member promote 4 5
+  jangbu member add 10.0.4.5:7401 10.0.5.5:7401
+  # waits until they have caught up, then promotes them
+  jangbu member add 10.0.4.5:7401 10.0.5.5:7401 --promote"
+    )]
+    Add {
+        /// The new nodes' peer addresses, host:port.
+        #[arg(value_name = "PEER", required = true)]
+        peers: Vec<String>,
+        /// Wait until they have caught up, at most --timeout, then promote them.
+        #[arg(long)]
+        promote: bool,
+    },
+    /// Change the addresses of members.
+    #[command(
+        after_help = "Stop the node, configure its new addresses (listen or advertise), start it with its old data_dir, then run this with its new peer
+address. One node at a time keeps the cluster serving.
+
+If all nodes have new addresses, they find no leader. Start them all, and name them all:
+  jangbu member update 10.0.9.1:7401 10.0.9.2:7401 10.0.9.3:7401 \\
+    --endpoints 10.0.9.1:7400,10.0.9.2:7400,10.0.9.3:7400
+
+Example:
+  jangbu member update 10.0.9.5:7401"
+    )]
+    Update {
+        /// The members' new peer addresses, host:port.
+        #[arg(value_name = "PEER", required = true)]
+        peers: Vec<String>,
+    },
+    /// Promote learners to voters, in one change. They must have caught up, and answer now.
+    Promote {
+        /// The nodes' ids.
+        #[arg(value_name = "NODE", required = true)]
+        nodes: Vec<u64>,
+    },
+    /// Remove a node permanently; its id is never reused.
+    #[command(after_help = "Examples:
+  jangbu member remove 3
+  # even if only one reachable voter would be left
+  jangbu member remove 3 --force")]
+    Remove {
+        /// The node's id.
+        node: u64,
+        /// Even if only one reachable voter would be left.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let reply = match self {
+            Command::List => list(global).await?,
+            Command::Add { peers, promote } => add(global, peers, promote).await?,
+            Command::Update { peers } => update(global, &peers).await?,
+            Command::Promote { nodes } => nodes::leader(global).await?.0.promote_members(nodes).await?,
+            Command::Remove { node, force } => {
+                let (leader, status) = nodes::leader(global).await?;
+                let reply = leader.remove_member(node, force).await?;
+                // To the cluster it is a retry, but the id may be mistyped.
+                if status.members.iter().all(|member| member.node.as_ref().is_none_or(|it| it.node_id != node)) {
+                    output::note(format!("warning: node {node} wasn't a member, so nothing has changed"));
+                }
+                reply
+            }
+        };
+        show(global.output, &reply)
+    }
+}
+
+/// Returns the members as the leader knows them, or without a leader, as any member does. Only a leader knows who answers.
+async fn list(global: &Global) -> Result<MembershipReply, Failure> {
+    let (operator, mut status) = nodes::any(global).await?;
+    let leader = timeout(nodes::OPTIONAL_STATUS_TIMEOUT, nodes::leader_of(global, operator, status.clone())).await;
+    if let Ok(Ok((_, of_leader))) = leader {
+        status = of_leader;
+    }
+    Ok(MembershipReply { members: status.members, cluster_id: status.cluster_id, node_ids: Vec::new() })
+}
+
+/// Adds new nodes. `promote`: waits until they have caught up, and makes voters of all of them in one change.
+pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<MembershipReply, Failure> {
+    let (leader, _) = nodes::leader(global).await?;
+    let reply = leader.add_members(peers).await?;
+    let nodes = reply.node_ids.clone();
+    if !promote {
+        return Ok(reply);
+    }
+    wait_caught_up(global, &nodes, Instant::now() + global.timeout, |_| {}).await?;
+    // Another node may lead by now.
+    nodes::leader(global).await?.0.promote_members(nodes).await
+}
+
+/// Records new addresses of members.
+async fn update(global: &Global, peers: &[String]) -> Result<MembershipReply, Failure> {
+    // Fails if no named node answers, or if they are of two clusters.
+    let (node, status) = nodes::any(global).await?;
+    let leader = match nodes::leader_of(global, node, status).await {
+        // Another node may have the old address now.
+        Ok((leader, status)) if status.role == "Leader" => leader,
+        _ => elect_at_new_addresses(global, peers).await?,
+    };
+    let mut reply = MembershipReply::default();
+    for peer in peers {
+        reply = leader.update_member(peer.clone()).await?;
+    }
+    Ok(reply)
+}
+
+/// Between two looks for a new leader, or for a node that catches up.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Tells all named nodes that answer where the members are now, and waits until they have a leader.
+async fn elect_at_new_addresses(global: &Global, peers: &[String]) -> Result<Operator, Failure> {
+    let endpoints = global.endpoints()?;
+    let named: Vec<Operator> = endpoints.iter().map(|endpoint| global.operator(endpoint)).collect::<Result<_, _>>()?;
+    let statuses = join_all(named.iter().map(Operator::status)).await;
+    let mut nodes = Vec::new();
+    for (node, status) in named.into_iter().zip(statuses) {
+        if status.is_ok() {
+            nodes.push(node);
+        }
+    }
+    for node in &nodes {
+        node.locate_members(peers.to_vec()).await?;
+    }
+    let deadline = Instant::now() + global.timeout;
+    loop {
+        for node in &nodes {
+            if node.status().await.is_ok_and(|status| status.role == "Leader") {
+                return Ok(node.clone());
+            }
+        }
+        if Instant::now() >= deadline {
+            let message = "the nodes know the new addresses, and have elected no leader yet";
+            return Err(Failure::new(Kind::Unavailable, message).advise(
+                "start more than half of the voters, name all their peer addresses here and their client addresses with --endpoints, and \
+                 run it again",
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A learner that lacks at most so many entries is promoted; the rest arrives during the membership change.
+const LAG_ENTRIES_MAX: u64 = 100;
+
+/// Waits until all these nodes have nearly the whole log. Calls `show` with the number of entries that one of them lacks.
+pub async fn wait_caught_up(
+    global: &Global,
+    nodes: &[u64],
+    deadline: Instant,
+    mut show: impl FnMut(u64),
+) -> Result<(), Failure> {
+    loop {
+        let (_, status) = nodes::leader(global).await?;
+        let lag = |id: u64| {
+            let is_it = |member: &&MemberStatus| member.node.as_ref().is_some_and(|node| node.node_id == id);
+            status.members.iter().find(is_it).and_then(|member| member.lag_entries)
+        };
+        let behind = nodes.iter().find(|id| lag(**id).is_none_or(|lag| lag > LAG_ENTRIES_MAX));
+        let Some(behind) = behind else { return Ok(()) };
+        lag(*behind).into_iter().for_each(&mut show);
+        if Instant::now() >= deadline {
+            let ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
+            return Err(Failure::new(Kind::Unavailable, format!("node {behind} has not caught up yet")).advise(
+                format!(
+                    "wait until `jangbu member list` shows a small lag, then: jangbu member promote {}",
+                    ids.join(" ")
+                ),
+            ));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+#[derive(Serialize)]
+struct Members {
+    members: Vec<Member>,
+}
+
+#[derive(Serialize)]
+struct Member {
+    node_id: u64,
+    data_center: String,
+    peer_address: String,
+    client_address: String,
+    voter: bool,
+    lag_entries: Option<u64>,
+    /// `None`: no leader was reached, or this member hasn't answered the present one.
+    last_answer_age_ms: Option<u64>,
+}
+
+impl From<&MemberStatus> for Member {
+    fn from(status: &MemberStatus) -> Member {
+        let node = status.node.clone().unwrap_or_default();
+        Member {
+            node_id: node.node_id,
+            data_center: node.data_center,
+            peer_address: node.peer_address,
+            client_address: node.client_address,
+            voter: status.voter,
+            lag_entries: status.lag_entries,
+            last_answer_age_ms: status.last_answer_age_ms,
+        }
+    }
+}
+
+pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
+    let members = Members { members: reply.members.iter().map(Member::from).collect() };
+    // A leader reports at least itself.
+    let is_from_leader = members.members.iter().any(|member| member.last_answer_age_ms.is_some());
+    output::show(output, &members, |members| {
+        let rows = members.members.iter().map(|member| {
+            [
+                member.node_id.to_string(),
+                member.data_center.clone(),
+                member.client_address.clone(),
+                member.peer_address.clone(),
+                if member.voter { "voter".into() } else { "learner".into() },
+                member.lag_entries.map_or_else(|| "-".into(), |lag| lag.to_string()),
+                match member.last_answer_age_ms {
+                    Some(age_ms) => format!("{:.1} s ago", age_ms as f64 / 1_000.0),
+                    None if is_from_leader => "not to this leader".into(),
+                    None => "-".into(),
+                },
+            ]
+        });
+        output::table(&["node", "data centre", "client", "peer", "role", "lag", "last answer"], rows)
+    })
+}

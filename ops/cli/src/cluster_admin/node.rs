@@ -1,0 +1,448 @@
+//! `jangbu node`: drains, removes or replaces a node, in the order that is safe.
+//!
+//! Every command first shows the effect on the quorum; with --dry-run it stops there. Steps that were done before are skipped, so an
+//! interrupted command can be repeated.
+//!
+//! Invariants
+//! * Nothing is removed before its replacement is there.
+//! * What would leave no spare voter needs --force; what would leave too few is refused.
+//!
+//! Not here: the single steps (`member.rs`, `leader.rs`).
+
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, progress, text,
+};
+use serde::Serialize;
+
+use crate::{
+    cluster_admin::member,
+    common::{
+        connection::Global,
+        nodes::{self, Node, NodeStatus},
+    },
+};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Drain a node: it transfers leadership away and reports that it isn't ready, so that it can be stopped without disturbance.
+    #[command(after_help = "It continues to vote, to replicate and to serve requests. A restart ends the drain.
+
+Examples:
+  jangbu node drain 2 --dry-run
+  # before `systemctl restart jangbud` on that machine
+  jangbu node drain 2")]
+    Drain {
+        /// The node's id.
+        node: u64,
+        /// Only show what would happen.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// End the drain of a node.
+    Undrain {
+        /// The node's id.
+        node: u64,
+    },
+    /// Drain a node and remove it permanently, without a replacement.
+    #[command(after_help = "Examples:
+  jangbu node decommission 5 --dry-run
+  # even if no voter may fail afterwards
+  jangbu node decommission 3 --force")]
+    Decommission {
+        /// The node's id, which is never reused.
+        node: u64,
+        /// Even if no further voter may fail afterwards.
+        #[arg(long)]
+        force: bool,
+        /// Only show what would happen.
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Replace a node: add a new one, wait until it has caught up, promote it, then drain and remove the old one.
+    #[command(after_help = "The new node must run, with a new node_id and an empty data_dir. The old one may be down.
+
+Examples:
+  jangbu node replace 2 10.0.9.5:7401 --dry-run
+  jangbu node replace 2 10.0.9.5:7401")]
+    Replace {
+        /// The id of the old node, which is never reused.
+        node: u64,
+        /// The new node's peer address, host:port.
+        with: String,
+        /// How long the new node may take to catch up, as 30s, 10m or 2h.
+        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
+        wait: Duration,
+        /// Only show what would happen.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let nodes = nodes::ask_all(global).await?;
+        nodes::check_any_answer(&nodes)?;
+        match self {
+            Command::Drain { node, dry_run } => {
+                let plan = Plan::new(&nodes, node, vec![Step::Drain], None)?;
+                plan.announce(global, dry_run)?;
+                if Plan::new(&nodes, node, vec![Step::Remove], None)?.is_needed_for_the_quorum() {
+                    output::note(format!(
+                        "warning: don't stop node {node} now: too few voters would be ready, and writes would stop"
+                    ));
+                }
+                let mut statuses = nodes.iter().filter_map(|other| other.status.as_ref());
+                if !statuses.any(|other| other.ready && other.node_id != node) {
+                    output::note(
+                        "warning: no other node reports ready, so a load balancer will have none to send calls to",
+                    );
+                }
+                if !dry_run {
+                    plan.drain(global, true).await?;
+                }
+                Ok(())
+            }
+            Command::Undrain { node } => Plan::new(&nodes, node, vec![Step::Undrain], None)?.drain(global, false).await,
+            Command::Decommission { node, force, dry_run } => {
+                if !dry_run && was_removed(global, node).await? {
+                    return remove(global, node, force).await;
+                }
+                let plan = Plan::new(&nodes, node, vec![Step::Drain, Step::Remove], None)?;
+                plan.announce(global, dry_run)?;
+                plan.check(force)?;
+                if dry_run { Ok(()) } else { plan.remove_after_drain(global, force).await }
+            }
+            Command::Replace { node, with, wait, dry_run } => {
+                if !dry_run && was_removed(global, node).await? {
+                    return add_voter(global, &with, node, wait).await;
+                }
+                let steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
+                let plan = Plan::new(&nodes, node, steps, Some(with.clone()))?;
+                plan.announce(global, dry_run)?;
+                plan.check(false)?;
+                if dry_run {
+                    return Ok(());
+                }
+                add_voter(global, &with, node, wait).await?;
+                plan.remove_after_drain(global, false).await
+            }
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Step {
+    Add,
+    CatchUp,
+    Promote,
+    Drain,
+    Undrain,
+    Remove,
+}
+
+/// Voters, and how many of them may fail before writes stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+struct Quorum {
+    voters: usize,
+    serving: usize,
+    /// Negative: so many more must be ready.
+    may_be_lost: i64,
+}
+
+impl Quorum {
+    fn of(voters: usize, serving: usize) -> Quorum {
+        Quorum { voters, serving, may_be_lost: serving as i64 - (voters as i64 / 2 + 1) }
+    }
+}
+
+/// The steps for a node, and their effect on the quorum.
+#[derive(Debug, Serialize)]
+struct Plan {
+    node: u64,
+    role: String,
+    /// `None`: it doesn't answer.
+    endpoint: Option<String>,
+    with: Option<String>,
+    steps: Vec<Step>,
+    now: Quorum,
+    afterwards: Quorum,
+}
+
+impl Plan {
+    fn new(nodes: &[Node], id: u64, steps: Vec<Step>, with: Option<String>) -> Result<Plan, Failure> {
+        let answers = || nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?)));
+        let newest = newest(nodes);
+        let voters = &newest.voters;
+        if !newest.is_member(id) {
+            return Err(Failure::new(Kind::Conflict, format!("node {id} is no member"))
+                .advise("see the members: jangbu member list"));
+        }
+        let found = answers().find(|(_, status)| status.node_id == id);
+        let serves = |id: &u64| answers().any(|(_, status)| status.node_id == *id && status.serves());
+        let serving = voters.iter().filter(|id| serves(id)).count();
+        let now = Quorum::of(voters.len(), serving);
+        let leaves = steps.contains(&Step::Remove) && voters.contains(&id);
+        let named = answers().find(|(_, status)| with.as_ref() == Some(&status.peer_address));
+        let voter = named.map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
+        voter.map_or(Ok(()), |voter| check_resumed(voters, voter, id))?;
+        let comes = steps.contains(&Step::Promote) && voter.is_none();
+        let left = serving - usize::from(leaves && serves(&id)) + usize::from(comes);
+        let afterwards = Quorum::of(voters.len() - usize::from(leaves) + usize::from(comes), left);
+        let endpoint = found.map(|(node, _)| node.endpoint.clone());
+        let role = found.map_or_else(|| "does not answer".into(), |(_, status)| status.role.clone());
+        Ok(Plan { node: id, role, endpoint, with, steps, now, afterwards })
+    }
+
+    fn announce(&self, global: &Global, dry_run: bool) -> Result<(), Failure> {
+        if dry_run {
+            return output::show(global.output, self, Plan::text);
+        }
+        output::note(self.text());
+        Ok(())
+    }
+
+    fn text(&self) -> String {
+        let quorum = |quorum: Quorum| {
+            let spare = match quorum.may_be_lost {
+                spare @ 0.. => format!("{spare} may fail"),
+                missing => format!("{} too few for a quorum", -missing),
+            };
+            format!("{} voters, {} ready, {spare}", quorum.voters, quorum.serving)
+        };
+        let steps: Vec<String> = self.steps.iter().map(|step| self.step_text(*step)).collect();
+        output::pairs([
+            ("node", format!("{} ({})", self.node, self.role)),
+            ("steps", steps.join(", then ")),
+            ("now", quorum(self.now)),
+            ("afterwards", quorum(self.afterwards)),
+        ])
+    }
+
+    fn step_text(&self, step: Step) -> String {
+        let (node, with) = (self.node, self.with.as_deref().unwrap_or_default());
+        match step {
+            Step::Add => format!("add {with}"),
+            Step::CatchUp => "wait until it has caught up".into(),
+            Step::Promote => "make it a voter".into(),
+            Step::Drain if self.endpoint.is_none() => format!("(node {node} doesn't answer: no drain)"),
+            Step::Drain if self.role == "Leader" => format!("drain node {node}, which transfers leadership"),
+            Step::Drain => format!("drain node {node}"),
+            Step::Undrain => format!("end the drain of node {node}"),
+            Step::Remove => format!("remove node {node} permanently"),
+        }
+    }
+
+    /// Whether the node of a removal is a ready voter, and none may fail.
+    fn is_needed_for_the_quorum(&self) -> bool {
+        self.afterwards.serving < self.now.serving && self.now.may_be_lost <= 0
+    }
+
+    /// Refuses a loss of quorum, and without `force` also a quorum without spare voters.
+    fn check(&self, force: bool) -> Result<(), Failure> {
+        let refuse = |message: &str, advice: &str| Err(Failure::new(Kind::Conflict, message).advise(advice));
+        match self.afterwards.may_be_lost {
+            _ if self.now.may_be_lost < 0 => {
+                refuse("too few voters are ready: without a quorum no member can be added or removed", nodes::NO_QUORUM)
+            }
+            ..0 => refuse(
+                "afterwards too few voters would be ready: writes would stop",
+                "start a voter first, or replace this one: jangbu node replace",
+            ),
+            0 if !force => refuse(
+                "afterwards no further voter may fail, or writes stop",
+                "replace it instead (jangbu node replace), or confirm with --force",
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    async fn drain(&self, global: &Global, drain: bool) -> Result<(), Failure> {
+        let Some(endpoint) = &self.endpoint else {
+            return Err(Failure::new(Kind::Unavailable, format!("node {} doesn't answer", self.node))
+                .advise("a node that is down needs no drain; see its state: jangbu cluster status"));
+        };
+        let reply = global.operator(endpoint)?.drain(!drain).await?;
+        let text = match (drain, reply.led) {
+            (true, true) => format!("node {} is drained; the leader is node {}", self.node, reply.leader_id),
+            (true, false) => format!("node {} is drained; it wasn't the leader", self.node),
+            (false, _) => format!("node {} is back in service", self.node),
+        };
+        output::show(global.output, &Drained { node: self.node, draining: drain, leader_id: reply.leader_id }, |_| text)
+    }
+
+    async fn remove_after_drain(&self, global: &Global, force: bool) -> Result<(), Failure> {
+        if self.endpoint.is_some() {
+            self.drain(global, true).await?;
+        }
+        remove(global, self.node, force).await
+    }
+}
+
+/// Accepts a replacement that votes already only as what an earlier attempt leaves: the newest voter, and with it an odd number of
+/// three or more besides the replaced one. Any other would be a mere removal.
+fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> {
+    let left = voters.iter().filter(|voter| **voter != replaced).count();
+    if voters.iter().max() == Some(&id) && id != replaced && left >= 3 && left % 2 == 1 {
+        return Ok(());
+    }
+    Err(Failure::new(Kind::Conflict, format!("node {id} is a voter already: nothing would replace node {replaced}")).advise(
+        "name the peer address of the new node; if that votes already, only the removal is left: jangbu node decommission",
+    ))
+}
+
+/// Whether the node was removed before. Fails if it never was a member.
+async fn was_removed(global: &Global, node: u64) -> Result<bool, Failure> {
+    let (leader, status) = nodes::leader(global).await?;
+    if NodeStatus::from(status).is_member(node) {
+        return Ok(false);
+    }
+    // Changes nothing: the leader confirms that the node was removed, or that it never was a member.
+    leader.remove_member(node, false).await?;
+    Ok(true)
+}
+
+async fn remove(global: &Global, node: u64, force: bool) -> Result<(), Failure> {
+    let (leader, _) = nodes::leader(global).await?;
+    let reply = leader.remove_member(node, force).await?;
+    member::show(global.output, &reply)
+}
+
+/// The status with the latest information.
+fn newest(nodes: &[Node]) -> &NodeStatus {
+    let answers = nodes.iter().filter_map(|node| node.status.as_ref());
+    answers.max_by_key(|status| status.recency()).expect("some node has answered")
+}
+
+#[derive(Serialize)]
+struct Drained {
+    node: u64,
+    draining: bool,
+    /// 0: unknown.
+    leader_id: u64,
+}
+
+/// Adds the node at this address, and promotes it when it has caught up. Fails if it doesn't replace `replaced`.
+async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
+    let (leader, _) = nodes::leader(global).await?;
+    // Repeated, this succeeds and changes nothing.
+    let reply = leader.add_members(vec![peer.to_owned()]).await?;
+    let id = *reply.node_ids.first().ok_or_else(|| Failure::general("the leader's reply names no added node"))?;
+    if id == replaced {
+        return Err(Failure::usage(format!("the node at {peer} is node {id} itself"))
+            .advise("name the peer address of the new node, which has a new id and an empty data_dir"));
+    }
+    let voters = reply.members.iter().filter(|member| member.voter);
+    let voters: Vec<u64> = voters.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+    if voters.contains(&id) {
+        // The plan knows a voter only by the address that it advertises.
+        check_resumed(&voters, id, replaced)?;
+    } else {
+        output::note(format!("node {id} at {peer} is a learner until it has caught up"));
+        let waiting = progress::spinner(format!("node {id} catches up"));
+        member::wait_caught_up(global, &[id], Instant::now() + wait, |lag| {
+            waiting.set_message(format!("node {id} has yet to receive {lag} entries"));
+        })
+        .await?;
+        waiting.finish_and_clear();
+        let (leader, _) = nodes::leader(global).await?;
+        leader.promote_members(vec![id]).await?;
+    }
+    output::note(format!("node {id} at {peer} is a voter"));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::nodes::tests::one_of;
+
+    /// Voters 1 to `voters`; those in `down` don't answer; node 1 leads.
+    fn nodes(voters: u64, down: &[u64]) -> Vec<Node> {
+        let node = |id| one_of(voters, id, if id == 1 { "Leader" } else { "Follower" }, 0);
+        (1..=voters).filter(|id| !down.contains(id)).map(node).collect()
+    }
+
+    fn removal(voters: u64, down: &[u64], id: u64) -> Plan {
+        Plan::new(&nodes(voters, down), id, vec![Step::Drain, Step::Remove], None).unwrap()
+    }
+
+    #[test]
+    fn one_of_five_voters_can_be_removed() {
+        let plan = removal(5, &[], 5);
+        assert_eq!((plan.now.may_be_lost, plan.afterwards.may_be_lost), (2, 1));
+        plan.check(false).unwrap();
+    }
+
+    #[test]
+    fn removing_one_of_three_voters_needs_force() {
+        let plan = removal(3, &[], 3);
+        assert_eq!(plan.check(false).unwrap_err().kind, Kind::Conflict);
+        plan.check(true).unwrap();
+    }
+
+    #[test]
+    fn removing_a_dead_voter_keeps_the_quorum_margin() {
+        let plan = removal(3, &[3], 3);
+        assert_eq!((plan.now.may_be_lost, plan.afterwards.may_be_lost), (0, 0));
+        assert!(plan.text().contains("does not answer"), "{}", plan.text());
+    }
+
+    #[test]
+    fn a_removal_that_would_lose_the_quorum_is_refused() {
+        let plan = removal(3, &[3], 2);
+        assert_eq!(plan.afterwards.may_be_lost, -1);
+        assert!(plan.check(true).unwrap_err().message.contains("too few"));
+    }
+
+    #[test]
+    fn a_drained_voter_that_is_cut_off_does_not_count_for_the_quorum() {
+        let mut nodes = nodes(3, &[]);
+        let status = nodes[2].status.as_mut().unwrap();
+        (status.ready, status.draining, status.staleness_ns) = (false, true, "9000000000".into());
+        Plan::new(&nodes, 2, vec![Step::Remove], None).unwrap().check(true).unwrap_err();
+    }
+
+    #[test]
+    fn advice_without_a_quorum_needs_no_quorum() {
+        for steps in
+            [vec![Step::Drain, Step::Remove], vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove]]
+        {
+            let refused = Plan::new(&nodes(3, &[2, 3]), 3, steps, None).unwrap().check(true).unwrap_err();
+            assert!(refused.advice.unwrap().contains("jangbu recover"));
+        }
+    }
+
+    #[test]
+    fn a_replacement_keeps_the_quorum_margin() {
+        let steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
+        let plan = Plan::new(&nodes(3, &[]), 1, steps, Some("10.0.0.9:7401".into())).unwrap();
+        assert_eq!(plan.now, plan.afterwards);
+        plan.check(false).unwrap();
+        assert!(plan.text().contains("transfers leadership"), "{}", plan.text());
+    }
+
+    #[test]
+    fn a_voter_passes_for_a_replacement_only_after_an_earlier_attempt() {
+        let passes = |voters: &[u64], id| check_resumed(voters, id, 2).is_ok();
+        assert!(passes(&[1, 2, 3, 4], 4) && passes(&[1, 3, 4], 4) && passes(&[1, 2, 3, 4, 5, 6], 6));
+        assert!(!passes(&[1, 2, 3], 3) && !passes(&[1, 2, 3, 4, 5], 5));
+        assert!(!passes(&[1, 2, 3, 4], 1) && !passes(&[1, 3], 3) && !passes(&[1, 3, 4, 5], 5));
+    }
+
+    #[test]
+    fn a_ready_voter_is_needed_while_another_is_down() {
+        let is_needed = |down: &[u64], id| removal(3, down, id).is_needed_for_the_quorum();
+        assert!(is_needed(&[3], 2) && is_needed(&[2, 3], 1) && !is_needed(&[3], 3) && !is_needed(&[], 2));
+    }
+
+    #[test]
+    fn a_non_member_is_reported() {
+        let failure = Plan::new(&nodes(3, &[]), 9, vec![Step::Drain], None).unwrap_err();
+        assert_eq!(failure.message, "node 9 is no member");
+    }
+}

@@ -1,0 +1,160 @@
+//! `jangbu quota`: shows and sets the maximums of what every replica holds in memory.
+//!
+//! Not here: the defaults (`raft-store/control/src/quotas.rs`), what is refused beyond a quota (`node/src/group/quotas.rs`).
+
+use clap::{Args, Subcommand};
+use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};
+use jangbu_raft_store::control::EACH_LEDGER;
+use jangbu_shared::{failure::Failure, output, text};
+use serde::Serialize;
+
+use crate::common::{connection::Global, nodes};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show the quotas and their usage: of the cluster, then of the ledgers, the fullest first.
+    #[command(after_help = "Examples:\n  jangbu quota show\n  jangbu quota show --ledger 700 -o json")]
+    Show {
+        /// Of the ledgers, only this one.
+        #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
+        ledger: Option<u32>,
+    },
+    /// Set a quota, for all nodes and at once. Without --ledger or --each-ledger, that of the whole cluster.
+    #[command(after_help = "Examples:
+  jangbu quota set accounts 20000000
+  jangbu quota set accounts 15000000 --ledger 700
+  jangbu quota set pendings 100000 --each-ledger
+  jangbu quota set accounts default --ledger 700
+
+Before you raise a quota of the cluster, give every node the memory: 330 bytes for each account, 70 for each pending transfer, and
+1 GiB. A quota below the usage deletes nothing. Needs the role operator or admin for all ledgers.")]
+    Set(Set),
+}
+
+#[derive(Debug, Args)]
+pub struct Set {
+    /// accounts, pendings (open pending transfers with a timeout) or ledgers.
+    #[arg(value_parser = resource)]
+    resource: Resource,
+    /// A number, or `default`.
+    #[arg(value_parser = max)]
+    max: Max,
+    /// The quota of this ledger.
+    #[arg(long, value_name = "LEDGER", value_parser = clap::value_parser!(u32).range(1..))]
+    ledger: Option<u32>,
+    /// The quota of each ledger that has none of its own.
+    #[arg(long, conflicts_with = "ledger")]
+    each_ledger: bool,
+}
+
+/// `None`: the default.
+#[derive(Clone, Copy, Debug)]
+struct Max(Option<u64>);
+
+fn resource(text: &str) -> Result<Resource, String> {
+    let known = Resource::ALL.into_iter().find(|resource| resource.name() == text);
+    known.ok_or_else(|| "write accounts, pendings or ledgers".into())
+}
+
+fn max(text: &str) -> Result<Max, String> {
+    match text {
+        "default" => Ok(Max(None)),
+        number => number.parse().map(|max| Max(Some(max))).map_err(|_| "write a number, or `default`".into()),
+    }
+}
+
+#[derive(Serialize)]
+struct Row {
+    resource: &'static str,
+    /// `all`: all ledgers together; `each`: each that has no quota of its own; or a ledger's number.
+    ledger: String,
+    /// `None` for `each`.
+    used: Option<u64>,
+    max: u64,
+    is_default: bool,
+}
+
+impl Row {
+    fn new(usage: &QuotaUsage) -> Row {
+        let quota = usage.quota.unwrap_or_default();
+        Row {
+            resource: quota.resource().name(),
+            ledger: match quota.ledger {
+                None => "all".into(),
+                Some(EACH_LEDGER) => "each".into(),
+                Some(ledger) => ledger.to_string(),
+            },
+            used: (quota.ledger != Some(EACH_LEDGER)).then_some(usage.used),
+            max: quota.max(),
+            is_default: usage.is_default,
+        }
+    }
+
+    fn percent(&self) -> Option<u64> {
+        self.used.map(|used| (used * 100).checked_div(self.max).unwrap_or(100))
+    }
+
+    fn cells(&self) -> [String; 6] {
+        [
+            self.resource.to_owned(),
+            self.ledger.clone(),
+            self.used.map_or("-".into(), text::grouped),
+            text::grouped(self.max),
+            self.percent().map_or("-".into(), |percent| format!("{percent} %")),
+            if self.is_default { "default" } else { "set" }.into(),
+        ]
+    }
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let operator = nodes::reachable(global).await?;
+        match self {
+            Command::Show { ledger } => {
+                let rows = rows(&operator.list_quotas().await?.quotas, ledger);
+                output::show(global.output, &rows, |rows| {
+                    output::table(
+                        &["resource", "ledger", "used", "max", "usage", "source"],
+                        rows.iter().map(Row::cells),
+                    )
+                })
+            }
+            Command::Set(Set { resource, max: Max(max), ledger, each_ledger }) => {
+                #[derive(Serialize)]
+                struct Done {
+                    quota: String,
+                    audit_record: u64,
+                }
+                let ledger = ledger.or(each_ledger.then_some(EACH_LEDGER));
+                let quota = Quota { resource: resource.into(), ledger, max };
+                let done = Done { audit_record: operator.set_quota(quota).await?.number, quota: describe(&quota) };
+                output::show(global.output, &done, |done| format!("quota set: {}", done.quota))
+            }
+        }
+    }
+}
+
+/// Those of the cluster and the defaults, then those of the ledgers, or of `only` that one, the fullest first.
+fn rows(quotas: &[QuotaUsage], only: Option<u32>) -> Vec<Row> {
+    let (mut rows, mut of_ledgers) = (Vec::new(), Vec::new());
+    for usage in quotas {
+        match usage.quota.unwrap_or_default().ledger {
+            None | Some(EACH_LEDGER) => rows.push(Row::new(usage)),
+            Some(ledger) if only.is_none_or(|only| only == ledger) => of_ledgers.push(Row::new(usage)),
+            Some(_) => {}
+        }
+    }
+    of_ledgers.sort_by_key(|row| std::cmp::Reverse((row.percent(), row.used)));
+    rows.extend(of_ledgers);
+    rows
+}
+
+/// A change of a quota in words, as the audit trail shows it.
+pub fn describe(quota: &Quota) -> String {
+    let scope = match quota.ledger {
+        None => "the cluster".into(),
+        Some(EACH_LEDGER) => "each ledger".into(),
+        Some(ledger) => format!("ledger {ledger}"),
+    };
+    format!("{} of {scope} to {}", quota.resource().name(), quota.max.map_or("the default".into(), text::grouped))
+}

@@ -1,0 +1,84 @@
+//! `jangbu upgrade`: shows and raises the cluster's version, which is independent of the binaries' versions.
+//!
+//! Binaries are upgraded one node at a time. Until the cluster's version is raised, log entries and snapshots stay in the old format, and
+//! the old binary can be used again.
+
+use clap::Subcommand;
+use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
+use jangbu_shared::{failure::Failure, output};
+use serde::Serialize;
+
+use crate::common::{connection::Global, nodes};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Show the cluster's version, and the newest that each node supports.
+    Status,
+    /// Raise the cluster's version to the newest that all nodes support. Afterwards older binaries can't be used any more.
+    #[command(after_help = "Examples:\n  jangbu upgrade finalize --dry-run\n  jangbu upgrade finalize")]
+    Finalize {
+        /// Only show what would happen.
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Serialize)]
+struct Upgrade {
+    version_before: u32,
+    version: u32,
+    raised: bool,
+    nodes: Vec<NodeVersion>,
+}
+
+#[derive(Serialize)]
+struct NodeVersion {
+    node_id: u64,
+    binary_version: String,
+    cluster_version_max: u32,
+}
+
+impl Upgrade {
+    fn new(reply: FinalizeUpgradeReply, dry_run: bool) -> Upgrade {
+        let nodes = reply.nodes.into_iter().map(|node| NodeVersion {
+            node_id: node.node_id,
+            binary_version: node.binary_version,
+            cluster_version_max: node.cluster_version_max,
+        });
+        Upgrade {
+            version_before: reply.version_before,
+            version: reply.version,
+            raised: !dry_run && reply.version > reply.version_before,
+            nodes: nodes.collect(),
+        }
+    }
+
+    fn text(&self) -> String {
+        let rows = self
+            .nodes
+            .iter()
+            .map(|node| [node.node_id.to_string(), node.binary_version.clone(), node.cluster_version_max.to_string()]);
+        let table = output::table(&["node", "binary", "supports up to"], rows);
+        let verdict = match (self.raised, self.version > self.version_before) {
+            (true, _) => format!("the cluster is at version {} now (it was {})", self.version, self.version_before),
+            (false, true) => format!(
+                "the cluster is at version {}; all nodes support {}: jangbu upgrade finalize",
+                self.version_before, self.version
+            ),
+            (false, false) => format!("the cluster is at version {}, the newest that all nodes support", self.version),
+        };
+        format!("{table}\n{verdict}")
+    }
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let dry_run = match self {
+            Command::Status => true,
+            Command::Finalize { dry_run } => dry_run,
+        };
+        let (leader, _) = nodes::leader(global).await?;
+        let upgrade = Upgrade::new(leader.finalize_upgrade(dry_run).await?, dry_run);
+        output::show(global.output, &upgrade, Upgrade::text)
+    }
+}

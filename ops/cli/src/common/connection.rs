@@ -1,0 +1,142 @@
+//! Options that every command shares: which cluster, with which credentials; and the clients that they make.
+
+use std::{fmt::Display, path::Path, time::Duration};
+
+use clap::Args;
+use jangbu_client::{Client, ClusterId};
+use jangbu_migrate::global_options::GlobalOptions;
+use jangbu_proto::Secret;
+pub use jangbu_shared::connection::{client, failure, is_denial};
+use jangbu_shared::{
+    credentials::{self, Credentials, SharedTransport},
+    failure::{Failure, Kind},
+    output::Output,
+    text,
+};
+
+use crate::common::{
+    local_cluster::{self, LocalCluster},
+    operator::Operator,
+};
+
+#[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Global options")]
+pub struct Global {
+    /// Client addresses of the nodes, host:port, separated by commas. Default: the cluster in ./jangbu-dev, with its
+    /// credentials.
+    #[arg(long, global = true, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_ENDPOINTS")]
+    pub endpoints: Vec<String>,
+    /// Use only nodes of the cluster with this id, which `jangbu cluster status -o json` shows.
+    #[arg(long, global = true, value_name = "ID", env = "JANGBU_CLUSTER_ID")]
+    pub cluster_id: Option<ClusterId>,
+    /// Output format.
+    #[arg(short, long, global = true, value_enum, default_value_t)]
+    pub output: Output,
+    /// Deadline of a call, as 500ms, 5s or 1m.
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
+    pub timeout: Duration,
+    #[command(flatten)]
+    pub credentials: Credentials,
+}
+
+impl Global {
+    /// The nodes that were named, or those of the cluster in ./jangbu-dev.
+    pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
+        let named = self.endpoints.iter().map(|address| address.trim().to_string());
+        let named: Vec<String> = named.filter(|address| !address.is_empty()).collect();
+        if !named.is_empty() {
+            return Ok(named);
+        }
+        if !self.endpoints.is_empty() {
+            return Err(Failure::usage("--endpoints or JANGBU_ENDPOINTS is empty, and this command needs a cluster")
+                .advise("name its nodes; for the cluster in ./jangbu-dev, set neither"));
+        }
+        match local_cluster()? {
+            Some(cluster) => Ok(cluster.client_addresses()),
+            None => Err(Failure::usage("no cluster is named")
+                .advise("name its nodes with --endpoints or JANGBU_ENDPOINTS, or start one here: jangbu dev start")),
+        }
+    }
+
+    /// Whether there is a cluster to ask, for commands that also work without one. `--endpoints ''` says that there is none.
+    pub fn has_cluster(&self) -> Result<bool, Failure> {
+        match self.endpoints.is_empty() {
+            true => Ok(local_cluster()?.is_some()),
+            false => Ok(self.endpoints.iter().any(|address| !address.trim().is_empty())),
+        }
+    }
+
+    /// The credentials that were named. If all endpoints belong to the cluster in ./jangbu-dev, the defaults are those of that cluster.
+    pub fn credentials(&self) -> Result<Credentials, Failure> {
+        if self.credentials.ca.is_some() {
+            return Ok(self.credentials.clone());
+        }
+        let endpoints = self.endpoints()?;
+        // If the endpoints were named, a directory that can't be used is no reason to fail.
+        match local_cluster().ok().flatten() {
+            Some(cluster) if endpoints.iter().all(|endpoint| cluster.client_addresses().contains(endpoint)) => {
+                match self.credentials.are_none() {
+                    true => Ok(cluster.credentials()),
+                    false => Ok(Credentials { ca: cluster.credentials().ca, ..self.credentials.clone() }),
+                }
+            }
+            _ => Ok(self.credentials.clone()),
+        }
+    }
+
+    /// TLS with these credentials; without any, plain text.
+    pub fn transport(&self) -> Result<SharedTransport, Failure> {
+        Ok(self.credentials()?.transport()?.unwrap_or_else(credentials::plain_text))
+    }
+
+    /// The same cluster, called with this token only.
+    pub fn with_token(&self, token: Secret) -> Result<Global, Failure> {
+        let credentials = Credentials { ca: self.credentials()?.ca, token: Some(token), ..Credentials::default() };
+        Ok(Global { endpoints: self.endpoints()?, credentials, ..self.clone() })
+    }
+
+    /// Fails if `--cluster-id` names another cluster than the one with the id `found`, to which `subject` belongs.
+    pub fn check_cluster_id(&self, subject: impl Display, found: &str) -> Result<(), Failure> {
+        match self.cluster_id {
+            Some(expected) if expected.to_string() != found => {
+                let message = format!("{subject} belongs to cluster {found}, not to {expected}");
+                Err(Failure::new(Kind::Conflict, message)
+                    .advise("check the name, and --cluster-id or JANGBU_CLUSTER_ID"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A client of the ledger.
+    pub fn client(&self) -> Result<Client, Failure> {
+        client(&self.endpoints()?, self.cluster_id, self.timeout, &self.transport()?)
+    }
+
+    /// A client of one node's operator API.
+    pub fn operator(&self, endpoint: &str) -> Result<Operator, Failure> {
+        let operator = Operator::new(&self.transport()?, endpoint, self.timeout)?;
+        Ok(operator.keeping_to(self.cluster_id))
+    }
+}
+
+impl GlobalOptions for Global {
+    fn output(&self) -> Output {
+        self.output
+    }
+
+    fn timeout(&self) -> Duration {
+        self.timeout
+    }
+
+    fn has_cluster(&self) -> Result<bool, Failure> {
+        Global::has_cluster(self)
+    }
+
+    fn client(&self) -> Result<Client, Failure> {
+        Global::client(self)
+    }
+}
+
+fn local_cluster() -> Result<Option<LocalCluster>, Failure> {
+    LocalCluster::open(Path::new(local_cluster::DEFAULT))
+}

@@ -1,0 +1,471 @@
+//! Issues and parses X.509 certificates.
+
+use std::{
+    fs,
+    net::IpAddr,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use jangbu_proto::identity::{Grant, Identity, Ledgers};
+use jangbu_shared::{
+    atomic_file::{self, FileSet},
+    failure::{During as _, Failure, Kind},
+};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SignatureAlgorithm,
+};
+use time::{Duration, OffsetDateTime};
+use x509_parser::{
+    pem::{Pem, parse_x509_pem},
+    prelude::{GeneralName, ParsedExtension, X509Certificate},
+};
+
+/// Clocks differ: a new certificate must be valid on a machine whose clock is late.
+const BACKDATED: Duration = Duration::minutes(10);
+
+/// Not rcgen's default, P-384: its handshakes take several times the CPU, and all clients of a failed node need one at once.
+static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
+
+/// A certificate and its key.
+#[derive(Debug, Clone)]
+pub struct Files {
+    pub certificate: PathBuf,
+    pub key: PathBuf,
+}
+
+impl Files {
+    pub fn of(dir: &Path, name: &str) -> Files {
+        Files { certificate: dir.join(format!("{name}.crt")), key: dir.join(format!("{name}.key")) }
+    }
+
+    pub fn client_authority(dir: &Path) -> Files {
+        Files::of(dir, "client-authority")
+    }
+
+    pub fn peer_authority(dir: &Path) -> Files {
+        Files::of(dir, "peer-authority")
+    }
+
+    pub fn node_to_peers(dir: &Path, id: u64) -> Files {
+        Files::of(dir, &format!("node-{id}-peer"))
+    }
+
+    /// For its client port. Configurations name this file, so under another name a renewal would not reach them.
+    pub fn node_to_clients(dir: &Path, id: u64) -> Files {
+        Files::of(dir, &format!("node-{id}-client-port"))
+    }
+
+    pub fn client(dir: &Path, name: &str) -> Files {
+        Files::of(dir, &format!("client-{name}"))
+    }
+
+    /// Replaces existing files, the key first: a node that reloads them waits until key and certificate match.
+    fn replace(&self, pair: &PemPair) -> Result<(), Failure> {
+        for (path, text, mode) in [(&self.key, &pair.key, 0o600), (&self.certificate, &pair.certificate, 0o644)] {
+            atomic_file::replace(path, text.as_bytes(), mode).during(|| path.display().to_string())?;
+        }
+        Ok(())
+    }
+
+    fn refuse_to_replace(&self) -> Result<(), Failure> {
+        match [&self.certificate, &self.key].into_iter().find(|path| path.exists()) {
+            Some(path) => Err(Failure::new(Kind::Conflict, format!("{} exists already", path.display())).advise(
+                "name another directory with --dir; certificates of nodes and clients can be replaced with --renew",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// By content, as an authority may have been copied to any name.
+    fn refuse_to_replace_authority(&self) -> Result<(), Failure> {
+        let pem = atomic_file::read(&self.certificate).unwrap_or_default();
+        if parse_x509_pem(&pem).is_ok_and(|(_, pem)| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca())) {
+            let message = format!("{} is a certificate authority, which is never replaced", self.certificate.display());
+            return Err(Failure::new(Kind::Conflict, message).advise("use another name, or another --dir"));
+        }
+        Ok(())
+    }
+}
+
+/// A certificate and its key, as text (PEM).
+struct PemPair {
+    certificate: String,
+    key: String,
+}
+
+/// Creates the files of one command, all or none: a key without its certificate would block the next attempt.
+struct Installation {
+    set: FileSet,
+    dir: PathBuf,
+    renew: bool,
+}
+
+impl Installation {
+    /// Removes what a killed command has left under this name. Then none of the files may exist, unless they are renewed.
+    fn begin(dir: &Path, name: &str, wanted: &[&Files], renew: bool) -> Result<Installation, Failure> {
+        let set = FileSet::begin(dir, name).during(|| dir.display().to_string())?;
+        let check = if renew { Files::refuse_to_replace_authority } else { Files::refuse_to_replace };
+        wanted.iter().copied().try_for_each(check)?;
+        Ok(Installation { set, dir: dir.to_owned(), renew })
+    }
+
+    fn put(self, pairs: &[(&Files, PemPair)]) -> Result<(), Failure> {
+        if self.renew {
+            return pairs.iter().try_for_each(|(files, pair)| files.replace(pair));
+        }
+        let mut files: Vec<(&Path, &[u8], u32)> = Vec::new();
+        for (Files { certificate, key }, pair) in pairs {
+            files.extend([(&**key, pair.key.as_bytes(), 0o600), (&**certificate, pair.certificate.as_bytes(), 0o644)]);
+        }
+        self.set.create(&files).during(|| self.dir.display().to_string())
+    }
+}
+
+/// How long a certificate is valid, and whether it replaces another.
+#[derive(Debug, Clone, Copy)]
+pub struct Validity {
+    pub days: u32,
+    pub renew: bool,
+}
+
+/// Creates the certificate authorities for clients and for nodes.
+pub fn authorities(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
+    check_name("--cluster", cluster)?;
+    fs::create_dir_all(dir).during(|| dir.display().to_string())?;
+    let (clients, peers) = (Files::client_authority(dir), Files::peer_authority(dir));
+    let installation = Installation::begin(dir, "authorities", &[&clients, &peers], false)?;
+    let make = |signs: &str| {
+        let mut params = params(&format!("{cluster} authority for {signs}"), cluster, days);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
+        let certificate = params.self_signed(&key).map_err(not_issued)?;
+        Ok::<_, Failure>(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
+    };
+    installation.put(&[(&clients, make("clients")?), (&peers, make("nodes")?)])
+}
+
+/// Issues the certificates that a node shows to peers and to clients.
+pub fn node(dir: &Path, id: u64, hosts: &[String], term: Validity) -> Result<[Files; 2], Failure> {
+    let (peers, clients) =
+        (Authority::open(Files::peer_authority(dir))?, Authority::open(Files::client_authority(dir))?);
+    let to_peers = Files::node_to_peers(dir, id);
+    let to_clients = Files::node_to_clients(dir, id);
+    let installation = Installation::begin(dir, &format!("node-{id}"), &[&to_peers, &to_clients], term.renew)?;
+    let identity = Identity::Node { cluster: peers.cluster.clone(), id };
+    let both = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    let names = hosts.iter().map(|host| host_name(host)).collect::<Result<Vec<_>, _>>()?;
+    let name = format!("node {id}");
+    let shown_to_peers = peers.sign(&name, [vec![uri(&identity)?], names.clone()].concat(), &both, term)?;
+    let shown_to_clients = clients.sign(&name, names, &both[..1], term)?;
+    installation.put(&[(&to_peers, shown_to_peers), (&to_clients, shown_to_clients)])?;
+    Ok([to_peers, to_clients])
+}
+
+/// Issues a client's certificate.
+pub fn client(dir: &Path, grant: Grant, term: Validity) -> Result<Files, Failure> {
+    check_name("NAME", &grant.name)?;
+    // Some file systems ignore case.
+    if grant.name.eq_ignore_ascii_case("authority") {
+        return Err(Failure::usage("a client can't be named `authority`: its files would be those of the authority")
+            .advise("use another name"));
+    }
+    let authority = Authority::open(Files::client_authority(dir))?;
+    let files = Files::client(dir, &grant.name);
+    let name = grant.name.clone();
+    let installation = Installation::begin(dir, &format!("client-{name}"), &[&files], term.renew)?;
+    let identity = Identity::Client { cluster: authority.cluster.clone(), grant: Arc::new(grant) };
+    let shown = authority.sign(&name, vec![uri(&identity)?], &[ExtendedKeyUsagePurpose::ClientAuth], term)?;
+    installation.put(&[(&files, shown)])?;
+    Ok(files)
+}
+
+struct Authority {
+    cluster: String,
+    issuer: Issuer<'static, KeyPair>,
+    expires_at_s: i64,
+}
+
+impl Authority {
+    fn open(files: Files) -> Result<Authority, Failure> {
+        let read = |path: &Path| {
+            fs::read_to_string(path).map_err(|error| {
+                Failure::unreadable(path, &error).advise("create the authorities first: jangbu cert authority")
+            })
+        };
+        let (certificate, key) = (read(&files.certificate)?, read(&files.key)?);
+        let strange = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
+        let key =
+            KeyPair::from_pem(&key).map_err(|error| Failure::usage(format!("{}: {error}", files.key.display())))?;
+        // The file has two certificates while an authority is replaced.
+        let has_key = |pem: &Pem| {
+            pem.parse_x509().is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
+        };
+        let pem = Pem::iter_from_buffer(certificate.as_bytes()).map_while(Result::ok).find(has_key);
+        let pem = pem.ok_or_else(|| strange(format!("it has no certificate of the key {}", files.key.display())))?;
+        let parsed = pem.parse_x509().map_err(|error| strange(error.to_string()))?;
+        let cluster = parsed.subject().iter_organization().next().and_then(|name| name.as_str().ok());
+        let cluster = cluster
+            .ok_or_else(|| strange("it has no cluster name: use an authority of `jangbu cert authority`".into()))?;
+        let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
+            .map_err(|error| strange(error.to_string()))?;
+        Ok(Authority { cluster: cluster.to_owned(), issuer, expires_at_s: parsed.validity().not_after.timestamp() })
+    }
+
+    fn sign(
+        &self,
+        name: &str,
+        names: Vec<SanType>,
+        usages: &[ExtendedKeyUsagePurpose],
+        term: Validity,
+    ) -> Result<PemPair, Failure> {
+        let mut params = params(name, &self.cluster, term.days);
+        if params.not_after.unix_timestamp() > self.expires_at_s {
+            let left = (self.expires_at_s - OffsetDateTime::now_utc().unix_timestamp()) / 86_400;
+            return Err(Failure::usage(format!("the authority itself expires in {left} days"))
+                .advise(format!("use a shorter time, as --days {}, or create a new authority", left.max(0))));
+        }
+        params.subject_alt_names = names;
+        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        params.extended_key_usages = usages.to_vec();
+        params.use_authority_key_identifier_extension = true;
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(not_issued)?;
+        Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
+    }
+}
+
+fn params(name: &str, cluster: &str, days: u32) -> CertificateParams {
+    let mut params = CertificateParams::default();
+    let now = OffsetDateTime::now_utc();
+    params.not_before = now - BACKDATED;
+    params.not_after = now + Duration::days(days.into());
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.distinguished_name.push(DnType::OrganizationName, cluster);
+    params
+}
+
+fn uri(identity: &Identity) -> Result<SanType, Failure> {
+    Ok(SanType::URI(identity.to_string().try_into().map_err(not_issued)?))
+}
+
+fn host_name(host: &str) -> Result<SanType, Failure> {
+    match host.parse::<IpAddr>() {
+        Ok(address) => Ok(SanType::IpAddress(address)),
+        Err(_) => Ok(SanType::DnsName(host.to_owned().try_into().map_err(not_issued)?)),
+    }
+}
+
+fn not_issued(error: rcgen::Error) -> Failure {
+    Failure::general(format!("the certificate can't be issued: {error}"))
+}
+
+/// What a certificate contains.
+pub struct CertificateInfo {
+    pub identity: String,
+    pub hosts: Vec<String>,
+    pub authority: String,
+    pub expires_at_s: i64,
+}
+
+/// Reads the first certificate of a PEM file.
+pub fn read(pem: &[u8]) -> Result<CertificateInfo, String> {
+    let (_, pem) = parse_x509_pem(pem).map_err(|_| "it holds no certificate (PEM)".to_string())?;
+    let certificate = pem.parse_x509().map_err(|error| error.to_string())?;
+    let (mut identity, mut hosts) = (None, Vec::new());
+    for name in alternative_names(&certificate) {
+        match name {
+            GeneralName::URI(uri) if Identity::has_scheme(uri) => identity = Some(uri.to_string()),
+            GeneralName::DNSName(name) => hosts.push(name.to_string()),
+            GeneralName::IPAddress(bytes) => hosts.extend(address(bytes).map(|address| address.to_string())),
+            _ => {}
+        }
+    }
+    let common_name = |name: &x509_parser::x509::X509Name| {
+        name.iter_common_name().next().and_then(|name| name.as_str().ok()).unwrap_or("-").to_owned()
+    };
+    Ok(CertificateInfo {
+        identity: identity.unwrap_or_else(|| common_name(certificate.subject())),
+        hosts,
+        authority: common_name(certificate.issuer()),
+        expires_at_s: certificate.validity().not_after.timestamp(),
+    })
+}
+
+fn alternative_names<'a>(certificate: &'a X509Certificate<'a>) -> impl Iterator<Item = &'a GeneralName<'a>> {
+    let names = certificate.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
+        ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
+        _ => None,
+    });
+    names.flatten()
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+}
+
+/// Creates everything that a local cluster needs: authorities, nodes' certificates, and a client with all roles.
+/// `nodes`: the id of each, and the host on which it listens.
+pub fn for_local_cluster<'a>(
+    dir: &Path,
+    cluster: &str,
+    nodes: impl Iterator<Item = (u64, &'a str)>,
+) -> Result<(), Failure> {
+    fs::create_dir_all(dir).during(|| dir.display().to_string())?;
+    let term = Validity { days: 365, renew: false };
+    authorities(dir, cluster, 3_650)?;
+    for (id, host) in nodes {
+        let mut hosts = [host, "127.0.0.1", "::1", "localhost"].map(String::from).to_vec();
+        hosts.dedup();
+        node(dir, id, &hosts, term)?;
+    }
+    let roles = jangbu_proto::identity::Role::ALL.into_iter().collect();
+    client(dir, Grant { name: DEV_CLIENT.into(), roles, ledgers: Ledgers::All }, term)?;
+    Ok(())
+}
+
+/// The client of a local cluster.
+pub const DEV_CLIENT: &str = "dev";
+
+fn check_name(field: &str, name: &str) -> Result<(), Failure> {
+    Identity::check_name(field, name).map_err(|malformed| Failure::usage(malformed.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use jangbu_proto::identity::{Ledgers, Role, Roles};
+
+    use super::*;
+
+    fn directory(name: &str) -> PathBuf {
+        std::env::temp_dir().join(format!("jangbu-cert-{name}-{}", std::process::id()))
+    }
+
+    fn shop() -> Grant {
+        Grant { name: "shop".into(), roles: Roles::of([Role::Writer]), ledgers: Ledgers::Only(vec![700]) }
+    }
+
+    const YEAR: Validity = Validity { days: 365, renew: false };
+
+    #[test]
+    fn an_authority_signs_only_as_the_certificate_of_its_key() {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        authorities(dir, "demo", 3_650).unwrap();
+        let (own, other) = (Files::client_authority(dir).certificate, Files::peer_authority(dir).certificate);
+        let both = [fs::read(&other).unwrap(), fs::read(&own).unwrap()];
+        fs::write(&own, &both[0]).unwrap();
+        assert!(client(dir, shop(), YEAR).unwrap_err().message.contains("no certificate of the key"));
+        fs::write(&own, both.concat()).unwrap();
+        let issued = fs::read(client(dir, shop(), YEAR).unwrap().certificate).unwrap();
+        assert_eq!(read(&issued).unwrap().authority, "demo authority for clients");
+    }
+
+    #[test]
+    fn certificates_have_their_identity_and_only_the_owner_reads_keys() {
+        let dir = directory("made");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let [to_peers, to_clients] = node(&dir, 3, &["10.0.0.1".into(), "node3.example".into()], YEAR).unwrap();
+        let shop = client(&dir, shop(), YEAR).unwrap();
+        let seen = |files: &Files| read(&fs::read(&files.certificate).unwrap()).unwrap();
+        assert_eq!(seen(&to_peers).identity, "jangbu://demo/node/3");
+        assert_eq!(seen(&to_peers).authority, "demo authority for nodes");
+        assert_eq!(seen(&to_clients).hosts, ["10.0.0.1", "node3.example"]);
+        assert_eq!(seen(&shop).identity, "jangbu://demo/client/shop?roles=writer&ledgers=700");
+        assert_eq!(seen(&shop).authority, "demo authority for clients");
+        for files in [&to_peers, &to_clients, &shop, &Files::client_authority(&dir), &Files::peer_authority(&dir)] {
+            let key = KeyPair::from_pem(&fs::read_to_string(&files.key).unwrap()).unwrap();
+            assert_eq!(key.algorithm(), &PKCS_ECDSA_P256_SHA256);
+            let mode = fs::metadata(&files.key).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600, "{}", files.key.display());
+        }
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn only_renewed_certificates_are_overwritten() {
+        let dir = directory("kept");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let files = client(&dir, shop(), YEAR).unwrap();
+        let (before, authority) = (fs::read(&files.key).unwrap(), fs::read(Files::client_authority(&dir).key).unwrap());
+        assert_eq!(client(&dir, shop(), YEAR).unwrap_err().kind, Kind::Conflict);
+        assert_eq!(authorities(&dir, "demo", 3_650).unwrap_err().kind, Kind::Conflict);
+        assert_eq!(fs::read(&files.key).unwrap(), before);
+        client(&dir, shop(), Validity { renew: true, ..YEAR }).unwrap();
+        assert_ne!(fs::read(&files.key).unwrap(), before);
+        assert_eq!(fs::read(Files::client_authority(&dir).key).unwrap(), authority);
+        let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert!(left.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{left:?}");
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_renewal_never_replaces_an_authority() {
+        let dir = directory("authority");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let renew = |name: &str| client(&dir, Grant { name: name.into(), ..shop() }, Validity { renew: true, ..YEAR });
+        for name in ["authority", "Authority"] {
+            assert_eq!(renew(name).unwrap_err().kind, Kind::Usage, "{name}");
+        }
+        fs::copy(Files::client_authority(&dir).certificate, Files::client(&dir, "old").certificate).unwrap();
+        assert_eq!(renew("old").unwrap_err().kind, Kind::Conflict);
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_renewal_replaces_a_link_and_not_its_target() {
+        let dir = directory("link");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let target = Files::peer_authority(&dir).key;
+        let before = fs::read(&target).unwrap();
+        std::os::unix::fs::symlink(&target, Files::client(&dir, &shop().name).key).unwrap();
+        client(&dir, shop(), Validity { renew: true, ..YEAR }).unwrap();
+        assert_eq!(fs::read(&target).unwrap(), before);
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    /// As after a kill between the first and the second of four files, and between the last two.
+    #[test]
+    fn certificates_of_a_killed_command_are_issued_again() {
+        let dir = directory("killed");
+        authorities(&dir, "demo", 3_650).unwrap();
+        let [to_peers, to_clients] = node(&dir, 3, &["old.example".into()], YEAR).unwrap();
+        let all = [&to_peers.key, &to_peers.certificate, &to_clients.key, &to_clients.certificate];
+        for put in [1, 3] {
+            let making = dir.join("node-3.making");
+            fs::create_dir(&making).unwrap();
+            for path in all {
+                fs::rename(path, making.join(path.file_name().unwrap())).unwrap();
+            }
+            for path in &all[..put] {
+                fs::hard_link(making.join(path.file_name().unwrap()), path).unwrap();
+            }
+            node(&dir, 3, &["new.example".into()], YEAR).unwrap();
+            assert_eq!(read(&fs::read(&to_clients.certificate).unwrap()).unwrap().hosts, ["new.example"]);
+            assert_eq!(fs::read_dir(&dir).unwrap().count(), 8, "no other files are left");
+        }
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn no_certificate_outlives_its_authority() {
+        let dir = directory("short");
+        authorities(&dir, "demo", 10).unwrap();
+        let failure = client(&dir, shop(), YEAR).unwrap_err();
+        assert!(failure.message.contains("expires in"), "{}", failure.message);
+        assert!(client(&dir, shop(), Validity { days: 5, renew: false }).is_ok());
+        fs::remove_dir_all(dir).unwrap();
+    }
+
+    #[test]
+    fn a_missing_authority_is_reported_with_advice() {
+        let failure = client(&directory("none"), shop(), YEAR).unwrap_err();
+        assert!(failure.advice.unwrap().contains("jangbu cert authority"));
+    }
+}

@@ -1,0 +1,387 @@
+//! A local development cluster: its directory, its configuration and its ports.
+//!
+//! ```text
+//!     jangbu-dev/
+//!       certs/                certificate authorities and certificates; without it the nodes use plain text
+//!       cluster.toml          the nodes, their ports, the binary they run
+//!       node-1/config.toml    jangbud's configuration
+//!       node-1/data/          its data_dir
+//!       node-1/log            its output
+//!       node-1/pid            its process, while it runs
+//! ```
+//!
+//! Invariants
+//! * `cluster.toml` is written last: a directory with it is complete.
+//! * The directory is this user's alone: `cluster.toml` names a binary to execute.
+//! * Ports are chosen once, so that a restarted node keeps its addresses.
+
+use std::{
+    fs, io,
+    net::TcpListener,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use jangbu_proto::identity::Grant;
+use jangbu_shared::{
+    atomic_file,
+    credentials::{self, Credentials, SharedTransport},
+    failure::{During as _, Failure, Kind},
+};
+use serde::{Deserialize, Serialize};
+
+use super::process::ProcessHandle;
+use crate::common::{
+    issuer::{self, Files},
+    operator::Operator,
+    private_directory::{self, is_taken},
+};
+
+pub const DEFAULT: &str = "jangbu-dev";
+const DESCRIPTION: &str = "cluster.toml";
+
+/// The certificates while they are made. It is created first, also without TLS, and so marks an interrupted creation.
+const MAKING: &str = "certs.making";
+
+/// A local cluster, as `cluster.toml` describes it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct LocalCluster {
+    #[serde(skip)]
+    pub path: PathBuf,
+    /// The binary that the nodes run.
+    pub jangbud: PathBuf,
+    pub nodes: Vec<Node>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Node {
+    pub id: u64,
+    pub data_center: String,
+    /// Its addresses, host:port.
+    pub client: String,
+    pub peer: String,
+    pub http: String,
+    /// The HTTP API; absent in clusters that were made before there was one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub api: Option<String>,
+}
+
+impl Node {
+    fn host(&self) -> &str {
+        self.client.rsplit_once(':').map_or(self.client.as_str(), |(host, _)| host)
+    }
+}
+
+/// Options of a new cluster.
+pub struct ClusterSpec<'a> {
+    pub nodes_count: usize,
+    /// Assigned to the nodes in turn, and so are their hosts.
+    pub data_centers: &'a [String],
+    pub hosts: &'a [String],
+    pub jangbud: PathBuf,
+    pub network: &'a str,
+    /// Additional settings for each node's configuration: `section.key` and value.
+    pub settings: &'a [(String, String)],
+    /// Without TLS.
+    pub plain: bool,
+}
+
+/// The cluster's name in its certificates.
+const CLUSTER: &str = "dev";
+
+impl LocalCluster {
+    /// `None` where there is no cluster in `path`.
+    pub fn open(path: &Path) -> Result<Option<LocalCluster>, Failure> {
+        if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return Ok(None);
+        }
+        private_directory::check(path)?;
+        let text = match fs::read_to_string(path.join(DESCRIPTION)) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error).during(|| path.join(DESCRIPTION).display().to_string()),
+        };
+        let cluster: LocalCluster = toml::from_str(&text).map_err(|error| {
+            Failure::general(format!("{}: {error}", path.join(DESCRIPTION).display()))
+                .advise("remove the directory and start again: jangbu dev start")
+        })?;
+        let path = fs::canonicalize(path).during(|| path.display().to_string())?;
+        Ok(Some(LocalCluster { path, ..cluster }))
+    }
+
+    pub fn existing(path: &Path) -> Result<LocalCluster, Failure> {
+        LocalCluster::open(path)?.ok_or_else(|| {
+            Failure::new(Kind::Usage, format!("there is no cluster in {}", path.display()))
+                .advise("make one with `jangbu dev start`, or name its directory with --dir")
+        })
+    }
+
+    pub fn create(path: &Path, spec: &ClusterSpec) -> Result<LocalCluster, Failure> {
+        if let Some(parent) = path.parent() {
+            fs::create_dir_all(parent).during(|| parent.display().to_string())?;
+        }
+        private_directory::create(path)?;
+        let path = fs::canonicalize(path).during(|| path.display().to_string())?;
+        let mut ports = free_ports(spec.nodes_count * 4).during(|| "looking for free ports".into())?.into_iter();
+        let nodes = (1..=spec.nodes_count)
+            .map(|id| {
+                let host = &spec.hosts[(id - 1) % spec.hosts.len()];
+                let mut address = || format!("{host}:{}", ports.next().expect("four ports for each node"));
+                Node {
+                    id: id as u64,
+                    data_center: spec.data_centers[(id - 1) % spec.data_centers.len()].clone(),
+                    client: address(),
+                    peer: address(),
+                    http: address(),
+                    api: Some(address()),
+                }
+            })
+            .collect();
+        let cluster = LocalCluster { path, jangbud: spec.jangbud.clone(), nodes };
+        fs::create_dir_all(cluster.path.join(MAKING)).during(|| cluster.path.display().to_string())?;
+        for node in &cluster.nodes {
+            cluster.write_config(node, spec)?;
+        }
+        cluster.make_certs(spec.plain)?;
+        let text = toml::to_string(&cluster).expect("the value is serializable");
+        atomic_file::replace(&cluster.path.join(DESCRIPTION), text.as_bytes(), 0o644)
+            .during(|| cluster.path.join(DESCRIPTION).display().to_string())?;
+        Ok(cluster)
+    }
+
+    /// Fails if a directory without a cluster has content, which [`Self::remove`] would delete; that of an interrupted
+    /// [`Self::create`] is accepted.
+    pub fn check_empty(path: &Path) -> Result<(), Failure> {
+        if !is_taken(path)? || path.join(MAKING).exists() {
+            return Ok(());
+        }
+        Err(Failure::new(Kind::Conflict, format!("{} has no cluster, and isn't empty", path.display()))
+            .advise("name a new or empty directory with --dir: `jangbu dev stop --remove` deletes everything in it"))
+    }
+
+    /// Certificates of an interrupted attempt are replaced.
+    fn make_certs(&self, plain: bool) -> Result<(), Failure> {
+        let (certs, making) = (self.certs(), self.path.join(MAKING));
+        fs::remove_dir_all(&making).during(|| making.display().to_string())?;
+        if plain {
+            return Ok(());
+        }
+        issuer::for_local_cluster(&making, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
+        fs::rename(&making, &certs).during(|| certs.display().to_string())
+    }
+
+    /// Removes the directory with all data. `cluster.toml` is removed last, so that an interrupted removal can be repeated.
+    pub fn remove(&self) -> Result<(), Failure> {
+        let failed = || self.path.display().to_string();
+        for entry in fs::read_dir(&self.path).during(failed)? {
+            let entry = entry.during(failed)?;
+            let path = entry.path();
+            match entry.file_type().during(failed)?.is_dir() {
+                true => fs::remove_dir_all(&path).during(|| path.display().to_string())?,
+                false if path.ends_with(DESCRIPTION) => {}
+                false => fs::remove_file(&path).during(|| path.display().to_string())?,
+            }
+        }
+        fs::remove_dir_all(&self.path).during(failed)
+    }
+
+    pub fn config_path(&self, node: &Node) -> PathBuf {
+        self.node_path(node).join("config.toml")
+    }
+
+    pub fn log_path(&self, node: &Node) -> PathBuf {
+        self.node_path(node).join("log")
+    }
+
+    pub fn pid_path(&self, node: &Node) -> PathBuf {
+        self.node_path(node).join("pid")
+    }
+
+    pub fn node_path(&self, node: &Node) -> PathBuf {
+        self.path.join(format!("node-{}", node.id))
+    }
+
+    fn certs(&self) -> PathBuf {
+        self.path.join("certs")
+    }
+
+    /// Credentials for this cluster; empty if it uses plain text.
+    pub fn credentials(&self) -> Credentials {
+        let certs = self.certs();
+        if !certs.exists() {
+            return Credentials::default();
+        }
+        self.credentials_with(Files::client(&certs, issuer::DEV_CLIENT))
+    }
+
+    /// Issues a certificate that grants no more than this. The cluster must use TLS.
+    pub fn issue_credentials(&self, grant: Grant) -> Result<Credentials, Failure> {
+        let own = issuer::client(&self.certs(), grant, issuer::Validity { days: 365, renew: false })?;
+        Ok(self.credentials_with(own))
+    }
+
+    fn credentials_with(&self, own: Files) -> Credentials {
+        Credentials {
+            ca: Some(Files::client_authority(&self.certs()).certificate),
+            cert: Some(own.certificate),
+            key: Some(own.key),
+            ..Credentials::default()
+        }
+    }
+
+    pub fn transport(&self) -> Result<SharedTransport, Failure> {
+        Ok(self.credentials().transport()?.unwrap_or_else(credentials::plain_text))
+    }
+
+    /// A client of one node's operator API.
+    pub fn operator(&self, node: &Node, timeout: Duration) -> Result<Operator, Failure> {
+        Operator::new(&self.transport()?, &node.client, timeout)
+    }
+
+    /// The node's process, if it is running.
+    pub fn process(&self, node: &Node) -> Option<ProcessHandle> {
+        ProcessHandle::running(&self.pid_path(node), &self.config_path(node).to_string_lossy())
+    }
+
+    pub fn client_addresses(&self) -> Vec<String> {
+        self.nodes.iter().map(|node| node.client.clone()).collect()
+    }
+
+    /// Finds a node by its id or data centre.
+    pub fn node(&self, name: &str) -> Result<&Node, Failure> {
+        let found = self.nodes.iter().find(|node| node.id.to_string() == name || node.data_center == name);
+        found.ok_or_else(|| {
+            let known: Vec<String> =
+                self.nodes.iter().map(|node| format!("{} ({})", node.id, node.data_center)).collect();
+            Failure::usage(format!("there is no node `{name}`")).advise(format!("the nodes are: {}", known.join(", ")))
+        })
+    }
+
+    /// Whether every node's configuration has these values already.
+    pub fn has_settings(&self, settings: &[(String, String)]) -> bool {
+        self.nodes.iter().all(|node| {
+            let text = fs::read_to_string(self.config_path(node)).unwrap_or_default();
+            let config: toml::Table = text.parse().unwrap_or_default();
+            let mut changed = config.clone();
+            for (key, value) in settings {
+                set(&mut changed, key, value);
+            }
+            changed == config
+        })
+    }
+
+    fn write_config(&self, node: &Node, spec: &ClusterSpec) -> Result<(), Failure> {
+        let mut config = toml::Table::new();
+        let data_dir = self.node_path(node).join("data");
+        let settings = [
+            ("node_id", node.id.to_string()),
+            ("data_dir", data_dir.display().to_string()),
+            ("data_center", node.data_center.clone()),
+            ("network", spec.network.to_string()),
+            ("listen.client", node.client.clone()),
+            ("listen.peer", node.peer.clone()),
+            ("listen.http", node.http.clone()),
+        ];
+        let api = node.api.iter().map(|address| ("listen.api", address.clone()));
+        let more: Vec<_> = api.chain(self.tls(node, spec.plain)).collect();
+        let own = settings.iter().chain(&more).map(|(key, value)| (*key, value.as_str()));
+        for (key, value) in own.chain(spec.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))) {
+            set(&mut config, key, value);
+        }
+        fs::create_dir_all(&data_dir).during(|| data_dir.display().to_string())?;
+        let path = self.config_path(node);
+        atomic_file::replace(&path, config.to_string().as_bytes(), 0o644).during(|| path.display().to_string())
+    }
+}
+
+impl LocalCluster {
+    fn tls(&self, node: &Node, plain: bool) -> Vec<(&'static str, String)> {
+        if plain {
+            return vec![("tls.mode", "off".into())];
+        }
+        let certs = self.certs();
+        let (client, peer) = (Files::node_to_clients(&certs, node.id), Files::node_to_peers(&certs, node.id));
+        let path = |path: PathBuf| path.display().to_string();
+        vec![
+            ("tls.mode", "on".into()),
+            ("tls.cluster", CLUSTER.into()),
+            // A client may use a token instead. Without either, it may only ask whether the node is ready.
+            ("tls.client_certificates", "optional".into()),
+            ("tls.client.certificate", path(client.certificate)),
+            ("tls.client.key", path(client.key)),
+            ("tls.client.authority", path(Files::client_authority(&certs).certificate)),
+            ("tls.peer.certificate", path(peer.certificate)),
+            ("tls.peer.key", path(peer.key)),
+            ("tls.peer.authority", path(Files::peer_authority(&certs).certificate)),
+        ]
+    }
+}
+
+/// Sets a value under a dotted key, as a number or boolean if it parses as one.
+fn set(table: &mut toml::Table, key: &str, value: &str) {
+    match key.split_once('.') {
+        Some((section, rest)) => {
+            let inner = table.entry(section).or_insert_with(|| toml::Table::new().into());
+            if let Some(inner) = inner.as_table_mut() {
+                set(inner, rest, value);
+            }
+        }
+        None => {
+            let value = match (value.parse::<i64>(), value.parse::<bool>()) {
+                (Ok(number), _) => number.into(),
+                (_, Ok(truth)) => truth.into(),
+                _ => value.into(),
+            };
+            table.insert(key.to_string(), value);
+        }
+    }
+}
+
+/// Below the ephemeral ports (32,768 and up): while a node is down, no outgoing connection may take its port.
+const PORTS: std::ops::Range<u16> = 20_000..32_000;
+
+/// Searches from a random port on, so that clusters that start at the same time don't compete. All ports are held until the last is
+/// found, so that no port is returned twice.
+pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
+    let first = rand::random_range(PORTS);
+    let candidates = (first..PORTS.end).chain(PORTS.start..first);
+    let held: Vec<(u16, TcpListener)> =
+        candidates.filter_map(|port| Some((port, TcpListener::bind(("127.0.0.1", port)).ok()?))).take(count).collect();
+    if held.len() < count {
+        return Err(io::Error::other(format!("fewer than {count} free ports from {PORTS:?}")));
+    }
+    Ok(held.into_iter().map(|(port, _)| port).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_directory_can_be_reopened() {
+        let path = std::env::temp_dir().join(format!("jangbu-directory-{}", std::process::id()));
+        assert!(LocalCluster::open(&path).unwrap().is_none());
+        let made = LocalCluster::create(
+            &path,
+            &ClusterSpec {
+                nodes_count: 3,
+                data_centers: &["seoul".to_string(), "busan".to_string()],
+                hosts: &["127.0.0.1".to_string()],
+                jangbud: "jangbud".into(),
+                network: "loopback",
+                settings: &[("limits.requests_max".into(), "7".into())],
+                plain: false,
+            },
+        )
+        .unwrap();
+        let found = LocalCluster::existing(&path).unwrap();
+        assert_eq!(found.client_addresses(), made.client_addresses());
+        assert_eq!(found.node("busan").unwrap().id, 2);
+        assert_eq!(found.node("3").unwrap().data_center, "seoul");
+        assert!(found.node("osaka").is_err());
+        let config: toml::Table = fs::read_to_string(found.config_path(&found.nodes[0])).unwrap().parse().unwrap();
+        assert_eq!(config["limits"]["requests_max"].as_integer(), Some(7));
+        assert_eq!(config["listen"]["client"].as_str(), Some(found.nodes[0].client.as_str()));
+        fs::remove_dir_all(path).unwrap();
+    }
+}

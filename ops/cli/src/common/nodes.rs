@@ -1,0 +1,490 @@
+//! Asks nodes for their status: all of them, any of them, or the leader.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Once,
+    time::{Duration, Instant},
+};
+
+use futures_util::future::join_all;
+use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use serde::Serialize;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::common::{
+    connection::Global,
+    operator::{Operator, USE_A_CERTIFICATE},
+};
+
+/// What to do when too few voters are ready.
+pub const NO_QUORUM: &str = "start nodes until more than half of the voters are ready; if too many are lost for good, \
+                             continue with a survivor: jangbu recover --help";
+
+/// Fails if no node has returned its status: then nothing is known of the cluster.
+pub fn check_any_answer(nodes: &[Node]) -> Result<(), Failure> {
+    if nodes.iter().any(|node| node.status.is_some()) {
+        return Ok(());
+    }
+    // A node that refuses the call runs, and needs no restart.
+    let refusal = nodes.iter().find_map(|node| node.refusal.clone());
+    Err(refusal.unwrap_or_else(|| no_answer(nodes.iter().map(|node| node.endpoint.as_str()))))
+}
+
+pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
+    let endpoints: Vec<&str> = endpoints.collect();
+    Failure::new(Kind::Unavailable, format!("no node answers at {}", endpoints.join(", ")))
+        .advise("check the addresses, and that the nodes run")
+}
+
+/// The first node that has a quorum, or else a member that answers: for questions that any member can answer.
+pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
+    let (operator, status) = choose(global).await?;
+    Ok((operator, status?))
+}
+
+/// As [`any`], or else a node that denies the caller its status: the error of the next call then names that call and its roles.
+pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
+    Ok(choose(global).await?.0)
+}
+
+/// The best of the named nodes, with its status or its denial. A node that is cut off still answers, with an old leader and state.
+async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failure>), Failure> {
+    // Some commands poll.
+    static NOTED: Once = Once::new();
+    let endpoints = global.endpoints()?;
+    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None, None);
+    for endpoint in endpoints {
+        let operator = global.operator(&endpoint)?;
+        match confirmed_status(&operator).await {
+            Ok(status) if has_quorum(&status) => {
+                check_same_cluster(global, &endpoint, &status).await?;
+                return Ok((operator, Ok(status)));
+            }
+            Ok(status) if status.cluster_id.is_empty() => last = in_no_cluster(&endpoint),
+            Ok(status) => stale = stale.or(Some((operator, status))),
+            Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
+            Err(failure) => last = failure,
+        }
+    }
+    let Some((operator, status)) = stale else { return denying.ok_or(last) };
+    check_same_cluster(global, &operator.address, &status).await?;
+    NOTED.call_once(|| {
+        output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
+    });
+    Ok((operator, Ok(status)))
+}
+
+/// Its empty state says nothing about a cluster.
+pub fn in_no_cluster(address: &str) -> Failure {
+    Failure::new(Kind::Unavailable, format!("the node at {address} is in no cluster"))
+        .advise("name a running member in --endpoints; if there is no cluster yet, create one: jangbu cluster init")
+}
+
+/// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is changed.
+async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
+    let others = global.endpoints()?.into_iter().filter(|endpoint| endpoint != chosen).map(|endpoint| async move {
+        let answer = timeout(OPTIONAL_STATUS_TIMEOUT, global.operator(&endpoint).ok()?.status()).await.ok()?;
+        Some((endpoint, answer))
+    });
+    let mut answers = BTreeMap::from([(chosen.to_owned(), Ok(status.clone()))]);
+    answers.extend(join_all(others).await.into_iter().flatten());
+    common_cluster_id(&answers).map(drop)
+}
+
+/// The time limit for a status that a command can do without. A node that hangs mustn't hold up the commands that deal with it.
+pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Waits until the node has applied all that was acknowledged before this call, or fails [`has_quorum`]: for two seconds at most.
+/// A single status doesn't show that, as a node that was just cut off still counts as having a quorum.
+pub async fn confirmed_status(operator: &Operator) -> Result<StatusReply, Failure> {
+    let began = Instant::now();
+    loop {
+        let waited = began.elapsed();
+        let status = operator.status().await?;
+        if Duration::from_nanos(status.staleness_ns) <= waited || !has_quorum(&status) {
+            return Ok(status);
+        }
+        sleep(CONFIRMATION_POLL).await;
+    }
+}
+
+/// An idle node has its state confirmed every 100 to 500 ms, depending on its `network`.
+const CONFIRMATION_POLL: Duration = Duration::from_millis(100);
+
+/// As [`NodeStatus::has_quorum`].
+pub fn has_quorum(status: &StatusReply) -> bool {
+    status.staleness_ns <= QUORUM_SILENCE_NS_MAX
+}
+
+/// The leader: only it changes membership and leadership.
+pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure> {
+    let (operator, status) = any(global).await?;
+    leader_of(global, operator, status).await
+}
+
+/// The leader that a node's status names.
+pub async fn leader_of(
+    global: &Global,
+    operator: Operator,
+    status: StatusReply,
+) -> Result<(Operator, StatusReply), Failure> {
+    if status.role == "Leader" {
+        return Ok((operator, status));
+    }
+    let address = status
+        .members
+        .iter()
+        .filter_map(|member| member.node.as_ref())
+        .find_map(|node| (node.node_id == status.leader_id).then(|| node.client_address.clone()));
+    let Some(address) = address else { return Err(no_leader(&operator.address)) };
+    let leader = global.operator(&address)?;
+    let status = of_cluster(Some(&text::hex(&status.cluster_id)), &address, leader.status().await?)?;
+    Ok((leader, status))
+}
+
+pub fn no_leader(asked: &str) -> Failure {
+    Failure::new(Kind::Unavailable, format!("{asked} knows no leader that a quorum confirms")).advise(NO_QUORUM)
+}
+
+/// A node and its status, if it answered.
+#[derive(Clone, Debug, Serialize)]
+pub struct Node {
+    pub endpoint: String,
+    pub status: Option<NodeStatus>,
+    pub error: Option<String>,
+    /// The error, if it answered and refused the call.
+    #[serde(skip)]
+    pub refusal: Option<Failure>,
+    /// What the others know of it: its id and data centre.
+    #[serde(skip)]
+    pub member: Option<(u64, String)>,
+}
+
+impl Node {
+    /// Its id; its address if that isn't known.
+    pub fn name(&self) -> String {
+        let id = self.status.as_ref().map(|status| status.node_id).or(self.member.as_ref().map(|(id, _)| *id));
+        id.map_or_else(|| self.endpoint.clone(), |id| id.to_string())
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct NodeStatus {
+    pub node_id: u64,
+    pub data_center: String,
+    pub peer_address: String,
+    pub cluster_id: String,
+    pub version: String,
+    pub role: String,
+    pub term: u64,
+    pub leader_id: u64,
+    pub last_log_index: u64,
+    pub committed_index: u64,
+    pub applied_index: u64,
+    pub snapshot_index: u64,
+    pub purged_index: u64,
+    pub digest: String,
+    pub last_timestamp: String,
+    pub accounts_count: u64,
+    pub events_count: u64,
+    pub pendings_open_count: u64,
+    pub staleness_ns: String,
+    pub voters: Vec<u64>,
+    pub learners: Vec<u64>,
+    /// The members that this node has seen to lose entries which they had acknowledged.
+    pub members_with_lost_entries: Vec<u64>,
+    pub ready: bool,
+    pub not_ready_because: String,
+    pub cluster_version: u32,
+    pub draining: bool,
+    /// Empty: payments get through from this node.
+    pub payments_fail_because: String,
+    pub warnings: Vec<String>,
+    /// How far log time is ahead of the clocks, milliseconds.
+    pub log_time_ahead_ms: u64,
+    /// Port for metrics and health checks; 0: disabled.
+    pub http_port: u32,
+}
+
+/// As long as a node calls itself ready without hearing from a quorum (`node/src/health.rs`).
+const QUORUM_SILENCE_NS_MAX: u64 = 2_000_000_000;
+
+impl NodeStatus {
+    /// Whether it has heard from a quorum just now. A draining node may have, though it isn't ready.
+    pub fn has_quorum(&self) -> bool {
+        self.staleness_ns.parse().is_ok_and(|staleness: u64| staleness <= QUORUM_SILENCE_NS_MAX)
+    }
+
+    /// Orders statuses from the oldest to the newest: by leader id, as one term can have several leaders, then by applied index.
+    pub fn recency(&self) -> (u64, u64, u64) {
+        (self.term, self.leader_id, self.applied_index)
+    }
+
+    /// Whether it counts for a quorum: a drained node votes and replicates, unless it is cut off.
+    pub fn serves(&self) -> bool {
+        self.ready || (self.draining && self.has_quorum())
+    }
+
+    pub fn pays(&self) -> bool {
+        self.ready && self.payments_fail_because.is_empty()
+    }
+
+    /// Whether node `id` is a member, as far as this node knows.
+    pub fn is_member(&self, id: u64) -> bool {
+        self.voters.contains(&id) || self.learners.contains(&id)
+    }
+}
+
+impl From<StatusReply> for NodeStatus {
+    fn from(reply: StatusReply) -> NodeStatus {
+        let ids = |voter: bool| {
+            let members = reply.members.iter().filter(|member| member.voter == voter);
+            members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect()
+        };
+        let (voters, learners) = (ids(true), ids(false));
+        let with_lost_entries = reply.members.iter().filter(|member| member.has_lost_entries);
+        let members_with_lost_entries =
+            with_lost_entries.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+        let node = reply.node.unwrap_or_default();
+        NodeStatus {
+            node_id: node.node_id,
+            data_center: node.data_center,
+            peer_address: node.peer_address,
+            cluster_id: text::hex(&reply.cluster_id),
+            version: reply.version,
+            role: reply.role,
+            term: reply.term,
+            leader_id: reply.leader_id,
+            last_log_index: reply.last_log_index,
+            committed_index: reply.committed_index,
+            applied_index: reply.applied_index,
+            snapshot_index: reply.snapshot_index,
+            purged_index: reply.purged_index,
+            digest: text::hex(&reply.digest),
+            last_timestamp: reply.last_timestamp.to_string(),
+            accounts_count: reply.accounts_count,
+            events_count: reply.events_count,
+            pendings_open_count: reply.pendings_open_count,
+            staleness_ns: reply.staleness_ns.to_string(),
+            voters,
+            learners,
+            members_with_lost_entries,
+            ready: reply.ready,
+            not_ready_because: reply.not_ready_because,
+            cluster_version: reply.cluster_version,
+            draining: reply.draining,
+            payments_fail_because: reply.payments_fail_because,
+            warnings: reply.warnings,
+            log_time_ahead_ms: reply.log_time_ahead_ms,
+            http_port: reply.http_port,
+        }
+    }
+}
+
+/// Asks the named nodes and every member that they know, concurrently.
+pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
+    let mut answers: BTreeMap<String, Result<StatusReply, Failure>> = BTreeMap::new();
+    let mut to_ask: BTreeSet<String> = global.endpoints()?.into_iter().collect();
+    let mut cluster_id = None;
+    while !to_ask.is_empty() {
+        let mut asking = JoinSet::new();
+        for endpoint in std::mem::take(&mut to_ask) {
+            let operator = global.operator(&endpoint)?;
+            asking.spawn(async move { (endpoint, operator.status().await) });
+        }
+        for (endpoint, answer) in asking.join_all().await {
+            let answer = answer.and_then(|status| of_cluster(cluster_id.as_deref(), &endpoint, status));
+            answers.insert(endpoint, answer);
+        }
+        cluster_id = common_cluster_id(&answers)?;
+        let members = answers.values().flatten().flat_map(|status| &status.members);
+        let known = members.filter_map(|member| Some(member.node.as_ref()?.client_address.clone()));
+        to_ask.extend(known.filter(|address| !answers.contains_key(address)));
+    }
+    let members: BTreeMap<String, (u64, String)> = answers
+        .values()
+        .flatten()
+        .flat_map(|status| &status.members)
+        .filter_map(|member| member.node.as_ref())
+        .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
+        .collect();
+    reject_reused_ids(&mut answers);
+    let displaced = displaced_members(&answers);
+    // A node that is reachable at two addresses is listed once.
+    let mut seen = BTreeSet::new();
+    let mut nodes: Vec<Node> = answers
+        .into_iter()
+        .filter_map(|(endpoint, answer)| match answer {
+            Ok(status) => {
+                let (status, member) = (NodeStatus::from(status), members.get(&endpoint).cloned());
+                seen.insert(status.node_id).then_some(Node {
+                    endpoint,
+                    status: Some(status),
+                    error: None,
+                    refusal: None,
+                    member,
+                })
+            }
+            Err(failure) => {
+                let error = Some(failure.message.clone());
+                let refusal = Some(failure).filter(is_refusal);
+                let member = members.get(&endpoint).cloned();
+                Some(Node { endpoint, status: None, error, refusal, member })
+            }
+        })
+        .chain(displaced)
+        .collect();
+    nodes.sort_by_key(|node| node.status.as_ref().map_or(u64::MAX, |status| status.node_id));
+    Ok(nodes)
+}
+
+/// `None` if no node is in a cluster. Fails if there are two: their nodes can have the same id, and one would hide the other.
+fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Result<Option<String>, Failure> {
+    let ids =
+        answers.iter().filter_map(|(endpoint, answer)| Some((endpoint, text::hex(&answer.as_ref().ok()?.cluster_id))));
+    let ids: Vec<_> = ids.filter(|(_, id)| !id.is_empty()).collect();
+    if ids.iter().all(|(_, id)| *id == ids[0].1) {
+        return Ok(ids.first().map(|(_, id)| id.clone()));
+    }
+    let each: Vec<String> = ids.iter().map(|(endpoint, id)| format!("{endpoint} of {id}")).collect();
+    Err(Failure::new(Kind::Conflict, format!("the endpoints are of different clusters: {}", each.join(", ")))
+        .advise("name the nodes of one cluster"))
+}
+
+/// A member is absent if a node of another cluster answers at its address.
+fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> Result<StatusReply, Failure> {
+    let its_id = text::hex(&status.cluster_id);
+    if its_id.is_empty() || cluster_id.is_none_or(|id| id == its_id) {
+        return Ok(status);
+    }
+    Err(Failure::new(Kind::Unavailable, format!("a node of another cluster, {its_id}, answers at {address}")))
+}
+
+/// A fresh or wiped node can have the id of a member. Without its status, a node id names one node.
+fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>>) {
+    let members = answers.values().flatten().flat_map(|status| &status.members);
+    let ids: BTreeSet<u64> = members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+    for (address, answer) in answers {
+        if let Ok(StatusReply { cluster_id, node: Some(node), .. }) = answer
+            && cluster_id.is_empty()
+            && ids.contains(&node.node_id)
+        {
+            let message = format!("{}, but has the id of member {}", in_no_cluster(address).message, node.node_id);
+            *answer = Err(Failure::new(Kind::Unavailable, message));
+        }
+    }
+}
+
+/// The members that haven't answered because another node has at their address. Otherwise nothing would show their absence.
+fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Vec<Node> {
+    let id_of = |status: &StatusReply| status.node.as_ref().map(|node| node.node_id);
+    let newest = answers.values().flatten().max_by_key(|status| NodeStatus::from((*status).clone()).recency());
+    let members = newest.into_iter().flat_map(|status| &status.members).filter_map(|member| member.node.as_ref());
+    members
+        .filter(|node| answers.values().flatten().all(|status| id_of(status) != Some(node.node_id)))
+        .filter_map(|node| {
+            let other = id_of(answers.get(&node.client_address)?.as_ref().ok()?)?;
+            Some(Node {
+                endpoint: node.client_address.clone(),
+                status: None,
+                error: Some(format!("node {other} answers at the client address of node {}", node.node_id)),
+                refusal: None,
+                member: Some((node.node_id, node.data_center.clone())),
+            })
+        })
+        .collect()
+}
+
+/// Whether a node that runs has refused to return its status.
+fn is_refusal(failure: &Failure) -> bool {
+    matches!(failure.kind, Kind::Denied | Kind::Conflict) || failure.advice.as_deref() == Some(USE_A_CERTIFICATE)
+}
+
+#[cfg(test)]
+pub mod tests {
+    use std::collections::HashMap;
+
+    use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo};
+    use tonic::{Code, Status};
+    use tonic_types::{ErrorDetails, StatusExt as _};
+
+    use super::*;
+    use crate::common::operator::status_failure;
+
+    #[test]
+    fn a_member_is_absent_if_another_node_answers_at_its_address() {
+        let status = |node_id, applied_index, members: &[(u64, &str)]| {
+            let members = members.iter().map(|&(node_id, address)| MemberStatus {
+                node: Some(NodeInfo { node_id, client_address: address.into(), ..NodeInfo::default() }),
+                ..MemberStatus::default()
+            });
+            let node = Some(NodeInfo { node_id, ..NodeInfo::default() });
+            Ok(StatusReply { node, applied_index, members: members.collect(), ..StatusReply::default() })
+        };
+        let all = [(1, "a"), (2, "b"), (3, "b")];
+        let mut answers = BTreeMap::from([("a".into(), status(1, 5, &all)), ("b".into(), status(2, 5, &all))]);
+        let absent: Vec<_> = displaced_members(&answers).into_iter().map(|node| node.member).collect();
+        assert_eq!(absent, [Some((3, String::new()))]);
+        answers.insert("b".into(), status(2, 6, &all[..2]));
+        assert!(displaced_members(&answers).is_empty(), "only a replica that is behind still has it");
+    }
+
+    #[test]
+    fn a_node_of_another_cluster_does_not_answer_for_a_member() {
+        let is_taken = |id: &[u8]| {
+            of_cluster(Some("01"), "a", StatusReply { cluster_id: id.to_vec().into(), ..StatusReply::default() })
+                .is_ok()
+        };
+        assert_eq!([is_taken(&[1]), is_taken(&[]), is_taken(&[2])], [true, true, false]);
+    }
+
+    #[test]
+    fn a_node_that_does_not_know_a_token_yet_is_not_reported_as_down() {
+        let details = ErrorDetails::with_error_info("NOT_READY", "jangbu", HashMap::<String, String>::new());
+        let unknown = status_failure("a", &Status::with_error_details(Code::Unavailable, "unknown token", details));
+        assert!(is_refusal(&unknown) && unknown.kind == Kind::Unavailable, "{unknown:?}");
+        assert!(!is_refusal(&status_failure("a", &Status::unavailable("connection refused"))));
+    }
+
+    pub fn node(id: u64, role: &str, digest: u8) -> Node {
+        one_of(3, id, role, digest)
+    }
+
+    /// A ready node in a cluster of the voters 1 to `voters`.
+    pub fn one_of(voters: u64, id: u64, role: &str, digest: u8) -> Node {
+        let members = (1..=voters).map(|node_id| MemberStatus {
+            node: Some(NodeInfo { node_id, ..NodeInfo::default() }),
+            voter: true,
+            ..MemberStatus::default()
+        });
+        let reply = StatusReply {
+            node: Some(NodeInfo { node_id: id, ..NodeInfo::default() }),
+            cluster_id: vec![1; 16].into(),
+            role: role.into(),
+            term: 2,
+            applied_index: 9,
+            digest: vec![digest; 16].into(),
+            ready: true,
+            members: members.collect(),
+            ..StatusReply::default()
+        };
+        Node {
+            endpoint: format!("127.0.0.1:{id}"),
+            status: Some(reply.into()),
+            error: None,
+            refusal: None,
+            member: None,
+        }
+    }
+
+    pub fn gone(endpoint: &str) -> Node {
+        Node { endpoint: endpoint.into(), status: None, error: Some("refused".into()), refusal: None, member: None }
+    }
+}

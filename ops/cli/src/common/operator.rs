@@ -1,0 +1,304 @@
+//! Client of one node's operator API: membership, leadership, verification, snapshots, tokens, quotas.
+//!
+//! Unlike the ledger's client, which falls back to any node that answers, it addresses one node.
+//!
+//! Not here: which nodes there are (`nodes.rs`).
+
+use std::{error::Error as _, iter, time::Duration};
+
+use futures_util::Stream;
+use jangbu_proto::{
+    PEER_MESSAGE_BYTES_MAX,
+    cluster::v1::{operator_client::OperatorClient, *},
+    cluster_id::{self, ClusterId},
+    reason,
+};
+use jangbu_shared::{
+    credentials::{self, SharedTransport},
+    failure::{Failure, Kind},
+    interruption, text,
+};
+use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
+use tonic::{Code, ConnectError, Request, Status, Streaming};
+use tonic_types::StatusExt as _;
+
+/// Holds the list of all tokens, and a page of the largest audit records.
+const REPLY_BYTES_MAX: usize = 32 << 20;
+
+/// Client of the operator API of one node.
+#[derive(Clone)]
+pub struct Operator {
+    pub address: String,
+    client: OperatorClient<Channel>,
+    timeout: Duration,
+    /// The cluster that the node must belong to. `None` allows any.
+    cluster_id: Option<ClusterId>,
+}
+
+impl Operator {
+    /// Connects with the first call.
+    pub fn new(transport: &SharedTransport, address: &str, timeout: Duration) -> Result<Operator, Failure> {
+        // Commands that wait for a restarted node should notice it soon.
+        let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
+        let channel = jangbu_transport::channel(transport.clone(), address, &settings)
+            .map_err(|malformed| Failure::usage(malformed.to_string()))?;
+        let client = OperatorClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
+        Ok(Operator { address: address.to_string(), client, timeout, cluster_id: None })
+    }
+
+    /// Makes calls fail if the node belongs to another cluster than this one. `None` allows any cluster.
+    pub fn keeping_to(self, cluster_id: Option<ClusterId>) -> Operator {
+        Operator { cluster_id, ..self }
+    }
+
+    /// Returns the node's status, also if the node is in no cluster yet.
+    pub async fn status(&self) -> Result<StatusReply, Failure> {
+        let answer = self.client.clone().status(self.request_to_any_cluster(StatusRequest {})).await;
+        let status = answer.map_err(|status| status_failure(&self.address, &status))?.into_inner();
+        if let Some(expected) = self.cluster_id
+            && !status.cluster_id.is_empty()
+            && status.cluster_id[..] != expected.0
+        {
+            let message =
+                format!("{} is a node of cluster {}, not of {expected}", self.address, text::hex(&status.cluster_id));
+            return Err(Failure::new(Kind::Conflict, message).advise("correct --endpoints or --cluster-id"));
+        }
+        Ok(status)
+    }
+
+    pub async fn initialize(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
+        let request = self.request(InitializeRequest { peer_addresses });
+        self.change("the creation of the cluster", self.client.clone().initialize(request)).await
+    }
+
+    pub async fn add_members(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
+        let what = format!("the addition of {}", peer_addresses.join(", "));
+        let request = self.request(AddMemberRequest { peer_addresses });
+        self.change(what, self.client.clone().add_member(request)).await
+    }
+
+    pub async fn update_member(&self, peer_address: String) -> Result<MembershipReply, Failure> {
+        let what = format!("the new address {peer_address}");
+        let request = self.request(UpdateMemberRequest { peer_address });
+        self.change(what, self.client.clone().update_member(request)).await
+    }
+
+    /// Tells this node the members' current addresses, though it finds no leader.
+    pub async fn locate_members(&self, peer_addresses: Vec<String>) -> Result<LocateMembersReply, Failure> {
+        let what = format!("the new addresses, told to {}", self.address);
+        let request = self.request(LocateMembersRequest { peer_addresses });
+        self.change(what, self.client.clone().locate_members(request)).await
+    }
+
+    pub async fn promote_members(&self, node_ids: Vec<u64>) -> Result<MembershipReply, Failure> {
+        let nodes: Vec<String> = node_ids.iter().map(|id| format!("node {id}")).collect();
+        let what = format!("the promotion of {}", nodes.join(", "));
+        let request = self.request(PromoteMemberRequest { node_ids });
+        self.change(what, self.client.clone().promote_member(request)).await
+    }
+
+    pub async fn remove_member(&self, node_id: u64, force: bool) -> Result<MembershipReply, Failure> {
+        let request = self.request(RemoveMemberRequest { node_id, force });
+        self.change(format!("the removal of node {node_id}"), self.client.clone().remove_member(request)).await
+    }
+
+    pub async fn move_leader(&self, node_id: u64) -> Result<MoveLeaderReply, Failure> {
+        let request = self.request(MoveLeaderRequest { node_id });
+        let what = match node_id {
+            0 => "the transfer of leadership".to_owned(),
+            id => format!("the transfer of leadership to node {id}"),
+        };
+        let reply = self.change(what, self.client.clone().move_leader(request)).await?;
+        if node_id != 0 && reply.leader_id != node_id {
+            let message = format!("node {node_id} should lead, but node {} was elected", reply.leader_id);
+            return Err(Failure::new(Kind::Unavailable, message)
+                .advise(format!("repeat the command once node {node_id} is ready: jangbu cluster status")));
+        }
+        Ok(reply)
+    }
+
+    pub async fn verify(&self, log_index: u64) -> Result<VerifyReply, Failure> {
+        self.answer(self.client.clone().verify(self.request(VerifyRequest { log_index, deep: false })).await)
+    }
+
+    /// Makes the node read and check everything that it has stored.
+    pub async fn verify_deep(&self) -> Result<VerifyReply, Failure> {
+        self.answer(self.client.clone().verify(self.request(VerifyRequest { log_index: 0, deep: true })).await)
+    }
+
+    pub async fn take_snapshot(&self) -> Result<TakeSnapshotReply, Failure> {
+        self.answer(self.client.clone().take_snapshot(self.request(TakeSnapshotRequest {})).await)
+    }
+
+    /// Only the node itself can do it.
+    pub async fn drain(&self, undrain: bool) -> Result<DrainReply, Failure> {
+        let request = self.request(DrainRequest { undrain });
+        self.change(if undrain { "the end of the drain" } else { "the drain" }, self.client.clone().drain(request))
+            .await
+    }
+
+    pub async fn finalize_upgrade(&self, dry_run: bool) -> Result<FinalizeUpgradeReply, Failure> {
+        let request = self.request(FinalizeUpgradeRequest { dry_run });
+        if dry_run {
+            return self.answer(self.client.clone().finalize_upgrade(request).await);
+        }
+        self.change("the cluster's new version", self.client.clone().finalize_upgrade(request)).await
+    }
+
+    pub async fn audit(&self, from_number: u64, limit: u32) -> Result<AuditReply, Failure> {
+        self.answer(self.client.clone().audit(self.request(AuditRequest { from_number, limit })).await)
+    }
+
+    /// Sends the hash of the secret, never the secret.
+    pub async fn create_token(&self, token: Token) -> Result<AuditRecord, Failure> {
+        let what = format!("token {}", token.token_id);
+        let request = self.request(CreateTokenRequest { token: Some(token) });
+        self.change(what, self.client.clone().create_token(request)).await
+    }
+
+    pub async fn revoke_token(&self, token_id: String) -> Result<AuditRecord, Failure> {
+        let what = format!("the revocation of token {token_id}");
+        let request = self.request(RevokeTokenRequest { token_id });
+        self.change(what, self.client.clone().revoke_token(request)).await
+    }
+
+    pub async fn list_tokens(&self) -> Result<ListTokensReply, Failure> {
+        self.answer(self.client.clone().list_tokens(self.request(ListTokensRequest {})).await)
+    }
+
+    pub async fn set_quota(&self, quota: Quota) -> Result<AuditRecord, Failure> {
+        let request = self.request(SetQuotaRequest { quota: Some(quota) });
+        self.change("the quota", self.client.clone().set_quota(request)).await
+    }
+
+    pub async fn list_quotas(&self) -> Result<ListQuotasReply, Failure> {
+        self.answer(self.client.clone().list_quotas(self.request(ListQuotasRequest {})).await)
+    }
+
+    /// Records in the cluster that a backup has everything up to an entry.
+    pub async fn record_backup(&self, log_index: u64, place: String) -> Result<AuditRecord, Failure> {
+        self.answer(self.client.clone().record_backup(self.request(RecordBackupRequest { log_index, place })).await)
+    }
+
+    /// Without a deadline: the reader checks for progress.
+    pub async fn read_snapshot(
+        &self,
+        requests: impl Stream<Item = ReadSnapshotRequest> + Send + 'static,
+    ) -> Result<Streaming<ReadSnapshotReply>, Failure> {
+        // The manifest is as large as between nodes.
+        let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        self.answer(client.read_snapshot(self.name_cluster(Request::new(requests))).await)
+    }
+
+    /// Without a deadline; with `follow` it never ends.
+    pub async fn read_log(&self, after: EntryId, follow: bool) -> Result<Streaming<ReadLogReply>, Failure> {
+        let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let request = Request::new(ReadLogRequest { after: Some(after), follow });
+        self.answer(client.read_log(self.name_cluster(request)).await)
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        self.name_cluster(self.request_to_any_cluster(message))
+    }
+
+    fn name_cluster<T>(&self, mut request: Request<T>) -> Request<T> {
+        if let Some(id) = self.cluster_id {
+            let value = id.to_string().parse().expect("hexadecimal digits are valid in a header");
+            request.metadata_mut().insert(cluster_id::HEADER, value);
+        }
+        request
+    }
+
+    fn request_to_any_cluster<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        request.set_timeout(self.timeout);
+        request
+    }
+
+    /// A call that changes something. An interruption before its reply reports it as perhaps done.
+    async fn change<T>(
+        &self,
+        what: impl Into<String>,
+        call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    ) -> Result<T, Failure> {
+        let failed = |status: Status| change_failure(&self.address, &status);
+        interruption::track(what, async { call.await.map(tonic::Response::into_inner).map_err(failed) }).await
+    }
+
+    fn answer<T>(&self, answer: Result<tonic::Response<T>, Status>) -> Result<T, Failure> {
+        answer.map(tonic::Response::into_inner).map_err(|status| failure(&self.address, &status))
+    }
+}
+
+/// What to do at a node that can't check the caller's token.
+pub const USE_A_CERTIFICATE: &str = "use a certificate (--cert and --key), or start nodes until there is a quorum";
+
+/// As [`failure`], for the call `Status`. That needs no quorum, so `NOT_READY` means a token that the node doesn't know yet.
+pub fn status_failure(address: &str, status: &Status) -> Failure {
+    match status.get_details_error_info().is_some_and(|info| info.reason == "NOT_READY") {
+        true => failure(address, status).advise(USE_A_CERTIFICATE),
+        false => failure(address, status),
+    }
+}
+
+/// As [`failure`], for a change. Its outcome is unknown unless a node's reason, or the lack of a connection, proves that nothing was
+/// done: a timeout, a broken connection and a proxy's error can all follow the change.
+fn change_failure(address: &str, status: &Status) -> Failure {
+    let was_not_sent =
+        iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<ConnectError>());
+    let nothing_was_done = match reason::details(status).reason.as_str() {
+        reason::OUTCOME_UNKNOWN | reason::INTERNAL => false,
+        "" => was_not_sent || status.code() == Code::Unimplemented,
+        _ => true,
+    };
+    if nothing_was_done {
+        return failure(address, status);
+    }
+    Failure::new(Kind::OutcomeUnknown, format!("{address}: {}", status.message())).advise(CHECK_THE_OUTCOME)
+}
+
+const CHECK_THE_OUTCOME: &str =
+    "it may have been done: check with `jangbu cluster status` or `jangbu audit list`; repeating it is safe";
+
+/// A gRPC status with advice and exit code.
+pub fn failure(address: &str, status: &Status) -> Failure {
+    let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
+    let message = format!("{address}: {}", status.message());
+    match (status.code(), reason.as_str()) {
+        // The message says what to do.
+        _ if HandshakeRefused::caused(status) => Failure::new(Kind::Denied, message),
+        (_, "OUTCOME_UNKNOWN") => Failure::new(Kind::OutcomeUnknown, message).advise(CHECK_THE_OUTCOME),
+        (Code::Unavailable, _) => {
+            Failure::new(Kind::Unavailable, message).advise("see which nodes are reachable: jangbu cluster health")
+        }
+        (Code::DeadlineExceeded, _) | (Code::Cancelled, _) => {
+            Failure::new(Kind::Unavailable, format!("{address}: no response in time ({})", status.message()))
+                .advise("use a longer --timeout, or see which nodes are reachable: jangbu cluster health")
+        }
+        (Code::Unimplemented, _) => Failure::new(Kind::Conflict, format!("{address} doesn't support this call"))
+            .advise("name client ports (listen.client) in --endpoints"),
+        (Code::InvalidArgument, _) => Failure::new(Kind::Usage, message),
+        (Code::Unauthenticated | Code::PermissionDenied, _) => credentials::denied(message),
+        (Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted | Code::NotFound, _) => {
+            Failure::new(Kind::Conflict, message)
+        }
+        _ => Failure::general(format!("{message} ({:?})", status.code())),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_outcome_of_a_change_is_unknown_unless_the_error_proves_otherwise() {
+        let kind = |status: Status| change_failure("a", &status).kind;
+        for code in [Code::Unavailable, Code::Cancelled, Code::DeadlineExceeded, Code::Unknown, Code::Internal] {
+            assert_eq!(kind(Status::new(code, "without a reason")), Kind::OutcomeUnknown, "{code:?}");
+        }
+        assert_eq!(kind(reason::status(Code::Internal, reason::INTERNAL, "")), Kind::OutcomeUnknown);
+        assert_eq!(kind(reason::status(Code::Unavailable, reason::NO_LEADER, "")), Kind::Unavailable);
+        assert_eq!(kind(reason::status(Code::DeadlineExceeded, reason::NOT_PROPOSED, "")), Kind::Unavailable);
+        assert_eq!(kind(Status::from_error(Box::new(ConnectError("refused".into())))), Kind::Unavailable);
+    }
+}

@@ -1,0 +1,333 @@
+//! Options that queries share (consistency, time range, limit, text), and how accounts and transfers are shown.
+
+use std::time::Duration;
+
+use clap::Args;
+use futures_util::TryStreamExt as _;
+use jangbu_client::{Client, Consistency, Pages, Timestamped};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
+};
+use jangbu_migrate::records::parse_id;
+use jangbu_proto::json::{TransferView, difference};
+use jangbu_shared::{
+    failure::Failure,
+    output::{self, Output},
+    text,
+};
+use serde::Serialize;
+
+use crate::common::connection::Global;
+
+/// The consistency of a read.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct ReadConsistency {
+    /// linearizable (sees every acknowledged write), local (the node's own state, also without a quorum), or a maximum staleness such as 500ms.
+    #[arg(long, value_name = "CONSISTENCY", default_value = "linearizable", value_parser = consistency)]
+    pub read: Consistency,
+}
+
+fn consistency(text: &str) -> Result<Consistency, String> {
+    match text {
+        "linearizable" => Ok(Consistency::Linearizable),
+        "local" => Ok(Consistency::Local),
+        bound => {
+            let max = text::duration(bound)
+                .map_err(|_| format!("`{bound}`: write linearizable, local, or a maximum staleness such as 500ms"))?;
+            if max < Duration::from_millis(1) || max > Duration::from_secs(3_600) {
+                return Err("the maximum staleness is between 1ms and 1h".into());
+            }
+            Ok(Consistency::BoundedStaleness(max))
+        }
+    }
+}
+
+impl ReadConsistency {
+    pub fn client(&self, global: &Global) -> Result<Client, Failure> {
+        Ok(global.client()?.with_consistency(self.read))
+    }
+}
+
+/// Application data of a record: set when it is created, and filtered by in lists.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct UserData {
+    /// 128 bits of application data. 0: none. A search by it scans; only the reference has an index.
+    #[arg(long, value_parser = text::id, default_value = "0", hide_default_value = true)]
+    pub user_data_128: u128,
+    /// 64 bits of application data.
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    pub user_data_64: u64,
+    /// 32 bits of application data.
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    pub user_data_32: u32,
+}
+
+/// The text of a new record.
+#[derive(Clone, Debug, Args)]
+pub struct TextArgs {
+    /// Your name for it, such as an order number, by which lists find it. At most 64 bytes.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    reference: String,
+    /// A description for people. At most 255 bytes. Text can never be erased: write no personal data.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    memo: String,
+}
+
+impl TextArgs {
+    /// Checked here, because clap's errors quote the value.
+    pub fn checked(&self) -> Result<Text, Failure> {
+        Text::new(&self.reference, &self.memo).map_err(|invalid| Failure::usage(format!("--{invalid}")))
+    }
+}
+
+/// A time range and a maximum number of results.
+#[derive(Clone, Debug, Args)]
+pub struct Window {
+    /// Not before this time (RFC 3339, or nanoseconds since 1970).
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
+    pub since: u64,
+    /// Not after this time.
+    #[arg(long, value_name = "TIME", value_parser = upper_bound)]
+    pub until: Option<u64>,
+    /// Maximum number of results.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
+    pub limit: u64,
+    /// Newest first.
+    #[arg(long)]
+    pub reversed: bool,
+}
+
+/// In a filter, 0 means that there is no bound.
+fn upper_bound(text: &str) -> Result<u64, String> {
+    match text::timestamp(text)? {
+        0 => Err("must be after the beginning of 1970".into()),
+        until => Ok(until),
+    }
+}
+
+/// What a query has found.
+pub struct Found<T> {
+    pub items: Vec<T>,
+    /// If there is more than the limit: the arguments for the next part.
+    next: Option<String>,
+}
+
+impl<T> Found<T> {
+    /// Shows the items in the form of `V`, and whether there are more.
+    pub fn show<V: Serialize + for<'a> From<&'a T>>(
+        &self,
+        output: Output,
+        table: impl FnOnce(&[V]) -> String,
+    ) -> Result<(), Failure> {
+        let views: Vec<V> = self.items.iter().map(V::from).collect();
+        output::show(output, &views, |views| table(views))?;
+        if views.is_empty() && output == Output::Table {
+            output::note("nothing matches");
+        }
+        if let Some(next) = &self.next {
+            output::note_more(output, &format!("the list ends at --limit {}", views.len()), next);
+        }
+        Ok(())
+    }
+}
+
+impl Window {
+    /// Returns the end of the time range as a filter has it: 0 if there is no end.
+    pub fn timestamp_max(&self) -> u64 {
+        self.until.unwrap_or(0)
+    }
+
+    /// Returns how many items to read in one call. One more than the limit shows whether the list ends at the limit.
+    pub fn page_size(&self) -> u32 {
+        self.limit.saturating_add(1).min(EVENTS_MAX as u64) as u32
+    }
+
+    /// Reads pages until the limit is exceeded or the list ends.
+    pub async fn collect<T: Timestamped>(&self, mut pages: Pages<Vec<T>>) -> Result<Found<T>, Failure> {
+        let mut items: Vec<T> = Vec::new();
+        while items.len() as u64 <= self.limit {
+            let Some(page) = pages.try_next().await? else { break };
+            items.extend(page.value);
+        }
+        let is_more = items.len() as u64 > self.limit;
+        items.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
+        let next = items.last().filter(|_| is_more).map(|last| match self.reversed {
+            false => format!("--since {}", last.timestamp() + 1),
+            true => format!("--until {}", last.timestamp() - 1),
+        });
+        Ok(Found { items, next })
+    }
+}
+
+pub fn account_id(text: &str) -> Result<AccountId, String> {
+    parse_id(text).map(AccountId).map_err(|why| format!("{why}; to search: jangbu account list --reference TEXT"))
+}
+
+pub fn transfer_id(text: &str) -> Result<TransferId, String> {
+    parse_id(text).map(TransferId).map_err(|why| format!("{why}; to search: jangbu transfer list --reference TEXT"))
+}
+
+/// Returns how much more the account's limited side can take, its overdraft included. `None`: no side is limited.
+pub fn available(account: &Account) -> Option<Amount> {
+    let limits_debits = account.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
+    let (cover, posted, pending) = if limits_debits {
+        (account.credits_posted, account.debits_posted, account.debits_pending)
+    } else if account.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS) {
+        (account.debits_posted, account.credits_posted, account.credits_pending)
+    } else {
+        return None;
+    };
+    // A freeze stops only debits.
+    if account.flags.contains(AccountFlags::CLOSED) || (limits_debits && account.flags.contains(AccountFlags::FROZEN)) {
+        return Some(Amount::ZERO);
+    }
+    Some(cover.saturating_add(account.limit).saturating_sub(posted).saturating_sub(pending))
+}
+
+pub fn accounts_text(accounts: &[Account]) -> String {
+    let rows = accounts.iter().map(|account| {
+        [
+            account.id.to_string(),
+            account.ledger.to_string(),
+            account.code.to_string(),
+            account.debits_posted.to_string(),
+            account.credits_posted.to_string(),
+            difference(account.credits_posted.0, account.debits_posted.0),
+            account.debits_pending.to_string(),
+            account.credits_pending.to_string(),
+            account.flags.names().collect::<Vec<_>>().join("|"),
+            text::timestamp_text(account.timestamp),
+            available(account).map_or_else(String::new, |_| account.limit.to_string()),
+            available(account).map_or_else(String::new, |amount| amount.to_string()),
+            account.text.reference().to_owned(),
+            account.text.memo().to_owned(),
+        ]
+    });
+    let always = [
+        "id",
+        "ledger",
+        "code",
+        "debits",
+        "credits",
+        "balance",
+        "debits pending",
+        "credits pending",
+        "flags",
+        "created",
+    ];
+    sparse_table(&always, &["limit", "available", "reference", "memo"], rows.collect())
+}
+
+pub fn transfers_text(transfers: &[TransferView]) -> String {
+    statement_text(transfers.iter().map(|transfer| (transfer, String::new())))
+}
+
+/// A table of transfers, each with the balance after it, unless that is empty.
+pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)>) -> String {
+    let rows = lines.map(|(transfer, balance)| {
+        let with = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
+        [
+            transfer.id.clone(),
+            transfer.debit_account_id.clone(),
+            transfer.credit_account_id.clone(),
+            transfer.amount.clone(),
+            transfer.ledger.to_string(),
+            transfer.code.to_string(),
+            transfer.flags.join("|"),
+            text::timestamp_text(transfer.timestamp.parse().unwrap_or(0)),
+            balance,
+            with("post_pending_transfer", &transfer.pending_id) + &with("void_pending_transfer", &transfer.pending_id),
+            with("refund", &transfer.original_id),
+            transfer.limit.clone().unwrap_or_default(),
+            transfer.reference.clone(),
+            transfer.memo.clone(),
+        ]
+    });
+    let always = ["id", "debit", "credit", "amount", "ledger", "code", "flags", "time"];
+    sparse_table(&always, &["balance", "hold", "original", "new limit", "reference", "memo"], rows.collect())
+}
+
+/// A table with the columns `always`, then those of `optional` in which some row has a value.
+fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[String; N]>) -> String {
+    let names = [always, optional].concat();
+    let is_shown = |column: &usize| *column < always.len() || rows.iter().any(|row| !row[*column].is_empty());
+    let shown: Vec<usize> = (0..N).filter(is_shown).collect();
+    let heading: Vec<&str> = shown.iter().map(|column| names[*column]).collect();
+    output::table(&heading, rows.iter().map(|row| shown.iter().map(move |column| row[*column].clone())))
+}
+
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    /// Only this ledger.
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    ledger: u32,
+    /// Only this reference, exactly; found by an index.
+    #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    reference: Option<String>,
+    /// Only this code.
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    code: u16,
+    #[command(flatten)]
+    user_data: UserData,
+    #[command(flatten)]
+    pub window: Window,
+    #[command(flatten)]
+    pub consistency: ReadConsistency,
+}
+
+impl ListArgs {
+    pub fn filter(&self) -> QueryFilter {
+        QueryFilter {
+            reference: self.reference.clone().unwrap_or_default(),
+            user_data_128: self.user_data.user_data_128,
+            user_data_64: self.user_data.user_data_64,
+            user_data_32: self.user_data.user_data_32,
+            ledger: self.ledger,
+            code: self.code,
+            timestamp_min: self.window.since,
+            timestamp_max: self.window.timestamp_max(),
+            limit: self.window.page_size(),
+            flags: if self.window.reversed { QueryFilterFlags::REVERSED } else { QueryFilterFlags::default() },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{StreamExt as _, stream};
+    use jangbu_client::{Read, ReadAt};
+
+    use super::*;
+
+    fn window(limit: u64, reversed: bool) -> Window {
+        Window { since: 0, until: None, limit, reversed }
+    }
+
+    /// Collects the even timestamps up to 10, from pages of two.
+    async fn pages(window: Window) -> (Vec<u64>, Option<String>) {
+        let timestamps = [2, 4, 6, 8, 10].into_iter().filter(|timestamp| *timestamp >= window.since);
+        let mut accounts: Vec<_> = timestamps.map(|timestamp| Account { timestamp, ..Account::default() }).collect();
+        if window.reversed {
+            accounts.reverse();
+        }
+        let pages: Vec<_> =
+            accounts.chunks(2).map(|page| Ok(Read { at: ReadAt::default(), value: page.to_vec() })).collect();
+        let found = window.collect(stream::iter(pages).boxed()).await.unwrap();
+        (found.items.iter().map(|account| account.timestamp).collect(), found.next)
+    }
+
+    #[tokio::test]
+    async fn pages_are_joined_until_the_end_or_the_limit() {
+        assert_eq!(pages(window(100, false)).await, (vec![2, 4, 6, 8, 10], None));
+        assert_eq!(pages(window(100, true)).await, (vec![10, 8, 6, 4, 2], None));
+        assert_eq!(pages(window(5, false)).await.1, None, "the limit, and nothing behind it");
+    }
+
+    #[tokio::test]
+    async fn a_truncated_list_shows_how_to_continue() {
+        assert_eq!(pages(window(2, false)).await, (vec![2, 4], Some("--since 5".into())));
+        assert_eq!(pages(window(2, true)).await, (vec![10, 8], Some("--until 7".into())));
+        let next = Window { since: 5, ..window(2, false) };
+        assert_eq!(pages(next).await, (vec![6, 8], Some("--since 9".into())));
+    }
+}

@@ -1,0 +1,337 @@
+//! `jangbu demo`: a cluster of three nodes under load loses its leader, and everything is verified.
+//!
+//! Three nodes start as three data centres; a directory of CSV files is imported if one is named; clients pay through all nodes; the
+//! leader is killed and later restarted; then all acknowledged payments, balances and digests are checked.
+//!
+//! Invariants
+//! * It succeeds only if every check in its table passed.
+//! * It leaves nothing behind, unless `--keep` was given or a check failed.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use jangbu_migrate::import;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+
+use crate::{
+    common::{
+        connection::Global,
+        local_cluster::{LocalCluster, Node},
+        verdict::{Check, Verdict},
+    },
+    development::{
+        dev,
+        load::{self, Run},
+    },
+    monitoring::verify,
+};
+
+/// The leader is killed in the middle, and an election takes time on a busy machine.
+const DURATION_MIN: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  jangbu demo
+  # with accounts and transfers of your own
+  jangbu demo --data DIR
+  # leave the cluster running
+  jangbu demo --keep")]
+pub struct Arguments {
+    /// The cluster's directory; an earlier demo in it is removed.
+    #[arg(long, value_name = "DIR", default_value = "jangbu-demo")]
+    dir: PathBuf,
+    /// First import accounts.csv and transfers.csv from this directory.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// How long clients send payments.
+    #[arg(long, value_name = "DURATION", default_value = "12s", value_parser = text::duration)]
+    duration: Duration,
+    /// Number of clients, over all nodes.
+    #[arg(long, default_value_t = 24, value_parser = clap::value_parser!(u32).range(3..=10_000))]
+    clients: u32,
+    /// Leave the cluster running.
+    #[arg(long)]
+    keep: bool,
+    /// Path of the node binary. Default: `jangbud` beside this binary.
+    #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
+    jangbud: Option<PathBuf>,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        self.check()?;
+        dev::clear(&self.dir, global.timeout).await?;
+        let outcome = dev::undone_if_interrupted(&self.dir, global.timeout, self.story(global)).await?;
+        match &outcome {
+            Ok(_) if self.keep => {}
+            // Keep the data for analysis.
+            Err(failure) if failure.kind == Kind::Unhealthy => {
+                dev::stop_in(&self.dir, global.timeout).await?;
+                output::note(format!("the nodes' data and logs are in {}", self.dir.display()));
+            }
+            _ => dev::clear(&self.dir, global.timeout).await?,
+        }
+        let verdict = outcome?;
+        output::show(global.output, &verdict, Verdict::text)?;
+        if self.keep {
+            output::note(self.what_next()?);
+        }
+        Ok(())
+    }
+
+    /// Before anything is started.
+    fn check(&self) -> Result<(), Failure> {
+        if self.duration < DURATION_MIN {
+            return Err(Failure::usage("that is too short to kill and restart a node")
+                .advise(format!("use at least --duration {}s", DURATION_MIN.as_secs())));
+        }
+        match &self.data {
+            Some(directory) => {
+                std::fs::read_dir(directory).map(drop).map_err(|error| Failure::unreadable(directory, &error))
+            }
+            None => Ok(()),
+        }
+    }
+
+    async fn story(&self, global: &Global) -> Result<Verdict, Failure> {
+        let started = dev::start(&self.cluster(), global.timeout).await?;
+        output::note(format!("three nodes are ready, {} ms after they were started:", started.ready_after_ms));
+        for node in &started.nodes {
+            output::note(format!("  node {} in {:<8} {}", node.id, node.data_center, node.client));
+        }
+        let cluster = LocalCluster::existing(&self.dir)?;
+        let global = Global {
+            endpoints: started.endpoints,
+            cluster_id: None,
+            credentials: cluster.credentials(),
+            ..global.clone()
+        };
+        let mut checks = Vec::new();
+        if let Some(directory) = &self.data {
+            checks.push(import(directory, &global).await?);
+        }
+        self.pay(&cluster, &global, &mut checks).await?;
+        self.prove(&cluster, &global, &mut checks).await?;
+        let verdict = Verdict::of(checks);
+        if !verdict.good {
+            output::show(global.output, &verdict, Verdict::text)?;
+            return Err(Failure::new(Kind::Unhealthy, "a check has failed"));
+        }
+        Ok(verdict)
+    }
+
+    /// Sends payments through all nodes; the leader is killed in the middle, and restarted.
+    async fn pay(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
+        let load = load::Arguments {
+            duration: self.duration,
+            count: None,
+            accounts: 1_000,
+            batch: 1,
+            clients: self.clients,
+            rate: None,
+            hot: 100_000,
+            two_phase: 200_000,
+            read: 0,
+            ids: load::Ids::Time,
+            node: Vec::new(),
+            ack_log: Some(self.ack_log()),
+            ledger: 700,
+            seed: 1,
+            patience: Duration::from_secs(30),
+            cluster_id: None,
+        };
+        let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
+        output::note(format!("{} clients pay through all three nodes", self.clients));
+
+        wait_until(run.began + self.duration / 3).await;
+        let leader = dev::leader(cluster, global.timeout).await?;
+        let before = run.acknowledged();
+        dev::kill(cluster, leader, global.timeout).await?;
+        let killed_at = Instant::now();
+        output::note(format!(
+            "{} payments acknowledged; now the leader, node {} ({}), is killed with SIGKILL",
+            text::grouped(before),
+            leader.id,
+            leader.data_center
+        ));
+
+        wait_until(run.began + self.duration * 2 / 3).await;
+        let without_it = run.acknowledged() - before;
+        let new_leader = dev::leader(cluster, global.timeout).await?;
+        output::note(format!(
+            "{} more payments without it; the leader is node {} ({}) now",
+            text::grouped(without_it),
+            new_leader.id,
+            new_leader.data_center
+        ));
+        dev::restart(cluster, leader, global.timeout).await?;
+        output::note(format!("node {} is restarted, and ready", leader.id));
+
+        let report = load::finish(&run, workers).await?;
+        let caught_up_after = caught_up(cluster, leader, global.timeout).await?;
+        output::note(format!(
+            "node {} has caught up, {} ms after the last payment",
+            leader.id,
+            caught_up_after.as_millis()
+        ));
+        checks.extend([
+            Check {
+                what: "payments acknowledged",
+                found: format!(
+                    "{} ({:.0} a second)",
+                    text::grouped(report.transfers_acknowledged),
+                    report.transfers_per_second
+                ),
+                good: before > 0 && report.transfers_acknowledged > 0,
+            },
+            Check { what: "of these without the killed node", found: text::grouped(without_it), good: without_it > 0 },
+            Check {
+                what: "longest pause without a payment",
+                found: format!("{:.0} ms{}", report.longest_pause.ms, at_the_kill(&run, &report, killed_at)),
+                good: report.longest_pause.ms < PAUSE_MAX.as_millis() as f64,
+            },
+            Check {
+                what: "unknown outcomes, all resolved",
+                found: report.unknown_resolved.to_string(),
+                good: report.unknown_left == 0,
+            },
+            Check {
+                what: "refused or failed payments",
+                found: report.transfers_refused.values().sum::<u64>().to_string(),
+                good: report.transfers_refused.is_empty(),
+            },
+        ]);
+        Ok(())
+    }
+
+    async fn prove(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
+        output::note("verifying: every replica recomputes its digest, and every event is checked");
+        let arguments =
+            verify::Arguments { acknowledged: Some(self.ack_log()), audit: true, deep: false, allow_absent: false };
+        let report = arguments.report_of(global).await?;
+        let replicas = &report.replicas;
+        let audit = report.audit.as_ref().ok_or_else(|| Failure::general("the events were not checked"))?;
+        let all_answer = replicas.replicas.len() == cluster.nodes.len();
+        let digest = replicas.replicas.first().map_or("none", |replica| &replica.digest);
+        checks.extend([
+            Check { what: "acknowledged payments lost", found: audit.lost.to_string(), good: audit.lost == 0 },
+            Check { what: "payments doubled", found: audit.doubled.to_string(), good: audit.doubled == 0 },
+            Check {
+                what: "payments or balances altered",
+                found: (audit.altered + audit.balances_unexplained).to_string(),
+                good: audit.altered + audit.balances_unexplained == 0,
+            },
+            Check {
+                what: "digests of the three replicas",
+                found: format!(
+                    "{} at log index {}",
+                    if replicas.digests_are_equal() { "equal" } else { "DIFFERENT" },
+                    replicas.log_index
+                ) + &format!(" ({}…)", digest.chars().take(12).collect::<String>()),
+                good: all_answer && replicas.digests_are_equal(),
+            },
+            Check {
+                what: "debits equal credits, in each ledger",
+                found: if replicas.debits_equal_credits() { "yes".into() } else { "NO".into() },
+                good: all_answer && replicas.debits_equal_credits(),
+            },
+            Check {
+                what: "other problems",
+                found: if report.problems.is_empty() { "none".into() } else { report.problems.join("; ") },
+                good: report.problems.is_empty(),
+            },
+        ]);
+        Ok(())
+    }
+
+    fn cluster(&self) -> dev::StartArgs {
+        dev::StartArgs { jangbud: self.jangbud.clone(), ..dev::StartArgs::three_in(&self.dir) }
+    }
+
+    fn ack_log(&self) -> PathBuf {
+        self.dir.join("acknowledged")
+    }
+
+    fn what_next(&self) -> Result<String, Failure> {
+        let cluster = LocalCluster::existing(&self.dir)?;
+        let endpoints = output::shell_word(cluster.client_addresses().join(","));
+        let exports = dev::exports(&cluster);
+        // An alias is read twice.
+        let binary = output::shell_word(output::shell_word(std::env::current_exe()?.display()));
+        let dir = output::shell_word(cluster.path.display());
+        Ok(format!(
+            "
+the cluster is still running; what to try next:
+  alias jangbu={binary}
+  export JANGBU_ENDPOINTS={endpoints}{exports}
+  jangbu cluster status
+  jangbu account list --limit 5
+  jangbu load --duration 5s
+  jangbu dev kill leader --dir {dir}
+  jangbu cluster health
+  jangbu dev restart --dir {dir}
+  jangbu verify --audit
+  jangbu dev stop --remove --dir {dir}"
+        ))
+    }
+}
+
+/// Far more than an election takes.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
+    let arguments = || import::Arguments::csv(directory.join("transfers.csv"), directory.join("accounts.csv"));
+    let predicted = import::Arguments { dry_run: true, ..arguments() }.report_of(global).await?;
+    let report = arguments().report_of(global).await?;
+    if let Some(problem) = report.problems.first() {
+        return Err(Failure::usage(format!("{}: {problem}", directory.display())));
+    }
+    let loaded = report.loaded.as_ref().ok_or_else(|| Failure::general("nothing was imported"))?;
+    let totals = &report.control_totals;
+    output::note(format!(
+        "{} transfers of {} accounts imported in {:.2} s",
+        text::grouped(totals.transfers),
+        text::grouped(totals.accounts),
+        loaded.seconds
+    ));
+    Ok(Check {
+        what: "imported transfers; balances as the file sums",
+        found: format!("{} of {}", text::grouped(loaded.transfers_created), text::grouped(totals.rows)),
+        // A recorded balance may be wrong; then it must be so by what the file's own rows give.
+        good: loaded.transfers_created == totals.rows && report.differing() == predicted.differing(),
+    })
+}
+
+/// Whether the longest pause was caused by the kill.
+fn at_the_kill(run: &Arc<Run>, report: &load::report::Report, killed_at: Instant) -> &'static str {
+    let began = run.began + Duration::from_secs_f64(report.longest_pause.at_second);
+    let ended = began + Duration::from_secs_f64(report.longest_pause.ms / 1e3);
+    let near = Duration::from_millis(100);
+    if began <= killed_at + near && killed_at <= ended + near { ", when the leader was killed" } else { "" }
+}
+
+/// Waits until `node` has applied everything that the leader has, and returns how long that took.
+async fn caught_up(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<Duration, Failure> {
+    let began = Instant::now();
+    let leader = dev::leader(cluster, timeout).await?;
+    let goal = cluster.operator(leader, timeout)?.status().await?.applied_index;
+    let operator = cluster.operator(node, timeout)?;
+    while operator.status().await?.applied_index < goal {
+        if began.elapsed() > timeout {
+            return Err(Failure::new(Kind::Unhealthy, format!("node {} doesn't catch up", node.id)));
+        }
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    Ok(began.elapsed())
+}
+
+async fn wait_until(time: Instant) {
+    tokio::time::sleep_until(time.into()).await;
+}

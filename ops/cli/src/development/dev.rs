@@ -1,0 +1,697 @@
+//! `jangbu dev`: a whole cluster on this machine, in one directory.
+//!
+//! Each node is a real process with its own data directory and synced writes; data centres are only names. Several clusters can run side
+//! by side, each in its own directory.
+//!
+//! Not here: the directory's layout (`common/local_cluster.rs`), finding processes again (`common/process.rs`).
+
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use clap::{Args, Subcommand};
+use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_shared::{
+    credentials::Credentials,
+    failure::{During as _, Failure, Kind},
+    interruption,
+    output::{self, Output},
+    text,
+};
+use serde::Serialize;
+
+use crate::common::{
+    local_cluster::{self, ClusterSpec, LocalCluster, Node},
+    operator::Operator,
+    process::{self, Lifetime, ProcessHandle},
+};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Start the cluster of a directory; create it if there is none.
+    #[command(after_help = "Examples:
+  # three nodes in ./jangbu-dev
+  jangbu dev start
+  # five nodes elsewhere
+  jangbu dev start --dir /tmp/a --nodes 5
+  # the endpoints, for scripts
+  jangbu dev start -o json
+
+Free ports are chosen when the cluster is created; `jangbu dev env` prints the addresses.
+A new cluster needs a directory that is empty or doesn't exist.
+A cluster keeps the options that it was created with; other ones are refused.")]
+    Start(StartArgs),
+    /// Stop all nodes gracefully.
+    #[command(after_help = "Examples:
+  jangbu dev stop
+  # also deletes the directory with all its data
+  jangbu dev stop --remove")]
+    Stop(StopArgs),
+    /// Show which nodes run, and their state.
+    Status(DirArg),
+    /// Print the shell variables with the cluster's addresses and credentials.
+    #[command(after_help = "Examples:
+  # for `jangbu` in any directory, and for the examples of the libraries
+  eval \"$(jangbu dev env)\"
+  python3 clients/python/examples/pay.py $JANGBU_NODES
+
+JANGBU_NODES has the addresses of the HTTP API. The certificate has all roles.")]
+    Env(DirArg),
+    /// Kill a node with SIGKILL, like a crash.
+    #[command(after_help = "Examples:
+  jangbu dev kill 2
+  jangbu dev kill busan
+  jangbu dev kill leader")]
+    Kill(NodeArgs),
+    /// Restart a node, or start those that don't run.
+    #[command(after_help = "Examples:
+  jangbu dev restart 2
+  # all that don't run
+  jangbu dev restart")]
+    Restart(RestartArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct DirArg {
+    /// The cluster's directory.
+    #[arg(long, value_name = "DIR", default_value = local_cluster::DEFAULT)]
+    pub dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub struct StartArgs {
+    #[command(flatten)]
+    pub dir: DirArg,
+    /// Number of nodes; an odd number tolerates the loss of the smaller half. Default: 3.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=9))]
+    pub nodes: Option<u8>,
+    /// Names of data centres, assigned to the nodes in turn. Default: seoul,daejeon,busan.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub data_centers: Option<Vec<String>>,
+    /// Path of the node binary. Default: `jangbud` beside this binary.
+    #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
+    pub jangbud: Option<PathBuf>,
+    /// Preset of timeouts between nodes: loopback, metro or continent. Default: loopback.
+    #[arg(long, value_name = "NAME")]
+    pub network: Option<String>,
+    /// An additional setting for every node, such as limits.requests_max=100. May be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    pub set: Vec<(String, String)>,
+    /// Plain text, without authentication. Default: TLS, with certificates in the directory.
+    #[arg(long)]
+    pub plain: bool,
+    /// Don't initialize the cluster; use `jangbu cluster init` or `jangbu member add` later.
+    #[arg(long)]
+    pub no_init: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct StopArgs {
+    #[command(flatten)]
+    pub dir: DirArg,
+    /// Delete the directory with all data.
+    #[arg(long)]
+    pub remove: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct NodeArgs {
+    /// A node's id, its data centre, or `leader`.
+    pub node: String,
+    #[command(flatten)]
+    pub dir: DirArg,
+}
+
+#[derive(Debug, Args)]
+pub struct RestartArgs {
+    /// A node's id or data centre. Default: all that don't run.
+    pub node: Option<String>,
+    #[command(flatten)]
+    pub dir: DirArg,
+}
+
+impl StartArgs {
+    /// Three nodes in `path`, with default settings.
+    pub fn three_in(path: &Path) -> StartArgs {
+        StartArgs {
+            dir: DirArg { dir: path.to_path_buf() },
+            nodes: Some(3),
+            data_centers: None,
+            jangbud: None,
+            network: None,
+            set: Vec::new(),
+            plain: false,
+            no_init: false,
+        }
+    }
+
+    /// Refuses options that an existing cluster doesn't have. Equal ones are accepted, so that a command can be repeated.
+    fn check_against(&self, cluster: &LocalCluster) -> Result<(), Failure> {
+        let binary = self.jangbud.as_deref().map(|path| jangbud(Some(path))).transpose()?;
+        let are_assigned = |names: &[String]| {
+            cluster.nodes.iter().zip(names.iter().cycle()).all(|(node, name)| node.data_center == *name)
+        };
+        let has_network = |name: &str| cluster.has_settings(&[("network".to_string(), name.to_string())]);
+        let agreements = [
+            ("--nodes", self.nodes.is_none_or(|count| usize::from(count) == cluster.nodes.len())),
+            ("--data-centers", self.data_centers.as_deref().is_none_or(are_assigned)),
+            ("--jangbud", binary.is_none_or(|binary| binary == cluster.jangbud)),
+            ("--network", self.network.as_deref().is_none_or(has_network)),
+            ("--set", self.set.is_empty() || cluster.has_settings(&self.set)),
+            ("--plain", !self.plain || cluster.credentials().are_none()),
+        ];
+        let Some((option, _)) = agreements.iter().find(|(_, agrees)| !agrees) else { return Ok(()) };
+        let dir = output::shell_word(self.dir.dir.display());
+        Err(Failure::usage(format!("{option} differs from the existing cluster in {dir}; nothing was changed")).advise(
+            format!(
+                "leave it out, or first delete the cluster with its data: jangbu dev stop --remove --dir {dir}; to change \
+                 a setting, stop the cluster and edit {dir}/node-*/config.toml"
+            ),
+        ))
+    }
+}
+
+fn key_value(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or_else(|| format!("`{text}`: write KEY=VALUE"))?;
+    Ok((key.to_string(), value.to_string()))
+}
+
+impl Command {
+    pub async fn run(self, output: Output, timeout: Duration) -> Result<(), Failure> {
+        match self {
+            Command::Start(args) => {
+                let dir = output::shell_word(args.dir.dir.display());
+                interruption::advise(format!(
+                    "jangbu dev start --dir {dir} continues; jangbu dev stop --dir {dir} stops the nodes that run"
+                ));
+                let cluster = start(&args, timeout).await?;
+                output::show(output, &cluster, started_text)
+            }
+            Command::Stop(args) => {
+                let cluster = LocalCluster::existing(&args.dir.dir)?;
+                stop(&cluster, timeout).await?;
+                if args.remove {
+                    cluster.remove()?;
+                }
+                output::show(output, &Stopped { stopped: true, removed: args.remove }, |stopped| {
+                    format!(
+                        "{} is stopped{}",
+                        cluster.path.display(),
+                        if stopped.removed { " and removed" } else { "" }
+                    )
+                })
+            }
+            Command::Status(args) => {
+                let cluster = LocalCluster::existing(&args.dir)?;
+                let status = status(&cluster, timeout).await;
+                output::show(output, &status, status_text)?;
+                status.verdict()
+            }
+            Command::Env(args) => {
+                let cluster = LocalCluster::existing(&args.dir)?;
+                output::show(output, &variables(&cluster), |variables| {
+                    let lines =
+                        variables.iter().map(|(name, value)| format!("export {name}={}", output::shell_word(value)));
+                    lines.collect::<Vec<_>>().join("\n")
+                })
+            }
+            Command::Kill(args) => {
+                let cluster = LocalCluster::existing(&args.dir.dir)?;
+                let node = match args.node.as_str() {
+                    "leader" => leader(&cluster, timeout).await?,
+                    name => cluster.node(name)?,
+                };
+                kill(&cluster, node, timeout).await?;
+                output::show(output, &Killed { node_id: node.id }, |_| {
+                    format!(
+                        "node {} ({}) was killed; start it again with `jangbu dev restart {}`",
+                        node.id, node.data_center, node.id
+                    )
+                })
+            }
+            Command::Restart(args) => {
+                let cluster = LocalCluster::existing(&args.dir.dir)?;
+                if let Some(name) = &args.node {
+                    stop_node(&cluster, cluster.node(name)?, timeout).await?;
+                }
+                let only = args.node.as_deref().map(|name| cluster.node(name)).transpose()?;
+                let nodes: Vec<&Node> =
+                    cluster.nodes.iter().filter(|node| only.is_none_or(|only| only.id == node.id)).collect();
+                for node in &nodes {
+                    spawn(&cluster, node)?;
+                }
+                for node in &nodes {
+                    wait_ready(&cluster, node, timeout).await?;
+                }
+                output::show(output, &status(&cluster, timeout).await, status_text)
+            }
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub struct Started {
+    pub directory: PathBuf,
+    pub endpoints: Vec<String>,
+    pub nodes: Vec<Node>,
+    pub ready_after_ms: u64,
+    /// A command that reads over HTTP.
+    #[serde(skip)]
+    curl: String,
+}
+
+#[derive(Serialize)]
+struct Stopped {
+    stopped: bool,
+    removed: bool,
+}
+
+#[derive(Serialize)]
+struct Killed {
+    node_id: u64,
+}
+
+fn started_text(started: &Started) -> String {
+    let rows = started.nodes.iter().map(|node| {
+        let (api, metrics) = (node.api.clone().unwrap_or_else(|| "-".into()), format!("http://{}/metrics", node.http));
+        [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
+    });
+    format!(
+        "{}\n\nready after {} ms; `jangbu` finds the cluster in this directory; elsewhere, and for the libraries' \
+         examples:\n  eval \"$(jangbu dev env --dir {})\"",
+        output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "metrics"], rows),
+        started.ready_after_ms,
+        output::shell_word(started.directory.display()),
+    ) + &started.curl
+}
+
+/// Shell commands that set the credentials outside of the directory.
+pub fn exports(cluster: &LocalCluster) -> String {
+    let Credentials { ca, cert, key, .. } = cluster.credentials();
+    let named = [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)];
+    let line = |(name, file): (&str, Option<PathBuf>)| {
+        Some(format!("\n  export {name}={}", output::shell_word(file?.display())))
+    };
+    named.into_iter().filter_map(line).collect()
+}
+
+/// The environment that `jangbu` and the examples of the libraries read.
+fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
+    let Credentials { ca, cert, key, .. } = cluster.credentials();
+    let scheme = if ca.is_some() { "" } else { "http://" };
+    let nodes: Vec<String> =
+        cluster.nodes.iter().filter_map(|node| node.api.as_ref()).map(|api| format!("{scheme}{api}")).collect();
+    let addresses = [("JANGBU_ENDPOINTS", cluster.client_addresses().join(",")), ("JANGBU_NODES", nodes.join(" "))];
+    let files = [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)];
+    files.into_iter().filter_map(|(name, file)| Some((name, file?.display().to_string()))).chain(addresses).collect()
+}
+
+/// Returns a command that shows how to reach the HTTP API. It only reads, because tutorials and imports need an empty cluster.
+fn curl(cluster: &LocalCluster) -> String {
+    let Some(api) = cluster.nodes.iter().find_map(|node| node.api.as_ref()) else { return String::new() };
+    let Credentials { ca, cert, key, .. } = cluster.credentials();
+    let scheme = if ca.is_some() { "https" } else { "http" };
+    let named = [("--cacert", ca), ("--cert", cert), ("--key", key)];
+    let option =
+        |(name, file): (&str, Option<PathBuf>)| Some(format!(" {name} {}", output::shell_word(file?.display())));
+    let options: String = named.into_iter().filter_map(option).collect();
+    format!(
+        "\n\nto list the accounts over HTTP (docs/reference/http.md):\n  curl{options} {scheme}://{api}/v1/accounts"
+    )
+}
+
+/// Starts all nodes that don't run, initializes the cluster if it is new, and waits until every node is ready.
+pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failure> {
+    let began = Instant::now();
+    let cluster = match LocalCluster::open(&args.dir.dir)? {
+        Some(cluster) => {
+            args.check_against(&cluster)?;
+            cluster
+        }
+        None => {
+            LocalCluster::check_empty(&args.dir.dir)?;
+            let data_centers = ["seoul", "daejeon", "busan"].map(String::from);
+            let spec = ClusterSpec {
+                nodes_count: usize::from(args.nodes.unwrap_or(3)),
+                data_centers: args.data_centers.as_deref().unwrap_or(&data_centers[..]),
+                jangbud: jangbud(args.jangbud.as_deref())?,
+                hosts: &["127.0.0.1".to_string()],
+                network: args.network.as_deref().unwrap_or("loopback"),
+                settings: &args.set,
+                plain: args.plain,
+            };
+            LocalCluster::create(&args.dir.dir, &spec)?
+        }
+    };
+    for node in &cluster.nodes {
+        spawn(&cluster, node)?;
+    }
+    if !args.no_init {
+        initialize(&cluster, &cluster.nodes, timeout).await?;
+        for node in &cluster.nodes {
+            wait_ready(&cluster, node, timeout).await?;
+        }
+    }
+    Ok(Started {
+        endpoints: cluster.client_addresses(),
+        nodes: cluster.nodes.clone(),
+        curl: curl(&cluster),
+        ready_after_ms: began.elapsed().as_millis() as u64,
+        directory: cluster.path,
+    })
+}
+
+/// The path of the node binary.
+pub fn jangbud(named: Option<&Path>) -> Result<PathBuf, Failure> {
+    let path = match named {
+        Some(path) => path.to_path_buf(),
+        None => std::env::current_exe()?.with_file_name("jangbud"),
+    };
+    std::fs::canonicalize(&path).map_err(|error| {
+        Failure::usage(format!("{}: {error}", path.display()))
+            .advise("build it with `cargo build --release -p jangbu-node`, or name it with --jangbud")
+    })
+}
+
+/// Starts a node, if it doesn't run.
+pub fn spawn(cluster: &LocalCluster, node: &Node) -> Result<(), Failure> {
+    if cluster.process(node).is_some() {
+        return Ok(());
+    }
+    let (config, pid) = (cluster.config_path(node), cluster.pid_path(node));
+    let mut command = std::process::Command::new(&cluster.jangbud);
+    command.arg("--config").arg(config).current_dir(cluster.node_path(node));
+    process::start(command, Lifetime::Detached(&pid), &cluster.log_path(node))
+        .during(|| format!("starting {}", cluster.jangbud.display()))?;
+    interruption::completed(format!("node {} runs", node.id));
+    Ok(())
+}
+
+/// Makes these nodes a cluster. New ones belong to none: the first one initializes it.
+pub async fn initialize(cluster: &LocalCluster, nodes: &[Node], timeout: Duration) -> Result<(), Failure> {
+    for node in nodes {
+        let status = wait_answering(cluster, node, timeout).await?;
+        if !status.cluster_id.is_empty() {
+            return Ok(());
+        }
+    }
+    let peer_addresses = nodes.iter().map(|node| node.peer.clone()).collect();
+    cluster.operator(&nodes[0], timeout)?.initialize(peer_addresses).await.map(drop)
+}
+
+pub async fn wait_ready(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
+    wait_for(cluster, node, timeout, |status| status.ready).await.map(drop)
+}
+
+/// Waits until a node answers, though it may be in no cluster yet.
+pub async fn wait_answering(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<StatusReply, Failure> {
+    wait_for(cluster, node, timeout, |_| true).await
+}
+
+/// Short compared with the start of a node.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+async fn wait_for(
+    cluster: &LocalCluster,
+    node: &Node,
+    timeout: Duration,
+    is_reached: impl Fn(&StatusReply) -> bool,
+) -> Result<StatusReply, Failure> {
+    let (operator, log) = (cluster.operator(node, timeout)?, cluster.log_path(node));
+    let answer = wait_for_status(&operator, || cluster.process(node).is_some(), timeout, is_reached).await;
+    answer.map_err(|why| match why {
+        NotServing::Exited => Failure::general(format!("node {} exited: {}", node.id, last_log_message(&log)))
+            .advise(format!("read {}", log.display())),
+        NotServing::TimedOut(why) => {
+            Failure::new(Kind::Unavailable, format!("node {} is not ready yet: {why}", node.id))
+                .advise(format!("read {}, or use a longer --timeout", log.display()))
+        }
+    })
+}
+
+/// Why a node hasn't reached the expected status.
+#[derive(Debug)]
+pub enum NotServing {
+    Exited,
+    /// With its last reply or error.
+    TimedOut(String),
+}
+
+/// Polls a local node until its status satisfies `is_reached`, its process exits, or `limit` is over.
+pub async fn wait_for_status(
+    operator: &Operator,
+    is_running: impl Fn() -> bool,
+    limit: Duration,
+    is_reached: impl Fn(&StatusReply) -> bool,
+) -> Result<StatusReply, NotServing> {
+    let deadline = Instant::now() + limit;
+    loop {
+        let why_not = match operator.status().await {
+            Ok(status) if is_reached(&status) => return Ok(status),
+            Ok(status) => status.not_ready_because,
+            Err(failure) => failure.message,
+        };
+        if !is_running() {
+            return Err(NotServing::Exited);
+        }
+        if Instant::now() >= deadline {
+            return Err(NotServing::TimedOut(why_not));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// The end of a process's log: all lines of the error with which `jangbud` exited, or else the last line.
+pub fn last_log_message(log: &Path) -> String {
+    let log = std::fs::read_to_string(log).unwrap_or_default();
+    let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
+    // An error that is followed by a log record, in JSON or with a date, is that of an earlier start.
+    let is_record = |line: &str| matches!(line.as_bytes(), [b'{', ..] | [b'0'..=b'9', _, _, _, b'-', ..]);
+    let is_error = |line: &str| line.starts_with("jangbud: ");
+    match lines.iter().rposition(|&line| is_error(line) || is_record(line)) {
+        Some(first) if is_error(lines[first]) => lines[first..].join("\n"),
+        _ => lines.last().copied().unwrap_or("its log is empty").to_string(),
+    }
+}
+
+/// The leader; waits for an election.
+pub async fn leader(cluster: &LocalCluster, timeout: Duration) -> Result<&Node, Failure> {
+    let deadline = Instant::now() + timeout;
+    loop {
+        for node in &cluster.nodes {
+            if let Ok(status) = cluster.operator(node, Duration::from_secs(1))?.status().await
+                && status.role == "Leader"
+                && status.leader_id == node.id
+            {
+                return Ok(node);
+            }
+        }
+        if Instant::now() >= deadline {
+            return Err(
+                Failure::new(Kind::Unavailable, "there is no leader").advise("see which nodes run: jangbu dev status")
+            );
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub async fn kill(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
+    let Some(mark) = cluster.process(node) else {
+        return Err(Failure::new(Kind::Conflict, format!("node {} does not run", node.id)));
+    };
+    mark.kill()?;
+    wait_ended(&mark, timeout)
+        .await
+        .then_some(())
+        .ok_or_else(|| Failure::general(format!("process {} didn't end", mark.pid)))
+}
+
+/// Starts a node and waits until it is ready.
+pub async fn restart(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
+    spawn(cluster, node)?;
+    wait_ready(cluster, node, timeout).await
+}
+
+pub async fn stop(cluster: &LocalCluster, timeout: Duration) -> Result<(), Failure> {
+    for node in &cluster.nodes {
+        if let Some(mark) = cluster.process(node) {
+            mark.terminate()?;
+            interruption::completed(format!("node {} was told to stop", node.id));
+        }
+    }
+    for node in &cluster.nodes {
+        stop_node(cluster, node, timeout).await?;
+    }
+    Ok(())
+}
+
+/// Stops the cluster in a directory, if there is one.
+pub async fn stop_in(dir: &Path, timeout: Duration) -> Result<(), Failure> {
+    match LocalCluster::open(dir)? {
+        Some(cluster) => stop(&cluster, timeout).await,
+        None => Ok(()),
+    }
+}
+
+/// Stops and removes the cluster in a directory, if there is one. Fails if the directory has anything else.
+pub async fn clear(dir: &Path, timeout: Duration) -> Result<(), Failure> {
+    if !dir.exists() {
+        return Ok(());
+    }
+    let Some(cluster) = LocalCluster::open(dir)? else {
+        return Err(Failure::usage(format!("{} exists and has no cluster", dir.display()))
+            .advise("name another directory with --dir"));
+    };
+    stop(&cluster, timeout).await?;
+    cluster.remove()
+}
+
+/// Carries out something with a new cluster in `dir`. After a signal, the cluster is stopped and removed, and the outer result is an
+/// error.
+pub async fn undone_if_interrupted<T>(
+    dir: &Path,
+    timeout: Duration,
+    story: impl Future<Output = Result<T, Failure>>,
+) -> Result<Result<T, Failure>, Failure> {
+    interruption::advise(format!("jangbu dev stop --remove --dir {}", output::shell_word(dir.display())));
+    let mut shutdown = interruption::graceful_shutdown("stopping the nodes, and removing their data");
+    let finished = tokio::select! {
+        outcome = story => Some(outcome),
+        () = shutdown.requested() => None,
+    };
+    if let Some(outcome) = finished {
+        return Ok(outcome);
+    }
+    clear(dir, timeout).await?;
+    interruption::rolled_back();
+    Err(shutdown.failure())
+}
+
+async fn stop_node(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
+    let Some(mark) = cluster.process(node) else { return Ok(()) };
+    mark.terminate()?;
+    if !wait_ended(&mark, timeout).await {
+        output::note(format!("node {} didn't stop in {} s and is killed", node.id, timeout.as_secs()));
+        mark.kill()?;
+        wait_ended(&mark, timeout).await;
+    }
+    Ok(())
+}
+
+/// Whether the process ends within that time.
+pub async fn wait_ended(mark: &ProcessHandle, timeout: Duration) -> bool {
+    let deadline = Instant::now() + timeout;
+    while mark.is_running() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    true
+}
+
+#[derive(Debug, Serialize)]
+pub struct ClusterStatus {
+    pub directory: PathBuf,
+    pub nodes: Vec<NodeStatus>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct NodeStatus {
+    #[serde(flatten)]
+    pub node: Node,
+    /// `None`: it isn't running.
+    pub pid: Option<u32>,
+    pub ready: bool,
+    pub role: String,
+    pub term: u64,
+    pub applied_index: u64,
+    pub digest: String,
+    pub why_not_ready: String,
+}
+
+impl ClusterStatus {
+    fn verdict(&self) -> Result<(), Failure> {
+        match self.nodes.iter().filter(|node| !node.ready).count() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} of {} nodes are not ready", self.nodes.len()))
+                .advise("start nodes that don't run: jangbu dev restart")),
+        }
+    }
+}
+
+async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
+    let mut nodes = Vec::with_capacity(cluster.nodes.len());
+    for node in &cluster.nodes {
+        let process = cluster.process(node);
+        let answer = match process {
+            Some(_) => ask(cluster, node, timeout).await.map_err(|failure| failure.message),
+            None => Err("it does not run".into()),
+        };
+        let mut status = NodeStatus {
+            node: node.clone(),
+            pid: process.map(|mark| mark.pid),
+            ready: false,
+            role: "-".into(),
+            term: 0,
+            applied_index: 0,
+            digest: String::new(),
+            why_not_ready: String::new(),
+        };
+        match answer {
+            Ok(answer) => {
+                status.ready = answer.ready;
+                status.role = answer.role;
+                status.term = answer.term;
+                status.applied_index = answer.applied_index;
+                status.digest = text::hex(&answer.digest);
+                status.why_not_ready = answer.not_ready_because;
+            }
+            Err(why) => status.why_not_ready = why,
+        }
+        nodes.push(status);
+    }
+    ClusterStatus { directory: cluster.path.clone(), nodes }
+}
+
+async fn ask(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<StatusReply, Failure> {
+    cluster.operator(node, timeout)?.status().await
+}
+
+fn status_text(status: &ClusterStatus) -> String {
+    let rows = status.nodes.iter().map(|status| {
+        [
+            status.node.id.to_string(),
+            status.node.data_center.clone(),
+            status.node.client.clone(),
+            status.node.api.clone().unwrap_or_else(|| "-".into()),
+            status.pid.map_or_else(|| "-".into(), |pid| pid.to_string()),
+            status.role.clone(),
+            status.applied_index.to_string(),
+            if status.ready { "yes".into() } else { format!("no: {}", status.why_not_ready) },
+        ]
+    });
+    output::table(&["node", "data centre", "endpoint (gRPC)", "HTTP API", "pid", "role", "applied", "ready"], rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_log_message_is_the_whole_error_of_the_last_start() {
+        let path = std::env::temp_dir().join(format!("jangbu-last-message-{}", std::process::id()));
+        let (error, record) = ("jangbud: invalid type\nin `network`", "2026-01-01T00:00:00Z  INFO started");
+        for (log, expected) in [
+            (format!("{record}\njangbud: earlier\n{error}\n\n"), error),
+            (format!("{error}\n{record}\n"), record),
+            (String::new(), "its log is empty"),
+        ] {
+            std::fs::write(&path, log).unwrap();
+            assert_eq!(last_log_message(&path), expected);
+        }
+        std::fs::remove_file(path).unwrap();
+    }
+}

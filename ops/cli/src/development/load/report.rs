@@ -1,0 +1,181 @@
+//! The result of `jangbu load`, as text and JSON.
+
+use std::{borrow::Cow, collections::BTreeMap, fmt::Display, ops::Range, time::Duration};
+
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Run,
+    request::Class,
+    tally::{ClassSummary, Quantiles, Tally},
+};
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub run_id: String,
+    /// Requests per second of an open loop; `None`: a closed loop.
+    pub rate: Option<u32>,
+    pub clients: u32,
+    pub batch: u32,
+    /// From the first request to the end of the last, answered or not.
+    pub seconds: f64,
+    pub transfers_acknowledged: u64,
+    pub transfers_per_second: f64,
+    /// Refused by the ledger's rules, by status. Their requests were answered.
+    pub transfers_refused: BTreeMap<&'static str, u64>,
+    #[serde(flatten)]
+    pub total: Summary,
+    /// Failed requests, by reason.
+    pub failures: BTreeMap<Cow<'static, str>, u64>,
+    /// Closed loop: failed attempts, by kind.
+    pub errors: BTreeMap<&'static str, u64>,
+    /// Closed loop: requests with an unknown outcome that a retry resolved.
+    pub unknown_resolved: u64,
+    /// Closed loop: requests whose outcome stayed unknown.
+    pub unknown_left: u64,
+    /// Closed loop: answered requests, by the preferred node of the client.
+    pub by_endpoint: BTreeMap<String, u64>,
+    /// Of writes, including retries.
+    pub latency: Quantiles,
+    /// The longest time without a response to a write, over all clients.
+    pub longest_pause: Pause,
+    /// By the second in which requests were due.
+    pub timeline: Vec<Summary>,
+    pub ack_log: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Pause {
+    pub ms: f64,
+    /// Its beginning, in seconds from the start.
+    pub at_second: f64,
+}
+
+impl Report {
+    pub fn of(run: &Run, tally: &Tally, by_endpoint: BTreeMap<String, u64>) -> Report {
+        let (arguments, counts) = (&run.arguments, run.counts());
+        let total = Summary::of(tally, 0..tally.seconds_count());
+        let writes = tally.answers(|answer| answer.class != Class::Read as usize);
+        let seconds = (writes.until - writes.from).as_secs_f64();
+        let has_writes = total.classes.pay.offered + total.classes.finish.offered > 0;
+        let (paused_at, pause) = if has_writes { writes.longest_pause() } else { (tally.began, Duration::ZERO) };
+        Report {
+            run_id: run.id.to_string(),
+            rate: arguments.rate.map(|open| open.per_second),
+            clients: arguments.clients,
+            batch: arguments.batch,
+            seconds,
+            transfers_acknowledged: run.acknowledged(),
+            transfers_per_second: per_second(run.acknowledged(), seconds),
+            transfers_refused: counts.refused.clone(),
+            total,
+            failures: tally.failures.clone(),
+            errors: counts.errors.clone(),
+            unknown_resolved: counts.unknown_resolved,
+            unknown_left: counts.unknown_left,
+            by_endpoint,
+            latency: writes.quantiles(),
+            longest_pause: Pause {
+                ms: pause.as_micros() as f64 / 1e3,
+                at_second: (paused_at - tally.began).as_secs_f64(),
+            },
+            timeline: (0..tally.seconds_count()).map(|second| Summary::of(tally, second..second + 1)).collect(),
+            ack_log: arguments.ack_log.as_ref().map(|path| path.display().to_string()),
+        }
+    }
+
+    pub fn verdict(&self) -> Result<(), Failure> {
+        if self.unknown_left > 0 {
+            let message = format!("the outcome of {} request(s) is still unknown", self.unknown_left);
+            return Err(Failure::new(Kind::OutcomeUnknown, message).advise("use a longer --patience"));
+        }
+        if self.total.all(|class| class.answered) == 0 {
+            return Err(Failure::new(Kind::Unavailable, "no request was answered")
+                .advise("see which nodes answer: jangbu cluster health"));
+        }
+        Ok(())
+    }
+
+    pub fn text(&self) -> String {
+        // The rates of an open loop are over its schedule, without the wait for its last requests.
+        let offered = self.total.all(|class| class.offered) as f64;
+        let seconds = self.rate.map_or(self.seconds, |rate| offered / f64::from(rate));
+        let rate = |count: u64| format!("{} ({:.0}/s)", text::grouped(count), per_second(count, seconds));
+        let classes = self.total.classes.named().into_iter().filter(|(_, class)| class.offered > 0);
+        let rows = classes.map(|(name, class)| {
+            let [offered, answered, refused, failed] =
+                [class.offered, class.answered, class.refused, class.failed].map(rate);
+            let [p50, p99] = [class.p50_ms, class.p99_ms].map(|ms| format!("{ms:.2}"));
+            [name.to_string(), offered, answered, refused, failed, p50, p99]
+        });
+        let heading = ["requests", "offered", "answered", "refused", "failed", "p50 ms", "p99 ms"];
+        let Pause { ms, at_second } = self.longest_pause;
+        let mut pairs = vec![
+            ("transfers acknowledged", rate(self.transfers_acknowledged)),
+            ("write latency", self.latency.text()),
+            ("longest pause", format!("{ms:.1} ms, {at_second:.1} s after the start")),
+        ];
+        pairs.extend(listed("answered through", &self.by_endpoint));
+        pairs.extend(listed("refused by the ledger", &self.transfers_refused));
+        pairs.extend(listed("failed attempts", &self.errors));
+        pairs.extend(listed("failed requests", &self.failures));
+        let counts = [
+            ("sent late: the rate is too high for this machine", self.total.late),
+            ("unknown outcomes, resolved", self.unknown_resolved),
+            ("unknown outcomes, unresolved", self.unknown_left),
+        ];
+        pairs.extend(counts.iter().filter(|(_, count)| *count > 0).map(|(what, count)| (*what, text::grouped(*count))));
+        format!("{}\n\n{}", output::table(&heading, rows), output::pairs(pairs))
+    }
+}
+
+fn per_second(count: u64, seconds: f64) -> f64 {
+    if seconds > 0.0 { (count as f64 / seconds * 10.0).round() / 10.0 } else { 0.0 }
+}
+
+fn listed(what: &'static str, counts: &BTreeMap<impl Display, u64>) -> Vec<(&'static str, String)> {
+    counts.iter().map(|(key, count)| (what, format!("{key}: {}", text::grouped(*count)))).collect()
+}
+
+/// The requests that were due in some seconds.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Summary {
+    #[serde(flatten)]
+    pub classes: ByClass,
+    /// Requests that were sent late, because the rate is too high for this machine.
+    pub late: u64,
+    /// Requests that weren't sent, because too many were in flight or the driver was far behind.
+    pub not_sent: u64,
+}
+
+/// A summary for each [`Class`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct ByClass {
+    pub finish: ClassSummary,
+    pub pay: ClassSummary,
+    pub read: ClassSummary,
+}
+
+impl ByClass {
+    fn named(&self) -> [(&'static str, &ClassSummary); 3] {
+        [("finish", &self.finish), ("pay", &self.pay), ("read", &self.read)]
+    }
+}
+
+impl Summary {
+    pub fn of(tally: &Tally, seconds: Range<usize>) -> Summary {
+        let [finish, pay, read] =
+            [Class::Finish, Class::Pay, Class::Read].map(|class| tally.summary(class as usize, seconds.clone()));
+        let (late, not_sent) = (tally.late(seconds.clone()), tally.not_sent(seconds));
+        Summary { classes: ByClass { finish, pay, read }, late, not_sent }
+    }
+
+    /// The sum over all classes.
+    pub fn all(&self, count: impl Fn(&ClassSummary) -> u64) -> u64 {
+        self.classes.named().iter().map(|(_, class)| count(class)).sum()
+    }
+}

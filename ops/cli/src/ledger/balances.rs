@@ -1,0 +1,240 @@
+//! `jangbu balances`: the posted balances of all accounts as of a time, or the trial balance, as a table, JSON or CSV.
+//!
+//! Invariants
+//! * Standard output holds nothing of the run itself: the report of a closed period is the same each time, byte for byte.
+//! * Rows are formatted as they are written, as there may be millions.
+//!
+//! Not here: the computation (`balances/as_of.rs`, `balances/trial_balance.rs`).
+
+pub mod as_of;
+pub mod trial_balance;
+
+use std::io::{self, Write};
+
+use as_of::{BalancesAsOf, PostedAccount};
+use clap::{Args, ValueEnum};
+use jangbu_proto::json::difference;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output::{self, Output},
+    progress, text,
+};
+use serde::{Serialize, Serializer};
+use trial_balance::{Totals, TrialBalance};
+
+use crate::common::connection::Global;
+
+/// Spreadsheets keep so many digits of a number.
+const SPREADSHEET_DIGITS_MAX: usize = 15;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  # every account's current balance
+  jangbu balances
+  # the trial balance at the end of November in Seoul
+  jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --by code
+  # one ledger's accounts, for a spreadsheet
+  jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --ledger 700 --csv > november.csv
+
+A balance is posted credits less posted debits; pending amounts don't count. The result is exact while writes go on.
+Needs the role reader. Exits with 3 if a ledger's debits differ from its credits.")]
+pub struct Arguments {
+    /// As of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: that of the last log entry.
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
+    at: Option<u64>,
+    /// Only this ledger. Required with a credential that is limited to some ledgers.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    ledger: Option<u32>,
+    /// Show the trial balance: sums per ledger and account code, and each ledger's total.
+    #[arg(long, value_name = "FIELD", value_enum)]
+    by: Option<Grouping>,
+    /// Write CSV for spreadsheets: a number of more than 15 digits is written as ="...", which they don't round.
+    #[arg(long)]
+    csv: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Grouping {
+    Code,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.csv && global.output == Output::Json {
+            return Err(Failure::usage("--csv and --output json exclude each other"));
+        }
+        let balances = self.read(global).await?;
+        let trial = TrialBalance::of(&balances.accounts);
+        let report = Report { balances: &balances, trial: &trial, by: self.by };
+        output::stream(|out| match global.output {
+            Output::Json => report.write_json(out),
+            Output::Table if self.csv => report.write_csv(out),
+            Output::Table => report.write_table(out),
+        })?;
+        if self.at.is_some() && !balances.is_closed {
+            output::note(
+                "these figures are exact; only an import with earlier timestamps could still change them (docs/guides/month-end.md)",
+            );
+        }
+        let Some(ledger) = trial.unbalanced_ledger() else { return Ok(()) };
+        Err(Failure::new(Kind::Unhealthy, format!("the debits of ledger {ledger} differ from its credits"))
+            .advise("don't use this report; check the replicas: jangbu verify --deep"))
+    }
+
+    async fn read(&self, global: &Global) -> Result<BalancesAsOf, Failure> {
+        let client = global.client()?.with_retry_timeout(global.timeout);
+        let ledger = self.ledger.unwrap_or(0);
+        let spinner = progress::spinner("reading accounts");
+        let read = BalancesAsOf::read(&client, self.at, ledger, |line| spinner.set_message(line)).await;
+        spinner.finish_and_clear();
+        read.map_err(|failure| match failure.kind {
+            Kind::Denied if ledger == 0 => failure
+                .advise("use a credential with the role reader; if it is limited to some ledgers, add --ledger N"),
+            _ => failure,
+        })
+    }
+}
+
+/// An account, the accounts of a code, or those of a ledger.
+#[derive(Serialize)]
+struct Row {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    ledger: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    code: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    accounts: Option<u64>,
+    debits_posted: String,
+    credits_posted: String,
+    balance: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reference: Option<String>,
+}
+
+impl Row {
+    fn of_account(account: &PostedAccount) -> Row {
+        Row {
+            id: Some(account.id.to_string()),
+            ledger: account.ledger,
+            code: Some(account.code),
+            accounts: None,
+            debits_posted: account.debits.to_string(),
+            credits_posted: account.credits.to_string(),
+            balance: difference(account.credits, account.debits),
+            reference: Some(account.reference.to_string()),
+        }
+    }
+
+    fn of_totals(ledger: u32, code: Option<u16>, totals: &Totals) -> Row {
+        Row {
+            id: None,
+            ledger,
+            code,
+            accounts: Some(totals.accounts_count),
+            debits_posted: totals.debits.to_string(),
+            credits_posted: totals.credits.to_string(),
+            balance: totals.balance(),
+            reference: None,
+        }
+    }
+
+    /// In the order of [`Report::columns`].
+    fn cells(self) -> Vec<String> {
+        let code = self.code.map_or_else(|| "total".to_owned(), |code| code.to_string());
+        let cells = self.id.into_iter().chain([self.ledger.to_string(), code]);
+        let cells = cells.chain(self.accounts.map(|count| count.to_string()));
+        cells.chain([self.debits_posted, self.credits_posted, self.balance]).chain(self.reference).collect()
+    }
+}
+
+struct Report<'a> {
+    balances: &'a BalancesAsOf,
+    trial: &'a TrialBalance,
+    by: Option<Grouping>,
+}
+
+impl Report<'_> {
+    fn columns(&self) -> &'static [&'static str] {
+        match self.by {
+            None => &["id", "ledger", "code", "debits_posted", "credits_posted", "balance", "reference"],
+            Some(Grouping::Code) => &["ledger", "code", "accounts", "debits_posted", "credits_posted", "balance"],
+        }
+    }
+
+    /// The accounts; or each ledger's codes, followed by its total.
+    fn rows(&self) -> Box<dyn Iterator<Item = Row> + '_> {
+        match self.by {
+            None => Box::new(self.balances.accounts.iter().map(Row::of_account)),
+            Some(Grouping::Code) => Box::new(self.trial.ledgers.iter().flat_map(move |(&ledger, total)| {
+                let codes = self.trial.codes.range((ledger, 0)..=(ledger, u16::MAX));
+                let codes = codes.map(move |(&(_, code), totals)| Row::of_totals(ledger, Some(code), totals));
+                codes.chain([Row::of_totals(ledger, None, total)])
+            })),
+        }
+    }
+
+    /// Aligns the columns in two passes: `output::table` would hold every cell in memory.
+    fn write_table(&self, out: &mut dyn Write) -> io::Result<()> {
+        let heading: Vec<String> =
+            self.columns().iter().map(|name| name.trim_end_matches("_posted").to_uppercase()).collect();
+        let lines = || std::iter::once(heading.clone()).chain(self.rows().map(Row::cells));
+        let mut widths = [0usize; 6];
+        for cells in lines() {
+            widths.iter_mut().zip(cells).for_each(|(width, cell)| *width = cell.len().max(*width));
+        }
+        writeln!(out, "as of {}\n", text::timestamp_text(self.balances.at))?;
+        for cells in lines() {
+            let numbers = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}"));
+            let reference = cells.get(widths.len()).filter(|cell| !cell.is_empty()).map(|cell| text::printable(cell));
+            writeln!(out, "{}", numbers.chain(reference).collect::<Vec<_>>().join("  "))?;
+        }
+        Ok(())
+    }
+
+    fn write_csv(&self, out: &mut dyn Write) -> io::Result<()> {
+        let at = text::timestamp_text(self.balances.at);
+        writeln!(out, "at,{}", self.columns().join(","))?;
+        for row in self.rows() {
+            writeln!(out, "{at},{}", row.cells().into_iter().map(csv_cell).collect::<Vec<_>>().join(","))?;
+        }
+        Ok(())
+    }
+
+    fn write_json(&self, out: &mut dyn Write) -> io::Result<()> {
+        #[derive(Serialize)]
+        struct Json<'a> {
+            at: String,
+            timestamp: String,
+            closed: bool,
+            #[serde(serialize_with = "rows_without_totals")]
+            rows: &'a Report<'a>,
+            totals: Vec<Row>,
+        }
+        let json = Json {
+            at: text::timestamp_text(self.balances.at),
+            timestamp: self.balances.at.to_string(),
+            closed: self.balances.is_closed,
+            rows: self,
+            totals: self.trial.ledgers.iter().map(|(ledger, totals)| Row::of_totals(*ledger, None, totals)).collect(),
+        };
+        serde_json::to_writer_pretty(&mut *out, &json)?;
+        writeln!(out)
+    }
+}
+
+/// A number that a spreadsheet doesn't round, or text that it doesn't evaluate.
+fn csv_cell(cell: String) -> String {
+    let digits = cell.strip_prefix('-').unwrap_or(&cell);
+    if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        text::csv_cell(&cell)
+    } else if digits.len() > SPREADSHEET_DIGITS_MAX {
+        format!(r#""=""{cell}""""#)
+    } else {
+        cell
+    }
+}
+
+fn rows_without_totals<S: Serializer>(report: &Report<'_>, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(report.rows().filter(|row| row.code.is_some()))
+}

@@ -1,0 +1,207 @@
+//! Computes the posted debits and credits of all accounts as of a time, through the client API, while writes go on.
+//!
+//! ```text
+//!     the newest account     fixes the cut: which accounts and which transfers count
+//!     pages of accounts      each of another state, at or after the cut
+//!     change events          from the cut to the state of the last page: they rewind what was posted after the cut
+//! ```
+//!
+//! Posted sums only grow, and a change event holds them as they were right after it. So an account's sum at the cut is the
+//! minimum of the one in its page and those right before each posting after the cut.
+//!
+//! Invariants
+//! * The result is of one state of the ledger, that of the cut, also during an import.
+//! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
+//! * Memory is 80 bytes and the reference per account, and one page.
+//!
+//! Not here: pending amounts; sums over accounts (`trial_balance.rs`).
+
+use futures_util::TryStreamExt as _;
+use jangbu_client::{ChangeEvent, Client, Consistency, Read};
+use jangbu_ledger::{
+    Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, EventKind, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX,
+};
+use jangbu_shared::{
+    clock,
+    failure::{Failure, Kind},
+    text,
+};
+
+/// The accounts that existed at a time, with their posted sums then.
+#[derive(Debug)]
+pub struct BalancesAsOf {
+    /// Transfers count up to this timestamp, inclusive.
+    pub at: u64,
+    /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to `at`.
+    pub log_time: u64,
+    /// The state had an account and a transfer after `at`: nothing can be added up to it, not even by an import.
+    pub is_closed: bool,
+    /// In order of creation, which is that of their timestamps.
+    pub accounts: Vec<PostedAccount>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PostedAccount {
+    pub id: AccountId,
+    pub debits: u128,
+    pub credits: u128,
+    pub timestamp: u64,
+    pub ledger: u32,
+    pub code: u16,
+    pub reference: Box<str>,
+}
+
+impl From<&Account> for PostedAccount {
+    fn from(account: &Account) -> PostedAccount {
+        let Account { id, debits_posted, credits_posted, timestamp, ledger, code, .. } = *account;
+        let reference = account.text.reference().into();
+        PostedAccount { id, debits: debits_posted.0, credits: credits_posted.0, timestamp, ledger, code, reference }
+    }
+}
+
+impl BalancesAsOf {
+    /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the last log entry); blocks on a quorum.
+    ///
+    /// Passes a line to `progress` for each page. Refuses a time that isn't past, or that is before the first account:
+    /// such a time is probably mistyped.
+    pub async fn read(
+        client: &Client,
+        at: Option<u64>,
+        ledger: u32,
+        progress: impl Fn(String),
+    ) -> Result<BalancesAsOf, Failure> {
+        let client = client.with_consistency(Consistency::Linearizable);
+        let filter = QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
+        let latest = client.query_accounts(&filter).await?.value.first().map(|it| it.timestamp);
+        let filter = QueryFilter { timestamp_max: at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX)), ..filter };
+        let newest = client.query_accounts(&filter).await?;
+        let log_time = newest.at.timestamp;
+        let mut balances =
+            BalancesAsOf { at: at.unwrap_or(log_time), log_time, is_closed: false, accounts: Vec::new() };
+        // An idle cluster's log time stands still, and no call of a reader returns its clock.
+        if balances.at > log_time.max(clock::now_ns()) {
+            return Err(balances.not_past());
+        }
+        let Some(newest) = newest.value.first().filter(|account| account.timestamp <= balances.at) else {
+            let of_ledger = if ledger == 0 { String::new() } else { format!(" of ledger {ledger}") };
+            return Err(Failure::general(format!(
+                "there was no account{of_ledger} at {}",
+                text::timestamp_text(balances.at)
+            )));
+        };
+        let has_later_account = latest > Some(balances.at);
+
+        let (timestamp_max, limit) = (newest.timestamp, EVENTS_MAX as u32);
+        let mut pages = client.account_pages(QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() });
+        let mut end = log_time;
+        while let Some(page) = pages.try_next().await? {
+            balances.accounts.extend(page.value.iter().map(PostedAccount::from));
+            end = end.max(page.at.timestamp);
+            progress(format!("reading accounts: {}", text::grouped(balances.accounts.len() as u64)));
+        }
+
+        // An imported transfer's timestamp precedes the last event of its request, but may follow its own event.
+        let start = balances.at.min(log_time).saturating_sub(EVENTS_MAX as u64);
+        let since = text::timestamp_text(balances.at);
+        let progress_line = |reached: u64| {
+            let percent = u128::from(reached.saturating_sub(start)) * 100 / u128::from(end - start + 1);
+            format!("reading change events: {percent}% of the time since {since}")
+        };
+        progress(progress_line(start));
+        let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(Cursor::START) };
+        let mut pages = client.change_event_pages(filter);
+        while let Some(Read { value: page, .. }) = pages.try_next().await? {
+            page.events.iter().try_for_each(|event| balances.rewind(event))?;
+            let is_later = |event: &ChangeEvent| event.timestamp <= log_time && event.transfer.timestamp > balances.at;
+            balances.is_closed |= has_later_account && page.events.iter().any(is_later);
+            if page.cursor.timestamp >= end {
+                break;
+            }
+            progress(progress_line(page.cursor.timestamp));
+        }
+        Ok(balances)
+    }
+
+    /// Takes a posting out of its accounts if it is after the cut. Fails if the event shows that `at` wasn't past.
+    fn rewind(&mut self, event: &ChangeEvent) -> Result<(), Failure> {
+        let is_after_first_read = event.timestamp > self.log_time;
+        if is_after_first_read && event.timestamp <= self.at {
+            return Err(self.not_past());
+        }
+        let is_posting = matches!(event.kind, EventKind::SinglePhase | EventKind::Posted);
+        if is_posting && (is_after_first_read || event.transfer.timestamp > self.at) {
+            let amount = event.transfer.amount;
+            if let Some(account) = self.find(&event.debit_account) {
+                account.debits = account.debits.min(event.debit_account.debits_posted.saturating_sub(amount).0);
+            }
+            if let Some(account) = self.find(&event.credit_account) {
+                account.credits = account.credits.min(event.credit_account.credits_posted.saturating_sub(amount).0);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None`: the account is of another ledger, or was created after the cut.
+    fn find(&mut self, account: &Account) -> Option<&mut PostedAccount> {
+        let index = self.accounts.binary_search_by_key(&account.timestamp, |known| known.timestamp).ok()?;
+        self.accounts.get_mut(index)
+    }
+
+    fn not_past(&self) -> Failure {
+        let [at, log_time] = [self.at, self.log_time].map(text::timestamp_text);
+        Failure::new(Kind::Conflict, format!("{at} is not past yet: the cluster's last log entry was at {log_time}"))
+            .advise("repeat this after that time, or name an earlier one")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_ledger::{Amount, Transfer};
+
+    use super::*;
+
+    fn account(timestamp: u64, debits: u128, credits: u128) -> Account {
+        Account { timestamp, debits_posted: Amount(debits), credits_posted: Amount(credits), ..Account::default() }
+    }
+
+    /// An event that debits account 1 and credits account 2 with 5, after which each has `posted`.
+    fn event(kind: EventKind, log_time: u64, timestamp: u64, posted: u128) -> ChangeEvent {
+        let transfer = Transfer { timestamp, amount: Amount(5), ..Transfer::default() };
+        let (debit_account, credit_account) = (account(1, posted, 0), account(2, 0, posted));
+        ChangeEvent { number: 0, timestamp: log_time, kind, continues: false, transfer, debit_account, credit_account }
+    }
+
+    /// Returns the sum of both accounts, whose pages show 30 and were read after log time 200.
+    fn rewound(at: u64, events: &[ChangeEvent]) -> Result<u128, Kind> {
+        let accounts = [account(1, 30, 0), account(2, 0, 30)].iter().map(PostedAccount::from).collect();
+        let mut balances = BalancesAsOf { at, log_time: 200, is_closed: false, accounts };
+        events.iter().try_for_each(|event| balances.rewind(event)).map_err(|failure| failure.kind)?;
+        assert_eq!(balances.accounts[0].debits, balances.accounts[1].credits);
+        Ok(balances.accounts[0].debits)
+    }
+
+    #[test]
+    fn postings_count_up_to_the_time_inclusive() {
+        let events = [event(EventKind::SinglePhase, 100, 100, 25), event(EventKind::Posted, 101, 101, 30)];
+        assert_eq!([99, 100, 101].map(|at| rewound(at, &events)), [Ok(20), Ok(25), Ok(30)]);
+        assert_eq!(rewound(101, &[event(EventKind::SinglePhase, 300, 300, 40)]), Ok(30), "it is newer than the page");
+    }
+
+    #[test]
+    fn holds_voids_and_expiries_post_nothing() {
+        let events = [EventKind::Pending, EventKind::Voided, EventKind::Expired].map(|kind| event(kind, 300, 150, 30));
+        assert_eq!(rewound(100, &events), Ok(30));
+    }
+
+    #[test]
+    fn an_imported_transfer_counts_by_its_own_timestamp_if_it_precedes_the_first_read() {
+        let imported = |log_time, timestamp| rewound(100, &[event(EventKind::SinglePhase, log_time, timestamp, 30)]);
+        assert_eq!([imported(150, 50), imported(99, 101), imported(201, 50)], [Ok(30), Ok(25), Ok(25)]);
+    }
+
+    #[test]
+    fn a_new_event_up_to_the_time_shows_that_it_was_not_past() {
+        let events = [event(EventKind::SinglePhase, 250, 250, 30)];
+        assert_eq!([249, 250].map(|at| rewound(at, &events)), [Ok(25), Err(Kind::Conflict)]);
+    }
+}

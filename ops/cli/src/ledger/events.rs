@@ -1,0 +1,142 @@
+//! `jangbu events`: lists or follows change events, in order and without gaps.
+//!
+//! Invariants
+//! * A reader that continues from the printed cursor misses nothing, and sees nothing twice.
+
+use clap::Args;
+use jangbu_client::{ChangeEvent, Client};
+use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, Transfer, TransferFlags};
+use jangbu_proto::json::{ChangeEventView, event_kind_name};
+use jangbu_shared::{
+    failure::Failure,
+    interruption,
+    output::{self, Output},
+    text,
+};
+
+use crate::common::{
+    connection::{self, Global},
+    query::ReadConsistency,
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  jangbu events --limit 20
+  # until Ctrl-C
+  jangbu events --follow
+  # one JSON value per line, after the event with this cursor
+  jangbu events --follow -o json --ledger 410 --cursor 70006-1763838000000000001
+
+Exit code 7 if the cluster doesn't have the cursor's event, as after a restore that lost it.")]
+pub struct Arguments {
+    /// Continue after this cursor: that of an event in JSON, or the one printed at the end. Default: from the first event.
+    #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
+    cursor: Cursor,
+    /// Skip the events, and the linked chains, that begin before this time (RFC 3339, or nanoseconds since 1970).
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
+    since: u64,
+    /// Only the events of this ledger. Default: of all that are granted.
+    #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
+    ledger: u32,
+    /// Maximum number of events. Default: all.
+    #[arg(long, value_name = "N")]
+    limit: Option<u64>,
+    /// Wait for new events.
+    #[arg(long)]
+    follow: bool,
+    /// Print only the cursor of the latest event, for a consumer that begins now.
+    #[arg(long, conflicts_with_all = ["cursor", "since", "ledger", "limit", "follow"])]
+    latest_cursor: bool,
+    #[command(flatten)]
+    consistency: ReadConsistency,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        if self.latest_cursor {
+            let cursor = self.consistency.client(global)?.latest_cursor().await.map_err(connection::failure)?;
+            return output::show(global.output, &cursor.to_string(), String::clone);
+        }
+        let (mut cursor, mut left, mut has_more) = (self.cursor, self.limit.unwrap_or(u64::MAX), true);
+        let limit = left.min(EVENTS_MAX as u64) as u32;
+        let filter = ChangeEventsFilter {
+            timestamp_min: self.since,
+            ledger: self.ledger,
+            limit,
+            ..ChangeEventsFilter::after(cursor)
+        };
+        let mut follower = self.consistency.client(global)?.follow(filter);
+        let mut shutdown = interruption::graceful_shutdown("");
+        while left > 0 && (has_more || self.follow) {
+            let page = tokio::select! {
+                biased;
+                () = shutdown.requested() => break,
+                page = follower.next_page() => page,
+            };
+            let page = match page {
+                // `--follow` continues after an election.
+                Err(error) if self.follow && error.is_transient() => {
+                    output::note(format!("waiting: {error}"));
+                    continue;
+                }
+                other => other.map_err(connection::failure)?,
+            };
+            let shown = &page.events[..left.min(page.events.len() as u64) as usize];
+            shown.iter().try_for_each(|event| print(global.output, event))?;
+            left -= shown.len() as u64;
+            (cursor, has_more) = match shown.last() {
+                Some(last) if shown.len() < page.events.len() => (last.cursor(), true),
+                _ => (page.cursor, page.has_more),
+            };
+        }
+        if matches!(global.output, Output::Table) {
+            output::note(format!("to continue from here: jangbu events {}", self.continuation(cursor)));
+        } else if left == 0 && has_more {
+            output::note_more(global.output, "", &self.continuation(cursor));
+        }
+        // Only a signal ends `--follow`: that is success.
+        if self.follow { Ok(()) } else { shutdown.check() }
+    }
+
+    /// The options that select the events after `cursor`.
+    fn continuation(&self, cursor: Cursor) -> String {
+        let since = if cursor.timestamp < self.since { format!(" --since {}", self.since) } else { String::new() };
+        let ledger = if self.ledger == 0 { String::new() } else { format!(" --ledger {}", self.ledger) };
+        format!("--cursor {cursor}{since}{ledger}")
+    }
+}
+
+/// Passes all events up to now to `each_page`, in order.
+pub async fn read_all(client: &Client, mut each_page: impl FnMut(&[ChangeEvent])) -> Result<(), Failure> {
+    let mut follower = client.follow(ChangeEventsFilter::after(Cursor::START));
+    loop {
+        let page = follower.next_page().await.map_err(connection::failure)?;
+        each_page(&page.events);
+        if !page.has_more {
+            return Ok(());
+        }
+    }
+}
+
+fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {
+    match format {
+        Output::Json => output::json_line(&ChangeEventView::from(event)),
+        Output::Table => output::line(&format!(
+            "{}  {:<17}  {}  {} -> {}  {}{}",
+            text::timestamp_text(event.timestamp),
+            event_kind_name(event.kind),
+            event.transfer.id,
+            event.transfer.debit_account_id,
+            event.transfer.credit_account_id,
+            event.transfer.amount,
+            remarks(&event.transfer),
+        )),
+    }
+}
+
+/// The flag that tells a refund or a control transfer from a payment, then reference and memo.
+fn remarks(transfer: &Transfer) -> String {
+    let flag = TransferFlags(transfer.flags.0 & TransferFlags::CONTROL.with(TransferFlags::REFUND).0).names().next();
+    let remarks = [flag.unwrap_or_default(), transfer.text.reference(), transfer.text.memo()];
+    remarks.into_iter().filter(|remark| !remark.is_empty()).flat_map(|remark| ["  ", remark]).collect()
+}

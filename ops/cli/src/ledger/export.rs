@@ -1,0 +1,335 @@
+//! `jangbu export`: writes accounts, transfers and expiries as of one log entry, as CSV or Parquet.
+//!
+//! ```text
+//!     state_copy           a snapshot of the cluster, or a backup  ──►  a copy of the state as of one entry
+//!     archive/src/export   tables and manifest                     ──►  summed up, and compared with the replicas' digest
+//! ```
+//!
+//! Invariants
+//! * Everything is as of one entry, and the digest of what was written is the one that the replicas kept there, or the export fails.
+//! * A directory under its final name is complete. Until then its name ends with `.exporting`; it is locked, and removed after an
+//!   interruption or by the next export.
+//! * Memory doesn't grow with the number of transfers.
+//!
+//! Not here: importing (`ops/migrate/src/import/from_export.rs`), restoring a cluster (`recovery/backup`).
+
+pub mod state_copy;
+
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Instant,
+};
+
+use clap::Args;
+use jangbu_archive::export::{
+    columns::{Expiry, Record},
+    manifest::{self, Manifest, Sums, Tally},
+    table::{Format, Sink, Written},
+};
+use jangbu_ledger::{Account, Digest, EventNumber, Transfer};
+use jangbu_raft_store::{StoreError, export_reader::ExportReader};
+use jangbu_shared::{
+    clock,
+    failure::{During as _, Failure, Kind},
+    interruption, output, progress,
+    temporary_directory::TemporaryDirectory,
+    text,
+};
+use serde::Serialize;
+
+use self::state_copy::StateCopy;
+use crate::{
+    common::{connection::Global, private_directory},
+    recovery::backup::{
+        PlaceArguments, megabytes,
+        restore::{Moment, finish_directory},
+    },
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  # the cluster's current state
+  jangbu export books-2026-11 --format parquet
+  # a backup, as of then
+  jangbu export books --from /mnt/backup/bank --time 2026-11-23T09:00:00Z
+  # imports a CSV export into an empty cluster
+  jangbu import books --format export
+
+Writes accounts, transfers, expiries and manifest.json. Needs the role operator for all ledgers, and disk space beside OUT for a
+copy of the state. An interrupted export leaves nothing.")]
+pub struct Arguments {
+    /// The directory to write. It must not exist, or be empty; it can't be a link or a mount point.
+    #[arg(value_name = "OUT")]
+    pub out: PathBuf,
+    /// csv, which can be imported again, or parquet.
+    #[arg(long, value_name = "FORMAT", value_parser = format, default_value = "csv")]
+    pub format: Format,
+    /// Export from a backup instead of the running cluster: a directory, or s3://BUCKET/PREFIX.
+    #[arg(long, value_name = "PLACE")]
+    pub from: Option<String>,
+    /// With --from: a file with the encryption key of the backup.
+    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
+    pub key_file: Option<PathBuf>,
+    /// With --from: as of this log entry. Default: everything in the backup.
+    #[arg(long, value_name = "INDEX", conflicts_with = "time", requires = "from")]
+    pub index: Option<u64>,
+    /// With --from: as of this log time (RFC 3339, or nanoseconds since 1970).
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp, requires = "from")]
+    pub time: Option<u64>,
+    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers.
+    #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub rate: u32,
+}
+
+fn format(text: &str) -> Result<Format, String> {
+    Format::ALL
+        .into_iter()
+        .find(|format| format.name() == text)
+        .ok_or_else(|| format!("`{text}` is neither csv nor parquet"))
+}
+
+#[derive(Serialize)]
+struct Report {
+    directory: PathBuf,
+    #[serde(flatten)]
+    manifest: Manifest,
+    seconds: f64,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let began = Instant::now();
+        let work = Work::beside(&self.out)?;
+        let copy = work.directory.path().join(COPY);
+        let state = self.copy_state(global, &copy).await?;
+        let mut shutdown = interruption::graceful_shutdown("");
+        let (cluster_id, contents) = (state.cluster_id.clone(), state.contents.clone());
+        let (directory, format, ended) =
+            (work.directory.path().to_owned(), self.format, Arc::new(AtomicBool::new(false)));
+        let watched = ended.clone();
+        let mut writing =
+            tokio::task::spawn_blocking(move || write(&contents, cluster_id, format, &directory, &watched));
+        let written = tokio::select! {
+            biased;
+            () = shutdown.requested() => {
+                ended.store(true, Ordering::Relaxed);
+                let _ = writing.await; // the directory is removed next: no thread may write there
+                return Err(shutdown.failure());
+            }
+            written = &mut writing => written,
+        };
+        let manifest = written.map_err(|error| Failure::general(error.to_string()))??;
+        drop(state);
+        fs::remove_dir_all(&copy).during(|| copy.display().to_string())?;
+        finish_directory(work.directory.path(), &self.out)?;
+        let report = Report { directory: self.out, manifest, seconds: began.elapsed().as_secs_f64() };
+        output::show(global.output, &report, text_of)
+    }
+
+    async fn copy_state(&self, global: &Global, work: &Path) -> Result<StateCopy, Failure> {
+        let Some(place) = &self.from else { return state_copy::of_cluster(global, work, self.rate).await };
+        let place = PlaceArguments { place: place.clone(), key_file: self.key_file.clone() };
+        state_copy::of_backup(&place.existing(global).await?, Moment::of(self.index, self.time), work).await
+    }
+}
+
+fn interrupted() -> Failure {
+    Failure::general("interrupted: nothing was exported").advise("repeat the command")
+}
+
+fn text_of(report: &Report) -> String {
+    let Report { directory, manifest, seconds } = report;
+    let bytes: u64 = manifest.files.iter().map(|file| file.bytes).sum();
+    let of_transfers = manifest.sums.transfers_count as f64 / seconds.max(f64::EPSILON);
+    let mut pairs = vec![
+        ("directory", directory.display().to_string()),
+        ("cluster", manifest.cluster_id.clone()),
+        ("as of", format!("entry {}, log time {}", text::grouped(manifest.log_index), manifest.time)),
+        ("digest of the state", format!("{}, equal to the replicas'", manifest.state_digest)),
+        ("digest of balances", manifest.sums.balances_digest.clone()),
+        ("accounts", text::grouped(manifest.sums.accounts_count)),
+        ("transfers", text::grouped(manifest.sums.transfers_count)),
+        ("expiries", text::grouped(manifest.sums.expiries_count)),
+    ];
+    for ledger in &manifest.sums.ledgers {
+        let sums = format!(
+            "posted {}, pending {} as debits and as credits; sum of transfers {}",
+            ledger.debits_posted, ledger.debits_pending, ledger.transfers_amount
+        );
+        pairs.push(("ledger", format!("{}: {sums}", ledger.ledger)));
+    }
+    pairs.push(("took", format!("{seconds:.1} s, {}; {of_transfers:.0} transfers a second", megabytes(bytes))));
+    output::pairs(pairs)
+}
+
+/// The directory to write to, `OUT.exporting`, locked until this is dropped.
+struct Work {
+    directory: TemporaryDirectory,
+    /// Released with the process, however that ends.
+    _lock: fs::File,
+}
+
+/// Its subdirectory for the copied state.
+const COPY: &str = "books";
+
+impl Work {
+    fn beside(out: &Path) -> Result<Work, Failure> {
+        let path = private_directory::work_path(out, "exporting")?;
+        private_directory::create(&path)?;
+        let lock = fs::File::open(&path).during(|| path.display().to_string())?;
+        if lock.try_lock().is_err() {
+            return Err(Failure::new(Kind::Conflict, format!("another export is running in {}", path.display()))
+                .advise("wait for it, or name another directory"));
+        }
+        clear(&path)?;
+        Ok(Work { directory: TemporaryDirectory::new(path), _lock: lock })
+    }
+}
+
+/// Removes what a killed export has left. Fails if there is anything else.
+fn clear(directory: &Path) -> Result<(), Failure> {
+    let failed = || directory.display().to_string();
+    let tables = [Account::TABLE, Transfer::TABLE, Expiry::TABLE];
+    let is_table = |name: &str| {
+        let named = |format: &Format| tables.iter().any(|table| name == format!("{table}.{}", format.name()));
+        Format::ALL.iter().any(named)
+    };
+    let left = fs::read_dir(directory).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()).during(failed)?;
+    let is_ours = |name: &str| [COPY, manifest::FILE_NAME].contains(&name) || is_table(name);
+    if let Some(other) = left.iter().find(|entry| !entry.file_name().to_str().is_some_and(is_ours)) {
+        return Err(Failure::new(Kind::Conflict, format!("{} is no part of an export", other.path().display()))
+            .advise("move it, or name another directory"));
+    }
+    for entry in left {
+        let path = entry.path();
+        let removed = if path.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+        removed.during(|| path.display().to_string())?;
+    }
+    Ok(())
+}
+
+/// Writes all tables, then the manifest. Blocks on the disk.
+fn write(
+    contents: &ExportReader,
+    cluster_id: String,
+    format: Format,
+    directory: &Path,
+    ended: &AtomicBool,
+) -> Result<Manifest, Failure> {
+    let mut copying = Copying { contents, ended, tally: Tally::default(), digest: Digest::EMPTY };
+    let mut manifest = outline(contents, cluster_id, format);
+    manifest.files.push(copying.accounts(format.create::<Account>(directory)?)?);
+    manifest.files.extend(copying.events(format.create::<Transfer>(directory)?, format.create::<Expiry>(directory)?)?);
+    copying.check_digest()?;
+    manifest.pendings_expiring_count = contents.pendings_expiring().map_err(unreadable)?;
+    manifest.sums = copying.tally.finish();
+    manifest.write(directory)?;
+    Ok(manifest)
+}
+
+/// The manifest without files and sums.
+fn outline(contents: &ExportReader, cluster_id: String, format: Format) -> Manifest {
+    Manifest {
+        format_version: manifest::FORMAT_VERSION,
+        format,
+        cluster_id,
+        log_index: contents.log_index(),
+        time: text::timestamp_text(contents.timestamp()),
+        timestamp: contents.timestamp().to_string(),
+        state_digest: text::hex(&contents.digest().to_bytes()),
+        exported_at: text::timestamp_text(clock::now_ns()),
+        pendings_open_count: contents.pendings_open(),
+        pendings_expiring_count: 0,
+        sums: Sums::default(),
+        files: Vec::new(),
+    }
+}
+
+fn unreadable(error: StoreError) -> Failure {
+    Failure::general(error.to_string())
+}
+
+/// Writes the tables, and sums them up.
+struct Copying<'a> {
+    contents: &'a ExportReader,
+    ended: &'a AtomicBool,
+    tally: Tally,
+    /// Of everything that was written.
+    digest: Digest,
+}
+
+impl Copying<'_> {
+    fn accounts(&mut self, mut sink: Box<dyn Sink<Account>>) -> Result<Written, Failure> {
+        let bar = progress::bar(Account::TABLE, self.contents.accounts_count());
+        let mut next = 0;
+        loop {
+            let accounts = self.contents.accounts(next).map_err(unreadable)?;
+            if accounts.is_empty() {
+                bar.finish_and_clear();
+                return sink.finish();
+            }
+            next += accounts.len() as u64;
+            for account in &accounts {
+                self.digest.add_account(account);
+                self.tally.account(account);
+                sink.push(account)?;
+            }
+            bar.inc(accounts.len() as u64);
+            self.check_interruption()?;
+        }
+    }
+
+    fn events(
+        &mut self,
+        mut transfers: Box<dyn Sink<Transfer>>,
+        mut expiries: Box<dyn Sink<Expiry>>,
+    ) -> Result<[Written; 2], Failure> {
+        let bar = progress::bar("events", self.contents.events_count());
+        let mut next = 0;
+        loop {
+            let events = self.contents.events(EventNumber(next)).map_err(unreadable)?;
+            if events.is_empty() {
+                bar.finish_and_clear();
+                return Ok([transfers.finish()?, expiries.finish()?]);
+            }
+            for event in &events {
+                self.digest.add_event(EventNumber(next), event);
+                next += 1;
+                if event.kind.records_transfer() {
+                    self.tally.transfer(&event.transfer);
+                    transfers.push(&event.transfer)?;
+                } else {
+                    let expiry = Expiry { pending_id: event.transfer.id, timestamp: event.timestamp };
+                    self.tally.expiry(&expiry);
+                    expiries.push(&expiry)?;
+                }
+            }
+            bar.inc(events.len() as u64);
+            self.check_interruption()?;
+        }
+    }
+
+    fn check_interruption(&self) -> Result<(), Failure> {
+        if self.ended.load(Ordering::Relaxed) { Err(interrupted()) } else { Ok(()) }
+    }
+
+    /// Compares the digest of what was written with the one that the replicas kept.
+    fn check_digest(&mut self) -> Result<(), Failure> {
+        self.digest.journal = self.digest.journal.wrapping_add(self.contents.burnt_digest().map_err(unreadable)?);
+        let kept = self.contents.digest();
+        if self.digest == kept {
+            return Ok(());
+        }
+        let (counted, kept) = (text::hex(&self.digest.to_bytes()), text::hex(&kept.to_bytes()));
+        Err(Failure::new(
+            Kind::Unhealthy,
+            format!("the exported state has digest {counted}, but the replicas kept {kept}"),
+        )
+        .advise("nothing was exported. Check the node that was read: jangbu verify --deep"))
+    }
+}

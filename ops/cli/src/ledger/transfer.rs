@@ -1,0 +1,478 @@
+//! `jangbu transfer`: creates, posts, voids, refunds, shows and lists transfers.
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand};
+use jangbu_client::{Client, PendingOutcome, TransferDetails};
+use jangbu_ledger::{AccountFlags, AccountId, Amount, CreateTransferStatus, Transfer, TransferFlags, TransferId};
+use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    interruption, output, text,
+};
+use serde::Serialize;
+
+use crate::common::{
+    connection::{self, Global},
+    query::{ListArgs, ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text},
+};
+
+pub(crate) const SEE_REFERENCE: &str = "see the status in docs/reference/ledger.md";
+pub(crate) const DIFFERENT_TEXT: &str =
+    "the id was used with another --reference or --memo: repeat them exactly, or use a new --id";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Transfer an amount from one account to another, or reserve it with --pending.
+    #[command(after_help = "Examples:
+  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1
+  jangbu transfer create --id 77 --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
+    --reference A-17 --memo '3 kg of apples'
+  jangbu transfer create --from 1001 --to 1002 --amount 5000 --ledger 700 --code 1 \\
+    --pending --expires-after 60
+Repeated with the same --id, it transfers the amount only once.")]
+    Create(CreateArgs),
+    /// Show transfers by id, with their refunds, and whether a pending one is open, posted, voided or expired.
+    Show {
+        /// Transfer ids.
+        #[arg(required = true, value_parser = transfer_id)]
+        ids: Vec<TransferId>,
+        #[command(flatten)]
+        consistency: ReadConsistency,
+    },
+    /// Post a pending transfer, fully or in part; the rest is released.
+    #[command(after_help = "Examples:\n  jangbu transfer post 77\n  jangbu transfer post 77 --amount 2000")]
+    Post(PostArgs),
+    /// Void a pending transfer, which releases its amount.
+    Void(ResolveArgs),
+    /// Return all or part of a transfer. Its refunds together never exceed its amount.
+    #[command(after_help = "Examples:
+  jangbu transfer refund 77 --amount 2000 --reference A-17 --memo 'One box was damaged'
+  jangbu transfer refund 77 --all --id 78
+Repeated with the same --id, it refunds the amount only once.")]
+    Refund(RefundArgs),
+    /// List transfers by their attributes, in order of creation.
+    #[command(after_help = "Examples:
+  jangbu transfer list --ledger 700 --reversed --limit 10
+  jangbu transfer list --ledger 700 --reference A-17")]
+    List(ListArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct CreateArgs {
+    /// The transfer's id, which makes repetition safe. Default: a new, time-ordered one.
+    #[arg(long, value_parser = transfer_id)]
+    id: Option<TransferId>,
+    /// The account that is debited.
+    #[arg(long, visible_alias = "debit", value_name = "ACCOUNT", value_parser = account_id)]
+    from: AccountId,
+    /// The account that is credited.
+    #[arg(long, visible_alias = "credit", value_name = "ACCOUNT", value_parser = account_id)]
+    to: AccountId,
+    /// The amount, in the ledger's smallest unit.
+    #[arg(long, value_parser = text::number)]
+    amount: u128,
+    /// The ledger of both accounts.
+    #[arg(long)]
+    ledger: u32,
+    /// The kind of transfer, as your application numbers them.
+    #[arg(long)]
+    code: u16,
+    /// Reserve the amount until the transfer is posted, voided or expires.
+    #[arg(long)]
+    pending: bool,
+    /// Seconds until a pending transfer expires; 0: never.
+    #[arg(long, value_name = "SECONDS", default_value_t = 0, requires = "pending")]
+    expires_after: u32,
+    /// Transfer at most what keeps the debited account's debits within its credits.
+    #[arg(long)]
+    balancing_debit: bool,
+    /// Transfer at most what keeps the credited account's credits within its debits.
+    #[arg(long)]
+    balancing_credit: bool,
+    /// Close the debited account; undone by voiding the transfer.
+    #[arg(long, requires = "pending")]
+    closing_debit: bool,
+    /// Close the credited account; undone by voiding the transfer.
+    #[arg(long, requires = "pending")]
+    closing_credit: bool,
+    #[command(flatten)]
+    user_data: UserData,
+    #[command(flatten)]
+    text: TextArgs,
+}
+
+impl CreateArgs {
+    fn flags(&self) -> TransferFlags {
+        text::chosen([
+            (self.pending, TransferFlags::PENDING),
+            (self.balancing_debit, TransferFlags::BALANCING_DEBIT),
+            (self.balancing_credit, TransferFlags::BALANCING_CREDIT),
+            (self.closing_debit, TransferFlags::CLOSING_DEBIT),
+            (self.closing_credit, TransferFlags::CLOSING_CREDIT),
+        ])
+    }
+}
+
+#[derive(Debug, Args)]
+pub struct PostArgs {
+    #[command(flatten)]
+    ids: ResolveArgs,
+    /// The amount to post; the rest is released. Default: all.
+    #[arg(long, value_parser = text::number)]
+    amount: Option<u128>,
+}
+
+#[derive(Debug, Args)]
+pub struct ResolveArgs {
+    /// The pending transfer's id.
+    #[arg(value_parser = transfer_id)]
+    pending: TransferId,
+    /// The id of this transfer. Default: a new one.
+    #[arg(long, value_parser = transfer_id)]
+    id: Option<TransferId>,
+    #[command(flatten)]
+    text: TextArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct RefundArgs {
+    /// The transfer to refund. Of a pending transfer, name its post.
+    #[arg(value_parser = transfer_id)]
+    original: TransferId,
+    /// The amount to return.
+    #[arg(long, value_parser = text::number, required_unless_present = "all")]
+    amount: Option<u128>,
+    /// Return all that isn't refunded yet.
+    #[arg(long, conflicts_with = "amount")]
+    all: bool,
+    /// The refund's id, which makes repetition safe. Default: a new, time-ordered one.
+    #[arg(long, value_parser = transfer_id)]
+    id: Option<TransferId>,
+    /// The kind of transfer, as your application numbers them. Default: the original's.
+    #[arg(long, default_value_t = 0, hide_default_value = true)]
+    code: u16,
+    #[command(flatten)]
+    text: TextArgs,
+}
+
+#[derive(Serialize)]
+struct CreateView {
+    id: String,
+    status: &'static str,
+    timestamp: String,
+    /// Transferred, reserved or, by a void, released. Null: nothing was recorded, or it can't be read.
+    amount: Option<String>,
+    /// Only for a repeated control transfer that a later one has undone.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    superseded: bool,
+    /// What is left to refund. Only for a refund of all whose id is that of an earlier, partial refund.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refundable: Option<String>,
+}
+
+#[derive(Serialize)]
+struct ShowView<'a> {
+    #[serde(flatten)]
+    transfer: &'a TransferView,
+    /// Only for a pending transfer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pending: Option<PendingView>,
+    /// Both only for a transfer that can be refunded, or a hold whose post can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refunded: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    refunds: Option<Vec<TransferView>>,
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            Command::Create(args) => {
+                let client = global.client()?;
+                let transfer = Transfer {
+                    id: args.id.unwrap_or_else(|| TransferId(client.next_id())),
+                    debit_account_id: args.from,
+                    credit_account_id: args.to,
+                    amount: Amount(args.amount),
+                    user_data_128: args.user_data.user_data_128,
+                    user_data_64: args.user_data.user_data_64,
+                    user_data_32: args.user_data.user_data_32,
+                    timeout: args.expires_after,
+                    ledger: args.ledger,
+                    code: args.code,
+                    flags: args.flags(),
+                    text: args.text.checked()?,
+                    ..Transfer::default()
+                };
+                create(&client, transfer, global).await
+            }
+            Command::Post(args) => {
+                let client = global.client()?;
+                let amount = args.amount.map_or(Amount::MAX, Amount);
+                let flags = TransferFlags::POST_PENDING_TRANSFER;
+                create(&client, resolving(&client, args.ids, amount, flags)?, global).await
+            }
+            Command::Void(args) => {
+                let client = global.client()?;
+                let flags = TransferFlags::VOID_PENDING_TRANSFER;
+                create(&client, resolving(&client, args, Amount::ZERO, flags)?, global).await
+            }
+            Command::Refund(args) => {
+                let client = global.client()?;
+                let amount = if args.all { Amount::MAX } else { Amount(args.amount.expect("required without --all")) };
+                let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
+                let refund = Transfer::refund(id, args.original, amount);
+                create(&client, Transfer { code: args.code, text: args.text.checked()?, ..refund }, global).await
+            }
+            Command::Show { ids, consistency } => show(&ids, &consistency.client(global)?, global).await,
+            Command::List(args) => {
+                let client = args.consistency.client(global)?;
+                let transfers = args.window.collect(client.transfer_pages(args.filter())).await?;
+                transfers.show(global.output, transfers_text)?;
+                // A post or void doesn't inherit its hold's reference, so the list may lack it.
+                let has_hold = transfers.items.iter().any(|transfer| transfer.flags.contains(TransferFlags::PENDING));
+                if has_hold && global.output == output::Output::Table {
+                    output::note(
+                        "a hold keeps the flag pending; to see whether it is still open: jangbu transfer show ID",
+                    );
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Fields that are zero are taken from the pending transfer.
+fn resolving(client: &Client, args: ResolveArgs, amount: Amount, flags: TransferFlags) -> Result<Transfer, Failure> {
+    let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
+    Ok(Transfer { id, pending_id: args.pending, amount, flags, text: args.text.checked()?, ..Transfer::default() })
+}
+
+async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<(), Failure> {
+    let mut found: Vec<TransferDetails> = Vec::new();
+    for id in ids {
+        found.extend(client.get_transfer(*id).await.map_err(connection::failure)?.value);
+    }
+    let transfers: Vec<TransferView> = found.iter().map(|details| TransferView::from(&details.transfer)).collect();
+    let mut payments = Vec::new();
+    for details in &found {
+        payments.push(payment_of(client, details).await?);
+    }
+    let views = transfers.iter().zip(&found).zip(&payments).map(|((transfer, details), payment)| ShowView {
+        transfer,
+        pending: details.outcome.as_ref().map(|outcome| PendingView::new(&details.transfer, outcome)),
+        refunded: payment.as_ref().map(|payment| payment.refunded.to_string()),
+        refunds: payment.as_ref().map(|payment| payment.refunds.iter().map(TransferView::from).collect()),
+    });
+    output::show(global.output, &views.collect::<Vec<_>>(), |_| {
+        let outcomes = found.iter().filter_map(outcome_text);
+        // A hold and its post have the same refunds.
+        let mut shown = BTreeSet::new();
+        let refunded = payments.iter().flatten().filter(|payment| !payment.refunds.is_empty());
+        let refunds = refunded.filter(|payment| shown.insert(payment.transfer.id)).map(refunds_text);
+        std::iter::once(transfers_text(&transfers)).chain(outcomes).chain(refunds).collect::<Vec<_>>().join("\n\n")
+    })?;
+    match ids.iter().find(|id| !found.iter().any(|details| details.transfer.id == **id)) {
+        Some(id) => Err(Failure::general(format!("there is no transfer {id}"))),
+        None => Ok(()),
+    }
+}
+
+/// Returns what refunds name: the transfer itself, or the post of a hold. `None`: it can't be refunded.
+async fn payment_of(client: &Client, details: &TransferDetails) -> Result<Option<TransferDetails>, Failure> {
+    match details.outcome.as_ref().and_then(|outcome| outcome.by.as_ref()) {
+        Some(post) if post.is_refundable() => {
+            Ok(client.get_transfer(post.id).await.map_err(connection::failure)?.value)
+        }
+        _ => Ok(details.transfer.is_refundable().then(|| details.clone())),
+    }
+}
+
+/// `None` unless the transfer is a pending one.
+fn outcome_text(details: &TransferDetails) -> Option<String> {
+    let PendingOutcome { state, by } = details.outcome.as_ref()?;
+    let by = by.as_ref().map_or_else(String::new, |by| format!(" by\n{}", transfers_text(&[TransferView::from(by)])));
+    Some(format!("hold {}: {}{by}", details.transfer.id, pending_state_name(*state)))
+}
+
+fn refunds_text(details: &TransferDetails) -> String {
+    let TransferDetails { transfer, refunded, refunds, .. } = details;
+    let listed: u128 = refunds.iter().map(|refund| refund.amount.0).sum();
+    let which = if listed < refunded.0 { format!("; the newest {} refunds", refunds.len()) } else { String::new() };
+    let table = transfers_text(&refunds.iter().map(TransferView::from).collect::<Vec<_>>());
+    format!("transfer {}: {refunded} of {} refunded{which}\n{table}", transfer.id, transfer.amount)
+}
+
+/// Creates a transfer and reports its result.
+pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<(), Failure> {
+    let again = format!("repeat the command with --id {}: it takes effect only once", transfer.id);
+    interruption::advise(&again);
+    let call = async {
+        let sent = Transfer { ledger: ledger_of(client, &transfer).await?, ..transfer.clone() };
+        client.create_transfers(&[sent]).await.map_err(connection::failure)
+    };
+    let created = interruption::track(format!("transfer {}", transfer.id), call).await;
+    let created = created.map_err(|failure| match failure.kind {
+        Kind::OutcomeUnknown => failure.advise(&again),
+        _ => failure,
+    })?;
+    let result = created.results.first().ok_or_else(|| Failure::general("the reply holds no result"))?;
+    let is_recorded = matches!(result.status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
+    let recorded = if is_recorded { as_recorded(client, &transfer).await } else { Vec::new() };
+    let repeats = |flags| result.status == CreateTransferStatus::Exists && transfer.flags.intersects(flags);
+    let (repeats_control, repeats_refund) = (repeats(TransferFlags::CONTROL), repeats(TransferFlags::REFUND));
+    let superseded = repeats_control && warn_if_superseded(client, &transfer).await;
+    let refundable = if repeats_refund && transfer.amount == Amount::MAX {
+        warn_if_refundable(client, &transfer).await
+    } else {
+        None
+    };
+    let view = CreateView {
+        id: transfer.id.to_string(),
+        status: result.status.name(),
+        timestamp: result.timestamp.to_string(),
+        amount: recorded.first().map(|transfer| transfer.amount.to_string()),
+        superseded,
+        refundable: refundable.map(|amount| amount.to_string()),
+    };
+    output::show(global.output, &view, |view| format!("{}  {}{}", view.id, view.status, effect(&recorded))).map_err(
+        |failure| {
+            let message = format!("the result of transfer {}, {}, can't be written: {failure}", view.id, view.status);
+            Failure::new(Kind::OutcomeUnknown, message).advise(again)
+        },
+    )?;
+    if is_recorded {
+        return Ok(());
+    }
+    Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", view.status))
+        .advise(advice(result.status)))
+}
+
+/// Warns if a later control transfer has undone a repeated one, and returns whether it has.
+async fn warn_if_superseded(client: &Client, control: &Transfer) -> bool {
+    let id = control.debit_account_id;
+    let found = match client.lookup_accounts(&[id]).await {
+        Ok(found) => found.value,
+        Err(error) => {
+            output::note(format!("the account can't be read ({error}); see jangbu account show {id}"));
+            return false;
+        }
+    };
+    let Some(account) = found.first() else { return false };
+    let is_frozen = account.flags.contains(AccountFlags::FROZEN);
+    let state = match control.limit() {
+        Some(limit) if limit != account.limit => format!("has the limit {}", account.limit),
+        None if is_frozen && control.flags.contains(TransferFlags::UNFREEZING) => "is frozen".to_owned(),
+        None if !is_frozen && control.flags.contains(TransferFlags::FREEZING) => "is not frozen".to_owned(),
+        _ => return false,
+    };
+    output::note(format!("warning: account {id} {state} now, by a later transfer; to change it again, use a new --id"));
+    true
+}
+
+/// Warns if a repeated refund has left a part of its original, and returns that part.
+async fn warn_if_refundable(client: &Client, refund: &Transfer) -> Option<Amount> {
+    let id = refund.original_id()?;
+    let original = match client.get_transfer(id).await {
+        Ok(found) => found.value?,
+        Err(error) => {
+            output::note(format!("the original can't be read ({error}); see jangbu transfer show {id}"));
+            return None;
+        }
+    };
+    let rest = original.transfer.amount.saturating_sub(original.refunded);
+    if rest == Amount::ZERO {
+        return None;
+    }
+    output::note(format!("warning: {rest} of transfer {id} is still refundable; to refund it, use a new --id"));
+    Some(rest)
+}
+
+/// A post, void or refund could inherit its ledger, but a credential for some ledgers must state it.
+async fn ledger_of(client: &Client, transfer: &Transfer) -> Result<u32, Failure> {
+    if !transfer.flags.intersects(TransferFlags::INHERITING) {
+        return Ok(transfer.ledger);
+    }
+    let named = client.lookup_transfers(&[transfer.named_id()]).await.map_err(connection::failure)?.value;
+    Ok(named.first().map_or(0, |named| named.ledger))
+}
+
+fn advice(status: CreateTransferStatus) -> &'static str {
+    use CreateTransferStatus as Status;
+    match status {
+        Status::ExistsWithDifferentText => DIFFERENT_TEXT,
+        Status::AmountMustBeZero => "a control transfer moves no money: send the amount in a transfer of its own",
+        Status::AccountNotFreezable => {
+            "a freeze stops debits, and an account with --credits-must-not-exceed-debits spends by credits: close it instead"
+        }
+        Status::AccountHasNoLimit => {
+            "only an account with --debits-must-not-exceed-credits or --credits-must-not-exceed-debits has a limit"
+        }
+        Status::OriginalNotFound => "find the original with jangbu transfer list --reference; then use a new --id",
+        Status::OriginalDiffers => "a refund has its original's ledger, and its accounts swapped",
+        Status::OriginalNotRefundable => {
+            "name a single-phase transfer or a post; release an open pending transfer with jangbu transfer void"
+        }
+        Status::ExceedsRefundableAmount => "see what is refunded already: jangbu transfer show ORIGINAL",
+        Status::DebitAccountFrozen => {
+            "see which transfer froze it: jangbu account show ACCOUNT; after jangbu account unfreeze, use a new --id"
+        }
+        Status::DebitAccountNotFrozen => "see its freezes: jangbu account history ACCOUNT --debits --control",
+        Status::ExceedsCredits | Status::ExceedsDebits => {
+            "see the limit and what is available: jangbu account show ACCOUNT; to try again, use a new --id"
+        }
+        _ => SEE_REFERENCE,
+    }
+}
+
+/// The transfer as it was recorded, and the one that it resolves or refunds, if any. In a void, a post or refund of all
+/// and a balancing transfer the ledger finds the amount. Empty if it can't be read: the transfer is done nevertheless.
+async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
+    match client.lookup_transfers(&[transfer.id, transfer.named_id()]).await {
+        Ok(found) => found.value,
+        Err(error) => {
+            output::note(format!("the amount can't be read ({error}); see jangbu transfer show {}", transfer.id));
+            Vec::new()
+        }
+    }
+}
+
+/// What became of the amount, from what [`as_recorded`] returns.
+fn effect(recorded: &[Transfer]) -> String {
+    match recorded {
+        [post, pending] if post.flags.contains(TransferFlags::POST_PENDING_TRANSFER) => {
+            format!("  {} posted, {} released", post.amount, pending.amount.saturating_sub(post.amount))
+        }
+        [refund, _] if refund.flags.contains(TransferFlags::REFUND) => format!("  {} refunded", refund.amount),
+        [control] if control.flags.intersects(TransferFlags::CONTROL) => {
+            let account = control.debit_account_id;
+            match control.limit() {
+                Some(limit) => format!("  set the limit of account {account} to {limit}"),
+                None if control.flags.contains(TransferFlags::FREEZING) => format!("  froze account {account}"),
+                None => format!("  unfroze account {account}"),
+            }
+        }
+        [void, _] => format!("  {} released", void.amount),
+        [transfer] if transfer.flags.contains(TransferFlags::PENDING) => format!("  {} reserved", transfer.amount),
+        [transfer] => format!("  {} transferred", transfer.amount),
+        _ => String::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_reports_the_effect_on_the_amount() {
+        let of = |amount, flags| Transfer { amount: Amount(amount), flags, ..Transfer::default() };
+        let (pending, post) = (|| of(50, TransferFlags::PENDING), TransferFlags::POST_PENDING_TRANSFER);
+        assert_eq!(effect(&[of(50, TransferFlags::NONE)]), "  50 transferred");
+        assert_eq!(effect(&[pending()]), "  50 reserved");
+        assert_eq!(effect(&[of(0, post), pending()]), "  0 posted, 50 released");
+        assert_eq!(effect(&[of(50, post), pending()]), "  50 posted, 0 released");
+        assert_eq!(effect(&[of(50, TransferFlags::VOID_PENDING_TRANSFER), pending()]), "  50 released");
+        assert_eq!(effect(&[]), "", "it was refused, or can't be read");
+    }
+}

@@ -1,0 +1,142 @@
+//! `jangbu console`: web pages that show the cluster and its books. They change nothing.
+//!
+//! ```text
+//!     routes     a browser's request, checked ──► a page, or JSON
+//!     problem    the error that a browser gets
+//!     viewers    whose credentials a browser uses, and the connections that they open
+//!     cluster    how is it: samples as of `jangbu top`, and what is wrong
+//!     ledger     accounts, statements, transfers, change events
+//!     names      currencies and names, from a file
+//!     assets     the pages themselves (web/), compressed
+//! ```
+//!
+//! Invariants
+//! * No request of a browser changes anything in the cluster.
+//! * A browser sees what the credentials allow with which it was let in, and nothing that others have read.
+//!
+//! Not here: connections, their limits and TLS (`transport`), words in Korean and English (`web/ko.js`, `web/en.js`).
+
+pub mod assets;
+pub mod cluster;
+pub mod ledger;
+pub mod lists;
+pub mod names;
+mod problem;
+pub mod routes;
+pub mod viewers;
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use clap::Args;
+use jangbu_shared::{
+    credentials::{self, SharedTransport},
+    failure::{During as _, Failure, Kind},
+    interruption, output,
+};
+use jangbu_transport::{
+    CertificateFiles, ClientAuth, Http2Settings, TlsCredentials, TlsFiles, TlsTransport, is_loopback, serve_http,
+};
+use serde::Serialize;
+
+use self::{names::Names, routes::Console, viewers::Viewers};
+use crate::common::connection::Global;
+
+/// How long requests in progress have after a signal.
+const GRACE: Duration = Duration::from_secs(1);
+
+/// Of browsers; a new one replaces an old one. The rest of a process's usual 1,024 file descriptors is for connections to nodes.
+const CONNECTIONS_MAX: usize = 200;
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  # for you, at http://127.0.0.1:7480
+  jangbu console
+  # with currencies, and names instead of numbers
+  jangbu console --names names.toml
+  # for a team: each browser asks for a token, which decides what it shows
+  jangbu console --listen 10.0.0.9:443 --listen-cert console.crt --listen-key console.key
+
+Without --listen, the pages show what your own credentials allow, to everyone who is logged in on this machine.
+See docs/operating/console.md.")]
+pub struct Arguments {
+    /// The port on 127.0.0.1; 0: any free one.
+    #[arg(long, value_name = "PORT", default_value_t = 7480, conflicts_with = "listen")]
+    pub port: u16,
+    /// Accept remote browsers at this address (host:port). Each browser asks for a token.
+    #[arg(long, value_name = "ADDRESS")]
+    pub listen: Option<String>,
+    /// The certificate that browsers see (PEM). Needed beyond this machine.
+    #[arg(long, value_name = "FILE", requires = "listen", requires = "listen_key")]
+    pub listen_cert: Option<PathBuf>,
+    /// Its private key (PEM).
+    #[arg(long, value_name = "FILE", requires = "listen_cert")]
+    pub listen_key: Option<PathBuf>,
+    /// Currencies of ledgers, names of codes and accounts (TOML; see docs/operating/console.md).
+    #[arg(long, value_name = "FILE", env = "JANGBU_NAMES")]
+    pub names: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct Serving {
+    url: String,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let names = self.names.as_deref().map(Names::read).transpose()?.unwrap_or_default();
+        let (address, viewers) = match &self.listen {
+            None => (format!("127.0.0.1:{}", self.port), Viewers::with_own_credentials(global)?),
+            Some(address) => (address.clone(), Viewers::with_tokens(global)?),
+        };
+        let transport = self.transport(global)?;
+        let listener = transport.listen(address.clone()).await.during(|| format!("listening on {address}"))?;
+        let scheme = if self.listen_cert.is_some() { "https" } else { "http" };
+        let serving = Serving { url: format!("{scheme}://{}/", listener.address) };
+        output::show(global.output, &serving, |serving| format!("{}\nCtrl-C ends it", serving.url))?;
+        let mut shutdown = interruption::graceful_shutdown("");
+        let console = Arc::new(Console::new(viewers, names));
+        let settings = Http2Settings {
+            anonymous_connections_max: Some(CONNECTIONS_MAX),
+            // With room for those that are being closed.
+            connections_max: CONNECTIONS_MAX + 50,
+            ..Http2Settings::default()
+        };
+        serve_http(console, listener, &settings, shutdown.requested(), GRACE).await;
+        Ok(())
+    }
+
+    /// Plain text on this machine, where a proxy may add TLS. Elsewhere tokens would be readable on the way.
+    fn transport(&self, global: &Global) -> Result<SharedTransport, Failure> {
+        let (Some(certificate), Some(key)) = (self.listen_cert.clone(), self.listen_key.clone()) else {
+            return match &self.listen {
+                Some(address) if !is_loopback(address) => Err(Failure::usage(format!(
+                    "--listen {address} needs --listen-cert and --listen-key"
+                ))
+                .advise(
+                    "browsers send tokens, which others could read; or listen on 127.0.0.1, behind a proxy with TLS",
+                )),
+                _ => Ok(credentials::plain_text()),
+            };
+        };
+        let authority = global.credentials()?.ca.ok_or_else(viewers::no_authority)?;
+        let files = TlsFiles { authority, own: Some(CertificateFiles { certificate, key }) };
+        let credentials = TlsCredentials::open(files, ClientAuth::Optional, None)
+            .map_err(|error| Failure::new(Kind::Usage, error.to_string()))?;
+        Ok(Arc::new(TlsTransport::to_hosts(credentials::plain_text(), credentials).accepting_http1()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_addresses_need_no_certificate() {
+        for address in ["127.0.0.1:80", "[::1]:7480", "localhost:0"] {
+            assert!(is_loopback(address), "{address}");
+        }
+        for address in ["0.0.0.0:80", "[::]:80", "10.0.0.9:443", "console.example.org:443", "localhost.evil.org:1"] {
+            assert!(!is_loopback(address), "{address}");
+        }
+    }
+}

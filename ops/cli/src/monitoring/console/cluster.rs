@@ -1,0 +1,360 @@
+//! The status screen: the cluster's state now and in the last ten minutes, and its problems, each with its runbook page.
+//!
+//! Invariants
+//! * The nodes are asked when a browser asks, and not more often than every two seconds for one credential.
+//! * What isn't known is absent, never 0.
+//!
+//! Not here: rates and percentiles (`top/view.rs`), the sentences about a problem (`web/en.js`, `web/ko.js`).
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use jangbu_shared::{clock::now_ns, failure::Failure};
+use serde::Serialize;
+
+use crate::{
+    common::{connection::Global, nodes::Node},
+    monitoring::top::{
+        sample::{Metrics, Sample},
+        view::{Replicas, View},
+    },
+};
+
+const INTERVAL_MIN: Duration = Duration::from_secs(2);
+const HISTORY: Duration = Duration::from_secs(600);
+
+/// A node that is gone without a word must not keep the page waiting.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+/// Each kind of problem, and the runbook's page about it.
+pub const PAGES: &[(&str, &str)] = &[
+    ("no_answer", "JangbuNodeDown"),
+    ("no_leader", "JangbuNoLeader"),
+    ("payments_stalled", "JangbuPaymentsStalled"),
+    ("replicas_differ", "JangbuReplicasDiffer"),
+    ("turned_away", "JangbuSheddingPayments"),
+    ("node_down", "JangbuNodeDown"),
+    ("margin_zero", "JangbuQuorumMarginZero"),
+    ("not_ready", "JangbuNodeNotReady"),
+    ("near_capacity", "JangbuNearCapacity"),
+    ("disk_hangs", "JangbuDiskHangs"),
+    ("clock_wrong", "JangbuClockWrong"),
+    ("disk_filling", "JangbuDiskFilling"),
+    ("log_time_ahead", "JangbuLogTimeAhead"),
+    ("certificate_ends", "JangbuCertificateExpires"),
+    ("backup_old", "JangbuBackupOld"),
+    ("backup_never", "JangbuBackupOld"),
+];
+
+/// These stop or refuse payments; the others can wait for the morning.
+const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "replicas_differ", "turned_away"];
+
+// As in the alerts (ops/deploy/prometheus/alerts.yaml).
+const BACKUP_AGE_S_MAX: f64 = 26.0 * 3_600.0;
+const CERTIFICATE_S_MIN: f64 = 7.0 * 86_400.0;
+const DISK_FREE_SHARE_MIN: f64 = 0.15;
+const LOAD_MAX: f64 = 0.8;
+const LOG_TIME_AHEAD_MS_MAX: u64 = 2_000;
+
+/// The samples of one credential.
+#[derive(Default)]
+pub struct Watch {
+    last: Option<Sample>,
+    status: Option<Status>,
+    points: VecDeque<(Instant, Point)>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Point {
+    /// Milliseconds since 1970.
+    at_ms: u64,
+    paid_per_second: f64,
+    refused_per_second: Option<f64>,
+    turned_away_per_second: Option<f64>,
+    p99_seconds: Option<f64>,
+}
+
+#[derive(Serialize)]
+pub struct Status {
+    at_ms: u64,
+    /// Whether rates are known, which takes two samples.
+    has_rates: bool,
+    #[serde(flatten)]
+    view: View,
+    /// Nodes through which payments get.
+    nodes_paying: usize,
+    accounts_count: u64,
+    /// Transfers and expiries since the ledger began.
+    events_count: u64,
+    holds_open_count: u64,
+    /// Seconds since 1970; 0: never. Absent: no node's metrics can be read.
+    backup_at: Option<f64>,
+    wrong: Vec<Problem>,
+}
+
+#[derive(Debug, PartialEq, Serialize)]
+pub struct Problem {
+    kind: &'static str,
+    page: &'static str,
+    critical: bool,
+    /// Which node, by number or address; empty: the cluster.
+    node: String,
+    /// A reason in the node's own words, or a number.
+    detail: String,
+}
+
+impl Problem {
+    fn new(kind: &'static str, node: impl ToString, detail: impl ToString) -> Problem {
+        let (_, page) = PAGES.iter().find(|(known, _)| *known == kind).expect("every kind has a page");
+        let critical = CRITICAL.contains(&kind);
+        Problem { kind, page, critical, node: node.to_string(), detail: detail.to_string() }
+    }
+}
+
+#[derive(Serialize)]
+pub struct Overview<'a> {
+    #[serde(flatten)]
+    status: &'a Status,
+    points: Vec<&'a Point>,
+}
+
+impl Watch {
+    /// Asks all nodes, unless that was done just now.
+    pub async fn look(&mut self, global: &Global) -> Result<Overview<'_>, Failure> {
+        if self.last.as_ref().is_none_or(|last| last.at.elapsed() >= INTERVAL_MIN) {
+            let now = Sample::take(&Global { timeout: ANSWER_MAX, ..global.clone() }).await?;
+            // After a pause, rates since then would be those of another time.
+            let last = self.last.take().filter(|last| now.at - last.at < HISTORY);
+            let status = Status::between(last.as_ref().unwrap_or(&now), &now);
+            if status.has_rates && status.view.quorum_margin.is_some() {
+                self.points.push_back((now.at, Point::from(&status)));
+            }
+            while self.points.front().is_some_and(|(at, _)| now.at - *at > HISTORY) {
+                self.points.pop_front();
+            }
+            (self.last, self.status) = (Some(now), Some(status));
+        }
+        let status = self.status.as_ref().expect("there is a sample");
+        Ok(Overview { status, points: self.points.iter().map(|(_, point)| point).collect() })
+    }
+}
+
+impl From<&Status> for Point {
+    fn from(status: &Status) -> Point {
+        Point {
+            at_ms: status.at_ms,
+            paid_per_second: status.view.events_per_second,
+            refused_per_second: status.view.refused_per_second,
+            turned_away_per_second: status.view.shed_per_second,
+            p99_seconds: status.view.payment_p99_seconds,
+        }
+    }
+}
+
+impl Status {
+    fn between(before: &Sample, now: &Sample) -> Status {
+        let view = View::between(before, now);
+        let statuses = || now.nodes.iter().filter_map(|(node, _)| node.status.as_ref());
+        let at_ns = now_ns();
+        Status {
+            at_ms: at_ns / 1_000_000,
+            has_rates: now.at > before.at,
+            nodes_paying: statuses().filter(|status| status.pays()).count(),
+            accounts_count: statuses().map(|status| status.accounts_count).max().unwrap_or(0),
+            events_count: statuses().map(|status| status.events_count).max().unwrap_or(0),
+            holds_open_count: statuses()
+                .max_by_key(|status| status.applied_index)
+                .map_or(0, |status| status.pendings_open_count),
+            backup_at: newest_backup(&now.nodes),
+            wrong: problems(&view, &now.nodes, at_ns as f64 / 1e9),
+            view,
+        }
+    }
+}
+
+/// When the newest backup was complete, seconds since 1970; 0: never. `None`: no node's metrics can be read.
+fn newest_backup(nodes: &[(Node, Option<Metrics>)]) -> Option<f64> {
+    let metrics = nodes.iter().filter_map(|(_, metrics)| metrics.as_ref());
+    metrics.filter_map(|metrics| metrics.value("jangbu_backup_newest_timestamp_seconds")).reduce(f64::max)
+}
+
+/// The age of the oldest change that isn't archived. A node that isn't ready may have missed the backup's newest report.
+fn backup_lag_s(nodes: &[(Node, Option<Metrics>)]) -> f64 {
+    let ready = nodes.iter().filter(|(node, _)| node.status.as_ref().is_some_and(|status| status.ready));
+    let metrics = ready.filter_map(|(_, metrics)| metrics.as_ref());
+    metrics.filter_map(|metrics| metrics.value("jangbu_backup_lag_seconds")).fold(0.0, f64::max)
+}
+
+/// What is wrong, in the order of [`PAGES`].
+fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<Problem> {
+    if view.quorum_margin.is_none() {
+        let errors: Vec<&str> = nodes.iter().filter_map(|(node, _)| node.error.as_deref()).collect();
+        return vec![Problem::new("no_answer", "", errors.join("; "))];
+    }
+    let mut wrong = Vec::new();
+    if view.leader_id.is_none() {
+        wrong.push(Problem::new("no_leader", "", ""));
+    }
+    let ready = || nodes.iter().filter_map(|(node, _)| node.status.as_ref()).filter(|status| status.ready);
+    if let Some(stalled) = ready().find(|status| !status.pays()).filter(|_| ready().all(|status| !status.pays())) {
+        wrong.push(Problem::new("payments_stalled", "", &stalled.payments_fail_because));
+    }
+    if view.replicas == Replicas::Differ {
+        wrong.push(Problem::new("replicas_differ", "", ""));
+    }
+    if let Some(rate) = view.shed_per_second.filter(|rate| *rate > 0.0) {
+        wrong.push(Problem::new("turned_away", "", rate.ceil()));
+    }
+    if view.leader_id.is_some() && view.quorum_margin == Some(0) && view.voters > 1 {
+        wrong.push(Problem::new("margin_zero", "", ""));
+    }
+    let loads = view.nodes.iter().filter_map(|row| row.node_id.zip(row.load)).filter(|(_, load)| *load > LOAD_MAX);
+    if let Some((id, load)) = loads.max_by(|one, other| one.1.total_cmp(&other.1)) {
+        wrong.push(Problem::new("near_capacity", id, (load.min(1.0) * 100.0).round()));
+    }
+    for (node, metrics) in nodes {
+        match &node.status {
+            None => wrong.push(Problem::new("node_down", node.name(), node.error.as_deref().unwrap_or_default())),
+            Some(status) => {
+                let id = status.node_id;
+                if !status.ready && view.leader_id.is_some() {
+                    wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
+                }
+                // The others are of certificates, which the metrics show.
+                let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
+                wrong.extend(of_disk.map(|warning| Problem::new("disk_hangs", id, warning)));
+                if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
+                    wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));
+                }
+                wrong.extend(metrics.iter().flat_map(|metrics| measured_problems(id, metrics, now_s)));
+            }
+        }
+    }
+    let lag_s = backup_lag_s(nodes);
+    if newest_backup(nodes) == Some(0.0) {
+        wrong.push(Problem::new("backup_never", "", ""));
+    } else if lag_s > BACKUP_AGE_S_MAX {
+        wrong.push(Problem::new("backup_old", "", (lag_s / 3_600.0).floor()));
+    }
+    wrong.sort_by_key(|problem| PAGES.iter().position(|(kind, _)| *kind == problem.kind));
+    wrong
+}
+
+/// What only a node's metrics tell.
+fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
+    let value = |name: &str| metrics.value(name);
+    let mut wrong = Vec::new();
+    if value("jangbu_clock_wrong") == Some(1.0) {
+        wrong.push(Problem::new("clock_wrong", id, ""));
+    }
+    let reserved = value("jangbu_disk_reserved_bytes").unwrap_or(0.0);
+    let unreserved = value("jangbu_disk_free_bytes").map(|free| (free - reserved).max(0.0));
+    let free = unreserved.zip(value("jangbu_disk_size_bytes")).filter(|(_, size)| *size > 0.0);
+    if let Some(share) = free.map(|(free, size)| free / size).filter(|share| *share < DISK_FREE_SHARE_MIN) {
+        wrong.push(Problem::new("disk_filling", id, (share * 100.0).floor()));
+    }
+    let expires_at = metrics.least("jangbu_certificate_expiry_timestamp_seconds", |at| at > 0.0);
+    if let Some(left) = expires_at.map(|at| at - now_s).filter(|left| *left < CERTIFICATE_S_MIN) {
+        wrong.push(Problem::new("certificate_ends", id, (left / 86_400.0).floor().max(0.0)));
+    }
+    wrong
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::nodes::tests::{gone, node};
+
+    const NOW_S: f64 = 1e9;
+
+    fn kinds(nodes: Vec<(Node, Option<Metrics>)>) -> Vec<(&'static str, String)> {
+        let sample = Sample { at: Instant::now(), nodes };
+        let view = View::between(&sample, &sample);
+        problems(&view, &sample.nodes, NOW_S).into_iter().map(|problem| (problem.kind, problem.node)).collect()
+    }
+
+    fn metrics(lines: &str) -> Option<Metrics> {
+        Some(Metrics::parse(lines))
+    }
+
+    fn three(change: impl FnOnce(&mut Vec<(Node, Option<Metrics>)>)) -> Vec<(&'static str, String)> {
+        let roles = [(1, "Follower"), (2, "Leader"), (3, "Follower")];
+        let mut nodes = Vec::from(roles.map(|(id, role)| (node(id, role, 7), None)));
+        change(&mut nodes);
+        kinds(nodes)
+    }
+
+    #[test]
+    fn a_healthy_cluster_has_no_problem() {
+        assert!(three(|_| {}).is_empty());
+    }
+
+    #[test]
+    fn one_lost_node_is_named_with_its_consequence() {
+        let found = three(|nodes| nodes[2].0 = gone("c:7400"));
+        assert_eq!(found, [("node_down", "c:7400".into()), ("margin_zero", String::new())]);
+    }
+
+    #[test]
+    fn a_lost_quorum_is_listed_first() {
+        let found = three(|nodes| {
+            (nodes[0].0, nodes[2].0) = (gone("a:7400"), gone("c:7400"));
+            let leader = nodes[1].0.status.as_mut().unwrap();
+            (leader.ready, leader.staleness_ns) = (false, "9000000000".into());
+        });
+        assert_eq!(found[0].0, "no_leader", "{found:?}");
+        assert_eq!(kinds(vec![(gone("a"), None), (gone("b"), None)]), [("no_answer", String::new())]);
+    }
+
+    #[test]
+    fn entries_that_do_not_commit_are_critical() {
+        let found = three(|nodes| {
+            for (node, _) in nodes {
+                node.status.as_mut().unwrap().payments_fail_because = "commits have stalled for 3 s".into();
+            }
+        });
+        assert_eq!(found, [("payments_stalled", String::new())]);
+        assert!(Problem::new("payments_stalled", "", "").critical);
+    }
+
+    #[test]
+    fn the_busiest_node_is_named_when_it_is_near_its_capacity() {
+        let began = Instant::now();
+        let sample = |seconds, busy: [u32; 3]| {
+            let nodes =
+                [(1, "Follower"), (2, "Leader"), (3, "Follower")].into_iter().zip(busy).map(|((id, role), busy)| {
+                    (node(id, role, 7), metrics(&format!("jangbu_busy_seconds_total{{threads=\"clients\"}} {busy}")))
+                });
+            Sample { at: began + Duration::from_secs(seconds), nodes: nodes.collect() }
+        };
+        let wrong = |busy| Status::between(&sample(0, [0; 3]), &sample(100, busy)).wrong;
+        assert_eq!(wrong([10, 79, 10]), []);
+        assert_eq!(wrong([85, 93, 10]), [Problem::new("near_capacity", 2, 93)]);
+    }
+
+    #[test]
+    fn problems_are_derived_from_metrics() {
+        let found = three(|nodes| {
+            nodes[0].1 = metrics(
+                "jangbu_backup_newest_timestamp_seconds 0\n\
+                 jangbu_certificate_expiry_timestamp_seconds{shown_to=\"clients\"} 1000172800\n\
+                 jangbu_certificate_expiry_timestamp_seconds{shown_to=\"peers\"} 0\n\
+                 jangbu_disk_free_bytes 10\njangbu_disk_size_bytes 100\njangbu_clock_wrong 1\n",
+            );
+        });
+        let one = || "1".to_owned();
+        let expected = [
+            ("clock_wrong", one()),
+            ("disk_filling", one()),
+            ("certificate_ends", one()),
+            ("backup_never", String::new()),
+        ];
+        assert_eq!(found, expected);
+        let idle = three(|nodes| nodes[1].1 = metrics("jangbu_backup_newest_timestamp_seconds 999900000\n"));
+        assert!(idle.is_empty(), "{idle:?}");
+        let old = three(|nodes| nodes[1].1 = metrics("jangbu_backup_lag_seconds 100000\n"));
+        assert_eq!(old, [("backup_old", String::new())]);
+    }
+}

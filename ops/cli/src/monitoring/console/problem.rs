@@ -1,0 +1,59 @@
+//! The error that the console sends to a browser, with its HTTP status.
+
+use http::StatusCode;
+use jangbu_client::{ClientError, reason};
+use jangbu_shared::failure::{Failure, Kind};
+use serde::Serialize;
+
+use crate::common::connection;
+
+/// Why there is no response, for a person.
+#[derive(Debug, Serialize)]
+pub(super) struct Problem {
+    #[serde(skip)]
+    pub(super) status: StatusCode,
+    /// `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
+    kind: &'static str,
+    message: String,
+}
+
+impl Problem {
+    pub(super) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Problem {
+        Problem { status, kind, message: message.into() }
+    }
+
+    pub(super) fn malformed(message: impl Into<String>) -> Problem {
+        Problem::new(StatusCode::BAD_REQUEST, "error", message)
+    }
+
+    pub(super) fn absent() -> Problem {
+        Problem::new(StatusCode::NOT_FOUND, "absent", "there is none with this id, or you may not see its ledger")
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Problem {
+        let (status, kind) = match failure.kind {
+            Kind::Denied => (StatusCode::FORBIDDEN, "denied"),
+            Kind::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            Kind::Usage => (StatusCode::BAD_REQUEST, "error"),
+            _ => (StatusCode::BAD_GATEWAY, "error"),
+        };
+        Problem::new(status, kind, failure.message)
+    }
+}
+
+impl From<ClientError> for Problem {
+    fn from(error: ClientError) -> Problem {
+        const NO_LONGER_VALID: [&str; 3] = [reason::NO_IDENTITY, reason::IDENTITY_EXPIRED, reason::IDENTITY_REVOKED];
+        match &error {
+            ClientError::NotAllowed { reason, message } if NO_LONGER_VALID.contains(&reason.as_str()) => {
+                Problem::new(StatusCode::UNAUTHORIZED, "sign_in", message)
+            }
+            ClientError::HistoryChanged { .. } => {
+                Problem::new(StatusCode::CONFLICT, "history_changed", error.to_string())
+            }
+            _ => connection::failure(error).into(),
+        }
+    }
+}

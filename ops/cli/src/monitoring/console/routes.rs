@@ -1,0 +1,447 @@
+//! HTTP routes of the console: static pages for any client, data as far as its credentials allow.
+//!
+//! ```text
+//! /, /accounts/ID, /transfers/ID, …    the page, which reads its own address
+//! /assets/NAME                         scripts, styles, the runbook
+//! /api/…                               JSON: ids, amounts and timestamps are decimal strings
+//! ```
+//!
+//! Invariants
+//! * A page of another site can't read or ask anything here, also not under a name that it points at this machine.
+//! * Nothing is loaded from other hosts, and no cookie is set.
+//! * No request waits here for one of another ledger.
+
+use std::{
+    collections::{HashMap, HashSet},
+    str::FromStr,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use http::{
+    HeaderMap, HeaderValue, Method, Request, Response, StatusCode,
+    header::{
+        AUTHORIZATION, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HOST, ORIGIN,
+        REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
+    },
+};
+use jangbu_client::{Client, ClientError, reason};
+use jangbu_ledger::{AccountId, TIMESTAMP_MAX, TransferId};
+use jangbu_shared::failure::{Failure, Kind};
+use jangbu_transport::{Handler, RequestBody};
+use serde::Serialize;
+use tokio::task::JoinSet;
+
+use super::{
+    assets,
+    ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
+    lists,
+    names::{Names, may_read},
+    problem::Problem,
+    viewers::{Viewer, Viewers, lock},
+};
+use crate::{
+    common::{connection::Global, nodes},
+    monitoring::verify::replicas,
+};
+
+const OWN_ONLY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                        base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
+
+/// A recount reads the whole journal on every node.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A trial balance reads all accounts, and all change events since its day. For longer ones there is `jangbu balances`.
+const TRIAL_BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Console {
+    viewers: Viewers,
+    names: Names,
+    /// The ledgers (0: all) whose trial balance is being computed. Each has its accounts in memory.
+    summing: Mutex<HashSet<u32>>,
+}
+
+/// A ledger's entry in `Console::summing`. Dropping removes it, also when the browser cancels its request.
+struct Summing<'a> {
+    ledgers: &'a Mutex<HashSet<u32>>,
+    ledger: u32,
+}
+
+impl Drop for Summing<'_> {
+    fn drop(&mut self) {
+        lock(self.ledgers).remove(&self.ledger);
+    }
+}
+
+type Answer = Result<Response<Bytes>, Problem>;
+
+impl Handler for Console {
+    fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
+        let (head, _) = request.into_parts();
+        async move {
+            let path = head.uri.path();
+            let answer = match path.strip_prefix("/api/") {
+                Some(call) => match self.check_origin(&head) {
+                    Ok(()) => self.call(&head, call).await,
+                    Err(problem) => Err(problem),
+                },
+                None => page(&head.method, path),
+            };
+            let mut response = answer.unwrap_or_else(|problem| json(problem.status, &problem));
+            let headers = response.headers_mut();
+            headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(OWN_ONLY));
+            headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            headers.insert(REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            response
+        }
+        .boxed()
+    }
+}
+
+fn json(status: StatusCode, body: &impl Serialize) -> Response<Bytes> {
+    let mut response = Response::new(Bytes::from(serde_json::to_vec(body).expect("the value is serializable")));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    response
+}
+
+fn ok(body: &impl Serialize) -> Answer {
+    Ok(json(StatusCode::OK, body))
+}
+
+fn page(method: &Method, path: &str) -> Answer {
+    if *method != Method::GET && *method != Method::HEAD {
+        return Err(Problem::new(StatusCode::METHOD_NOT_ALLOWED, "error", "pages are only read"));
+    }
+    let name = path.strip_prefix("/assets/").unwrap_or("index.html");
+    let asset = assets::get(name).ok_or_else(|| Problem::new(StatusCode::NOT_FOUND, "absent", "no such file"))?;
+    let mut response = Response::new(asset.compressed.clone());
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(asset.content_type));
+    response.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+    Ok(response)
+}
+
+/// What this browser may see, and the names of things.
+#[derive(Serialize)]
+struct Session {
+    version: &'static str,
+    names: Names,
+    may: Permissions,
+}
+
+#[derive(Serialize)]
+struct Permissions {
+    /// Nodes, and whether the books balance.
+    see_cluster: bool,
+    see_ledger: bool,
+}
+
+impl Console {
+    pub fn new(viewers: Viewers, names: Names) -> Console {
+        Console { viewers, names, summing: Mutex::default() }
+    }
+
+    /// A browser says from which site a request comes, and by which name it has found this one.
+    fn check_origin(&self, head: &http::request::Parts) -> Result<(), Problem> {
+        let refused = |what: &str| Err(Problem::new(StatusCode::FORBIDDEN, "error", what));
+        let text = |name| head.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
+        let authority = head.uri.authority().map(|authority| authority.as_str());
+        let Some(host) = text(HOST).or(authority) else { return refused("the request names no host") };
+        // A browser that sends a token has been given it; on this machine's own credentials, any name could lead here.
+        if matches!(self.viewers, Viewers::Own(_)) && !is_this_machine(host) {
+            return refused("this console answers at 127.0.0.1 and localhost only");
+        }
+        let is_own = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
+        if text(ORIGIN).is_some_and(|origin| !is_own(origin)) {
+            return refused("the request comes from another site");
+        }
+        match head.headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
+            None | Some(b"same-origin" | b"none") => Ok(()),
+            Some(_) => refused("the request comes from another site"),
+        }
+    }
+
+    async fn call(&self, head: &http::request::Parts, call: &str) -> Answer {
+        let token = bearer_token(&head.headers);
+        let viewer = self.viewers.find(token).await?.ok_or_else(|| {
+            Problem::new(StatusCode::UNAUTHORIZED, "sign_in", "a token is needed, as `jangbu token create` shows it")
+        })?;
+        // The other calls have every read checked by a node; these two also show what the console itself knows.
+        if matches!(self.viewers, Viewers::Tokens { .. })
+            && (!viewer.is_accepted() || ["session", "status"].contains(&call))
+        {
+            viewer.authenticate().await?;
+        }
+        let query = Query::of(head.uri.query().unwrap_or_default());
+        let parts: Vec<&str> = call.split('/').collect();
+        match (head.method.as_str(), &parts[..]) {
+            ("GET", ["session"]) => ok(&self.session(&viewer).await?),
+            ("GET", ["status"]) => {
+                let mut watch = viewer.watch.lock().await;
+                ok(&watch.look(&viewer.global).await?)
+            }
+            ("GET", ["find", id]) => ok(&ledger::find(&viewer.reader().await?, parse(id)?).await?),
+            ("GET", ["references"]) => {
+                let named: Vec<u32> = self.names.ledgers.keys().filter_map(|number| number.parse().ok()).collect();
+                let reference = query.text("reference")?;
+                ok(&lists::by_reference(&viewer.reader().await?, reference, named).await?)
+            }
+            ("GET", ["accounts"]) => {
+                let (ledger, code) = (query.number("ledger")?.unwrap_or(0), query.number("code")?.unwrap_or(0));
+                let after = query.time("after")?.unwrap_or(0);
+                ok(&lists::accounts(&viewer.reader().await?, ledger, code, after).await?)
+            }
+            ("GET", ["trial-balance"]) => {
+                let (ledger, at) = (query.number("ledger")?.unwrap_or(0), query.time("at")?);
+                self.trial_balance(&viewer, ledger, at).await
+            }
+            ("GET", ["accounts", id, "statement"]) => {
+                let limit = query.number("limit")?.unwrap_or(STATEMENT_ROWS_MAX).clamp(1, STATEMENT_ROWS_MAX);
+                let (since, until) = (query.time("since")?.unwrap_or(0), query.time("until")?.unwrap_or(0));
+                let period = Period { since, until, limit };
+                found(ledger::statement(&viewer.reader().await?, AccountId(parse(id)?), period).await?)
+            }
+            ("GET", ["accounts", id, "holds"]) => {
+                found(ledger::holds(&viewer.reader().await?, AccountId(parse(id)?)).await?)
+            }
+            ("GET", ["transfers", id]) => {
+                let (client, id) = (viewer.reader().await?, TransferId(parse(id)?));
+                match ledger::transfer(&client, id).await? {
+                    Some(transfer) => ok(&transfer),
+                    None => found(ledger::refusal(&client, id).await?),
+                }
+            }
+            ("GET", ["events"]) => {
+                let wanted = EventFilter {
+                    account_id: AccountId(query.number("account")?.unwrap_or(0)),
+                    ledger: query.number("ledger")?.unwrap_or(0),
+                    code: query.number("code")?.unwrap_or(0),
+                    amount_min: query.number("amount")?.unwrap_or(0),
+                };
+                ok(&ledger::events(&viewer.reader().await?, query.number("cursor")?, wanted).await?)
+            }
+            ("POST", ["verify"]) => self.verify(&viewer).await,
+            _ => Err(Problem::malformed("there is no such call")),
+        }
+    }
+
+    async fn session(&self, viewer: &Viewer) -> Result<Session, Problem> {
+        let client = viewer.reader().await;
+        let see_ledger = match &client {
+            Ok(_) | Err(ClientError::Unavailable { .. }) => true,
+            Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => false,
+            Err(error) => return Err(error.clone().into()),
+        };
+        let may = Permissions { see_cluster: may_see_cluster(&viewer.global).await?, see_ledger };
+        Ok(Session { version: env!("CARGO_PKG_VERSION"), names: self.names(viewer, client).await?, may })
+    }
+
+    /// The names of what a viewer may see.
+    async fn names(&self, viewer: &Viewer, reader: Result<Client, ClientError>) -> Result<Names, Problem> {
+        match reader {
+            _ if matches!(self.viewers, Viewers::Own(_)) => Ok(self.names.clone()),
+            Ok(client) => Ok(self.names.readable_by(&client).await?),
+            // An operator reads no account, but sees totals: of every ledger, if it may read the audit trail.
+            Err(ClientError::NotAllowed { .. }) => {
+                let has_all_ledgers = nodes::any(&viewer.global).await?.0.audit(1, 1).await.is_ok();
+                let ledgers = if has_all_ledgers { self.names.ledgers.clone() } else { Default::default() };
+                Ok(Names { time_zone: self.names.time_zone.clone(), ledgers, ..Names::default() })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn trial_balance(&self, viewer: &Viewer, ledger: u32, at: Option<u64>) -> Answer {
+        let client = viewer.reader().await?;
+        // Before `sum`: a viewer could otherwise keep a ledger busy that it may not read.
+        if !may_read(&client, ledger).await? {
+            return Err(Problem::new(StatusCode::FORBIDDEN, "denied", "choose a ledger that you may read"));
+        }
+        self.sum(&client, ledger, at).await
+    }
+
+    async fn sum(&self, client: &Client, ledger: u32, at: Option<u64>) -> Answer {
+        if !lock(&self.summing).insert(ledger) {
+            let message = "a trial balance of this ledger is in progress: repeat this request when it has ended";
+            return Err(Problem::new(StatusCode::TOO_MANY_REQUESTS, "busy", message));
+        }
+        let _summing = Summing { ledgers: &self.summing, ledger };
+        match tokio::time::timeout(TRIAL_BALANCE_TIMEOUT, lists::trial_balance(client, ledger, at)).await {
+            Ok(trial) => ok(&trial?),
+            Err(_) => Err(Problem::new(StatusCode::GATEWAY_TIMEOUT, "too_long", "use `jangbu balances --by code`")),
+        }
+    }
+
+    /// The nodes limit and pace recounts, those of tenants apart from those of all ledgers.
+    async fn verify(&self, viewer: &Viewer) -> Answer {
+        #[derive(Serialize)]
+        struct Verified {
+            #[serde(flatten)]
+            replicas: replicas::Replicas,
+            digests_are_equal: bool,
+            debits_equal_credits: bool,
+            problems: Vec<String>,
+            took_ms: u64,
+        }
+        let began = std::time::Instant::now();
+        let replicas = replicas::ask(&Global { timeout: VERIFY_TIMEOUT, ..viewer.global.clone() }).await?;
+        // Refusals of all nodes must not be shown as books that differ.
+        if replicas.replicas.is_empty() {
+            return Err(Problem::new(StatusCode::BAD_GATEWAY, "error", replicas.absent.join("; ")));
+        }
+        ok(&Verified {
+            digests_are_equal: replicas.digests_are_equal(),
+            debits_equal_credits: replicas.debits_equal_credits(),
+            problems: replicas.problems(false),
+            took_ms: began.elapsed().as_millis() as u64,
+            replicas,
+        })
+    }
+}
+
+fn found<T: Serialize>(found: Option<T>) -> Answer {
+    found.map_or_else(|| Err(Problem::absent()), |found| ok(&found))
+}
+
+/// The first node that answers decides; a cluster that doesn't answer refuses no one.
+async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
+    let mut asking = JoinSet::new();
+    for endpoint in global.endpoints()? {
+        let operator = global.operator(&endpoint)?;
+        asking.spawn(async move { operator.status().await });
+    }
+    while let Some(answer) = asking.join_next().await {
+        match answer {
+            Ok(Ok(_)) => return Ok(true),
+            Ok(Err(failure)) if failure.kind == Kind::Denied => return Ok(false),
+            _ => {}
+        }
+    }
+    Ok(true)
+}
+
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    // The name of a scheme is case-insensitive, and several spaces may follow it (RFC 9110, 11.1 and 11.4).
+    scheme.eq_ignore_ascii_case("bearer").then_some(token.trim_start())
+}
+
+/// Whether `host`, with or without a port, names this machine and nothing else ever.
+fn is_this_machine(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    ["127.0.0.1", "localhost", "[::1]"].contains(&name)
+}
+
+fn parse<T: FromStr>(text: &str) -> Result<T, Problem> {
+    text.parse().map_err(|_| Problem::malformed("an id is a decimal number below 2^128"))
+}
+
+/// The parameters of a call.
+struct Query<'a>(HashMap<&'a str, &'a str>);
+
+impl<'a> Query<'a> {
+    fn of(query: &'a str) -> Query<'a> {
+        Query(query.split('&').filter_map(|parameter| parameter.split_once('=')).collect())
+    }
+
+    fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, Problem> {
+        let number = self.0.get(name).map(|text| text.parse());
+        number.transpose().map_err(|_| Problem::malformed(format!("`{name}` is no such number")))
+    }
+
+    /// Percent-encoded UTF-8; empty if it is absent.
+    fn text(&self, name: &str) -> Result<String, Problem> {
+        let malformed = || Problem::malformed(format!("`{name}` is no percent-encoded UTF-8"));
+        let mut parts = self.0.get(name).copied().unwrap_or_default().split('%');
+        let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
+        for part in parts {
+            let (digits, rest) = part.split_at_checked(2).ok_or_else(malformed)?;
+            bytes.push(u8::from_str_radix(digits, 16).map_err(|_| malformed())?);
+            bytes.extend_from_slice(rest.as_bytes());
+        }
+        String::from_utf8(bytes).map_err(|_| malformed())
+    }
+
+    /// Nanoseconds since 1970.
+    fn time(&self, name: &str) -> Result<Option<u64>, Problem> {
+        match self.number(name)? {
+            Some(time) if time >= TIMESTAMP_MAX => Err(Problem::malformed(format!("`{name}` is too late"))),
+            time => Ok(time),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn console() -> Console {
+        let global = Global {
+            endpoints: vec!["127.0.0.1:1".into()],
+            cluster_id: None,
+            output: Default::default(),
+            timeout: Duration::from_millis(50),
+            credentials: Default::default(),
+        };
+        Console::new(Viewers::with_own_credentials(&global).expect("it connects later"), Names::default())
+    }
+
+    #[tokio::test]
+    async fn other_sites_are_refused() {
+        let console = console();
+        let check = |headers: &[(&str, &str)]| {
+            let mut request = Request::builder().uri("/api/session");
+            for (name, value) in headers {
+                request = request.header(*name, *value);
+            }
+            console.check_origin(&request.body(()).expect("a request").into_parts().0).is_ok()
+        };
+        assert!(check(&[("host", "127.0.0.1:7480")]));
+        assert!(check(&[("host", "localhost:9"), ("origin", "http://localhost:9"), ("sec-fetch-site", "same-origin")]));
+        assert!(!check(&[]));
+        assert!(!check(&[("host", "rebound.example.org:7480")]), "a name that was pointed at this machine");
+        assert!(!check(&[("host", "127.0.0.1:7480"), ("origin", "http://127.0.0.1:80")]));
+        assert!(!check(&[("host", "127.0.0.1:7480"), ("origin", "null")]));
+        assert!(!check(&[("host", "127.0.0.1:7480"), ("sec-fetch-site", "cross-site")]));
+    }
+
+    #[tokio::test]
+    async fn a_trial_balance_excludes_only_those_of_its_ledger() {
+        let console = console();
+        let viewer = console.viewers.find(None).await.expect("it needs no token").expect("it is the command's own");
+        let client = viewer.global.client().expect("it connects later");
+        // `None`: it runs, and waits for the node.
+        let refusal = |ledger: u32| {
+            let answer = console.sum(&client, ledger, None).now_or_never();
+            answer.and_then(Result::err).map(|problem| problem.status)
+        };
+        let mut running = Box::pin(console.sum(&client, 1, None));
+        assert!(running.as_mut().now_or_never().is_none());
+        let busy = Some(StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!([refusal(1), refusal(2), refusal(0), refusal(1)], [busy, None, None, busy]);
+        drop(running);
+        assert_eq!(refusal(1), None, "a cancelled request frees its ledger");
+    }
+
+    #[test]
+    fn a_text_parameter_is_percent_decoded() {
+        let text = |query: &str| Query::of(query).text("reference").ok();
+        assert_eq!(text("reference=%EC%A3%BC%2F1%26a%25").as_deref(), Some("주/1&a%"));
+        assert_eq!(["reference=%E", "reference=%zz", "reference=%FF"].map(text), [None, None, None]);
+    }
+
+    #[test]
+    fn every_address_is_a_page_and_only_files_are_assets() {
+        let status = |path| page(&Method::GET, path).map_or_else(|problem| problem.status, |page| page.status());
+        assert_eq!(status("/accounts/7"), StatusCode::OK);
+        assert_eq!(status("/assets/app.js"), StatusCode::OK);
+        assert_eq!(status("/assets/../names.rs"), StatusCode::NOT_FOUND);
+        assert!(page(&Method::POST, "/").is_err());
+    }
+}

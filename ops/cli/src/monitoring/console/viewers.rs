@@ -1,0 +1,178 @@
+//! Selects the credentials of a browser's request: the command's own on this machine, else the token that the browser sends.
+//!
+//! Invariants
+//! * Samples and connections belong to one credential, so that no browser sees what another one was allowed to read.
+//! * A token that no node has accepted gets no data, not even the nodes' addresses in an error.
+//! * Such a token keeps no connection, and only a few are checked at once: anyone can invent tokens.
+//! * A cluster that authenticates no one isn't served to others.
+
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use jangbu_client::{Client, ClientError, Consistency, reason};
+use jangbu_ledger::AccountId;
+use jangbu_proto::token::BearerToken;
+use jangbu_shared::failure::Failure;
+use tokio::{sync::Semaphore, task::JoinSet};
+
+use super::{cluster::Watch, problem::Problem};
+use crate::common::connection::{self, Global};
+
+/// Browsers with tokens of their own, at once. A token that is no longer accepted makes room first, then the least recently used.
+const VIEWERS_MAX: usize = 200;
+
+/// Unknown tokens that are checked at once, each on connections of its own. The others wait in line.
+const CHECKS_MAX: usize = 16;
+
+/// The time limit of a call, shorter than people wait.
+const TIMEOUT_MAX: Duration = Duration::from_secs(5);
+
+/// How long reads go without a quorum before one is looked for again.
+const CUT_OFF_FOR: Duration = Duration::from_secs(5);
+
+pub enum Viewers {
+    Own(Arc<Viewer>),
+    Tokens { global: Box<Global>, known: Mutex<HashMap<String, Arc<Viewer>>>, checks: Semaphore },
+}
+
+/// What one credential reads with, and the samples that it has taken.
+pub struct Viewer {
+    pub global: Global,
+    pub watch: tokio::sync::Mutex<Watch>,
+    client: Client,
+    /// A client of the newest replica, while no quorum is there.
+    cut_off: Mutex<Option<(Client, Instant)>>,
+    used_at: Mutex<Instant>,
+    /// Whether the last node that answered has accepted the credential.
+    is_accepted: AtomicBool,
+}
+
+pub fn no_authority() -> Failure {
+    Failure::usage("--listen needs nodes with TLS, which know what a token allows")
+        .advise("name their certificate authority with --ca")
+}
+
+impl Viewers {
+    pub fn with_own_credentials(global: &Global) -> Result<Viewers, Failure> {
+        Ok(Viewers::Own(Arc::new(Viewer::new(global)?)))
+    }
+
+    pub fn with_tokens(global: &Global) -> Result<Viewers, Failure> {
+        global.credentials()?.ca.ok_or_else(no_authority)?;
+        Ok(Viewers::Tokens {
+            global: Box::new(global.clone()),
+            known: Mutex::default(),
+            checks: Semaphore::new(CHECKS_MAX),
+        })
+    }
+
+    /// `None`: the browser has to send a token.
+    pub(super) async fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Problem> {
+        let (global, known, checks) = match self {
+            Viewers::Own(viewer) => return Ok(Some(viewer.clone())),
+            Viewers::Tokens { global, known, checks } => (global, known, checks),
+        };
+        let Some(token) = token.and_then(|token| BearerToken::parse(token.trim()).ok()) else { return Ok(None) };
+        let token = token.to_secret();
+        if let Some(viewer) = lock(known).get(token.reveal()) {
+            *lock(&viewer.used_at) = Instant::now();
+            return Ok(Some(viewer.clone()));
+        }
+        let _checking = checks.acquire().await;
+        let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?)?);
+        viewer.authenticate().await?;
+        let mut known = lock(known);
+        if known.len() >= VIEWERS_MAX {
+            let idle = known.iter().min_by_key(|(_, viewer)| (viewer.is_accepted(), *lock(&viewer.used_at)));
+            if let Some(token) = idle.map(|(token, _)| token.clone()) {
+                known.remove(&token);
+            }
+        }
+        Ok(Some(known.entry(token.reveal().to_owned()).or_insert(viewer).clone()))
+    }
+}
+
+impl Viewer {
+    fn new(global: &Global) -> Result<Viewer, Failure> {
+        let global = Global { timeout: global.timeout.min(TIMEOUT_MAX), ..global.clone() };
+        Ok(Viewer {
+            client: global.client()?,
+            global,
+            watch: tokio::sync::Mutex::default(),
+            cut_off: Mutex::default(),
+            used_at: Mutex::new(Instant::now()),
+            is_accepted: AtomicBool::new(false),
+        })
+    }
+
+    pub fn is_accepted(&self) -> bool {
+        self.is_accepted.load(Ordering::Relaxed)
+    }
+
+    /// Asks a node whether the credential is valid, whatever its role. While no node answers, the last response holds.
+    pub async fn authenticate(&self) -> Result<(), ClientError> {
+        let checked = match check(&self.client.with_consistency(Consistency::Local)).await {
+            Ok(_) => Ok(()),
+            Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => Ok(()),
+            Err(ClientError::NotAllowed { reason, message }) if connection::is_denial(&reason) => {
+                Err(ClientError::NotAllowed { reason, message })
+            }
+            Err(_) if self.is_accepted() => Ok(()),
+            Err(_) => {
+                let message = "no node answers, so the token can't be checked".into();
+                Err(ClientError::Unavailable { reason: String::new(), message })
+            }
+        };
+        self.is_accepted.store(checked.is_ok(), Ordering::Relaxed);
+        checked
+    }
+
+    /// A client whose reads see every acknowledged write; without a quorum, one of the newest replica that answers.
+    pub async fn reader(&self) -> Result<Client, ClientError> {
+        let cut_off = lock(&self.cut_off).clone();
+        if let Some((client, _)) = cut_off.filter(|(_, until)| Instant::now() < *until) {
+            return Ok(client);
+        }
+        let unavailable = match check(&self.client).await {
+            Ok(_) => return Ok(self.client.clone()),
+            Err(error @ ClientError::Unavailable { .. }) => error,
+            // The client reports a foreign node only if none of its own cluster has served the call.
+            Err(ClientError::NotAllowed { reason, message }) if reason == reason::WRONG_CLUSTER => {
+                ClientError::NotAllowed { reason, message }
+            }
+            Err(error) => return Err(error),
+        };
+        // One replica for all reads of a page: two of them may differ by some entries.
+        let Some(client) = self.newest_replica().await else { return Err(unavailable) };
+        *lock(&self.cut_off) = Some((client.clone(), Instant::now() + CUT_OFF_FOR));
+        Ok(client)
+    }
+
+    async fn newest_replica(&self) -> Option<Client> {
+        let transport = self.global.transport().ok()?;
+        let mut asking = JoinSet::new();
+        for endpoint in self.global.endpoints().ok()? {
+            let client =
+                connection::client(&[endpoint], self.global.cluster_id, self.global.timeout, &transport).ok()?;
+            let client = client.with_consistency(Consistency::Local);
+            asking.spawn(async move { Some((check(&client).await.ok()?, client)) });
+        }
+        let replicas = asking.join_all().await.into_iter().flatten();
+        replicas.max_by_key(|(log_index, _)| *log_index).map(|(_, client)| client)
+    }
+}
+
+/// The log index of a small read.
+async fn check(client: &Client) -> Result<u64, ClientError> {
+    Ok(client.lookup_accounts(&[AccountId(1)]).await?.at.log_index)
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,201 @@
+//! `jangbu verify`: checks that the replicas agree, that debits equal credits, and that no acknowledged transfer is lost.
+//!
+//! ```text
+//!     replicas      every node recomputes its digest at one log index: digests equal, debits equal credits, limits kept
+//!     replay        with --acknowledged or --audit: all events, against the balances, limits, freezes, refunds and a load's ack log
+//!     stored_data   with --deep: every node reads everything that it has stored
+//! ```
+//!
+//! It changes nothing, and can run during normal operation.
+
+pub mod replay;
+pub mod replicas;
+pub mod stored_data;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jangbu_client::Client;
+use jangbu_ledger::Transfer;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, progress, text,
+};
+use serde::Serialize;
+
+use self::{replay::Replay, replicas::Replicas, stored_data::StoredData};
+use crate::{common::connection::Global, development::load::ack_log, ledger::events};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  jangbu verify
+  # the file of `jangbu load --ack-log acks`
+  jangbu verify --acknowledged acks
+  # checks that the balances in each change event follow from the events before it
+  jangbu verify --audit
+  # checks everything on every node's disk against its checksums
+  jangbu verify --deep --timeout 60s
+
+Exit code 3 if there is a problem.")]
+pub struct Arguments {
+    /// A log of acknowledged transfers (jangbu load --ack-log): each must exist once, as acknowledged.
+    #[arg(long, value_name = "FILE")]
+    pub acknowledged: Option<PathBuf>,
+    /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of memory, besides accounts and
+    /// that log; reads all events again for every 12 million of them.
+    #[arg(long)]
+    pub audit: bool,
+    /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and stops, as
+    /// always; the others continue. Needs a credential for all ledgers.
+    #[arg(long)]
+    pub deep: bool,
+    /// Succeed if a majority of the voters responds.
+    #[arg(long)]
+    pub allow_absent: bool,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub replicas: Replicas,
+    pub audit: Option<AuditReport>,
+    /// With --deep.
+    pub deep: Vec<StoredData>,
+    pub problems: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+pub struct AuditReport {
+    pub events: u64,
+    /// Number of transfers in the ack log.
+    pub acknowledged: u64,
+    pub lost: u64,
+    pub doubled: u64,
+    pub altered: u64,
+    /// Accounts whose balances don't follow from their events.
+    pub balances_unexplained: u64,
+    /// Events after which an account exceeded its limit.
+    pub over_limit: u64,
+    /// Events that debited a frozen account, or changed a freeze without a control transfer.
+    pub freeze_broken: u64,
+    /// Refunds of more than was left of their original.
+    pub over_refunded: u64,
+    pub out_of_order: u64,
+    /// Some of these ids, lost transfers first.
+    pub examples: Vec<String>,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let report = self.report_of(global).await?;
+        output::show(global.output, &report, Report::text)?;
+        match report.problems.len() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} problem(s) found")).advise(
+                "if nodes only didn't answer, repeat this, perhaps with a longer --timeout; after any other problem, stop \
+                 writing, keep all data directories, and inspect the nodes listed above",
+            )),
+        }
+    }
+
+    pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
+        let replicas = replicas::ask(global).await?;
+        let audit = if self.audit || self.acknowledged.is_some() {
+            let acknowledged = self.acknowledged.as_deref().map(ack_log::read).transpose()?.unwrap_or_default();
+            let events = replicas.replicas.iter().map(|replica| replica.events).max().unwrap_or(0);
+            Some(audited(&global.client()?, acknowledged, events).await?)
+        } else {
+            None
+        };
+        let deep = if self.deep { stored_data::read_all(global, &replicas).await? } else { Vec::new() };
+        let mut problems = replicas.problems(self.allow_absent);
+        problems.extend(audit.iter().flat_map(AuditReport::problems));
+        problems.extend(deep.iter().filter_map(|deep| deep.problem.clone()));
+        Ok(Report { replicas, audit, deep, problems })
+    }
+}
+
+/// Checks all events up to now.
+async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> Result<AuditReport, Failure> {
+    let acknowledged_count = acknowledged.len() as u64;
+    let mut audit = Replay::new(acknowledged, true, events.div_ceil(replay::IDS_AT_ONCE).max(1));
+    audit.reserve(events);
+    let bar = progress::spinner("checking all events");
+    loop {
+        events::read_all(client, |events| {
+            events.iter().for_each(|event| audit.event(event));
+            bar.set_message(format!("{} events checked", text::grouped(audit.events_count)));
+        })
+        .await?;
+        if !audit.finish_pass() {
+            break;
+        }
+    }
+    bar.finish_and_clear();
+    let examples = audit.lost.iter().chain(&audit.doubled).chain(&audit.altered).chain(&audit.over_refunded);
+    let examples = examples.map(|id| format!("transfer {id}"));
+    let accounts = audit.unexplained.iter().chain(&audit.over_limit).chain(&audit.freeze_broken);
+    let accounts = accounts.map(|id| format!("account {id}"));
+    Ok(AuditReport {
+        events: audit.events_count,
+        acknowledged: acknowledged_count,
+        lost: audit.lost.len() as u64,
+        doubled: audit.doubled.len() as u64,
+        altered: audit.altered.len() as u64,
+        balances_unexplained: audit.unexplained.len() as u64,
+        over_limit: audit.over_limit.len() as u64,
+        freeze_broken: audit.freeze_broken.len() as u64,
+        over_refunded: audit.over_refunded.len() as u64,
+        out_of_order: audit.out_of_order_count,
+        examples: examples.chain(accounts).take(EXAMPLES_MAX).collect(),
+    })
+}
+
+const EXAMPLES_MAX: usize = 10;
+
+impl AuditReport {
+    fn problems(&self) -> Vec<String> {
+        let found = [
+            (self.lost, "acknowledged transfer(s) are lost"),
+            (self.doubled, "transfer(s) moved money twice"),
+            (self.altered, "transfer(s) differ from what was acknowledged"),
+            (self.balances_unexplained, "balance(s) don't follow from their events"),
+            (self.over_limit, "event(s) left an account over its limit"),
+            (self.freeze_broken, "event(s) broke a freeze"),
+            (self.over_refunded, "refund(s) exceed their original"),
+            (self.out_of_order, "event(s) out of order"),
+        ];
+        let mut problems: Vec<String> =
+            found.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
+        if !problems.is_empty() {
+            problems.push(format!("among them: {}", self.examples.join(", ")));
+        }
+        problems
+    }
+}
+
+impl Report {
+    fn text(&self) -> String {
+        let mut lines = vec![self.replicas.text()];
+        if let Some(audit) = &self.audit {
+            lines.push(output::pairs([
+                ("events checked", text::grouped(audit.events)),
+                ("acknowledged transfers", text::grouped(audit.acknowledged)),
+                ("lost", audit.lost.to_string()),
+                ("doubled", audit.doubled.to_string()),
+                ("altered", audit.altered.to_string()),
+                ("balances unexplained", audit.balances_unexplained.to_string()),
+            ]));
+        }
+        if !self.deep.is_empty() {
+            lines.push(stored_data::text(&self.deep));
+        }
+        match self.problems.is_empty() {
+            true => {
+                lines.extend(self.replicas.absent.iter().map(|absent| format!("not compared: {absent}")));
+                lines.push("no problems found".into());
+            }
+            false => lines.extend(self.problems.iter().map(|problem| format!("PROBLEM: {problem}"))),
+        }
+        lines.join("\n\n")
+    }
+}

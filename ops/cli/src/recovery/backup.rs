@@ -1,0 +1,198 @@
+//! `jangbu backup`: full backups and a continuous archive of the log, and restoring them.
+//!
+//! ```text
+//!     node ──ReadSnapshot──► run ──► repository ◄── restore ──► a data directory that a node starts with
+//!          ──ReadLog───────►  │         │  ▲
+//!                             │         │  └─ list · verify · test_restore · prune
+//!     snapshot_reader   reads the snapshot of a running node
+//!     catalog           full backups, and how far the archived log continues each of them
+//!     recorded_end      how far the cluster says that a repository reaches
+//!     archive/src/backup   the repository, encryption and log segments
+//! ```
+//!
+//! Invariants
+//! * A running node is read through its API; its directory isn't touched.
+//! * A restored state has the digest that a node recorded at that index, or the restore fails.
+//! * Every command can be interrupted and repeated.
+//!
+//! Not here: the state and the log themselves (`raft-store`), why it is so (docs/internals/decisions/0015-backup.md).
+
+pub mod catalog;
+pub mod prune;
+pub mod recorded_end;
+pub mod restore;
+pub mod run;
+pub mod snapshot_reader;
+pub mod test_restore;
+pub mod verify;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use jangbu_archive::backup::repository::{Place, Repository};
+use jangbu_shared::{failure::Failure, output, text};
+use serde::Serialize;
+
+use self::catalog::Catalog;
+use crate::common::connection::Global;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Make a full backup and archive the log; with --follow continuously.
+    #[command(after_help = "Examples:
+  # a full backup; known files aren't copied again
+  jangbu backup run /mnt/backup/bank
+  # creates a key; keep a copy elsewhere
+  openssl rand -hex 32 > k; chmod 600 k
+  # a full backup, and every change from then on, within seconds
+  jangbu backup run s3://bank-backup/main --key-file k --follow
+
+Reads from a follower, if possible. Needs the role operator for all ledgers.
+A backup location belongs to one cluster. S3: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT.")]
+    Run(run::Arguments),
+    /// List full backups, and how far the archived log continues each of them.
+    List(PlaceArguments),
+    /// Read a whole backup, and report what is missing or damaged.
+    #[command(
+        after_help = "Exit code 3: something is missing or damaged. `jangbu backup test-restore` proves more: it restores the newest backup and starts a \
+node with it. Both also compare the end of the backup with what the cluster has recorded of this location, and fail \
+if there is no record. Without a cluster (--endpoints ''), a backup whose newest objects were deleted looks complete."
+    )]
+    Verify(PlaceArguments),
+    /// Remove old full backups, and everything that only they need.
+    #[command(after_help = "Examples:
+  # what would be removed, and how much space that frees
+  jangbu backup prune /mnt/backup/bank --keep 7 --dry-run
+  jangbu backup prune s3://bank-backup/main --key-file k --keep-days 90 --keep 3
+
+Keeps everything from one full backup on: it, newer ones, and the log after it. With both flags, the older of the two. Run \
+`test-restore` first. Needs permission to delete objects, which `run` doesn't.")]
+    Prune(prune::Arguments),
+    /// Create the data directory of a new cluster's first node, as of the end, an index or a time.
+    #[command(after_help = "Examples:
+  jangbu backup restore /mnt/backup/bank --into /var/lib/jangbu --node-id 4 \\
+    --peer-address 10.0.1.5:7401 --client-address 10.0.1.5:7400
+  # as of that log entry
+  … --index 120345
+  # as of that log time
+  … --time 2026-11-23T09:00:00Z
+
+Needs no running cluster. The node is the only member of a new cluster: start it, check it, then add others (jangbu member add).
+An interrupted restore can be repeated, and continues.")]
+    Restore(restore::Arguments),
+    /// Test the newest backup: restore it into a temporary directory, start a node with it, and compare.
+    #[command(after_help = "Examples:
+  jangbu backup test-restore /mnt/backup/bank
+  jangbu backup test-restore s3://bank-backup/main --key-file k --dir /var/tmp")]
+    TestRestore(test_restore::Arguments),
+}
+
+#[derive(Clone, Debug, Args)]
+pub struct PlaceArguments {
+    /// A directory, or s3://BUCKET/PREFIX.
+    #[arg(value_name = "PLACE")]
+    pub place: String,
+    /// A file with the encryption key of the backups: 64 hexadecimal digits.
+    #[arg(long, value_name = "FILE", env = "JANGBU_BACKUP_KEY_FILE")]
+    pub key_file: Option<PathBuf>,
+}
+
+impl PlaceArguments {
+    pub fn place(&self) -> Result<Place, Failure> {
+        Place::at(&self.place, self.key_file.as_deref())
+    }
+
+    /// A repository that must exist, and be of the cluster that `--cluster-id` names.
+    pub async fn existing(&self, global: &Global) -> Result<Repository, Failure> {
+        if !self.place.contains("://") && !std::path::Path::new(&self.place).is_dir() {
+            return Err(Failure::usage(format!("{}: there is no such directory", self.place))
+                .advise("name the same place as for `jangbu backup run`"));
+        }
+        let repository = self.place()?.existing().await?;
+        global.check_cluster_id(&self.place, repository.cluster_id())?;
+        Ok(repository)
+    }
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            Command::Run(arguments) => arguments.run(global).await,
+            Command::List(arguments) => list(&arguments, global).await,
+            Command::Verify(arguments) => verify::run(&arguments, global).await,
+            Command::Restore(arguments) => arguments.run(global).await,
+            Command::TestRestore(arguments) => arguments.run(global).await,
+            Command::Prune(arguments) => arguments.run(global).await,
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Listed {
+    place: String,
+    cluster_id: String,
+    backups: Vec<Backup>,
+    /// Damaged records of full backups, and missing log segments.
+    faults: Vec<String>,
+}
+
+/// A full backup and the log after it.
+#[derive(Serialize)]
+struct Backup {
+    log_index: u64,
+    /// Log time of the state.
+    time: String,
+    digest: String,
+    bytes: String,
+    taken_at: String,
+    node_id: u64,
+    /// The last entry that can be restored from this backup.
+    restorable_to: u64,
+}
+
+async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
+    let repository = arguments.existing(global).await?;
+    let catalog = Catalog::read(&repository).await?;
+    let backup = |full: &catalog::FullBackup| Backup {
+        log_index: full.last.index,
+        time: text::timestamp_text(full.timestamp),
+        digest: full.digest.clone(),
+        bytes: full.bytes.to_string(),
+        taken_at: text::timestamp_text(full.taken_at),
+        node_id: full.node_id,
+        restorable_to: catalog.restorable_to(full.last.index),
+    };
+    let listed = Listed {
+        place: repository.place().to_owned(),
+        cluster_id: repository.cluster_id().to_owned(),
+        backups: catalog.fulls.iter().map(backup).collect(),
+        faults: catalog.faults(),
+    };
+    output::show(global.output, &listed, list_text)
+}
+
+fn list_text(listed: &Listed) -> String {
+    let rows = listed.backups.iter().map(|backup| {
+        [
+            text::grouped(backup.log_index),
+            text::grouped(backup.restorable_to),
+            backup.time.clone(),
+            megabytes(backup.bytes.parse().unwrap_or(0)),
+            backup.node_id.to_string(),
+            backup.digest.clone(),
+        ]
+    });
+    let table = output::table(&["entry", "log to", "log time", "size", "of node", "digest"], rows);
+    let faults: String = listed.faults.iter().map(|fault| format!("\n- {fault}")).collect();
+    format!("{}: backups of cluster {}\n\n{table}{faults}", listed.place, listed.cluster_id)
+}
+
+pub fn megabytes(bytes: u64) -> String {
+    format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
+}
+
+/// The current user, for the audit trail of a cluster that isn't running.
+pub fn operator_name() -> String {
+    let named = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
+    format!("{} (offline)", named.as_deref().unwrap_or("-"))
+}

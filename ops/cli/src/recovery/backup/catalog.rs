@@ -1,0 +1,321 @@
+//! Catalogue of a backup repository: the full backups, and how far the archived log continues each of them.
+//!
+//! Invariants
+//! * A full backup exists once its record does, which is written last.
+//! * After a full backup, the log can be restored up to the first gap between segments.
+//! * A damaged record takes away one full backup, never the others.
+//! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
+//!
+//! Not here: the format of a segment (`archive/src/backup/segment.rs`).
+
+use jangbu_archive::backup::{
+    repository::Repository,
+    segment::{LogId, Span},
+};
+use jangbu_raft_store::manifest::{FileInfo, Manifest};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output,
+};
+use serde::{Deserialize, Serialize};
+
+const FORMAT: u32 = 1;
+
+/// How much of a file one object holds: what an interruption costs at most, and what memory holds of a file.
+pub const PIECE_BYTES: u64 = 8 << 20;
+
+/// A full backup: a snapshot with its manifest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FullBackup {
+    format: u32,
+    pub last: LogId,
+    /// Log time of the state.
+    pub timestamp: u64,
+    /// Of the ledger's state, hexadecimal.
+    pub digest: String,
+    pub events_count: u64,
+    /// By the clock of the machine that made the backup.
+    pub taken_at: u64,
+    pub node_id: u64,
+    /// Total size of its files.
+    pub bytes: u64,
+    /// First and last index of the log that was archived since the previous full backup. Only this tells a deleted segment from
+    /// entries that the node had purged.
+    pub log_before: Option<(u64, u64)>,
+    /// The snapshot's manifest, as replicas exchange it.
+    manifest: String,
+}
+
+impl FullBackup {
+    /// From the manifest that the node sent.
+    pub fn new(manifest: &[u8], timestamp: u64, node_id: u64, taken_at: u64) -> Result<FullBackup, Failure> {
+        let parsed = parse(manifest)?;
+        let Some(last) = parsed.last_log_id() else {
+            return Err(Failure::general("the node's snapshot is empty")
+                .advise("initialize the cluster first: jangbu cluster init"));
+        };
+        Ok(FullBackup {
+            format: FORMAT,
+            last: LogId { term: last.leader_id.term, node_id: last.leader_id.node_id, index: last.index },
+            timestamp,
+            digest: parsed.digest.clone(),
+            events_count: parsed.events_count,
+            taken_at,
+            node_id,
+            bytes: parsed.files.iter().map(|file| file.bytes).sum(),
+            log_before: None,
+            manifest: String::from_utf8_lossy(manifest).into_owned(),
+        })
+    }
+
+    pub fn name(&self) -> String {
+        record_name(self.last.index, self.last.term)
+    }
+
+    pub fn manifest_bytes(&self) -> &[u8] {
+        self.manifest.as_bytes()
+    }
+
+    pub fn manifest(&self) -> Result<Manifest, Failure> {
+        parse(self.manifest.as_bytes())
+    }
+
+    /// The objects with its files, and their sizes.
+    pub fn pieces(&self) -> Result<Vec<(String, u64)>, Failure> {
+        let manifest = self.manifest()?;
+        let of_file = |file: &FileInfo| {
+            let (name, bytes) = (file.xxh3_128.clone(), file.bytes);
+            pieces(bytes).map(move |(piece, length)| (piece_name(&name, bytes, piece), length))
+        };
+        Ok(manifest.files.iter().flat_map(of_file).collect())
+    }
+
+    pub async fn put(&self, repository: &Repository) -> Result<(), Failure> {
+        let json = serde_json::to_vec(self).map_err(std::io::Error::other)?;
+        repository.put(&self.name(), &json).await
+    }
+
+    /// From a record that is intact. One that this binary doesn't understand is an error: `prune` would remove its pieces.
+    fn decode(repository: &Repository, name: &str, record: &[u8]) -> Result<FullBackup, Failure> {
+        let full: FullBackup =
+            serde_json::from_slice(record).map_err(|error| repository.damaged(name, &error.to_string()))?;
+        if full.format != FORMAT {
+            return Err(repository.damaged(name, &format!("unknown format {}", full.format)));
+        }
+        Ok(full)
+    }
+}
+
+pub fn parse(manifest: &[u8]) -> Result<Manifest, Failure> {
+    Manifest::parse(manifest).map_err(|malformed| {
+        Failure::general(malformed.to_string()).advise("is this binary older than the node's? Compare `jangbu version`")
+    })
+}
+
+fn record_name(index: u64, term: u64) -> String {
+    format!("full/{index:020}-{term}")
+}
+
+/// Whether a backup writes a record or a piece of a file under this name.
+pub fn is_record_or_piece(name: &str) -> bool {
+    let record = || {
+        let (index, term) = name.strip_prefix("full/")?.split_once('-')?;
+        Some(record_name(index.parse().ok()?, term.parse().ok()?))
+    };
+    let piece = || {
+        let (file, piece) = name.strip_prefix("files/")?.split_once('/')?;
+        let (xxh3_128, bytes) = file.split_once('-')?;
+        let xxh3_128 = format!("{:032x}", u128::from_str_radix(xxh3_128, 16).ok()?);
+        Some(piece_name(&xxh3_128, bytes.parse().ok()?, piece.parse().ok()?))
+    };
+    record().or_else(piece).is_some_and(|written| written == name)
+}
+
+/// The name of the object with a piece of a file.
+pub fn piece_name(xxh3_128: &str, bytes: u64, piece: u64) -> String {
+    format!("files/{xxh3_128}-{bytes}/{piece:04}")
+}
+
+/// Number and size of each piece of a file; an empty file has none.
+pub fn pieces(bytes: u64) -> impl Iterator<Item = (u64, u64)> {
+    (0..bytes.div_ceil(PIECE_BYTES)).map(move |piece| (piece, PIECE_BYTES.min(bytes - piece * PIECE_BYTES)))
+}
+
+/// Everything in a repository.
+pub struct Catalog {
+    /// Oldest first.
+    pub fulls: Vec<FullBackup>,
+    /// Archived log segments, in order.
+    pub spans: Vec<Span>,
+    pub damaged: Vec<DamagedRecord>,
+}
+
+/// An object among the records of full backups that fails its checksum or authentication.
+pub struct DamagedRecord {
+    pub name: String,
+    message: String,
+}
+
+impl DamagedRecord {
+    /// The log index in its name.
+    pub fn index(&self) -> Option<u64> {
+        self.name.strip_prefix("full/")?.split_once('-')?.0.parse().ok()
+    }
+}
+
+impl Catalog {
+    pub async fn read(repository: &Repository) -> Result<Catalog, Failure> {
+        let (mut fulls, mut damaged) = (Vec::new(), Vec::new());
+        for name in repository.list("full").await?.into_keys() {
+            match repository.get(&name).await {
+                Ok(record) => fulls.push(FullBackup::decode(repository, &name, &record)?),
+                Err(Failure { kind: Kind::Unhealthy, message, .. }) => damaged.push(DamagedRecord { name, message }),
+                Err(failure) => return Err(failure),
+            }
+        }
+        fulls.sort_by_key(|full| full.last);
+        let spans = repository.list("log").await?.keys().filter_map(|name| Span::parse(name)).collect();
+        Ok(Catalog { fulls, spans, damaged })
+    }
+
+    /// Prints the damaged records, for a command that goes on without them.
+    pub fn warn_of_damage(&self) {
+        self.damaged.iter().for_each(|record| output::note(format!("ignored: {}", record.message)));
+    }
+
+    pub fn newest(&self) -> Option<&FullBackup> {
+        self.fulls.last()
+    }
+
+    /// The segments with the entries after `index`, in order, up to the first gap.
+    pub fn segments_after(&self, index: u64) -> Vec<Span> {
+        let (mut chain, mut end) = (Vec::new(), index);
+        // One pass: `--follow` stores a million segments a month.
+        let mut spans = self.spans.iter().peekable();
+        loop {
+            let reached = std::iter::from_fn(|| spans.next_if(|span| span.first <= end + 1));
+            let furthest = reached.filter(|span| span.last > end).max_by_key(|span| span.last);
+            match furthest {
+                None => return chain,
+                Some(span) => {
+                    end = span.last;
+                    chain.push(*span);
+                }
+            }
+        }
+    }
+
+    /// The last entry that can be restored from a full backup of entry `index`.
+    pub fn restorable_to(&self, index: u64) -> u64 {
+        self.segments_after(index).last().map_or(index, |span| span.last)
+    }
+
+    /// The last entry that any object is named after, whether it can be restored or not.
+    pub fn last_archived(&self) -> u64 {
+        let of_fulls = self.fulls.iter().map(|full| full.last.index);
+        let of_damaged = self.damaged.iter().filter_map(DamagedRecord::index);
+        self.spans.iter().map(|span| span.last).chain(of_fulls).chain(of_damaged).max().unwrap_or(0)
+    }
+
+    /// First and last index of each gap after the oldest full backup. What is missing at the end can't be known.
+    pub fn gaps(&self) -> Vec<(u64, u64)> {
+        let index = |full: Option<&FullBackup>| full.map_or(0, |full| full.last.index);
+        let (mut end, newest) = (index(self.fulls.first()), index(self.newest()));
+        let mut gaps = Vec::new();
+        for span in &self.spans {
+            if span.first > end + 1 {
+                gaps.push((end + 1, span.first - 1));
+            }
+            end = end.max(span.last);
+        }
+        if newest > end {
+            gaps.push((end + 1, newest));
+        }
+        gaps
+    }
+
+    /// Damaged records, and gaps that aren't the node's doing. Where it had purged the log, `run` continues after a full backup, so
+    /// such a gap ends with one, and has no entry that was archived.
+    pub fn faults(&self) -> Vec<String> {
+        let ends_with_full = |last: u64| self.fulls.iter().any(|full| full.last.index == last);
+        let archived = || self.fulls.iter().filter_map(|full| full.log_before);
+        let was_archived = |first: u64, last: u64| archived().any(|(from, to)| from <= last && first <= to);
+        let removed =
+            self.gaps().into_iter().filter(|&(first, last)| !ends_with_full(last) || was_archived(first, last));
+        let removed = removed.map(|(first, last)| format!("log: entries {first} to {last} are missing"));
+        self.damaged.iter().map(|record| record.message.clone()).chain(removed).collect()
+    }
+}
+
+#[cfg(test)]
+impl FullBackup {
+    /// An empty one.
+    pub fn at(timestamp: u64) -> FullBackup {
+        FullBackup {
+            format: FORMAT,
+            last: LogId { term: 1, node_id: 1, index: timestamp },
+            timestamp,
+            digest: String::new(),
+            events_count: 0,
+            taken_at: timestamp,
+            node_id: 1,
+            bytes: 0,
+            log_before: None,
+            manifest: String::new(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn catalog(spans: &[(u64, u64)]) -> Catalog {
+        let mut spans: Vec<Span> = spans.iter().map(|(first, last)| Span { first: *first, last: *last }).collect();
+        spans.sort();
+        Catalog { fulls: Vec::new(), spans, damaged: Vec::new() }
+    }
+
+    #[test]
+    fn a_segment_that_was_removed_is_a_fault_and_a_log_that_the_node_had_purged_is_not() {
+        let second = FullBackup { log_before: Some((11, 20)), ..FullBackup::at(50) };
+        let with_fulls = |spans| Catalog { fulls: vec![FullBackup::at(10), second.clone()], ..catalog(spans) };
+        let purged = with_fulls(&[(11, 20), (51, 60)]);
+        assert_eq!((purged.gaps(), purged.faults().len()), (vec![(21, 50)], 0));
+        let one_less = with_fulls(&[(11, 20), (31, 60)]);
+        assert_eq!((one_less.gaps(), one_less.faults().len()), (vec![(21, 30)], 1));
+        let before_a_purge = with_fulls(&[(11, 19), (51, 60)]);
+        assert_eq!((before_a_purge.gaps(), before_a_purge.faults().len()), (vec![(20, 50)], 1));
+    }
+
+    #[test]
+    fn the_log_reaches_to_the_first_gap() {
+        let catalog = catalog(&[(1, 4), (5, 9), (11, 20)]);
+        assert_eq!(catalog.restorable_to(0), 9);
+        assert_eq!(catalog.restorable_to(6), 9, "a full backup within a segment");
+        assert_eq!(catalog.restorable_to(9), 9);
+        assert_eq!(catalog.restorable_to(10), 20);
+        assert_eq!(catalog.restorable_to(30), 30);
+        assert!(catalog.segments_after(9).is_empty());
+    }
+
+    #[test]
+    fn overlapping_segments_are_read_once() {
+        let catalog = catalog(&[(1, 10), (3, 5), (4, 15), (11, 12), (16, 18)]);
+        let chain: Vec<(u64, u64)> = catalog.segments_after(0).iter().map(|span| (span.first, span.last)).collect();
+        assert_eq!(chain, [(1, 10), (4, 15), (16, 18)]);
+    }
+
+    #[test]
+    fn a_month_of_segments_is_chained_in_one_pass() {
+        let spans: Vec<(u64, u64)> = (1..=1_300_000).map(|index| (index, index)).collect();
+        assert_eq!(catalog(&spans).restorable_to(0), 1_300_000);
+    }
+
+    #[test]
+    fn the_pieces_of_a_file_cover_it() {
+        assert_eq!(pieces(0).count(), 0);
+        assert_eq!(pieces(PIECE_BYTES).collect::<Vec<_>>(), [(0, PIECE_BYTES)]);
+        assert_eq!(pieces(2 * PIECE_BYTES + 1).map(|(_, bytes)| bytes).sum::<u64>(), 2 * PIECE_BYTES + 1);
+    }
+}

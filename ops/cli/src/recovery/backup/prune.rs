@@ -1,0 +1,237 @@
+//! `jangbu backup prune`: removes old full backups, the log before the oldest that is kept, and file pieces that no backup needs.
+//!
+//! Invariants
+//! * Everything from one full backup on is kept: it, newer ones, and the log after it. The newest is always kept.
+//! * Nothing is removed unless every piece of the kept backups exists, and no full backup unless they are intact.
+//! * Only objects with names of the forms that a backup writes are removed.
+//! * A record is removed before its pieces: after an interruption, every listed backup is still complete.
+//! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has stored its
+//!   record, and `prune` checks them after the removal: at least one of the two notices and reports it.
+//!
+//! Not here: whether the kept backups can be restored (`verify.rs`, `test_restore.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use jangbu_archive::backup::{repository::Repository, segment::Span};
+use jangbu_shared::{
+    clock::now_ns,
+    failure::{Failure, Kind},
+    interruption, output, progress, text,
+};
+use serde::Serialize;
+
+use super::{
+    PlaceArguments,
+    catalog::{Catalog, FullBackup, is_record_or_piece},
+    megabytes, verify,
+};
+use crate::common::connection::Global;
+
+const DAY_NS: u64 = 24 * 3_600 * 1_000_000_000;
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub place: PlaceArguments,
+    /// Keep the newest N full backups, and the log after the oldest of them.
+    #[arg(long, value_name = "N", required_unless_present = "keep_days", value_parser = clap::value_parser!(u32).range(1..))]
+    pub keep: Option<u32>,
+    /// Keep what is needed to restore any moment of the last DAYS days.
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    pub keep_days: Option<u32>,
+    /// Only show what would be removed.
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+#[derive(Serialize)]
+struct Report {
+    place: String,
+    dry_run: bool,
+    fulls_kept: usize,
+    /// Everything from this entry on stays restorable.
+    kept_from: u64,
+    /// Log time of it.
+    kept_from_time: String,
+    fulls_removed: usize,
+    segments_removed: usize,
+    pieces_removed: usize,
+    bytes_removed: String,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let repository = self.place.existing(global).await?;
+        let plan = self.plan(&repository).await?;
+        if !self.dry_run {
+            plan.carry_out(&repository).await?;
+        }
+        output::show(global.output, &plan.report(&repository, self.dry_run), text_of)
+    }
+
+    async fn plan(&self, repository: &Repository) -> Result<Plan, Failure> {
+        let catalog = Catalog::read(repository).await?;
+        catalog.warn_of_damage();
+        let since = self.keep_days.map(|days| now_ns().saturating_sub(u64::from(days) * DAY_NS));
+        let Some(first) = first_kept(&catalog.fulls, self.keep, since) else {
+            return Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.place()))
+                .advise("nothing is removed; make one: jangbu backup run PLACE"));
+        };
+        let (pieces, segments) = (repository.list("files").await?, repository.list("log").await?);
+        let (old, kept) = catalog.fulls.split_at(first);
+        let needed = check_pieces(repository, kept, &pieces)?;
+        // Unless the intact backups meet the retention, a damaged record before them may be of one that must be kept.
+        let is_retention_met = self.keep.is_none_or(|keep| kept.len() >= keep as usize)
+            && since.is_none_or(|since| kept[0].timestamp <= since);
+        let oldest = if is_retention_met { kept[0].last.index } else { 0 };
+        let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
+        let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
+        let damaged = damaged.map(|record| record.name.clone()).filter(|name| is_record_or_piece(name));
+        // A damaged record that stays can be mended from a copy, and nothing tells which pieces it needs.
+        let are_all_known = catalog.damaged.iter().all(|record| record.index().is_none_or(|index| index < oldest));
+        let is_unneeded = |name: &String| are_all_known && is_record_or_piece(name) && !needed.contains(name);
+        let fulls: Vec<String> = old.iter().map(FullBackup::name).chain(damaged).collect();
+        if !self.dry_run && !fulls.is_empty() {
+            read_files(repository, kept).await?;
+        }
+        Ok(Plan {
+            oldest: kept[0].clone(),
+            fulls_kept: kept.len(),
+            fulls,
+            segments: segments.into_iter().filter(|(name, _)| is_old(name)).collect(),
+            pieces: pieces.into_iter().filter(|(name, _)| is_unneeded(name)).collect(),
+        })
+    }
+}
+
+/// The index of the oldest full backup to keep. `fulls`: oldest first; `since`: log time.
+fn first_kept(fulls: &[FullBackup], keep: Option<u32>, since: Option<u64>) -> Option<usize> {
+    let newest = fulls.len().checked_sub(1)?;
+    let by_count = keep.map(|keep| fulls.len().saturating_sub(keep as usize));
+    // The last one before that time: the log continues it.
+    let by_time = since.map(|since| fulls.iter().rposition(|full| full.timestamp <= since).unwrap_or(0));
+    Some(by_count.into_iter().chain(by_time).min().unwrap_or(0).min(newest))
+}
+
+/// The pieces of these backups; fails if one is missing.
+fn check_pieces(
+    repository: &Repository,
+    fulls: &[FullBackup],
+    there: &BTreeMap<String, u64>,
+) -> Result<BTreeSet<String>, Failure> {
+    let mut needed = BTreeSet::new();
+    for full in fulls {
+        for (name, bytes) in full.pieces()? {
+            if there.get(&name) != Some(&bytes) {
+                let message = format!(
+                    "{} is missing, and the full backup of entry {} needs it",
+                    repository.named(&name),
+                    full.last.index
+                );
+                return Err(Failure::new(Kind::Unhealthy, message)
+                    .advise("make another full backup now (jangbu backup run), then run jangbu backup verify"));
+            }
+            needed.insert(name);
+        }
+    }
+    Ok(needed)
+}
+
+/// Fails if a file of these backups is damaged: an older backup may then be the only intact one.
+async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(), Failure> {
+    let files = verify::files_of(fulls)?;
+    let bar = progress::bar("verifying what is kept", files.len() as u64);
+    for (xxh3_128, bytes) in files {
+        verify::read_file(repository, &xxh3_128, bytes).await?;
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// Objects to remove, with the sizes of large ones.
+struct Plan {
+    oldest: FullBackup,
+    fulls_kept: usize,
+    fulls: Vec<String>,
+    segments: BTreeMap<String, u64>,
+    pieces: BTreeMap<String, u64>,
+}
+
+impl Plan {
+    async fn carry_out(&self, repository: &Repository) -> Result<(), Failure> {
+        let names = || self.fulls.iter().chain(self.segments.keys()).chain(self.pieces.keys());
+        let count = names().count();
+        let bar = progress::bar("removing", count as u64);
+        for name in names() {
+            interruption::progress(format!("{} of {count} objects are removed, and perhaps one more", bar.position()));
+            repository.remove(name).await?;
+            bar.inc(1);
+        }
+        interruption::progress(format!("{count} of {count} objects are removed"));
+        bar.finish_and_clear();
+        let left = Catalog::read(repository).await?;
+        check_pieces(repository, &left.fulls, &repository.list("files").await?).map(drop)
+    }
+
+    fn report(&self, repository: &Repository, dry_run: bool) -> Report {
+        Report {
+            place: repository.place().to_owned(),
+            dry_run,
+            fulls_kept: self.fulls_kept,
+            kept_from: self.oldest.last.index,
+            kept_from_time: text::timestamp_text(self.oldest.timestamp),
+            fulls_removed: self.fulls.len(),
+            segments_removed: self.segments.len(),
+            pieces_removed: self.pieces.len(),
+            bytes_removed: self.segments.values().chain(self.pieces.values()).sum::<u64>().to_string(),
+        }
+    }
+}
+
+fn text_of(report: &Report) -> String {
+    let kept = format!(
+        "{} full backup(s), restorable from entry {} on, log time {}",
+        report.fulls_kept,
+        text::grouped(report.kept_from),
+        report.kept_from_time
+    );
+    let removed = format!(
+        "{} full backup(s), {} segment(s) of the log, {} piece(s) of files: {}",
+        report.fulls_removed,
+        report.segments_removed,
+        report.pieces_removed,
+        megabytes(report.bytes_removed.parse().unwrap_or(0))
+    );
+    let verb = if report.dry_run { "would be removed" } else { "removed" };
+    output::pairs([("place", report.place.clone()), ("kept", kept), (verb, removed)])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fulls(timestamps: &[u64]) -> Vec<FullBackup> {
+        timestamps.iter().map(|timestamp| FullBackup::at(*timestamp)).collect()
+    }
+
+    #[test]
+    fn retention_by_count_and_by_age_is_combined() {
+        let fulls = fulls(&[10, 20, 30, 40]);
+        for (keep, since, first) in [
+            (Some(1), None, 3),
+            (Some(3), None, 1),
+            (Some(9), None, 0),
+            (None, Some(30), 2),
+            (None, Some(29), 1),
+            (None, Some(5), 0),
+            (None, Some(99), 3),
+            (Some(1), Some(25), 1),
+            (Some(3), Some(99), 1),
+        ] {
+            assert_eq!(first_kept(&fulls, keep, since), Some(first), "{keep:?} {since:?}");
+        }
+        assert_eq!(first_kept(&[], Some(1), None), None);
+    }
+}

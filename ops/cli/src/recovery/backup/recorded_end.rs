@@ -1,0 +1,147 @@
+//! The last entry that `backup run` has reported to the cluster as archived in a repository.
+//!
+//! A repository whose newest objects were deleted looks complete. Only the cluster's audit trail shows that it was longer.
+//! So does a repository of a history that `jangbu recover` has abandoned: the cluster keeps its id, and uses the indexes again.
+//! Under the name of a later location, it is recognised by the time of its newest full backup.
+
+use std::fmt;
+
+use jangbu_archive::backup::repository::Repository;
+use jangbu_proto::{
+    audit_chain::RECORDS_MAX,
+    cluster::v1::{AdminCommand, AuditRecord, admin_command::Command},
+};
+use jangbu_raft_store::control::backup_of;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    text,
+};
+use prost::Message as _;
+use serde::Serialize;
+
+use super::catalog::Catalog;
+use crate::{
+    common::{connection::Global, nodes, operator::Operator},
+    recovery::recover,
+};
+
+/// A log index. `None`: it wasn't compared.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub struct RecordedEnd(Option<u64>);
+
+impl RecordedEnd {
+    /// Asks the cluster, if there is one. Fails if it has no quorum, or has no record of these backups.
+    pub async fn ask(global: &Global, repository: &Repository) -> Result<RecordedEnd, Failure> {
+        if !global.has_cluster()? {
+            return Ok(RecordedEnd(None));
+        }
+        recorded_index(global, repository).await.map(|index| RecordedEnd(Some(index))).map_err(|failure| {
+            Failure::new(failure.kind, format!("the end of the backup wasn't compared with the cluster: {failure}"))
+                .advise("to check the backup by itself, repeat the command with --endpoints ''")
+        })
+    }
+
+    pub fn is_known(self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Fails if the repository ends earlier.
+    pub fn check(self, restorable_to: u64) -> Result<(), Failure> {
+        match self.0 {
+            Some(recorded) if recorded > restorable_to => Err(Failure::new(
+                Kind::Unhealthy,
+                format!("the backup ends at entry {restorable_to}, but it was archived to entry {recorded}"),
+            )
+            .advise("make another full backup now, and find out what has deleted the newest objects")),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl fmt::Display for RecordedEnd {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            Some(index) => write!(f, "to entry {}", text::grouped(index)),
+            None => write!(f, "not compared: needs a cluster (--endpoints) with a record of this place"),
+        }
+    }
+}
+
+async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64, Failure> {
+    let (operator, status) = nodes::any(global).await?;
+    // Its audit trail may lack the newest records.
+    if !nodes::has_quorum(&status) {
+        return Err(nodes::no_leader(&operator.address));
+    }
+    repository.check_cluster(&text::hex(&status.cluster_id))?;
+    let place = repository.canonical_place()?;
+    if is_abandoned(&operator, &Catalog::read(repository).await?).await? {
+        return Err(Failure::new(Kind::Unhealthy, recovered_after_full(&place)));
+    }
+    match Newest::find(&operator, &place).await? {
+        Some(Newest::Backup { index }) => Ok(index),
+        Some(Newest::Recovery(_)) => Err(Failure::new(Kind::Unhealthy, recovered_since(&place))),
+        None => Err(Failure::new(Kind::Unhealthy, format!("its audit trail has no record of a backup in {place}"))),
+    }
+}
+
+/// Whether the cluster was recovered after the newest full backup of a location that isn't empty. Without an intact record, that
+/// backup may be of any time.
+pub async fn is_abandoned(operator: &Operator, catalog: &Catalog) -> Result<bool, Failure> {
+    if catalog.last_archived() == 0 {
+        return Ok(false);
+    }
+    let time = catalog.newest().map_or(0, |full| full.taken_at);
+    let decide = |record: AuditRecord| match record.timestamp < time {
+        true => Some(false),
+        false => matches!(Newest::of(record, ""), Some(Newest::Recovery(_))).then_some(true),
+    };
+    Ok(search_audit_trail(operator, decide).await?.unwrap_or(false))
+}
+
+/// Returns the first result of `find`, from the newest record back.
+async fn search_audit_trail<T>(
+    operator: &Operator,
+    find: impl Fn(AuditRecord) -> Option<T>,
+) -> Result<Option<T>, Failure> {
+    let mut last = operator.audit(1, 1).await?.records_count;
+    while last > 0 {
+        let count = last.min(RECORDS_MAX as u64);
+        last -= count;
+        let page = operator.audit(last + 1, count as u32).await?.records;
+        if let Some(found) = page.into_iter().rev().find_map(&find) {
+            return Ok(Some(found));
+        }
+    }
+    Ok(None)
+}
+
+pub fn recovered_after_full(place: &str) -> String {
+    format!("the cluster was recovered, and {place} has no intact full backup since: it needs a new backup location")
+}
+
+pub fn recovered_since(place: &str) -> String {
+    format!("the cluster was recovered, and has no later record of a backup in {place}: it needs a new backup location")
+}
+
+/// The newest record in the audit trail that concerns a backup location.
+#[derive(PartialEq)]
+pub enum Newest {
+    Backup { index: u64 },
+    Recovery(AuditRecord),
+}
+
+impl Newest {
+    pub async fn find(operator: &Operator, place: &str) -> Result<Option<Newest>, Failure> {
+        search_audit_trail(operator, |record| Newest::of(record, place)).await
+    }
+
+    fn of(record: AuditRecord, place: &str) -> Option<Newest> {
+        let Command::Note(note) = AdminCommand::decode(&record.command[..]).ok()?.command? else { return None };
+        if note.action == recover::ACTION {
+            return Some(Newest::Recovery(record));
+        }
+        let (index, recorded_place) = backup_of(&note)?;
+        (recorded_place == place).then_some(Newest::Backup { index })
+    }
+}

@@ -1,0 +1,573 @@
+//! `jangbu backup restore`: creates the data directory of a new cluster's first node from a backup.
+//!
+//! 1. Picks the newest full backup before the wanted moment, and the log segments after it.
+//! 2. Copies the files into a directory beside the final one, and applies log entries up to the moment.
+//! 3. Compares the digest with the recorded one at the end of each segment, and with the next one after the moment.
+//! 4. Makes the node its new cluster's only member, and renames the directory to its final name.
+//!
+//! Invariants
+//! * If a digest differs from the recorded one, the restore fails.
+//! * It reaches the wanted moment, or fails: it never stops at a gap unless `--index` names an entry before it.
+//! * It continues only a restore of the same full backup, and only one that hasn't passed the wanted moment.
+//! * A directory under its final name is complete.
+//! * The cluster has a new id, and its audit trail records what it was restored from.
+//!
+//! Not here: how snapshot and entries become a state (`raft_store::restore`).
+
+use std::{
+    path::{Path, PathBuf},
+    time::Instant,
+};
+
+use bytes::Bytes;
+use clap::Args;
+use jangbu_archive::backup::{
+    repository::Repository,
+    segment::{Segment, Span, StateMark},
+};
+use jangbu_proto::entry::NodeInfo;
+use jangbu_raft_store::{
+    Identity, LogId, StoreError,
+    restore::{AuditNote, RestoreError, RestoreProgress, Restoring},
+    vfs::{StdVfs, create_dir_durable},
+};
+use jangbu_shared::{
+    atomic_file,
+    clock::now_ns,
+    failure::{During as _, Failure, Kind},
+    interruption, output, progress, text,
+};
+use serde::Serialize;
+
+use super::{
+    PlaceArguments,
+    catalog::{Catalog, FullBackup, PIECE_BYTES},
+    operator_name, verify,
+};
+use crate::common::{
+    connection::Global,
+    private_directory::{self, is_taken},
+};
+
+/// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in memory.
+const SEGMENTS_AHEAD_MAX: usize = 16;
+
+/// The file in the work directory that names the full backup from which it is restored. Nodes ignore it.
+const SOURCE_FILE: &str = "restored-from";
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub place: PlaceArguments,
+    /// The node's data_dir. It must not exist, or be empty; it can't be a link or a mount point.
+    #[arg(long, value_name = "DIR")]
+    pub into: PathBuf,
+    /// The new node's id: higher than any that the old cluster has used, as ids are never reused.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub node_id: u64,
+    /// Its peer address, host:port, as other nodes will reach it.
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    pub peer_address: String,
+    /// Its client address, host:port, as clients will reach it.
+    #[arg(long, value_name = "ADDRESS", value_parser = address)]
+    pub client_address: String,
+    /// The name of its data centre.
+    #[arg(long, value_name = "NAME", default_value = "")]
+    pub data_center: String,
+    /// As of this log entry. Default: everything in the backup.
+    #[arg(long, value_name = "INDEX", conflicts_with = "time")]
+    pub index: Option<u64>,
+    /// As of this log time (RFC 3339, or nanoseconds since 1970); without anything later.
+    #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
+    pub time: Option<u64>,
+}
+
+/// The moment to restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    End,
+    Index(u64),
+    Time(u64),
+}
+
+impl Moment {
+    /// At most one of the two.
+    pub fn of(index: Option<u64>, time: Option<u64>) -> Moment {
+        match (index, time) {
+            (Some(index), _) => Moment::Index(index),
+            (_, Some(time)) => Moment::Time(time),
+            _ => Moment::End,
+        }
+    }
+}
+
+/// The result of a restore.
+#[derive(Debug, Serialize)]
+pub struct Restored {
+    pub directory: PathBuf,
+    pub node_id: u64,
+    pub cluster_id: String,
+    /// Of the cluster that was backed up.
+    pub source_cluster_id: String,
+    /// The last restored log entry of the old cluster.
+    pub log_index: u64,
+    /// Log time of its last event.
+    pub time: String,
+    pub digest: String,
+    pub events_count: u64,
+    /// Indexes at which the digest was compared with a recorded one: the last up to `log_index`, and the first after it.
+    #[serde(rename = "proven_at")]
+    pub verified_at: Vec<u64>,
+    pub seconds: f64,
+}
+
+impl Restored {
+    pub fn proof(&self) -> String {
+        let Some(last) = self.verified_at.last() else {
+            return "no digest was compared: none is recorded from where this attempt continued".to_owned();
+        };
+        let proven: Vec<String> = self.verified_at.iter().map(|index| text::grouped(*index)).collect();
+        let mut proof = format!("equal to the recorded digest at entry {}", proven.join(" and at entry "));
+        if *last < self.log_index {
+            proof.push_str("; there is none after that: later entries are verified by their checksums and order only");
+        }
+        proof
+    }
+}
+
+fn address(text: &str) -> Result<String, &'static str> {
+    let is_valid = |(host, port): (&str, &str)| !host.is_empty() && port.parse().is_ok_and(|port: u16| port > 0);
+    text.rsplit_once(':').is_some_and(is_valid).then(|| text.to_owned()).ok_or("it is not host:port")
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let moment = Moment::of(self.index, self.time);
+        let node = NodeInfo {
+            peer_address: self.peer_address,
+            client_address: self.client_address.clone(),
+            data_center: self.data_center,
+            ..NodeInfo::default()
+        };
+        interruption::progress(format!("restored so far: {}", work_directory(&self.into)?.display()));
+        let repository = self.place.existing(global).await?;
+        let restored = restore(&repository, moment, &self.into, self.node_id, node).await?;
+        output::show(global.output, &restored, |restored| text_of(restored, &self.client_address))
+    }
+}
+
+fn text_of(restored: &Restored, client_address: &str) -> String {
+    let pairs = output::pairs([
+        ("directory", restored.directory.display().to_string()),
+        ("cluster", format!("{} (new)", restored.cluster_id)),
+        ("backup of cluster", restored.source_cluster_id.clone()),
+        ("as of", format!("entry {}, log time {}", text::grouped(restored.log_index), restored.time)),
+        ("digest", restored.digest.clone()),
+        ("verified", restored.proof()),
+        ("took", format!("{:.1} s", restored.seconds)),
+    ]);
+    format!(
+        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens). Give the directory to the node's user:\n  chown -R jangbu:jangbu {}\nIssue its certificates from a new peer authority (docs/operating/recovery.md). Start jangbud, then\n  jangbu verify --deep --endpoints {client_address}\n  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER PEER --promote   two further nodes, each with a new id above {} and an empty directory\nA new backup, publishers and the transparency log: docs/operating/recovery.md",
+        restored.node_id,
+        restored.directory.display(),
+        output::shell_word(restored.directory.display()),
+        restored.node_id
+    )
+}
+
+/// Restores into `into`, which gets its name when it is complete.
+pub async fn restore(
+    repository: &Repository,
+    moment: Moment,
+    into: &Path,
+    node_id: u64,
+    node: NodeInfo,
+) -> Result<Restored, Failure> {
+    let began = Instant::now();
+    let plan = Plan::make(repository, moment).await?;
+    plan.check_node_id(node_id)?;
+    let work = work_directory(into)?;
+    let mut restorer = Restorer::open(repository, &plan, &work, node_id).await?;
+    restorer.copy_files().await?;
+    let (at, mark) = restorer.apply_entries().await?;
+    let detail = format!(
+        "of cluster {} from {} as of entry {}, digest {}",
+        repository.cluster_id(),
+        repository.place(),
+        at.index,
+        mark.digest
+    );
+    let identity = restorer.create_cluster(at, node, detail).await?;
+    let (verified_at, events_count) = (restorer.verified_at, restorer.events_count);
+    drop(restorer.restoring);
+    finish_directory(&work, into)?;
+    Ok(Restored {
+        directory: into.to_owned(),
+        node_id,
+        cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
+        source_cluster_id: repository.cluster_id().to_owned(),
+        log_index: at.index,
+        time: text::timestamp_text(mark.timestamp),
+        digest: mark.digest,
+        events_count,
+        verified_at,
+        seconds: began.elapsed().as_secs_f64(),
+    })
+}
+
+/// Restores a state to read, in a directory that no node starts with.
+pub async fn restore_state(
+    repository: &Repository,
+    moment: Moment,
+    work: &Path,
+    node_id: u64,
+) -> Result<Restoring, Failure> {
+    let plan = Plan::make(repository, moment).await?;
+    let mut restorer = Restorer::open(repository, &plan, work, node_id).await?;
+    restorer.copy_files().await?;
+    restorer.apply_entries().await?;
+    Ok(restorer.restoring)
+}
+
+/// The full backup to start with, and the log segments after it.
+struct Plan {
+    full: FullBackup,
+    spans: Vec<Span>,
+    /// The last entry that they have.
+    end: u64,
+    moment: Moment,
+}
+
+impl Plan {
+    async fn make(repository: &Repository, moment: Moment) -> Result<Plan, Failure> {
+        let catalog = Catalog::read(repository).await?;
+        catalog.warn_of_damage();
+        let is_early = |full: &&FullBackup| match moment {
+            Moment::End => true,
+            Moment::Index(index) => full.last.index <= index,
+            Moment::Time(time) => full.timestamp <= time,
+        };
+        let Some(full) = catalog.fulls.iter().rfind(is_early).cloned() else {
+            return Err(too_early(repository, catalog.fulls.first()));
+        };
+        let spans = catalog.segments_after(full.last.index);
+        let end = spans.last().map_or(full.last.index, |span| span.last);
+        match moment {
+            Moment::End if catalog.last_archived() > end => return Err(gap(end, catalog.last_archived())),
+            Moment::Index(index) if index > end => {
+                return Err(too_late(format!("entry {index} isn't in the backup, which ends at entry {end}")));
+            }
+            Moment::Time(time) => {
+                let known_to = match spans.last() {
+                    None => full.timestamp,
+                    Some(span) => {
+                        verify::segment(repository, *span).await?.mark.map_or(u64::MAX, |mark| mark.timestamp)
+                    }
+                };
+                if known_to < time {
+                    return Err(ends_before_time(end, known_to));
+                }
+            }
+            _ => {}
+        }
+        Ok(Plan { full, spans, end, moment })
+    }
+
+    /// Against the members in the snapshot; later ones are checked at the end.
+    fn check_node_id(&self, node_id: u64) -> Result<(), Failure> {
+        let meta = self.full.manifest()?.meta().map_err(|malformed| Failure::general(malformed.to_string()))?;
+        let used = meta.last_membership.nodes().map(|(id, _)| *id).max().unwrap_or(0);
+        check_node_id(node_id, used)
+    }
+}
+
+fn too_early(repository: &Repository, oldest: Option<&FullBackup>) -> Failure {
+    match oldest {
+        None => Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.place()))
+            .advise("make one: jangbu backup run PLACE"),
+        Some(full) => Failure::new(
+            Kind::Conflict,
+            format!(
+                "the oldest full backup is of entry {}, log time {}: nothing earlier can be restored",
+                full.last.index,
+                text::timestamp_text(full.timestamp)
+            ),
+        )
+        .advise("see what can be restored: jangbu backup list PLACE"),
+    }
+}
+
+fn gap(end: u64, last_archived: u64) -> Failure {
+    let why = format!(
+        "the backup has entries up to {last_archived}, but entry {} is missing: nothing after entry {end} can be restored",
+        end + 1
+    );
+    Failure::new(Kind::Unhealthy, why).advise(format!(
+        "look for the missing object in another copy (jangbu backup list PLACE); to give up all later transfers: --index {end}"
+    ))
+}
+
+fn ends_before_time(end: u64, timestamp: u64) -> Failure {
+    too_late(format!("the backup ends at entry {end}, log time {}", text::timestamp_text(timestamp)))
+}
+
+fn too_late(why: String) -> Failure {
+    Failure::new(Kind::Conflict, why).advise(
+        "leave out --index and --time to restore everything; see what can be restored: jangbu backup list PLACE",
+    )
+}
+
+fn check_node_id(node_id: u64, used: u64) -> Result<(), Failure> {
+    if node_id > used {
+        return Ok(());
+    }
+    Err(Failure::usage(format!("node id {node_id} was used in the old cluster, or may have been"))
+        .advise(format!("use an id above {used}, here and in the node's configuration")))
+}
+
+fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
+    private_directory::work_path(into, "restoring")
+}
+
+/// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it takes any
+/// state at a later index for a continuation of the snapshot.
+fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
+    if let Some(parent) = work.parent() {
+        create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
+    }
+    private_directory::create(work)?;
+    let path = work.join(SOURCE_FILE);
+    let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
+    if !is_taken(work)? {
+        // Not `create`, which needs a file system with hard links.
+        let line = format!("{source}\n");
+        return atomic_file::replace(&path, line.as_bytes(), 0o600).during(|| path.display().to_string());
+    }
+    let recorded = std::fs::read_to_string(&path).unwrap_or_else(|_| "an unknown backup".to_owned());
+    let recorded = recorded.trim_end();
+    if recorded == source {
+        return Ok(());
+    }
+    Err(Failure::new(Kind::Conflict, format!("{} is restored from {recorded}, not from {source}", work.display()))
+        .advise("rename it if you need it; otherwise remove it to start again"))
+}
+
+/// Renames a complete directory to its final name. Durable when it returns.
+pub fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
+    // `DIR/.` can't be removed or replaced.
+    let into = into.components().as_path();
+    // It is empty or doesn't exist.
+    let _ = std::fs::remove_dir(into);
+    std::fs::rename(work, into).during(|| format!("renaming {}", work.display()))?;
+    let parent = into.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    std::fs::File::open(parent).and_then(|directory| directory.sync_all()).during(|| parent.display().to_string())
+}
+
+/// A restore in progress.
+struct Restorer<'a> {
+    repository: &'a Repository,
+    plan: &'a Plan,
+    restoring: Restoring,
+    work: &'a Path,
+    verified_at: Vec<u64>,
+    /// Of the restored state, without the entries that are applied only to verify it.
+    events_count: u64,
+}
+
+impl Restorer<'_> {
+    async fn open<'a>(
+        repository: &'a Repository,
+        plan: &'a Plan,
+        work: &'a Path,
+        node_id: u64,
+    ) -> Result<Restorer<'a>, Failure> {
+        claim_work_directory(work, repository, &plan.full)?;
+        let drawn = (rand::random(), rand::random());
+        let opened = Restoring::open(work, node_id, drawn, plan.full.manifest_bytes()).await;
+        let mut restoring = opened.map_err(|error| failed(work, error))?;
+        match restoring.progress().await.map_err(|error| failed(work, error))? {
+            RestoreProgress::Incomplete => {}
+            // Interrupted before the directory was renamed. This attempt may restore more, so the cluster is created again.
+            RestoreProgress::Complete => restoring.reopen().await.map_err(|error| failed(work, error))?,
+            RestoreProgress::Started => {
+                let why =
+                    format!("{} was restored by an earlier attempt, and a node has started with it", work.display());
+                return Err(Failure::new(Kind::Conflict, why)
+                    .advise("rename it if you need it; otherwise remove it to start again"));
+            }
+        }
+        Ok(Restorer { repository, plan, restoring, work, verified_at: Vec::new(), events_count: 0 })
+    }
+
+    /// Copies missing files, and opens the state. Fails if its digest isn't the snapshot's.
+    async fn copy_files(&mut self) -> Result<(), Failure> {
+        let manifest = self.plan.full.manifest()?;
+        let bar = progress::bytes("restoring", self.plan.full.bytes);
+        for (name, offset) in self.restoring.wants() {
+            let Some(file) = manifest.file(&name) else { continue };
+            let mut offset = offset;
+            while offset < file.bytes {
+                let piece = verify::piece(self.repository, &file.xxh3_128, file.bytes, offset / PIECE_BYTES).await?;
+                let skip = (offset % PIECE_BYTES) as usize;
+                let data = Bytes::from(piece).slice(skip..);
+                let bytes = data.len() as u64;
+                self.restoring.write(&name, offset, data).await.map_err(|error| failed(self.work, error))?;
+                offset += bytes;
+                bar.inc(bytes);
+            }
+        }
+        bar.finish_and_clear();
+        self.restoring.install().await.map_err(|error| failed(self.work, error))?;
+        // Installing compares the digest. An earlier attempt may have applied entries since.
+        if self.index() == manifest.last_index() {
+            self.verified_at.push(manifest.last_index());
+        }
+        Ok(())
+    }
+
+    /// Applies log entries up to the wanted moment; then, in memory only, up to the next recorded digest.
+    async fn apply_entries(&mut self) -> Result<(LogId, StateMark), Failure> {
+        let (standing, standing_time) = (self.index(), self.restoring.mark().at.timestamp);
+        let bar = progress::bar("applying entries", self.plan.end);
+        let (mut settled, mut ahead) = (None, 0);
+        for span in self.plan.spans.iter().filter(|span| span.last >= standing) {
+            let segment = verify::segment(self.repository, *span).await?;
+            for (index, entry) in &segment.entries {
+                if *index <= self.index() {
+                    continue;
+                }
+                if settled.is_none() && self.is_after_moment(*index, entry)? {
+                    settled = Some(self.settle().await?);
+                }
+                let applied = match settled {
+                    None => self.restoring.apply(entry).await,
+                    Some(_) => self.restoring.apply_in_memory(entry).await,
+                };
+                applied.map_err(|error| self.invalid_entry(&segment, error))?;
+                bar.set_position(*index);
+            }
+            self.compare(&segment)?;
+            ahead += usize::from(settled.is_some());
+            let is_proven = settled.is_some() && segment.mark.is_some();
+            if is_proven || ahead == SEGMENTS_AHEAD_MAX || self.plan.moment == Moment::Index(self.index()) {
+                break;
+            }
+        }
+        bar.finish_and_clear();
+        let has_passed_moment = settled.is_some();
+        let settled = match settled {
+            Some(settled) => settled,
+            None => self.settle().await?,
+        };
+        let restored_further = || {
+            Failure::new(
+                Kind::Conflict,
+                format!("{} has been restored to entry {standing} already", self.work.display()),
+            )
+            .advise("remove it to start again")
+        };
+        match self.plan.moment {
+            // The plan knows the time of the last segment only if that has a recorded digest.
+            Moment::Time(time) if !has_passed_moment && settled.1.timestamp < time => {
+                Err(ends_before_time(settled.0.index, settled.1.timestamp))
+            }
+            // An earlier attempt has restored more.
+            _ if standing > self.plan.end => Err(restored_further()),
+            Moment::Index(index) if standing > index => Err(restored_further()),
+            Moment::Time(time) if standing_time > time => Err(restored_further()),
+            _ => Ok(settled),
+        }
+    }
+
+    fn is_after_moment(&self, index: u64, entry: &[u8]) -> Result<bool, Failure> {
+        match self.plan.moment {
+            Moment::End => Ok(false),
+            Moment::Index(last) => Ok(index > last),
+            Moment::Time(time) => {
+                let happens = self.restoring.time_of(entry).map_err(|error| failed(self.work, error))?;
+                Ok(happens.is_some_and(|happens| happens > time))
+            }
+        }
+    }
+
+    async fn settle(&mut self) -> Result<(LogId, StateMark), Failure> {
+        self.restoring.persist().await.map_err(|error| failed(self.work, error))?;
+        self.events_count = self.restoring.events_count();
+        let last = self.restoring.last().ok_or_else(|| Failure::general("the backup is empty"))?;
+        Ok((last, mark_of(&self.restoring)))
+    }
+
+    /// Compares the digest with the one that a node recorded at the end of the segment.
+    fn compare(&mut self, segment: &Segment) -> Result<(), Failure> {
+        let Some(recorded) = segment.mark.as_ref().filter(|mark| mark.log_index == self.index()) else { return Ok(()) };
+        let restored = mark_of(&self.restoring);
+        if restored != *recorded {
+            return Err(Failure::new(
+                Kind::Unhealthy,
+                format!(
+                    "at entry {} the digest is {} (audit trail {}), but {} (audit trail {}) was recorded: this isn't the state that was backed up",
+                    recorded.log_index, restored.digest, restored.audit_hash, recorded.digest, recorded.audit_hash
+                ),
+            )
+            .advise(format!(
+                "nothing was restored. Use another full backup or place, and keep {} for analysis",
+                self.work.display()
+            )));
+        }
+        self.verified_at.push(recorded.log_index);
+        Ok(())
+    }
+
+    fn index(&self) -> u64 {
+        self.restoring.last().map_or(0, |last| last.index)
+    }
+
+    fn invalid_entry(&self, segment: &Segment, error: RestoreError) -> Failure {
+        let named = Span { first: segment.after.index + 1, last: segment.last.index }.name();
+        match error {
+            RestoreError::Malformed(malformed) => self.repository.damaged(&named, &malformed.to_string()),
+            error => failed(self.work, error),
+        }
+    }
+
+    /// Creates a new cluster with this node as its only member.
+    async fn create_cluster(&mut self, at: LogId, node: NodeInfo, detail: String) -> Result<Identity, Failure> {
+        let identity = self.restoring.identity();
+        check_node_id(identity.node_id, self.restoring.highest_node_id())?;
+        let record = AuditNote { actor: operator_name(), action: "backup restore".into(), detail, time: now_ns() };
+        let node = NodeInfo {
+            incarnation: identity.incarnation,
+            cluster_version_max: jangbu_raft_store::control::VERSION_MAX,
+            ..node
+        };
+        self.restoring.complete(at, node, &record).await.map_err(|error| failed(self.work, error))?;
+        // Keep the last one up to the restored entry, and the first one after it.
+        let before = self.verified_at.iter().rfind(|index| **index <= at.index).copied();
+        let after = self.verified_at.iter().find(|index| **index > at.index).copied();
+        self.verified_at = before.into_iter().chain(after).collect();
+        Ok(identity)
+    }
+}
+
+/// In the form in which nodes' digests are archived.
+fn mark_of(restoring: &Restoring) -> StateMark {
+    let mark = restoring.mark();
+    StateMark {
+        log_index: mark.at.log_index,
+        digest: text::hex(&mark.at.digest),
+        audit_hash: text::hex(&mark.audit_hash),
+        timestamp: mark.at.timestamp,
+    }
+}
+
+/// A failed restore, with advice.
+fn failed(work: &Path, error: RestoreError) -> Failure {
+    match &error {
+        RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Failure::new(Kind::Unhealthy, error.to_string())
+            .advise("nothing was restored. See \"A damaged backup\" in docs/operating/recovery.md"),
+        RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string())
+            .advise(format!("is another restore running in {}? Otherwise remove it to start again", work.display())),
+        _ => Failure::general(error.to_string())
+            .advise(format!("repeat the command to continue; or remove {} to start again", work.display())),
+    }
+}

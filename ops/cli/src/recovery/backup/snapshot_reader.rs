@@ -1,0 +1,155 @@
+//! Reads the snapshot of a running node, at a limited rate: for backups and exports.
+
+use std::time::Duration;
+
+use jangbu_proto::cluster::v1::{ReadSnapshotReply, ReadSnapshotRequest};
+use jangbu_raft_store::manifest::FileInfo;
+use jangbu_shared::{
+    credentials,
+    failure::{Failure, Kind},
+};
+use jangbu_transport::RateLimiter;
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+
+use crate::common::{
+    connection::Global,
+    nodes::{self, NodeStatus},
+    operator::{self, Operator},
+};
+
+/// Between two parts of a file.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// For a node to take a snapshot.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Between two checks whether the snapshot is complete.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The node that is read from.
+pub struct SnapshotSource {
+    pub operator: Operator,
+    pub status: NodeStatus,
+}
+
+impl SnapshotSource {
+    /// A node that has all that was acknowledged before this call: preferably a follower, then the one that was read before
+    /// (`before`), as its files are stored already, then the one that has applied the most entries.
+    pub async fn choose(global: &Global, before: Option<u64>) -> Result<SnapshotSource, Failure> {
+        let nodes = nodes::ask_all(global).await?;
+        let mut unreachable = nodes.iter().find_map(|node| node.error.clone());
+        let serving = nodes.into_iter().filter_map(|node| Some((node.endpoint, node.status?)));
+        let mut serving: Vec<_> = serving.filter(|(_, status)| status.ready).collect();
+        serving.sort_by_key(|(_, status)| {
+            (status.leader_id != status.node_id, before == Some(status.node_id), status.applied_index)
+        });
+        for (endpoint, status) in serving.into_iter().rev() {
+            let operator = global.operator(&endpoint)?;
+            match nodes::confirmed_status(&operator).await {
+                Ok(confirmed) if nodes::has_quorum(&confirmed) => return Ok(SnapshotSource { operator, status }),
+                Ok(_) => {}
+                Err(failure) => unreachable = Some(failure.message),
+            }
+        }
+        let why = unreachable.map(|why| format!(" ({why})")).unwrap_or_default();
+        let message = format!("no node is ready to be read{why}");
+        Err(credentials::unavailable(message, "see which nodes are reachable: jangbu cluster health"))
+    }
+
+    /// Makes the node take a snapshot of everything applied so far, and waits for it.
+    pub async fn snapshot(&self) -> Result<(), Failure> {
+        let wanted = self.operator.status().await?.applied_index;
+        match self.operator.take_snapshot().await {
+            Ok(_) => return Ok(()),
+            // The call timed out; the node continues.
+            Err(failure) if failure.kind == Kind::Unavailable => {}
+            Err(failure) => return Err(failure),
+        }
+        let taken = async {
+            while !self.operator.status().await.is_ok_and(|status| status.snapshot_index >= wanted) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(SNAPSHOT_TIMEOUT, taken).await.map_err(|_| {
+            Failure::new(Kind::Unavailable, format!("{}: no snapshot was made in 10 minutes", self.operator.address))
+                .advise("look at its log, and at how busy its disk is")
+        })
+    }
+}
+
+/// Reads a node's snapshot file by file. The node keeps the snapshot until this is dropped.
+pub struct SnapshotReader {
+    requests: mpsc::Sender<ReadSnapshotRequest>,
+    replies: Streaming<ReadSnapshotReply>,
+    pub address: String,
+}
+
+impl SnapshotReader {
+    pub async fn open(operator: &Operator) -> Result<SnapshotReader, Failure> {
+        let (requests, receiver) = mpsc::channel(1);
+        let replies = operator.read_snapshot(ReceiverStream::new(receiver)).await?;
+        Ok(SnapshotReader { requests, replies, address: operator.address.clone() })
+    }
+
+    /// The snapshot's manifest and log time.
+    pub async fn describe(&mut self) -> Result<ReadSnapshotReply, Failure> {
+        self.ask("", 0).await?;
+        self.next().await
+    }
+
+    /// Starts reading a file from an offset.
+    pub async fn ask(&mut self, file: &str, offset: u64) -> Result<(), Failure> {
+        let request = ReadSnapshotRequest { file: file.to_owned(), offset };
+        // The stream has ended: its last reply has the cause.
+        match self.requests.send(request).await {
+            Ok(()) => Ok(()),
+            Err(_) => self.next().await.map(drop),
+        }
+    }
+
+    /// Asks for the empty end of a file: the node ends a call that has had no request for two minutes.
+    pub async fn keep_alive(&mut self, file: &FileInfo) -> Result<(), Failure> {
+        self.ask(&file.name, file.bytes).await?;
+        self.next().await.map(drop)
+    }
+
+    pub async fn next(&mut self) -> Result<ReadSnapshotReply, Failure> {
+        let broken = |why: &str| {
+            Failure::new(Kind::Unavailable, format!("{}: {why}", self.address))
+                .advise("repeat the command: what is stored already isn't copied again")
+        };
+        match timeout(READ_TIMEOUT, self.replies.message()).await {
+            Ok(Ok(Some(reply))) => Ok(reply),
+            Ok(Ok(None)) => Err(broken("the stream ended early")),
+            Ok(Err(status)) => Err(operator::failure(&self.address, &status)),
+            Err(_) => Err(broken("no data for a minute")),
+        }
+    }
+}
+
+/// Limits how fast a node is read.
+pub struct RateLimit {
+    bytes_per_second: f64,
+    limiter: RateLimiter,
+}
+
+impl RateLimit {
+    pub fn new(mib_per_second: u32) -> RateLimit {
+        RateLimit { bytes_per_second: f64::from(mib_per_second) * f64::from(1 << 20), limiter: RateLimiter::default() }
+    }
+
+    /// Waits until the limit allows for these bytes. Unused capacity isn't saved up.
+    pub async fn spend(&mut self, bytes: usize) {
+        let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_second);
+        let now = Instant::now();
+        self.limiter.charge(now, cost);
+        if let Err(delay) = self.limiter.check(now, Duration::ZERO) {
+            sleep(delay).await;
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! `jangbu backup test-restore`: tests the newest backup by restoring it and starting a node with it.
+//!
+//! The node has a temporary directory, and listens on loopback only. Other users of the machine can reach that, so it accepts only
+//! certificates that are made for this run.
+
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use jangbu_proto::{cluster::v1::VerifyReply, entry::NodeInfo};
+use jangbu_shared::{
+    credentials::Credentials,
+    failure::{During as _, Failure, Kind},
+    output,
+    temporary_directory::TemporaryDirectory,
+    text,
+};
+use serde::Serialize;
+
+use super::{
+    PlaceArguments,
+    recorded_end::RecordedEnd,
+    restore::{Moment, Restored, restore},
+};
+use crate::{
+    common::{
+        connection::Global,
+        issuer::{self, Files},
+        local_cluster::free_ports,
+        operator::Operator,
+        private_directory,
+        process::{self, Lifetime},
+    },
+    development::dev::{self, NotServing},
+};
+
+/// Both are enough for 100 million accounts and a terabyte of history.
+const START_TIMEOUT: Duration = Duration::from_secs(900);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The cluster's name in the test node's certificates.
+const CLUSTER: &str = "test-restore";
+
+#[derive(Debug, Args)]
+pub struct Arguments {
+    #[command(flatten)]
+    pub place: PlaceArguments,
+    /// A directory with enough disk space for the restored state. Default: the system's temporary directory.
+    #[arg(long, value_name = "DIR")]
+    pub dir: Option<PathBuf>,
+    /// Path of the node binary. Default: `jangbud` beside this binary.
+    #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
+    pub jangbud: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct Report {
+    restored: Restored,
+    recorded_to: RecordedEnd,
+    started_after_seconds: f64,
+    /// Time to read every value and recompute the digest.
+    verified_after_seconds: f64,
+    accounts_count: u64,
+    events_count: u64,
+    digest: String,
+    values_read_count: u64,
+    seconds: f64,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let repository = self.place.existing(global).await?;
+        // Before the restore: what is recorded by then was stored by then.
+        let recorded = RecordedEnd::ask(global, &repository).await;
+        let jangbud = dev::jangbud(self.jangbud.as_deref())?;
+        let parent = self.dir.unwrap_or_else(std::env::temp_dir);
+        // The test node runs in another directory.
+        let parent = std::path::absolute(&parent).during(|| parent.display().to_string())?;
+        let directory = scratch(&parent)?;
+        let began = Instant::now();
+
+        let ports = free_ports(2).during(|| "looking for free ports".into())?;
+        let [client_address, peer_address] = [ports[0], ports[1]].map(|port| format!("127.0.0.1:{port}"));
+        let node = NodeInfo {
+            client_address: client_address.clone(),
+            peer_address: peer_address.clone(),
+            ..Default::default()
+        };
+        // Above all ids that the cluster has used.
+        let node_id = u64::MAX >> 1;
+        let data = directory.path().join("data");
+        let restored = restore(&repository, Moment::End, &data, node_id, node).await?;
+
+        let (tls, credentials) = make_certificates(&directory.path().join("certs"), node_id)?;
+        let config = format!(
+            "node_id = {node_id}\ndata_dir = {data:?}\nnetwork = \"loopback\"\n[listen]\nclient = {client_address:?}\npeer = {peer_address:?}\n{tls}"
+        );
+        let transport = credentials.transport()?.expect("they name an authority");
+        let started = Instant::now();
+        let running = Running::start(&jangbud, directory.path(), &config)?;
+        let operator = Operator::new(&transport, &client_address, VERIFY_TIMEOUT)?;
+        running.serves(&operator).await?;
+        let started_after_seconds = started.elapsed().as_secs_f64();
+        let verified = operator.verify_deep().await?;
+        let verified_after_seconds = started.elapsed().as_secs_f64() - started_after_seconds;
+        running.stop().await?;
+        compare(&restored, &verified)?;
+        let report = Report {
+            restored,
+            recorded_to: recorded.as_ref().ok().copied().unwrap_or_default(),
+            started_after_seconds,
+            verified_after_seconds,
+            accounts_count: verified.accounts_count,
+            events_count: verified.events_count,
+            digest: text::hex(&verified.digest),
+            values_read_count: verified.values_read_count,
+            seconds: began.elapsed().as_secs_f64(),
+        };
+        output::show(global.output, &report, text_of)?;
+        recorded?.check(report.restored.log_index)
+    }
+}
+
+/// Compares the recomputed digest with the restored one. If pending transfers have expired since, the node has new events, and
+/// its digest differs from the restored one.
+fn compare(restored: &Restored, verified: &VerifyReply) -> Result<(), Failure> {
+    let counted = text::hex(&verified.digest_recount);
+    let kept = text::hex(&verified.digest);
+    let expired = verified.events_count > restored.events_count;
+    let balanced = verified
+        .totals
+        .iter()
+        .all(|sums| sums.debits_posted == sums.credits_posted && sums.debits_pending == sums.credits_pending);
+    let why = if counted != kept {
+        format!("the node recomputed digest {counted}, but keeps {kept}")
+    } else if !expired && kept != restored.digest {
+        format!("the node has digest {kept}, but {} was restored", restored.digest)
+    } else if !balanced || verified.accounts_over_limit > 0 {
+        "debits don't equal credits, or an account is over its limit".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Failure::new(Kind::Unhealthy, why).advise("this backup can't be trusted: make another full backup now"))
+}
+
+fn text_of(report: &Report) -> String {
+    output::pairs([
+        ("backup of cluster", report.restored.source_cluster_id.clone()),
+        ("restored", format!("entry {}, digest {}", text::grouped(report.restored.log_index), report.restored.digest)),
+        ("verified", report.restored.proof()),
+        ("recorded in the cluster", report.recorded_to.to_string()),
+        ("restore", format!("{:.1} s", report.restored.seconds)),
+        ("start", format!("{:.1} s, until the node was ready", report.started_after_seconds)),
+        (
+            "recount",
+            format!(
+                "{:.1} s: {} accounts, {} events, {} values read; digest {}",
+                report.verified_after_seconds,
+                text::grouped(report.accounts_count),
+                text::grouped(report.events_count),
+                text::grouped(report.values_read_count),
+                report.digest
+            ),
+        ),
+        ("in all", format!("{:.1} s; the restored files are removed", report.seconds)),
+    ])
+}
+
+fn scratch(parent: &Path) -> Result<TemporaryDirectory, Failure> {
+    let path = parent.join(format!("jangbu-test-restore-{:016x}", rand::random::<u64>()));
+    private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
+    Ok(TemporaryDirectory::new(path))
+}
+
+/// Issues certificates for the test node. Returns the `tls` section of its configuration, and the credentials of its only client.
+fn make_certificates(certs: &Path, node_id: u64) -> Result<(String, Credentials), Failure> {
+    issuer::for_local_cluster(certs, CLUSTER, std::iter::once((node_id, "127.0.0.1")))?;
+    let section = |port: &str, Files { certificate, key }: Files, authority: Files| {
+        format!("[tls.{port}]\ncertificate = {certificate:?}\nkey = {key:?}\nauthority = {:?}\n", authority.certificate)
+    };
+    let client = section("client", Files::node_to_clients(certs, node_id), Files::client_authority(certs));
+    let peer = section("peer", Files::node_to_peers(certs, node_id), Files::peer_authority(certs));
+    let own = Files::client(certs, issuer::DEV_CLIENT);
+    let credentials = Credentials {
+        ca: Some(Files::client_authority(certs).certificate),
+        cert: Some(own.certificate),
+        key: Some(own.key),
+        ..Credentials::default()
+    };
+    Ok((format!("[tls]\nmode = \"on\"\ncluster = {CLUSTER:?}\n{client}{peer}"), credentials))
+}
+
+/// The test node. Killed on drop, and by the system if this process is killed.
+struct Running {
+    process: process::ProcessHandle,
+    log: PathBuf,
+}
+
+impl Running {
+    fn start(jangbud: &Path, directory: &Path, config: &str) -> Result<Running, Failure> {
+        let (path, log) = (directory.join("node.toml"), directory.join("node.log"));
+        std::fs::write(&path, config).during(|| path.display().to_string())?;
+        let mut command = std::process::Command::new(jangbud);
+        command.arg("--config").arg(path).current_dir(directory);
+        let process =
+            process::start(command, Lifetime::OfParent, &log).during(|| format!("starting {}", jangbud.display()))?;
+        Ok(Running { process, log })
+    }
+
+    async fn serves(&self, operator: &Operator) -> Result<(), Failure> {
+        let served =
+            dev::wait_for_status(operator, || self.process.is_running(), START_TIMEOUT, |status| status.ready).await;
+        served.map(drop).map_err(|why| {
+            let why = match why {
+                NotServing::Exited => dev::last_log_message(&self.log),
+                NotServing::TimedOut(why) => why,
+            };
+            Failure::new(Kind::Unhealthy, format!("no node starts with what was restored: {why}"))
+                .advise("restore it into a directory to look at it: jangbu backup restore")
+        })
+    }
+
+    async fn stop(self) -> Result<(), Failure> {
+        self.process.terminate()?;
+        // If it doesn't end in time, drop kills it.
+        dev::wait_ended(&self.process, STOP_TIMEOUT).await;
+        Ok(())
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.process.kill(); // it usually has ended
+    }
+}

@@ -1,0 +1,161 @@
+//! `jangbu backup verify`: reads everything in a repository, and reports what is missing or damaged.
+//!
+//! Checks every object's checksum or authentication tag, every file's checksum, and that log entries are consecutive and of one history.
+//! Only a restore proves more (`test_restore.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use jangbu_archive::backup::{
+    repository::Repository,
+    segment::{LogId, Segment, Span},
+};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, progress, text,
+};
+use serde::Serialize;
+use xxhash_rust::xxh3::Xxh3;
+
+use super::{
+    PlaceArguments,
+    catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
+    megabytes,
+    recorded_end::RecordedEnd,
+};
+use crate::common::connection::Global;
+
+#[derive(Serialize)]
+struct Report {
+    place: String,
+    cluster_id: String,
+    fulls_count: usize,
+    segments_count: usize,
+    bytes_read: String,
+    /// The last entry that can be restored from the newest full backup, if there are no faults.
+    restorable_to: u64,
+    recorded_to: RecordedEnd,
+    /// Missing entries between segments, as first and last index.
+    gaps: Vec<(u64, u64)>,
+    /// Missing or damaged objects.
+    faults: Vec<String>,
+}
+
+/// Reads a segment of the log.
+pub async fn segment(repository: &Repository, span: Span) -> Result<Segment, Failure> {
+    let name = span.name();
+    Segment::parse(repository.get(&name).await?, span).map_err(|why| repository.damaged(&name, &why))
+}
+
+/// Reads a piece of a file of `bytes` bytes, and checks its length: without a key, its checksum can be forged.
+pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: u64) -> Result<Vec<u8>, Failure> {
+    let (name, expected) = (piece_name(xxh3_128, bytes, number), PIECE_BYTES.min(bytes - number * PIECE_BYTES));
+    let data = repository.get(&name).await?;
+    if data.len() as u64 != expected {
+        return Err(repository.damaged(&name, &format!("it has {} bytes instead of {expected}", data.len())));
+    }
+    Ok(data)
+}
+
+pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
+    let repository = arguments.existing(global).await?;
+    // Before the listing: what is recorded by then was stored by then.
+    let recorded = RecordedEnd::ask(global, &repository).await;
+    let report = read_all(&repository, recorded.as_ref().ok().copied().unwrap_or_default()).await?;
+    output::show(global.output, &report, text_of)?;
+    match report.faults.len() {
+        0 if report.fulls_count == 0 => {
+            Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", report.place))
+                .advise("make one: jangbu backup run PLACE"))
+        }
+        0 => recorded?.check(report.restorable_to),
+        count => Err(Failure::new(Kind::Unhealthy, format!("{count} object(s) are missing or damaged"))
+            .advise("make another full backup now, in another place; if the cluster is lost, see \"A damaged backup\" in docs/operating/recovery.md")),
+    }
+}
+
+async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<Report, Failure> {
+    let catalog = Catalog::read(repository).await?;
+    let mut report = Report {
+        place: repository.place().to_owned(),
+        cluster_id: repository.cluster_id().to_owned(),
+        fulls_count: catalog.fulls.len(),
+        segments_count: catalog.spans.len(),
+        bytes_read: String::new(),
+        restorable_to: catalog.newest().map_or(0, |full| catalog.restorable_to(full.last.index)),
+        recorded_to,
+        gaps: catalog.gaps(),
+        faults: catalog.faults(),
+    };
+    let files = files_of(&catalog.fulls)?;
+    let bar = progress::bar("verifying", (files.len() + catalog.spans.len()) as u64);
+    let mut bytes_read = 0;
+    for (xxh3_128, bytes) in files {
+        match read_file(repository, &xxh3_128, bytes).await {
+            Ok(()) => bytes_read += bytes,
+            Err(failure) => report.faults.push(failure.message),
+        }
+        bar.inc(1);
+    }
+    // The history that a recovery has abandoned has the same cluster id and indexes; only its log ids differ.
+    let mut ends: BTreeMap<u64, LogId> = catalog.fulls.iter().map(|full| (full.last.index, full.last)).collect();
+    for span in &catalog.spans {
+        match segment(repository, *span).await {
+            Ok(segment) => {
+                bytes_read += segment.entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
+                if let Some((index, _)) =
+                    ends.range(segment.after.index..=span.last).find(|(_, end)| !segment.continues(**end))
+                {
+                    let why = format!("it is of another history than the object that ends at entry {index}");
+                    report.faults.push(repository.damaged(&span.name(), &why).message);
+                }
+                ends.entry(span.last).or_insert(segment.last);
+            }
+            Err(failure) => report.faults.push(failure.message),
+        }
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    report.bytes_read = bytes_read.to_string();
+    Ok(report)
+}
+
+/// The files of all full backups, each once.
+pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure> {
+    let mut files = BTreeSet::new();
+    for full in fulls {
+        files.extend(full.manifest()?.files.into_iter().map(|file| (file.xxh3_128, file.bytes)));
+    }
+    Ok(files)
+}
+
+/// Reads a file's pieces, and compares its checksum.
+pub async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> Result<(), Failure> {
+    let mut hasher = Xxh3::new();
+    for (number, _) in pieces(bytes) {
+        hasher.update(&piece(repository, xxh3_128, bytes, number).await?);
+    }
+    if text::hex(&hasher.digest128().to_be_bytes()) == xxh3_128 {
+        return Ok(());
+    }
+    Err(repository.damaged(&format!("files/{xxh3_128}-{bytes}"), "its pieces don't match the checksum in its name"))
+}
+
+fn text_of(report: &Report) -> String {
+    let gaps: Vec<String> = report.gaps.iter().map(|(first, last)| format!("{first} to {last}")).collect();
+    // Only the cluster knows of entries after the last segment.
+    let without_gaps = if report.recorded_to.is_known() { "none" } else { "unknown" };
+    let unless = if report.faults.is_empty() { "" } else { ", unless that needs an object below" };
+    let mut text = output::pairs([
+        ("place", report.place.clone()),
+        ("backup of cluster", report.cluster_id.clone()),
+        ("full backups", report.fulls_count.to_string()),
+        ("segments of the log", report.segments_count.to_string()),
+        ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
+        ("restorable to entry", format!("{}{unless}", text::grouped(report.restorable_to))),
+        ("recorded in the cluster", report.recorded_to.to_string()),
+        ("entries not archived", if gaps.is_empty() { without_gaps.into() } else { gaps.join(", ") }),
+        ("missing or damaged", report.faults.len().to_string()),
+    ]);
+    text.extend(report.faults.iter().map(|fault| format!("\n- {fault}")));
+    text
+}

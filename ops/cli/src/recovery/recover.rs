@@ -1,0 +1,311 @@
+//! `jangbu recover`: makes one survivor the only member of its cluster, after a majority was lost permanently.
+//!
+//! The first call shows what the survivor has and what may be lost, and changes nothing. The second call, with the index that the first
+//! one showed, appends a membership of that node alone to the log, and a record to the audit trail.
+//!
+//! Invariants
+//! * It is refused if the node is running, another member can be reached, or a better survivor is at hand.
+//! * The index must be given, and still be the last one.
+//!
+//! Not here: a cluster without survivors (`jangbu backup restore`).
+
+use std::{collections::BTreeSet, path::PathBuf, time::Duration};
+
+use clap::Args;
+use jangbu_raft_store::{
+    LogId, StoreError,
+    inspect::{EntryView, PayloadView},
+    recover,
+    restore::{AuditNote, RestoreError},
+};
+use jangbu_shared::{
+    clock,
+    failure::{Failure, Kind},
+    interruption, output, text,
+};
+use serde::Serialize;
+use tokio::{net::TcpStream, time::timeout};
+
+use crate::{
+    common::connection::Global,
+    monitoring::inspect::{self, DataDir},
+    recovery::backup,
+};
+
+/// For a connection to another member, which is on the same network or lost.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Of its record in the audit trail.
+pub const ACTION: &str = "recover";
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  # shows what would be kept, and what may be lost
+  jangbu recover /var/lib/jangbu
+  # is there a better survivor?
+  jangbu recover /var/lib/jangbu --compare /mnt/node-2
+  # recovers; 120345 is the last entry, as the first call showed
+  jangbu recover /var/lib/jangbu --i-understand 120345
+
+If a majority can be started again with its disks, do that instead: then nothing is lost. If a backup reaches further than the
+survivor, restore that instead (jangbu backup list).")]
+pub struct Arguments {
+    /// The survivor's data_dir. The node must be stopped.
+    #[arg(value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Another survivor's data_dir, or a copy of it. May be repeated.
+    #[arg(long, value_name = "DIR")]
+    pub compare: Vec<PathBuf>,
+    /// The last entry, as shown by the first call: confirms that later transfers on the lost nodes are given up.
+    #[arg(long, value_name = "INDEX")]
+    pub i_understand: Option<u64>,
+}
+
+/// The data of a surviving node.
+#[derive(Debug, Serialize)]
+struct Survivor {
+    directory: PathBuf,
+    node_id: u64,
+    cluster_id: String,
+    #[serde(skip)]
+    last: LogId,
+    last_index: u64,
+    last_term: u64,
+    /// As far as the node knew.
+    committed_index: u64,
+    /// Time of the last log entry after the flushed state, RFC 3339.
+    last_time: Option<String>,
+    voters: Vec<u64>,
+    #[serde(skip)]
+    others: Vec<(u64, String)>,
+}
+
+#[derive(Serialize)]
+struct Report {
+    survivor: Survivor,
+    /// False: nothing was changed.
+    recovered: bool,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        inspect::check_owner(&self.dir)?;
+        let survivor = Survivor::look(self.dir.clone())?;
+        global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;
+        self.check(&survivor).await?;
+        let last = survivor.last_index;
+        let recovered = match self.i_understand {
+            None => false,
+            Some(confirmed) if confirmed != last => {
+                return Err(Failure::new(Kind::Conflict, format!("the last entry is {last}, not {confirmed}"))
+                    .advise("run it without --i-understand first"));
+            }
+            Some(_) => {
+                self.stand_alone(&survivor).await?;
+                true
+            }
+        };
+        output::show(global.output, &Report { survivor, recovered }, text_of)?;
+        if recovered {
+            return Ok(());
+        }
+        Err(Failure::new(Kind::Conflict, "nothing was changed: this needs a confirmation").advise(format!(
+            "to recover: jangbu recover {} --i-understand {last}",
+            output::shell_word(self.dir.display())
+        )))
+    }
+
+    /// Refuses if there is a better way to recover.
+    async fn check(&self, survivor: &Survivor) -> Result<(), Failure> {
+        let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
+        let node_id = survivor.node_id;
+        if survivor.voters == [node_id] {
+            return refuse(format!("node {node_id} is the only voter already"), "start it: it needs no other node");
+        }
+        if !survivor.voters.contains(&node_id) {
+            return refuse(
+                format!("node {node_id} was no voter: it may lack any entry"),
+                "name the directory of a voter, or restore a backup (jangbu backup restore)",
+            );
+        }
+        for dir in &self.compare {
+            let other = Survivor::look(dir.clone())?;
+            if other.cluster_id != survivor.cluster_id {
+                return refuse(
+                    format!(
+                        "{} is of cluster {}, and {} of cluster {}",
+                        dir.display(),
+                        other.cluster_id,
+                        self.dir.display(),
+                        survivor.cluster_id
+                    ),
+                    "compare directories of one cluster",
+                );
+            }
+            if other.voters == [other.node_id] {
+                return refuse(
+                    format!("{} is the only voter of the cluster already", dir.display()),
+                    "if it was recovered, start that one: two sole voters would be two ledgers",
+                );
+            }
+            if (other.last.leader_id, other.last.index) > (survivor.last.leader_id, survivor.last.index) {
+                return refuse(
+                    format!(
+                        "{} has more: entry {}, against entry {}",
+                        dir.display(),
+                        other.last_entry(),
+                        survivor.last_entry()
+                    ),
+                    match other.voters.contains(&other.node_id) {
+                        true => "recover that one instead",
+                        false => {
+                            "that one was no voter, and can't be recovered: restore a backup that reaches as far, or give up those entries by leaving it out of --compare"
+                        }
+                    },
+                );
+            }
+        }
+        for (id, address) in &survivor.others {
+            if is_running(address).await {
+                return refuse(
+                    format!("node {id} accepts connections at {address}: it isn't lost"),
+                    "if a majority can be started, do that; otherwise stop that node, and compare its directory with --compare",
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn stand_alone(&self, survivor: &Survivor) -> Result<(), Failure> {
+        let lost: Vec<String> =
+            survivor.voters.iter().filter(|id| **id != survivor.node_id).map(ToString::to_string).collect();
+        let record = AuditNote {
+            actor: backup::operator_name(),
+            action: ACTION.into(),
+            detail: format!("single member after entry {}, without nodes {}", survivor.last_index, lost.join(", ")),
+            time: clock::now_ns(),
+        };
+        interruption::advise(format!(
+            "check whether it is done: jangbu recover {}",
+            output::shell_word(self.dir.display())
+        ));
+        let alone = async {
+            recover::make_only_member(&self.dir, &record).await.map(drop).map_err(|error| match error {
+                RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string()),
+                error => Failure::new(Kind::Unhealthy, error.to_string())
+                    .advise("recover another survivor, or restore a backup (jangbu backup restore)"),
+            })
+        };
+        interruption::track(format!("node {} is the only member", survivor.node_id), alone).await
+    }
+}
+
+/// Whether a process accepts connections at a member's peer address.
+pub async fn is_running(peer_address: &str) -> bool {
+    timeout(CONNECT_TIMEOUT, TcpStream::connect(peer_address)).await.is_ok_and(|connected| connected.is_ok())
+}
+
+impl Survivor {
+    /// With the whole leader id, by which logs are compared: one term can have several leaders.
+    fn last_entry(&self) -> String {
+        format!("{} (term {}, proposed by node {})", self.last_index, self.last_term, self.last.leader_id.node_id)
+    }
+
+    fn look(directory: PathBuf) -> Result<Survivor, Failure> {
+        let inspector = inspect::open(&DataDir { dir: directory.clone() })?;
+        let unreadable = |error: StoreError| {
+            Failure::new(Kind::Unhealthy, error.to_string())
+                .advise("recover another survivor, or restore a backup (jangbu backup restore)")
+        };
+        let state = inspector.state().map_err(unreadable)?;
+        if let Some(reason) = state.fenced {
+            return Err(Failure::new(
+                Kind::Conflict,
+                format!("{}: this replica was fenced: {reason}", directory.display()),
+            )
+            .advise("its state is invalid: recover another survivor, or restore a backup"));
+        }
+        // The members may have changed after the state was flushed.
+        let first = state.header.applied.map_or(0, |applied| applied.index + 1);
+        let log = inspector.log(first..u64::MAX, usize::MAX).map_err(unreadable)?;
+        let newest = log.entries.last().map(|entry| entry.log_id).or(state.header.applied);
+        let last = newest.ok_or_else(|| {
+            Failure::new(Kind::Conflict, format!("{}: its log is empty", directory.display()))
+                .advise("recover another survivor, or restore a backup")
+        })?;
+        let identity = inspector.identity();
+        let changed = log.entries.iter().rev().find_map(members);
+        let Members { voters, nodes: mut others } = changed.unwrap_or_else(|| {
+            let nodes = state.header.membership.nodes().map(|(id, node)| (*id, node.peer_address.clone()));
+            Members { voters: state.header.voters(), nodes: nodes.collect() }
+        });
+        others.retain(|(id, _)| *id != identity.node_id);
+        Ok(Survivor {
+            node_id: identity.node_id,
+            cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
+            last,
+            last_index: last.index,
+            last_term: last.leader_id.term,
+            committed_index: log.committed.map_or(0, |committed| committed.index),
+            last_time: log.entries.iter().rev().find_map(time).map(text::timestamp_text),
+            voters,
+            others,
+            directory,
+        })
+    }
+}
+
+struct Members {
+    /// Of both configurations while they change: a quorum of each is needed.
+    voters: Vec<u64>,
+    /// All nodes with their peer addresses.
+    nodes: Vec<(u64, String)>,
+}
+
+fn members(entry: &EntryView) -> Option<Members> {
+    match &entry.payload {
+        PayloadView::Membership { configs, nodes } => {
+            let voters: BTreeSet<u64> = configs.iter().flatten().copied().collect();
+            Some(Members { voters: voters.into_iter().collect(), nodes: nodes.clone() })
+        }
+        _ => None,
+    }
+}
+
+fn time(entry: &EntryView) -> Option<u64> {
+    match entry.payload {
+        PayloadView::Batch { time, .. } | PayloadView::Pulse { time } | PayloadView::Admin { time, .. } => Some(time),
+        _ => None,
+    }
+}
+
+fn text_of(report: &Report) -> String {
+    let survivor = &report.survivor;
+    let voters: Vec<String> = survivor.voters.iter().map(ToString::to_string).collect();
+    let pairs = output::pairs([
+        ("survivor", format!("node {} of cluster {}", survivor.node_id, survivor.cluster_id)),
+        ("voters", voters.join(", ")),
+        ("last entry", survivor.last_entry()),
+        ("its time", survivor.last_time.clone().unwrap_or_else(|| "-".into())),
+        ("known committed", survivor.committed_index.to_string()),
+    ]);
+    let what = if report.recovered {
+        "Node {id} is the only member now. Start it; then jangbu verify --deep, jangbu audit list, and\n  jangbu member add PEER PEER --promote   two further nodes, each with a new id and an empty directory\n  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them\n\nDestroy the directories of the lost nodes: two of them, started again, would be the old cluster."
+    } else {
+        "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
+    };
+    format!("{pairs}\n\n{}", what.replace("{id}", &survivor.node_id.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_raft_store::log_id;
+
+    use super::*;
+
+    #[test]
+    fn the_voters_of_a_joint_membership_are_those_of_both_configurations() {
+        let payload = PayloadView::Membership { configs: vec![vec![1, 2], vec![1]], nodes: Vec::new() };
+        assert_eq!(members(&EntryView { log_id: log_id(1, 1, 5), payload }).unwrap().voters, [1, 2]);
+    }
+}

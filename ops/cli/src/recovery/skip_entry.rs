@@ -1,0 +1,278 @@
+//! `jangbu skip-entry`: marks the requests that stop every replica as skipped, on stopped nodes.
+//!
+//! The first call finds the entry that this binary can't apply, prints a code for it, and changes nothing. It is typed on each member's
+//! machine. The second call, typed on each of them with the codes of all, marks the entry in that node's log.
+//!
+//! Invariants
+//! * A code covers the entry, the state before it and the node: a member's code proves here that it holds the same, and that its flushed
+//!   state lacks the entry. It doesn't prove that no other version of the binary has applied it.
+//! * It is refused unless a majority of the voters holds the entry, every member is accounted for, and no other member runs.
+//!
+//! Not here: how the entry is found and marked (`raft-store/src/skip.rs`).
+
+use std::{collections::BTreeMap, str::FromStr};
+
+use clap::Args;
+use jangbu_proto::json::TransferView;
+use jangbu_raft_store::{
+    StoreError,
+    restore::RestoreError,
+    skip::{self, Examination},
+};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    interruption, output, text,
+};
+use serde::Serialize;
+
+use crate::{
+    common::{connection::Global, query::transfers_text},
+    monitoring::inspect::{self, DataDir},
+    recovery::recover::is_running,
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  # on each member's machine: shows the entry and a code
+  jangbu skip-entry /var/lib/jangbu
+  # then on each: marks it
+  jangbu skip-entry /var/lib/jangbu --codes 1:8f3a12cd,2:0b77e1f0,3:5cc2a94e
+
+If a version can apply the entry, install that instead: then nothing is skipped. After an upgrade, try the previous one first.")]
+pub struct Arguments {
+    #[command(flatten)]
+    pub directory: DataDir,
+    /// What the first call has printed on every member: confirms that none of the entry's requests will be executed.
+    #[arg(long, value_name = "NODE:CODE", value_delimiter = ',')]
+    pub codes: Vec<MemberCode>,
+    /// A member whose directory is lost. It must never start again. May be repeated.
+    #[arg(long, value_name = "NODE")]
+    pub without: Vec<u64>,
+}
+
+/// What one member has printed.
+#[derive(Clone, Debug)]
+pub struct MemberCode {
+    node_id: u64,
+    code: String,
+}
+
+impl FromStr for MemberCode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<MemberCode, String> {
+        let parsed = text.trim().split_once(':').and_then(|(node, code)| Some((node.parse().ok()?, code)));
+        let (node_id, code) = parsed.ok_or("takes a node's id, a colon and its code: 1:8f3a12cd")?;
+        Ok(MemberCode { node_id, code: code.to_ascii_lowercase() })
+    }
+}
+
+/// The code of a member whose log ends before the entry.
+const ENDS: &str = "ends-";
+
+#[derive(Serialize)]
+struct Report {
+    node_id: u64,
+    cluster_id: String,
+    members: Vec<u64>,
+    /// The last entry of this node's log.
+    last_index: u64,
+    /// The entry that can't be applied; `None`: this binary applies the whole log.
+    index: Option<u64>,
+    term: Option<u64>,
+    /// The assertion that fails; `None`: the entry is marked.
+    failure: Option<String>,
+    /// For --codes.
+    code: String,
+    /// What isn't executed.
+    accounts_count: usize,
+    transfers: Vec<TransferView>,
+    /// Retries of transfers that were made before the entry, as the ledger has them: they must not be made again.
+    transfers_existing: Vec<TransferView>,
+    /// False: nothing was changed.
+    marked: bool,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        inspect::check_owner(&self.directory.dir)?;
+        // Says what to do if the directory is in use, or no node's.
+        drop(inspect::open(&self.directory)?);
+        let examined = skip::examine(&self.directory.dir).await.map_err(failure)?;
+        let cluster_id = text::hex(&examined.identity.cluster_id.unwrap_or_default());
+        global.check_cluster_id(self.directory.dir.display(), &cluster_id)?;
+        if !self.codes.is_empty() {
+            self.check(&examined).await?;
+            let node_id = examined.identity.node_id;
+            let marking = async { examined.mark_skipped().map_err(|error| failure(error.into())) };
+            interruption::track(format!("the mark on node {node_id}"), marking).await?;
+        }
+        let report = Report::of(&examined, !self.codes.is_empty());
+        output::show(global.output, &report, text_of)?;
+        if report.marked {
+            return Ok(());
+        }
+        let advice = match (&report.index, &report.failure) {
+            (None, _) => {
+                "start the node with this binary. If another member's log has a faulty entry behind this one's end, use the code there"
+            }
+            (_, None) => "the entry is marked on this node; mark it on all members before you start one",
+            _ => {
+                "type this on every member's machine, then on each again with --codes and what all of them have printed"
+            }
+        };
+        Err(Failure::new(Kind::Conflict, "nothing was changed").advise(advice))
+    }
+
+    /// Refuses unless the codes prove that all members hold the same, or lack the entry.
+    async fn check(&self, examined: &Examination) -> Result<(), Failure> {
+        let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
+        let membership = &examined.membership;
+        let mut codes = BTreeMap::new();
+        for MemberCode { node_id, code } in &self.codes {
+            if membership.membership().get_node(node_id).is_none() {
+                return refuse(format!("--codes: node {node_id} isn't a member"), "name the members of this cluster");
+            }
+            if codes.insert(*node_id, code).is_some_and(|other| other != code) {
+                return refuse(format!("--codes: node {node_id} has two codes"), "name each member once");
+            }
+        }
+        if let Some(unknown) = self.without.iter().find(|id| membership.membership().get_node(id).is_none()) {
+            return refuse(format!("--without: node {unknown} isn't a member"), "name the members of this cluster");
+        }
+        let this = examined.identity.node_id;
+        if codes.get(&this).is_none_or(|code| **code != code_of(examined, this)) {
+            return refuse(
+                format!("--codes: the code of this node is {this}:{}", code_of(examined, this)),
+                "type the same codes on every machine, as each has printed its own",
+            );
+        }
+        let mut holders = Vec::new();
+        for (id, node) in membership.nodes() {
+            match codes.get(id) {
+                _ if self.without.contains(id) => {}
+                None => {
+                    return refuse(
+                        format!("--codes: the code of node {id} is missing"),
+                        "type `jangbu skip-entry` on its machine first; if its directory is lost for good: --without",
+                    );
+                }
+                Some(code) if examined.code(*id).is_none_or(|expected| expected == **code) => holders.push(*id),
+                Some(code) if lacks_entry(code, examined) => {}
+                Some(code) => {
+                    return refuse(
+                        format!(
+                            "--codes: node {id} has {code}: it holds another entry, or another state before it, than this node"
+                        ),
+                        "compare the codes with what was printed. If they are right, change nothing, and keep all directories",
+                    );
+                }
+            }
+            if *id != this && is_running(&node.peer_address).await {
+                return refuse(
+                    format!("node {id} accepts connections at {}", node.peer_address),
+                    "stop all members, and start them when the entry is marked on each",
+                );
+            }
+        }
+        let voters: Vec<u64> = membership.voter_ids().collect();
+        let holding = voters.iter().filter(|id| holders.contains(id)).count();
+        if examined.faulty.is_some() && holding <= voters.len() / 2 {
+            let lost = voters.iter().filter(|id| self.without.contains(id)).count();
+            if holding + lost > voters.len() / 2 {
+                return refuse(
+                    format!(
+                        "{holding} of {} voters hold the entry, and {lost} are lost: it may have been committed",
+                        voters.len()
+                    ),
+                    "start the nodes, and repeat this if they stop again; if a majority is lost, see docs/operating/recovery.md",
+                );
+            }
+            return refuse(
+                format!(
+                    "{holding} of {} voters hold the entry: it was never committed, so no replica applies it",
+                    voters.len()
+                ),
+                "start the nodes",
+            );
+        }
+        Ok(())
+    }
+}
+
+fn code_of(examined: &Examination, node_id: u64) -> String {
+    examined.code(node_id).unwrap_or_else(|| format!("{ENDS}{}", examined.last.index))
+}
+
+/// Whether a member's log ends before the entry: it will receive the marked one.
+fn lacks_entry(code: &str, examined: &Examination) -> bool {
+    let end = code.strip_prefix(ENDS).and_then(|index| index.parse::<u64>().ok());
+    end.zip(examined.faulty.as_ref()).is_some_and(|(end, faulty)| end < faulty.log_id.index)
+}
+
+fn failure(error: RestoreError) -> Failure {
+    match error {
+        RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string()),
+        error => Failure::new(Kind::Unhealthy, error.to_string()),
+    }
+}
+
+impl Report {
+    fn of(examined: &Examination, marked: bool) -> Report {
+        let Examination { identity, membership, last, faulty, .. } = examined;
+        let faulty = faulty.as_ref();
+        Report {
+            node_id: identity.node_id,
+            cluster_id: text::hex(&identity.cluster_id.unwrap_or_default()),
+            members: membership.nodes().map(|(id, _)| *id).collect(),
+            last_index: last.index,
+            index: faulty.map(|faulty| faulty.log_id.index),
+            term: faulty.map(|faulty| faulty.log_id.leader_id.term),
+            failure: faulty.and_then(|faulty| faulty.failure.clone()),
+            code: format!("{}:{}", identity.node_id, code_of(examined, identity.node_id)),
+            accounts_count: faulty.map_or(0, |faulty| faulty.accounts_count),
+            transfers: faulty.map_or_else(Vec::new, |faulty| faulty.transfers.iter().map(TransferView::from).collect()),
+            transfers_existing: faulty.iter().flat_map(|faulty| &faulty.existing).map(TransferView::from).collect(),
+            marked,
+        }
+    }
+}
+
+fn text_of(report: &Report) -> String {
+    let members: Vec<String> = report.members.iter().map(u64::to_string).collect();
+    let mut pairs = vec![
+        ("node", format!("{} of cluster {}", report.node_id, report.cluster_id)),
+        ("members", members.join(", ")),
+        ("last entry", report.last_index.to_string()),
+    ];
+    let Some(index) = report.index else {
+        pairs.push(("faulty entry", "none: this binary applies the whole log".into()));
+        pairs.push(("code", report.code.clone()));
+        let pairs = output::pairs(pairs);
+        let note = "This node lacks the entry that the others have marked, and will receive it marked.";
+        return if report.marked { format!("{pairs}\n\n{note}") } else { pairs };
+    };
+    let failure = report.failure.clone().unwrap_or_else(|| "marked as skipped".into());
+    pairs.extend([
+        ("faulty entry", format!("{index} (term {})", report.term.unwrap_or(0))),
+        ("because", failure),
+        ("requests", format!("{} transfers, {} accounts", report.transfers.len(), report.accounts_count)),
+        (
+            "retries",
+            format!("{} more transfers were made before this entry, and stand", report.transfers_existing.len()),
+        ),
+        ("code", report.code.clone()),
+    ]);
+    let pairs = output::pairs(pairs);
+    if report.marked {
+        return format!(
+            "{pairs}\n\nThe entry is marked on this node. When it is marked on every member, start them all; then jangbu verify --deep.\n\
+             With -o json, `transfers` lists what isn't executed and needs new ids. `transfers_existing` stand: don't make them again."
+        );
+    }
+    let mut text = format!("{pairs}\n\nNot executed if the entry is skipped:\n{}", transfers_text(&report.transfers));
+    if !report.transfers_existing.is_empty() {
+        text += &format!("\n\nMade before, and not affected:\n{}", transfers_text(&report.transfers_existing));
+    }
+    text + "\n\nWere the nodes upgraded? Then start the previous version first: it may have applied and acknowledged this entry."
+}

@@ -1,0 +1,209 @@
+//! `jangbu cert`: issues certificates for small clusters that have no certificate authority of their own.
+//!
+//! ```text
+//!     client-authority.crt .key        signs the certificates of clients, and those that nodes show to clients
+//!     peer-authority.crt .key          signs the certificates that nodes show to each other
+//!     node-1-peer.crt .key             node 1, to other nodes
+//!     node-1-client-port.crt .key      node 1, to clients, with its host names
+//!     client-shop.crt .key             a client, with its roles and ledgers
+//! ```
+//!
+//! Invariants
+//! * Nothing is overwritten without `--renew`, and an authority never is: everything it signed would become invalid.
+//! * Only the owner can read a key (0600), from the moment it exists.
+//! * The files of a command are created completely or not at all (`atomic_file`). Renewed files are replaced one by one; after an
+//!   interruption, renew them again.
+//!
+//! Not here: what an identity contains (`proto::identity`), how a node reloads certificates (`node/src/tls.rs`).
+
+use std::{
+    net::IpAddr,
+    path::{Path, PathBuf},
+};
+
+use clap::{Args, Subcommand};
+use jangbu_proto::identity::{Grant, Ledgers, Roles};
+use jangbu_shared::{
+    failure::Failure,
+    output::{self, Output},
+    text,
+};
+use serde::Serialize;
+
+use crate::{
+    common::issuer::{self, CertificateInfo, Files},
+    security::token,
+};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create the two certificate authorities of a new cluster: one for clients, one for nodes.
+    #[command(after_help = "Example:
+  jangbu cert authority --cluster payments
+
+Keep the two .key files away from the nodes: they can issue any identity.")]
+    Authority(AuthorityArgs),
+    /// Issue a node's certificates: one for other nodes, one for clients.
+    #[command(after_help = "Examples:
+  jangbu cert node 1 --host node1.example.org --host 10.0.0.1
+  # replaces the old ones; the node reloads them
+  jangbu cert node 1 --host node1.example.org --renew")]
+    Node(NodeArgs),
+    /// Issue a client's certificate, with its roles and ledgers.
+    #[command(after_help = "Examples:
+  jangbu cert client shop --roles writer --ledgers 700,710
+  jangbu cert client anna --roles operator,auditor --ledgers all
+
+Roles:
+  reader      reads accounts, transfers and balances of its ledgers
+  writer      creates accounts and transfers in its ledgers, and reads them
+  freezer     freezes and unfreezes accounts of its ledgers, and reads them; moves no money
+  controller  sets overdraft limits, and everything a freezer does
+  operator    operates the cluster: members, leader, snapshots, verification
+  auditor     reads everything, administration included; changes nothing
+  admin       manages tokens, and everything an operator does; creates no transfers")]
+    Client(ClientArgs),
+    /// Show identity, authority and expiry of certificates.
+    #[command(after_help = "Example:\n  jangbu cert show certs/*.crt")]
+    Show(ShowArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct DirArg {
+    /// The directory of authorities and certificates.
+    #[arg(long, value_name = "DIR", default_value = "certs")]
+    pub dir: PathBuf,
+}
+
+#[derive(Debug, Args)]
+pub struct DaysArg {
+    /// Days until it expires.
+    #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    pub days: u32,
+    /// Replace an existing key and certificate.
+    #[arg(long)]
+    pub renew: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct AuthorityArgs {
+    /// The cluster's name: letters, digits, dots, hyphens and underscores. Goes into tls.cluster of each node.
+    #[arg(long, value_name = "NAME")]
+    pub cluster: String,
+    #[command(flatten)]
+    pub dir: DirArg,
+    /// Days until they expire.
+    #[arg(long, value_name = "N", default_value_t = 3_650, value_parser = clap::value_parser!(u32).range(1..=36_500))]
+    pub days: u32,
+}
+
+#[derive(Debug, Args)]
+pub struct NodeArgs {
+    /// The node's id.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    pub id: u64,
+    /// A host name or address under which clients reach it. May be repeated.
+    #[arg(long = "host", value_name = "HOST", required = true)]
+    pub hosts: Vec<String>,
+    #[command(flatten)]
+    pub dir: DirArg,
+    #[command(flatten)]
+    pub days: DaysArg,
+}
+
+#[derive(Debug, Args)]
+pub struct ClientArgs {
+    /// The client's name: letters, digits, dots, hyphens and underscores.
+    pub name: String,
+    /// Separated by commas: reader, writer, freezer, controller, operator, auditor, admin.
+    #[arg(long, value_name = "ROLES", value_parser = roles)]
+    pub roles: Roles,
+    /// The ledgers that they apply to, separated by commas; or `all`.
+    #[arg(long, value_name = "LEDGERS", value_parser = token::ledgers)]
+    pub ledgers: Ledgers,
+    #[command(flatten)]
+    pub dir: DirArg,
+    #[command(flatten)]
+    pub days: DaysArg,
+}
+
+#[derive(Debug, Args)]
+pub struct ShowArgs {
+    /// Certificates (PEM).
+    #[arg(required = true, value_name = "FILE")]
+    pub files: Vec<PathBuf>,
+}
+
+fn roles(text: &str) -> Result<Roles, String> {
+    match text.parse() {
+        Ok(Roles::NONE) => Err("name at least one role".into()),
+        Ok(roles) => Ok(roles),
+        Err(malformed) => Err(malformed.to_string()),
+    }
+}
+
+impl Command {
+    pub fn run(self, output: Output) -> Result<(), Failure> {
+        let made = match self {
+            Command::Authority(args) => {
+                issuer::authorities(&args.dir.dir, &args.cluster, args.days)?;
+                ["client-authority", "peer-authority"].map(|name| Files::of(&args.dir.dir, name)).to_vec()
+            }
+            Command::Node(args) => {
+                issuer::node(&args.dir.dir, args.id, &hosts(&args.hosts)?, (&args.days).into())?.to_vec()
+            }
+            Command::Client(args) => {
+                let grant = Grant { name: args.name, roles: args.roles, ledgers: args.ledgers };
+                vec![issuer::client(&args.dir.dir, grant, (&args.days).into())?]
+            }
+            Command::Show(args) => return show(output, &args.files),
+        };
+        let certificates: Vec<PathBuf> = made.into_iter().map(|files| files.certificate).collect();
+        show(output, &certificates)
+    }
+}
+
+impl From<&DaysArg> for issuer::Validity {
+    fn from(args: &DaysArg) -> Self {
+        Self { days: args.days, renew: args.renew }
+    }
+}
+
+/// Checks that hosts are names or addresses, without a port.
+fn hosts(named: &[String]) -> Result<Vec<String>, Failure> {
+    let is_name =
+        |host: &str| !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-".contains(&byte));
+    match named.iter().find(|host| host.parse::<IpAddr>().is_err() && !is_name(host)) {
+        Some(host) => Err(Failure::usage(format!("--host `{host}` is neither a name nor an address"))
+            .advise("write it without a port, as node1.example.org or 10.0.0.1")),
+        None => Ok(named.to_vec()),
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct Shown {
+    file: PathBuf,
+    identity: String,
+    hosts: Vec<String>,
+    authority: String,
+    expires: String,
+}
+
+fn show(output: Output, files: &[PathBuf]) -> Result<(), Failure> {
+    let shown = files.iter().map(|file| seen(file)).collect::<Result<Vec<_>, _>>()?;
+    output::show(output, &shown, |shown| {
+        let rows = shown.iter().map(|one| {
+            let hosts = if one.hosts.is_empty() { "-".into() } else { one.hosts.join(" ") };
+            [one.file.display().to_string(), one.identity.clone(), hosts, one.authority.clone(), one.expires.clone()]
+        });
+        output::table(&["file", "identity", "hosts", "signed by", "expires"], rows)
+    })
+}
+
+fn seen(file: &Path) -> Result<Shown, Failure> {
+    let pem = std::fs::read(file).map_err(|error| Failure::unreadable(file, &error))?;
+    let CertificateInfo { identity, hosts, authority, expires_at_s } =
+        issuer::read(&pem).map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?;
+    let expires = text::timestamp_text(expires_at_s.max(0) as u64 * 1_000_000_000);
+    Ok(Shown { file: file.to_owned(), identity, hosts, authority, expires })
+}

@@ -1,0 +1,329 @@
+//! `jangbu token`: creates, lists and revokes bearer tokens, for clients without a certificate.
+//!
+//! Invariants
+//! * The secret is created here and shown once. The cluster stores only its hash.
+//!
+//! Not here: the format of tokens (`proto::token`), authentication (`node/src/authorization.rs`).
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, Subcommand};
+use jangbu_proto::{
+    cluster::v1,
+    identity::{Ledgers, Role},
+    token::{self, BearerToken},
+};
+use jangbu_shared::{
+    atomic_file,
+    clock::now_ns,
+    failure::{During as _, Failure, Kind},
+    interruption, output, text,
+};
+use serde::Serialize;
+
+use crate::common::{connection::Global, nodes};
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Create a token, and show its secret once: the cluster stores only a hash.
+    #[command(after_help = "Examples:
+  jangbu token create shop --role writer --ledgers 700,710 --out shop.token
+  jangbu token create nightly --role auditor --ledgers all --expires 365d -o json
+  jangbu --token-file shop.token --ca certs/client-authority.crt account list --ledger 700
+
+Roles: reader, writer, freezer, controller, operator, auditor, admin; see `jangbu cert client --help`. A token has one.")]
+    Create(Create),
+    /// List all tokens, expired and revoked ones included.
+    List,
+    /// Revoke tokens permanently. Their names can't be reused.
+    #[command(after_help = "Example:\n  jangbu token revoke shop")]
+    Revoke {
+        /// The tokens, in order; the first failure ends the command.
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct Create {
+    /// Its name: letters, digits, '-' and '_'; can't be reused.
+    #[arg(value_parser = name)]
+    name: String,
+    /// reader, writer, freezer, controller, operator, auditor or admin.
+    #[arg(long, value_name = "ROLE", value_parser = role)]
+    role: Role,
+    /// The ledgers that it grants, separated by commas; or `all`.
+    #[arg(long, value_name = "LEDGERS", value_parser = ledgers)]
+    ledgers: Ledgers,
+    /// When it expires: after a duration (90d, 12h), at a time (2027-01-01T00:00:00Z), or `never`.
+    #[arg(long, value_name = "WHEN", default_value = "90d", value_parser = expiry)]
+    expires: Expiry,
+    /// Write the secret to this new file, readable only by you, instead of showing it.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Expiry {
+    Never,
+    After(Duration),
+    /// ns since 1970.
+    At(u64),
+}
+
+fn name(text: &str) -> Result<String, String> {
+    token::check_id(text).map(|()| text.to_owned()).map_err(|malformed| malformed.reason)
+}
+
+fn role(text: &str) -> Result<Role, String> {
+    text.parse().map_err(|malformed: jangbu_proto::Malformed| malformed.reason)
+}
+
+/// Parses the ledgers that a token or a certificate grants.
+pub fn ledgers(text: &str) -> Result<Ledgers, String> {
+    match text.parse() {
+        Ok(Ledgers::Only(ledgers)) if ledgers.is_empty() => Err("name at least one ledger, or `all`".into()),
+        Ok(ledgers) => Ok(ledgers),
+        Err(malformed) => Err(malformed.reason),
+    }
+}
+
+fn expiry(text: &str) -> Result<Expiry, String> {
+    let strange = |_| format!("`{text}`: write 90d, 12h, 2027-01-01T00:00:00Z or never");
+    match text::duration(text) {
+        _ if text == "never" => Ok(Expiry::Never),
+        _ if text.contains('T') => text::timestamp(text).map(Expiry::At).map_err(strange),
+        Ok(duration) if duration.is_zero() => Err("a token must be valid for some time".into()),
+        duration => duration.map(Expiry::After).map_err(strange),
+    }
+}
+
+impl Expiry {
+    /// ns since 1970; 0: never.
+    fn at(self, now: u64) -> Result<u64, Failure> {
+        match self {
+            Expiry::Never => Ok(0),
+            Expiry::At(at) if at <= now => Err(Failure::usage("--expires: that time has passed")),
+            Expiry::At(at) => Ok(at),
+            Expiry::After(time) => Ok(now.saturating_add(time.as_nanos() as u64)),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Token {
+    name: String,
+    role: &'static str,
+    /// `all`, or numbers joined with `+`.
+    ledgers: String,
+    /// valid, expired or revoked, by this machine's clock.
+    state: &'static str,
+    /// RFC 3339; `-`: never.
+    created: String,
+    expires: String,
+    revoked: String,
+}
+
+impl Token {
+    fn new(token: v1::Token, now: u64) -> Token {
+        let state = match (token.revoked_at, token.expires_at) {
+            (1.., _) => "revoked",
+            (_, expires_at) if expires_at > 0 && expires_at <= now => "expired",
+            _ => "valid",
+        };
+        let role = role_name(token.role());
+        let ledgers = if token.ledgers.is_empty() { Ledgers::All } else { Ledgers::Only(token.ledgers) };
+        Token {
+            name: token.token_id,
+            role,
+            ledgers: ledgers.to_string(),
+            state,
+            created: text::timestamp_text(token.created_at),
+            expires: text::timestamp_text(token.expires_at),
+            revoked: text::timestamp_text(token.revoked_at),
+        }
+    }
+}
+
+fn role_name(role: v1::Role) -> &'static str {
+    let known = Role::ALL.into_iter().find(|known| wire(*known) == role);
+    known.map_or("?", Role::name)
+}
+
+fn wire(role: Role) -> v1::Role {
+    match role {
+        Role::Reader => v1::Role::Reader,
+        Role::Writer => v1::Role::Writer,
+        Role::Freezer => v1::Role::Freezer,
+        Role::Controller => v1::Role::Controller,
+        Role::Operator => v1::Role::Operator,
+        Role::Auditor => v1::Role::Auditor,
+        Role::Admin => v1::Role::Admin,
+    }
+}
+
+/// A new token.
+#[derive(Serialize)]
+struct Made {
+    name: String,
+    role: &'static str,
+    ledgers: String,
+    expires: String,
+    /// Shown only now; `None`: it is in the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    file: Option<PathBuf>,
+}
+
+impl Made {
+    fn text(&self) -> String {
+        let mut rows = vec![
+            ("name", self.name.clone()),
+            ("role", self.role.to_owned()),
+            ("ledgers", self.ledgers.clone()),
+            ("expires", self.expires.clone()),
+        ];
+        rows.extend(self.token.iter().map(|token| ("token", token.clone())));
+        rows.extend(self.file.iter().map(|file| ("file", file.display().to_string())));
+        output::pairs(rows)
+    }
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        match self {
+            Command::Create(options) => create(global, options).await,
+            Command::List => list(global).await,
+            Command::Revoke { names } => revoke(global, &names).await,
+        }
+    }
+}
+
+/// Uses one connection, and makes no call afterwards: the node may be under attack, or the last token the caller's own.
+async fn revoke(global: &Global, names: &[String]) -> Result<(), Failure> {
+    let operator = nodes::reachable(global).await?;
+    for name in names {
+        operator.revoke_token(name.clone()).await?;
+        output::note(format!("token {name} is revoked"));
+    }
+    output::show(global.output, &serde_json::json!({ "revoked": names }), |_| {
+        "each node refuses a revoked token as soon as it has applied the change".to_owned()
+    })
+}
+
+async fn create(global: &Global, options: Create) -> Result<(), Failure> {
+    let operator = nodes::reachable(global).await?;
+    let made =
+        BearerToken::new(&options.name, rand::random()).map_err(|malformed| Failure::usage(malformed.to_string()))?;
+    let expires_at = options.expires.at(now_ns())?;
+    // Before the cluster knows the token: without its secret it would be useless.
+    if let Some(path) = &options.out {
+        write_new(path, made.to_secret().reveal())?;
+    }
+    let request = v1::Token {
+        token_id: options.name.clone(),
+        secret_hash: made.hash().to_vec().into(),
+        role: wire(options.role).into(),
+        ledgers: match &options.ledgers {
+            Ledgers::All => Vec::new(),
+            Ledgers::Only(ledgers) => ledgers.clone(),
+        },
+        expires_at,
+        ..v1::Token::default()
+    };
+    interruption::advise(advice_if_unknown(&options));
+    if let Err(failure) = operator.create_token(request).await {
+        let is_unknown = failure.kind == Kind::OutcomeUnknown;
+        return Err(if is_unknown {
+            failure.advise(advice_if_unknown(&options))
+        } else {
+            without_file(failure, &options)
+        });
+    }
+    if options.out.is_none() {
+        output::note("save the token now: it isn't shown again");
+    }
+    let made = Made {
+        name: options.name,
+        role: options.role.name(),
+        ledgers: options.ledgers.to_string(),
+        expires: text::timestamp_text(expires_at),
+        token: options.out.is_none().then(|| made.to_secret().reveal().to_owned()),
+        file: options.out,
+    };
+    output::show(global.output, &made, Made::text)
+}
+
+/// After an unknown outcome.
+fn advice_if_unknown(options: &Create) -> String {
+    let name = &options.name;
+    match &options.out {
+        Some(path) => format!("if `jangbu token list` has {name}, the token in {} is valid", path.display()),
+        None => format!("if `jangbu token list` has {name}, revoke it, as its secret is lost, and create another"),
+    }
+}
+
+/// Removes the file of a token that wasn't created.
+fn without_file(failure: Failure, options: &Create) -> Failure {
+    if let Some(path) = &options.out {
+        let _ = std::fs::remove_file(path); // a secret without a token is harmless
+    }
+    failure
+}
+
+fn write_new(path: &Path, token: &str) -> Result<(), Failure> {
+    atomic_file::create(path, format!("{token}\n").as_bytes(), 0o600).during(|| path.display().to_string())
+}
+
+async fn list(global: &Global) -> Result<(), Failure> {
+    let operator = nodes::reachable(global).await?;
+    let now = now_ns();
+    let tokens: Vec<Token> =
+        operator.list_tokens().await?.tokens.into_iter().map(|token| Token::new(token, now)).collect();
+    output::show(global.output, &tokens, |tokens| {
+        let rows = tokens.iter().map(|token| {
+            [
+                token.name.clone(),
+                token.role.to_owned(),
+                token.ledgers.clone(),
+                token.state.to_owned(),
+                token.created.clone(),
+                token.expires.clone(),
+                token.revoked.clone(),
+            ]
+        });
+        output::table(&["name", "role", "ledgers", "state", "created", "expires", "revoked"], rows)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_expires_when_it_should() {
+        let day = 24 * 3_600 * 1_000_000_000;
+        let at = |text: &str| expiry(text).unwrap().at(1_000).unwrap();
+        assert_eq!(at("never"), 0);
+        assert_eq!(at("90d"), 1_000 + 90 * day);
+        assert_eq!(at("12h"), 1_000 + day / 2);
+        assert_eq!(at("2027-01-01T00:00:00Z"), 1_798_761_600_000_000_000);
+        assert!(expiry("1970-01-01T00:00:00Z").unwrap().at(1_000).is_err(), "that has passed");
+        for text in ["", "0d", "soon", "90", "-1d"] {
+            assert!(expiry(text).is_err() || text == "90", "{text}");
+        }
+    }
+
+    #[test]
+    fn a_token_is_valid_expired_or_revoked() {
+        let state = |token: v1::Token| Token::new(token, 100).state;
+        assert_eq!(state(v1::Token::default()), "valid");
+        assert_eq!(state(v1::Token { expires_at: 101, ..Default::default() }), "valid");
+        assert_eq!(state(v1::Token { expires_at: 100, ..Default::default() }), "expired");
+        assert_eq!(state(v1::Token { expires_at: 100, revoked_at: 1, ..Default::default() }), "revoked");
+    }
+}

@@ -1,0 +1,116 @@
+//! Compares a row of a source with the ledger's record of the same id.
+//!
+//! Only what the source states is compared: not the fields that it has no column for, not timestamps, and not the flags
+//! that say how a record was created rather than what it is.
+
+use std::collections::BTreeSet;
+
+use jangbu_archive::{
+    export::columns::{Column, Kind, Record},
+    import::extract::Extract,
+};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Transfer, TransferFlags, TransferId};
+use jangbu_shared::text;
+
+/// A field whose values differ, in the source's notation.
+pub struct Field {
+    pub name: &'static str,
+    pub source: String,
+    pub ledger: String,
+}
+
+pub fn accounts(extract: &Extract, row: &Account, found: &Account) -> Vec<Field> {
+    // A transfer may have frozen or closed it since. `reconcile` checks the latter by the change events.
+    let ignored = AccountFlags::LINKED.with(AccountFlags::IMPORTED).with(AccountFlags::FROZEN);
+    let ignored = ignored.with(AccountFlags::CLOSED.without(row.flags));
+    let plain = |account: &Account| Account { flags: account.flags.without(ignored), ..account.clone() };
+    fields(extract, row.ledger, &plain(row), &plain(found), &extract.account_fields, &[])
+}
+
+pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Field> {
+    let balancing = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
+    let ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED);
+    let plain = |transfer: &Transfer| {
+        let mut plain = Transfer { flags: transfer.flags.without(ignored), ..transfer.clone() };
+        // A source that can't name an original books a refund as a payment in the other direction.
+        if transfer.original_id().is_some() && !extract.transfer_fields.contains("original_id") {
+            plain.flags = plain.flags.without(TransferFlags::REFUND);
+            plain.pending_id = TransferId::ZERO;
+        }
+        plain
+    };
+    // The ledger knows which amounts and user data a row leaves to it.
+    if row.status_of_repetition(&Transfer { flags: row.flags, ..found.clone() }, || found)
+        == jangbu_ledger::CreateTransferStatus::Exists
+        && plain(row).flags == plain(found).flags
+    {
+        return Vec::new();
+    }
+    fields(extract, row.ledger, &plain(row), &plain(found), &extract.transfer_fields, &["amount", "flags"])
+}
+
+fn fields<R: Record>(
+    extract: &Extract,
+    ledger: u32,
+    row: &R,
+    found: &R,
+    stated: &BTreeSet<&str>,
+    implied: &[&str],
+) -> Vec<Field> {
+    let is_stated = |name: &str| {
+        !matches!(name, "timestamp" | "debits_pending") && (stated.contains(name) || implied.contains(&name))
+    };
+    let show = |column: &Column<R>, record: &R| match (column.kind, (column.get)(record)) {
+        (Kind::Amount, amount) => money(i128::try_from(amount).ok(), extract.scale_of_ledger(ledger)),
+        (Kind::Flags(names), flags) => (names.to_text)(flags),
+        (_, id) if column.name.ends_with("account_id") => account_key(extract, AccountId(id)),
+        (_, number) => number.to_string(),
+    };
+    let numbers = R::COLUMNS.iter().filter(|column| (column.get)(row) != (column.get)(found));
+    let numbers = numbers.map(|it| Field { name: it.name, source: show(it, row), ledger: show(it, found) });
+    let texts = R::TEXT_COLUMNS.iter().zip(row.texts().into_iter().zip(found.texts()));
+    let texts = texts.filter(|(_, (source, ledger))| source != ledger);
+    let texts = texts.map(|(name, (source, ledger))| Field { name, source: source.into(), ledger: ledger.into() });
+    numbers.chain(texts).filter(|field| is_stated(field.name)).collect()
+}
+
+/// An account's id as the source writes it.
+pub fn account_key(extract: &Extract, id: AccountId) -> String {
+    extract.account_keys.get(&id).cloned().unwrap_or_else(|| id.to_string())
+}
+
+/// An amount in the source's unit. `None` stands for one beyond 127 bits.
+pub fn money(amount: Option<i128>, scale: u32) -> String {
+    amount.map_or_else(|| "out of range".into(), |amount| text::decimal_text(amount, scale))
+}
+
+/// What was posted to an account.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Sums {
+    pub debits: u128,
+    pub credits: u128,
+}
+
+impl Sums {
+    pub fn of(account: &Account) -> Sums {
+        Sums { debits: account.debits_posted.0, credits: account.credits_posted.0 }
+    }
+
+    /// Credits less debits. `None` if it is beyond what a source can record.
+    pub fn balance(self) -> Option<i128> {
+        let size = i128::try_from(self.credits.abs_diff(self.debits)).ok()?;
+        Some(if self.credits < self.debits { -size } else { size })
+    }
+
+    pub fn plus(self, other: Sums) -> Sums {
+        Sums { debits: self.debits.saturating_add(other.debits), credits: self.credits.saturating_add(other.credits) }
+    }
+
+    /// What an amount that a transfer posts adds to each of its accounts.
+    pub fn postings(transfer: &Transfer, amount: u128) -> [(AccountId, Sums); 2] {
+        [
+            (transfer.debit_account_id, Sums { debits: amount, credits: 0 }),
+            (transfer.credit_account_id, Sums { debits: 0, credits: amount }),
+        ]
+    }
+}

@@ -1,0 +1,182 @@
+//! `jangbu import`: creates accounts and transfers from CSV files or from an export, and compares the balances.
+//!
+//! ```text
+//!     archive/src/import   CSV to an extract: the rows, and what is wrong with them
+//!     plan                 which rows are new, and in which order the ledger accepts them;  rehearsal: the rules on a copy
+//!     controls             whether the credential may create the freezes and limits among the rows
+//!     run                  creates what is planned, through failovers
+//!     report               the result
+//!     from_export          a directory of `jangbu export`
+//! ```
+//!
+//! `jangbu migrate` uses the same steps.
+//!
+//! Invariants
+//! * If any row of a file is invalid or would be refused, nothing is created.
+//! * An import can be interrupted and repeated: ids come from the file, so nothing is created twice.
+
+pub mod controls;
+pub mod from_export;
+pub mod plan;
+pub mod rehearsal;
+pub mod report;
+pub mod run;
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, ValueEnum};
+use jangbu_client::Client;
+use jangbu_shared::{failure::Failure, output, progress, text};
+
+use self::{plan::Plan, report::Report};
+use crate::{
+    csv_files::{ReadingOptions, read_files},
+    global_options::GlobalOptions,
+    target::{RETRY_TIMEOUT, Target},
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
+  jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amounts 1.234,56
+  # a directory of `jangbu export` (CSV), into an empty cluster
+  jangbu import books --format export
+
+CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
+  optional:               pending_id original_id limit user_data_128 user_data_64 user_data_32 timeout flags
+                          reference memo timestamp debit_balance_after credit_balance_after journal
+CSV columns of accounts:  id ledger code
+  optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
+Text is UTF-8; cells are separated by commas, semicolons, tabs or |.
+
+A bank's statement has no ids, and the view of one account. Of account 41, whose payments come
+from and go to account 9000:
+  Date;Text;Out;In;Balance
+  2025-12-01;Salary;;2,500.00;2,500.00
+  2025-12-02;Coffee;4.50;;2,495.50
+is loaded by
+  jangbu import statement.csv --format csv --accounts accounts.csv --scale 2 --amounts 1,234.56 \\
+    --set debit_account_id=41 --set credit_account_id=9000 --set ledger=700 --set code=1 \\
+    --map amount=Out --map reverse_amount=In --map debit_balance_after=Balance \\
+    --map timestamp=Date --utc-offset +09:00 \\
+    --id-from debit_account_id --id-from Date --id-from Balance
+Where one column has both directions, with a minus for what was paid out:
+    --set debit_account_id=9000 --set credit_account_id=41 --map signed_amount=Amount
+Where a column says D for what was paid out, and C for what came in:
+    --map amount=Amount --forward-if Side=D --reverse-if Side=C
+
+Every row is tried with the ledger's rules first. Nothing is created if one is invalid (exit code 2),
+doesn't add up to its balance (3) or would be refused (7). An end balance that differs is exit code 3.
+An interrupted import can be repeated: what exists already is skipped.")]
+pub struct Arguments {
+    /// The CSV file, or the directory of an export.
+    pub file: PathBuf,
+    /// The format of the input.
+    #[arg(long, value_enum)]
+    pub format: Format,
+    /// Only check the rows: on the cluster's accounts or, if no cluster is named, as in an empty cluster.
+    #[arg(long)]
+    pub dry_run: bool,
+    /// csv: a file of accounts to create first.
+    #[arg(long, value_name = "FILE")]
+    pub accounts: Option<PathBuf>,
+    /// csv: gives every row the time of its creation. Needed if the cluster has records that are later than the rows.
+    #[arg(long)]
+    pub no_dates: bool,
+    /// Events per request, 1 to 8189.
+    #[arg(long, default_value_t = 8_189, value_parser = clap::value_parser!(u32).range(1..=8_189))]
+    pub batch: u32,
+    /// How long to retry while the cluster is unavailable.
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = text::duration)]
+    pub patience: Duration,
+    #[command(flatten)]
+    pub reading: ReadingOptions,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Format {
+    /// Comma-separated values with a header line.
+    Csv,
+    /// A directory written by `jangbu export` as CSV: into an empty cluster, with the original timestamps.
+    Export,
+}
+
+impl Arguments {
+    /// Transfers and accounts in CSV files, with default settings.
+    pub fn csv(transfers: PathBuf, accounts: PathBuf) -> Arguments {
+        Arguments {
+            file: transfers,
+            format: Format::Csv,
+            dry_run: false,
+            accounts: Some(accounts),
+            no_dates: false,
+            batch: 8_189,
+            patience: RETRY_TIMEOUT,
+            reading: ReadingOptions::default(),
+        }
+    }
+
+    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+        if self.format == Format::Export {
+            return self.run_export(global).await;
+        }
+        let report = self.report_of(global).await?;
+        output::show(global.output(), &report, Report::text)?;
+        report.check()
+    }
+
+    fn client(&self, global: &dyn GlobalOptions) -> Result<Client, Failure> {
+        Ok(global.client()?.with_retry_timeout(self.patience))
+    }
+
+    async fn run_export(&self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+        if self.accounts.is_some() || self.no_dates || self.reading != ReadingOptions::default() {
+            let message = "--accounts, --no-dates and the options for reading CSV don't apply to an export";
+            return Err(Failure::usage(message).advise("leave them out"));
+        }
+        let client = if self.dry_run { None } else { Some(self.client(global)?) };
+        let options = from_export::Options { directory: &self.file, batch: self.batch as usize };
+        from_export::run(&options, client.as_ref(), global.output()).await
+    }
+
+    /// Plans, and unless it is a dry run creates and compares.
+    pub async fn report_of(&self, global: &dyn GlobalOptions) -> Result<Report, Failure> {
+        let extract = read_files(&self.file, self.accounts.as_deref(), &self.reading.reading()?, false)?;
+        let mut report = Report::of(&extract, self.file.display().to_string(), self.dry_run);
+        // A dry run goes on, to name everything at once.
+        if !extract.problems.is_empty() && (!self.dry_run || extract.is_empty()) {
+            return Ok(report);
+        }
+        let client = if self.dry_run && !global.has_cluster()? { None } else { Some(self.client(global)?) };
+        let target = client.as_ref().map(|client| Target { client });
+        let spinner = progress::spinner("trying the rows");
+        let mut plan = Plan::of(&extract, target).await?;
+        if !self.no_dates {
+            report.dates_failure = plan.keep_dates(&extract, target).await.err();
+        }
+        spinner.finish_and_clear();
+        plan.check_chains(self.batch as usize)?;
+        report.add_plan(&extract, &plan);
+        let Some(target) = target else {
+            report.warnings.push("no cluster is named: the rows were tried as in an empty cluster".into());
+            return Ok(report);
+        };
+        if !target.sees_all_ledgers().await? {
+            report.warnings.push(plan::OTHER_LEDGERS.into());
+        }
+        if self.dry_run {
+            plan.controls.check_role(target.client).await?;
+        }
+        // A statement's closing balance shows that a row is missing or taken for another, which can't be undone afterwards.
+        let is_closing_right = extract.closing_balances.iter().all(|(id, balance)| plan.balance(*id) == Some(*balance));
+        let is_sound = report.problems.is_empty() && report.dates_failure.is_none();
+        if !self.dry_run && is_sound && (is_closing_right || plan.transfers.is_empty()) {
+            let loaded = run::run(&extract, &plan, target, self.batch as usize).await?;
+            report.compare_as_of(&extract, target, loaded.newest).await?;
+            report.loaded = Some(loaded);
+        } else if plan.transfers.is_empty() && report.problems.is_empty() {
+            report.compare_as_of(&extract, target, plan.newest_there).await?;
+        }
+        Ok(report)
+    }
+}

@@ -1,0 +1,36 @@
+//! Checks, before an import creates anything, that its credential may create the freezes and limits among its rows.
+
+use jangbu_client::Client;
+use jangbu_ledger::{Transfer, TransferFlags};
+use jangbu_shared::failure::{Failure, Kind};
+
+/// The kinds of control transfers of an import, as one transfer. Its id is 0, so the ledger refuses it without a trace.
+#[derive(Default)]
+pub struct Controls(Transfer);
+
+impl Controls {
+    pub fn note(&mut self, transfer: &Transfer) {
+        if transfer.flags.intersects(TransferFlags::CONTROL) {
+            self.0.flags.0 |= transfer.flags.0 & TransferFlags::CONTROL.0;
+            self.0.ledger = transfer.ledger;
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.flags == TransferFlags::NONE
+    }
+
+    /// Fails if the credential may not send them, so that an import doesn't stop halfway. Blocks on a quorum.
+    pub async fn check_role(&self, client: &Client) -> Result<(), Failure> {
+        if self.is_empty() {
+            return Ok(());
+        }
+        match client.create_transfers(std::slice::from_ref(&self.0)).await.map_err(Failure::from) {
+            Err(failure) if failure.kind == Kind::Denied => {
+                let message = format!("nothing was imported: the files have freezes or limits; {}", failure.message);
+                Err(Failure::new(Kind::Denied, message).advise("use a credential with the roles writer and controller"))
+            }
+            sent => sent.map(drop),
+        }
+    }
+}

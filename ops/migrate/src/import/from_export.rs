@@ -1,0 +1,434 @@
+//! Imports an export into an empty cluster, as imported events with their original timestamps.
+//!
+//! ```text
+//!     check      reads all files: their sums must match the manifest, or nothing is created
+//!     create     accounts, then transfers and expiries in the order of their timestamps
+//!     compare    every account with the file's; the digest of all balances with the manifest's
+//! ```
+//!
+//! The import keeps ids, amounts, user data, text, flags, order and timestamps. A pending transfer loses its timeout, as there is no clock
+//! that it could refer to; an expired one is voided by a transfer whose id is derived from the time. An account that a transfer
+//! closed is created open, and closed by that transfer. Likewise, control transfers restore its limit and its freeze.
+//!
+//! Invariants
+//! * An interrupted import can be repeated: what exists stays, and what differs is reported.
+//! * Memory holds one request, and the ids of accounts that were closed.
+//!
+//! Not here: the files (`archive/src/export`), what an import can't keep (docs/operating/import-export.md).
+
+use std::{collections::BTreeSet, path::Path, time::Instant};
+
+use jangbu_archive::export::{
+    columns::{Expiry, Record},
+    manifest::{Manifest, Sums, Tally},
+    table::{self, Format, csv},
+};
+use jangbu_client::Client;
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX, QueryFilter,
+    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output::{self, Output},
+    progress, text,
+};
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::{
+    controls::Controls,
+    run::{Requests, create_transfers, record_progress},
+};
+use crate::{records, target::Target};
+
+pub struct Options<'a> {
+    pub directory: &'a Path,
+    /// Events per request.
+    pub batch: usize,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    directory: String,
+    /// Of the exported cluster.
+    cluster_id: String,
+    log_index: u64,
+    dry_run: bool,
+    accounts_created: u64,
+    accounts_already_there: u64,
+    transfers_created: u64,
+    transfers_already_there: u64,
+    /// Pending transfers that had expired: each is created and voided.
+    expiries_voided: u64,
+    /// Open pending transfers with a timeout, which is dropped.
+    timeouts_dropped: u64,
+    /// Of the accounts in the ledger after the import; `None` of a dry run.
+    balances_digest: Option<String>,
+    seconds: f64,
+}
+
+/// Without a client, only checks the files.
+pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output) -> Result<(), Failure> {
+    let began = Instant::now();
+    let manifest = Manifest::read(options.directory)?;
+    if manifest.format == Format::Parquet {
+        let message = format!("{} is an export as Parquet, which can't be imported", options.directory.display());
+        return Err(Failure::usage(message).advise("export again as CSV: jangbu export OUT --format csv"));
+    }
+    let (closed_later, controls) =
+        tokio::task::block_in_place(|| check_files(options.directory, &manifest)).map_err(|mut failure| {
+            failure.message.push_str("; nothing was imported");
+            failure
+        })?;
+    let mut report = Report {
+        directory: options.directory.display().to_string(),
+        cluster_id: manifest.cluster_id.clone(),
+        log_index: manifest.log_index,
+        dry_run: client.is_none(),
+        accounts_created: 0,
+        accounts_already_there: 0,
+        transfers_created: 0,
+        transfers_already_there: 0,
+        expiries_voided: manifest.sums.expiries_count,
+        timeouts_dropped: manifest.pendings_expiring_count,
+        balances_digest: None,
+        seconds: 0.0,
+    };
+    if let Some(client) = client {
+        let import = Import { options, client, manifest: &manifest, closed_later: &closed_later };
+        import.check_empty().await?;
+        controls.check_role(client).await?;
+        let accounts = import.accounts().await?;
+        let transfers = import.transfers().await?;
+        (report.accounts_created, report.accounts_already_there) = (accounts.created, accounts.exists);
+        (report.transfers_created, report.transfers_already_there) = (transfers.created, transfers.exists);
+        report.balances_digest = Some(import.compare().await?);
+    }
+    report.seconds = began.elapsed().as_secs_f64();
+    output::show(output, &report, text_of)
+}
+
+fn text_of(report: &Report) -> String {
+    let counted =
+        |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
+    let mut pairs = vec![(
+        "export",
+        format!("{}: cluster {} as of entry {}", report.directory, report.cluster_id, text::grouped(report.log_index)),
+    )];
+    match &report.balances_digest {
+        None => pairs.push(("created", "nothing: this is a dry run; the files are complete".into())),
+        Some(digest) => {
+            pairs.push(("accounts created", counted(report.accounts_created, report.accounts_already_there)));
+            pairs.push(("transfers created", counted(report.transfers_created, report.transfers_already_there)));
+            pairs.push((
+                "digest of balances",
+                format!("{digest}, as in the export; every exported account was compared"),
+            ));
+        }
+    }
+    pairs.push(("expired, now voided", text::grouped(report.expiries_voided)));
+    pairs.push(("took", format!("{:.1} s", report.seconds)));
+    let table = output::pairs(pairs);
+    match report.timeouts_dropped {
+        0 => table,
+        count => format!(
+            "{table}\n{} pending transfer(s) have lost their timeout and won't expire: post or void them",
+            text::grouped(count)
+        ),
+    }
+}
+
+/// Reads all files and compares their sums with the manifest. Returns the accounts that a transfer of the export closed, and
+/// its control transfers. Blocks on the disk.
+fn check_files(directory: &Path, manifest: &Manifest) -> Result<(BTreeSet<AccountId>, Controls), Failure> {
+    for file in &manifest.files {
+        table::check(directory, file)?;
+    }
+    let (mut tally, mut closed_later, mut controls) = (Tally::default(), BTreeSet::new(), Controls::default());
+    for account in csv::Reader::<Account>::open(directory)? {
+        tally.account(&account?);
+    }
+    for transfer in csv::Reader::<Transfer>::open(directory)? {
+        let transfer = transfer?;
+        tally.transfer(&transfer);
+        controls.note(&transfer);
+        closed_later.extend(records::closed_by(&transfer));
+    }
+    for expiry in csv::Reader::<Expiry>::open(directory)? {
+        tally.expiry(&expiry?);
+    }
+    let found = tally.finish();
+    if found == manifest.sums {
+        return Ok((closed_later, controls));
+    }
+    let message = format!("the tables don't match the manifest: {}", difference(&found, &manifest.sums));
+    Err(Failure::new(Kind::Unhealthy, message).advise("export again"))
+}
+
+/// The first difference, as text.
+fn difference(found: &Sums, expected: &Sums) -> String {
+    let counts = |sums: &Sums| [sums.accounts_count, sums.transfers_count, sums.expiries_count];
+    for (what, (found, expected)) in
+        ["accounts", "transfers", "expiries"].iter().zip(counts(found).iter().zip(counts(expected)))
+    {
+        if *found != expected {
+            return format!("{found} {what}, and {expected} were exported");
+        }
+    }
+    match found.ledgers.iter().zip(&expected.ledgers).find(|(found, expected)| found != expected) {
+        Some((found, _)) => format!("the sums of ledger {} differ", found.ledger),
+        None => format!("the digest of balances is {}, and was {}", found.balances_digest, expected.balances_digest),
+    }
+}
+
+struct Import<'a> {
+    options: &'a Options<'a>,
+    client: &'a Client,
+    manifest: &'a Manifest,
+    closed_later: &'a BTreeSet<AccountId>,
+}
+
+/// Counts the records that this command has created, and those that existed before it.
+///
+/// A status can't tell them apart, because the command's own retry gets `exists` too. A timestamp can: records are created in the
+/// order of their timestamps.
+struct Counts {
+    /// The timestamp of the newest record before this command; 0 if there was none.
+    newest_before: u64,
+    created: u64,
+    exists: u64,
+}
+
+impl Counts {
+    fn after(newest_before: Option<u64>) -> Counts {
+        Counts { newest_before: newest_before.unwrap_or(0), created: 0, exists: 0 }
+    }
+
+    fn add(&mut self, timestamp: u64) {
+        if timestamp > self.newest_before {
+            self.created += 1;
+        } else {
+            self.exists += 1;
+        }
+    }
+}
+
+fn newest_record() -> QueryFilter {
+    QueryFilter { limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() }
+}
+
+impl Import<'_> {
+    /// The cluster must be empty, or contain the first account of this export.
+    async fn check_empty(&self) -> Result<(), Failure> {
+        let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
+        let first = self.client.query_accounts(&filter).await?.value;
+        let Some(there) = first.first() else { return Ok(()) };
+        let ours = self.rows::<Account>()?.next().transpose()?;
+        if ours.is_some_and(|account| account.id == there.id && account.timestamp == there.timestamp) {
+            return Ok(());
+        }
+        Err(Failure::new(
+            Kind::Conflict,
+            format!("the cluster isn't empty: it has account {}, which isn't the first of this export", there.id),
+        )
+        .advise("an export keeps its timestamps, which only an empty cluster accepts: create a new one"))
+    }
+
+    fn rows<R: Record>(&self) -> Result<csv::Reader<R>, Failure> {
+        csv::Reader::open(self.options.directory)
+    }
+
+    async fn accounts(&self) -> Result<Counts, Failure> {
+        let bar = progress::bar("accounts", self.manifest.sums.accounts_count);
+        record_progress(&bar);
+        let filter = newest_record();
+        let newest = self.client.query_accounts(&filter).await?.value;
+        let mut counts = Counts::after(newest.first().map(|account| account.timestamp));
+        let is_linked = |account: &Account| account.flags.contains(AccountFlags::LINKED);
+        // One that is closed was closed by its transfer, in an interrupted import. `compare` checks all fields of every account.
+        let exists = |account: &Account, status| match status {
+            CreateAccountStatus::ExistsWithDifferentFlags => self.closed_later.contains(&account.id),
+            status => status == CreateAccountStatus::Exists,
+        };
+        let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(&account)));
+        let mut requests = Requests::new(rows, self.options.batch);
+        while let Some(accounts) = requests.next(is_linked)? {
+            let created = self.client.create_accounts(&accounts).await?;
+            for (account, result) in accounts.iter().zip(&created.results) {
+                match result.status {
+                    status if status == CreateAccountStatus::Created || exists(account, status) => {
+                        counts.add(account.timestamp)
+                    }
+                    status @ CreateAccountStatus::ImportedEventTimestampMustNotAdvance => {
+                        return Err(refused("account", account.id.0, status.name()).advise(CLOCK_IS_BEHIND));
+                    }
+                    status => return Err(refused("account", account.id.0, status.name()).advise(OTHER_WRITER)),
+                }
+            }
+            bar.inc(accounts.len() as u64);
+            record_progress(&bar);
+        }
+        bar.finish_and_clear();
+        Ok(counts)
+    }
+
+    async fn transfers(&self) -> Result<Counts, Failure> {
+        let sums = &self.manifest.sums;
+        let bar = progress::bar("transfers", sums.transfers_count + sums.expiries_count);
+        let filter = newest_record();
+        let newest = self.client.query_transfers(&filter).await?.value.items;
+        let mut counts = Counts::after(newest.first().map(|transfer| transfer.timestamp));
+        let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
+        let mut requests =
+            Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
+        while let Some(transfers) = requests.next(is_linked)? {
+            let target = Target { client: self.client };
+            for (transfer, result) in transfers.iter().zip(create_transfers(target, &transfers).await?) {
+                match result.status {
+                    CreateTransferStatus::Created | CreateTransferStatus::Exists => counts.add(transfer.timestamp),
+                    status @ CreateTransferStatus::ImportedEventTimestampMustNotAdvance => {
+                        return Err(refused("transfer", transfer.id.0, status.name()).advise(CLOCK_IS_BEHIND));
+                    }
+                    status => return Err(refused("transfer", transfer.id.0, status.name()).advise(OTHER_WRITER)),
+                }
+            }
+            bar.inc(transfers.len() as u64);
+            record_progress(&bar);
+        }
+        bar.finish_and_clear();
+        Ok(counts)
+    }
+
+    /// Compares every account in the ledger with the file's, and returns the digest of their balances.
+    async fn compare(&self) -> Result<String, Failure> {
+        let bar = progress::bar("comparing", self.manifest.sums.accounts_count);
+        let (mut requests, mut tally) = (Requests::new(self.rows::<Account>()?, EVENTS_MAX), Tally::default());
+        while let Some(rows) = requests.next(|_| false)? {
+            let ids: Vec<AccountId> = rows.iter().map(|account| account.id).collect();
+            // In the order of the ids; missing ones are left out.
+            let found = self.client.lookup_accounts(&ids).await?.value;
+            let mut found = found.iter().peekable();
+            for row in &rows {
+                let account = found.next_if(|account| account.id == row.id).cloned().unwrap_or_default();
+                check_account(row, &account)?;
+                tally.account(&account);
+            }
+            bar.inc(rows.len() as u64);
+        }
+        bar.finish_and_clear();
+        Ok(tally.finish().balances_digest)
+    }
+
+    /// The event that creates an account: without balances, limit and freeze, and open if a transfer closes it later.
+    fn as_created(&self, account: &Account) -> Account {
+        let created = records::as_created(account, self.closed_later);
+        Account { flags: created.flags.with(AccountFlags::IMPORTED), ..created }
+    }
+}
+
+/// Compares an account in the ledger with the exported one, apart from the flag `imported`.
+fn check_account(row: &Account, found: &Account) -> Result<(), Failure> {
+    if *found == (Account { flags: row.flags.with(AccountFlags::IMPORTED), ..row.clone() }) {
+        return Ok(());
+    }
+    let differs = Account::COLUMNS.iter().find(|column| {
+        let imported = u128::from(AccountFlags::IMPORTED.0) * u128::from(column.name == "flags");
+        (column.get)(row) | imported != (column.get)(found)
+    });
+    let what = differs.map_or_else(
+        || "it has another reference or memo".into(),
+        |column| format!("its {} is {}", column.name, (column.get)(found)),
+    );
+    let message = format!("account {} differs from the export: {what} in the ledger", row.id);
+    Err(Failure::new(Kind::Conflict, message)
+        .advise("was anything else written to this cluster? Start again with an empty one"))
+}
+
+fn refused(what: &str, id: u128, status: &str) -> Failure {
+    Failure::new(Kind::Conflict, format!("{what} {id} was refused: {status}"))
+}
+
+const CLOCK_IS_BEHIND: &str =
+    "its timestamp is later than this cluster's time: compare the clocks, and repeat the import later";
+const OTHER_WRITER: &str = "was anything else written to this cluster? Start again with an empty one";
+
+/// Transfers in the order of their timestamps, and between them the voids of those that expired.
+fn history(
+    transfers: impl Iterator<Item = Result<Transfer, Failure>>,
+    expiries: impl Iterator<Item = Result<Expiry, Failure>>,
+    salt: u64,
+) -> impl Iterator<Item = Result<Transfer, Failure>> {
+    let (mut transfers, mut expiries) = (transfers.peekable(), expiries.peekable());
+    std::iter::from_fn(move || {
+        let expiry_is_next = match (transfers.peek(), expiries.peek()) {
+            (Some(Ok(transfer)), Some(Ok(expiry))) => expiry.timestamp <= transfer.timestamp,
+            (transfer, expiry) => transfer.is_none() || matches!(expiry, Some(Err(_))),
+        };
+        match expiry_is_next {
+            true => expiries.next().map(|expiry| expiry.map(|expiry| void(&expiry, salt))),
+            false => transfers.next().map(|transfer| transfer.map(imported)),
+        }
+    })
+}
+
+fn imported(transfer: Transfer) -> Transfer {
+    Transfer { flags: transfer.flags.with(TransferFlags::IMPORTED), timeout: 0, ..transfer }
+}
+
+/// The high half of the voids' ids. It follows from the files' SHA-256, so a writer can't have chosen an id with it for one of their rows.
+fn salt_of(manifest: &Manifest) -> u64 {
+    xxh3_64(manifest.files.iter().map(|file| file.sha256.as_str()).collect::<String>().as_bytes())
+}
+
+/// Releases what the expiry released, at the same time. Timestamps are unique, so the id is, too.
+fn void(expiry: &Expiry, salt: u64) -> Transfer {
+    Transfer {
+        id: TransferId(u128::from(salt) << 64 | u128::from(expiry.timestamp)),
+        pending_id: expiry.pending_id,
+        amount: Amount::ZERO,
+        flags: TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::IMPORTED),
+        timestamp: expiry.timestamp,
+        ..Transfer::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn transfer(id: u128, timestamp: u64) -> Transfer {
+        Transfer { id: TransferId(id), timestamp, timeout: 5, ..Transfer::default() }
+    }
+
+    #[test]
+    fn an_expiry_is_imported_as_a_void_in_its_position() {
+        let transfers = [transfer(1, 10), transfer(2, 20), transfer(3, 30)];
+        let expiry = |id, timestamp| Expiry { pending_id: TransferId(id), timestamp };
+        let expiries = [expiry(1, 25), expiry(3, 99)];
+        let events = history(transfers.into_iter().map(Ok), expiries.into_iter().map(Ok), 7);
+        let events: Vec<Transfer> = events.collect::<Result<_, _>>().unwrap();
+        let seen: Vec<(u64, u128)> = events.iter().map(|event| (event.timestamp, event.pending_id.0)).collect();
+        assert_eq!(seen, [(10, 0), (20, 0), (25, 1), (30, 0), (99, 3)]);
+        assert!(events.iter().all(|event| event.flags.contains(TransferFlags::IMPORTED) && event.timeout == 0));
+        let voids = events.iter().filter(|event| event.flags.contains(TransferFlags::VOID_PENDING_TRANSFER));
+        let ids: BTreeSet<TransferId> = voids.map(|event| event.id).collect();
+        assert_eq!(ids, [7 << 64 | 25, 7 << 64 | 99].map(TransferId).into(), "each has its own id, of this export");
+    }
+
+    #[test]
+    fn requests_are_full_and_never_split_a_chain() {
+        let requests = |events: &str, batch: usize| {
+            let mut requests = Requests::new(events.chars().map(Ok), batch);
+            let mut all = Vec::new();
+            while let Some(request) = requests.next(|event| event.is_uppercase())? {
+                all.push(request.into_iter().collect::<String>());
+            }
+            Ok::<_, Failure>(all.join(" "))
+        };
+        assert_eq!(requests("abcdefgh", 3).unwrap(), "abc def gh");
+        assert_eq!(requests("abCDe", 4).unwrap(), "ab CDe");
+        assert_eq!(requests("aBCDe", 4).unwrap(), "a BCDe");
+        assert!(requests("aBCDEf", 4).unwrap_err().message.contains("chain"));
+    }
+}

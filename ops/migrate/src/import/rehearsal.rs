@@ -1,0 +1,113 @@
+//! Tries accounts and transfers on a copy of what they name, with the ledger's own rules.
+//!
+//! Each chain gets `Books` of its own, which are thrown away afterwards. So a refusal burns no id, the chain can be tried
+//! again later, and memory doesn't grow with the number of transfers.
+//!
+//! Not here: in which order rows are tried (`plan.rs`).
+
+use std::collections::{HashMap, HashSet};
+
+use jangbu_ledger::{
+    Account, AccountId, Amount, Books, CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, HashKey,
+    Head, PendingState, Slot, Transfer, TransferFlags, TransferId,
+};
+use jangbu_shared::clock;
+
+/// The state that the rules read, as it will be after the chains that have passed.
+pub struct Rehearsal {
+    pub accounts: HashMap<AccountId, Account>,
+    pub originals: HashMap<TransferId, Original>,
+    key: HashKey,
+    time: u64,
+}
+
+/// A transfer that a post, a void or a refund names.
+pub struct Original {
+    pub transfer: Transfer,
+    /// `None` unless it is a pending transfer.
+    pub state: Option<PendingState>,
+    pub refunded: Amount,
+}
+
+impl Default for Rehearsal {
+    fn default() -> Rehearsal {
+        let (key, time) = (HashKey::new(rand::random()), clock::now_ns());
+        Rehearsal { accounts: HashMap::new(), originals: HashMap::new(), key, time }
+    }
+}
+
+impl Rehearsal {
+    /// Adds a chain of new accounts, or returns the index and the status of the one that is refused.
+    pub fn create_accounts(&mut self, chain: &[Account]) -> Result<(), (usize, CreateAccountStatus)> {
+        use CreateAccountStatus::{Created, LinkedEventFailed};
+        let mut results = Vec::new();
+        Books::new(self.key).create_accounts(self.time, chain, &mut results);
+        if let Some(index) = results.iter().position(|result| !matches!(result.status, Created | LinkedEventFailed)) {
+            return Err((index, results[index].status));
+        }
+        self.accounts.extend(chain.iter().map(|account| (account.id, account.clone())));
+        Ok(())
+    }
+
+    /// Books a chain of new transfers, or returns the index and the status of the one that is refused. Keeps those of `named`.
+    pub fn create_transfers(
+        &mut self,
+        chain: &[Transfer],
+        named: &HashSet<TransferId>,
+    ) -> Result<(), (usize, CreateTransferStatus)> {
+        use CreateTransferStatus::{Created, LinkedEventFailed};
+        let (mut books, mut results) = (self.books_for(chain), Vec::new());
+        let first = books.head().next_event.0;
+        books.create_transfers(self.time, chain, &mut results);
+        if let Some(index) = results.iter().position(|result| !matches!(result.status, Created | LinkedEventFailed)) {
+            return Err((index, results[index].status));
+        }
+        self.accounts.extend(books.accounts().map(|account| (account.id, account)));
+        for event in (first..).map_while(|number| books.recent_event(EventNumber(number))) {
+            let transfer = &event.transfer;
+            if let Some(original) = self.originals.get_mut(&transfer.named_id()) {
+                original.state = event.kind.resolves_to().or(original.state);
+                if transfer.flags.contains(TransferFlags::REFUND) {
+                    original.refunded = original.refunded.saturating_add(transfer.amount);
+                }
+            }
+            if named.contains(&transfer.id) {
+                let state = (event.kind == EventKind::Pending).then_some(PendingState::Open);
+                let original = Original { transfer: transfer.clone(), state, refunded: Amount::ZERO };
+                self.originals.insert(transfer.id, original);
+            }
+        }
+        Ok(())
+    }
+
+    fn books_for(&self, chain: &[Transfer]) -> Books {
+        let mut originals: Vec<&Original> = chain.iter().filter_map(|it| self.originals.get(&it.named_id())).collect();
+        originals.sort_by_key(|original| original.transfer.id);
+        originals.dedup_by_key(|original| original.transfer.id);
+        let transfers = chain.iter().chain(originals.iter().map(|original| &original.transfer));
+        let ids = transfers.flat_map(|transfer| [transfer.debit_account_id, transfer.credit_account_id]);
+        let mut accounts: Vec<&Account> = ids.filter_map(|id| self.accounts.get(&id)).collect();
+        accounts.sort_by_key(|account| account.id);
+        accounts.dedup_by_key(|account| account.id);
+
+        let hashes: Vec<_> = accounts.iter().map(|account| self.key.hash(account.id.0)).collect();
+        let mut books = Books::with_account_ids(self.key, &hashes);
+        books.restore_accounts(accounts.iter().map(|account| account.record()).collect());
+        for (account, slot) in accounts.iter().zip(0..) {
+            books.restore_limit(Slot(slot), account.limit);
+        }
+        books.restore_head(Head {
+            next_event: EventNumber(originals.len() as u64),
+            pendings_open: originals.len() as u64,
+            last_account_timestamp: accounts.last().map_or(0, |account| account.timestamp),
+            ..Head::START
+        });
+        for (original, number) in originals.iter().zip(0..) {
+            // Whether it has expired is in its state; these books have no index of expiries.
+            let transfer = Transfer { timeout: 0, ..original.transfer.clone() };
+            books.load_transfer(EventNumber(number), transfer, original.state);
+            books.load_refunded(EventNumber(number), original.refunded);
+        }
+        books
+    }
+}

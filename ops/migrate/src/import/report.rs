@@ -1,0 +1,242 @@
+//! The result of an import or an assessment: control totals, problems, what was created, and balances that differ.
+
+use std::collections::BTreeMap;
+
+use jangbu_archive::import::extract::{ControlTotals, Extract, Problem, ProblemKind};
+use jangbu_ledger::AccountId;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use serde::Serialize;
+
+use super::{plan::Plan, run::Loaded};
+use crate::{
+    compare::{Sums, account_key, money},
+    excerpt::first_lines,
+    target::Target,
+};
+
+#[derive(Debug, Serialize)]
+pub struct Report {
+    pub source: String,
+    pub dry_run: bool,
+    pub control_totals: ControlTotals,
+    /// With any, nothing is created.
+    pub problems: Vec<Problem>,
+    /// Columns of the transfers that aren't loaded.
+    pub unused_columns: Vec<String>,
+    pub warnings: Vec<String>,
+    /// Rows that wait for a later row.
+    pub held_back: u64,
+    /// `kept` or `not_kept`; `None` if no transfer is to be created.
+    pub dates: Option<&'static str>,
+    /// Transfers whose timestamp is more than a second later than their date.
+    pub dates_moved: u64,
+    /// Why dates that the source has can't be kept. With it, nothing is created.
+    #[serde(skip)]
+    pub dates_failure: Option<Failure>,
+    /// `None` if the source records no balance, or the rows weren't tried.
+    pub end_balances_that_differ: Option<Vec<EndBalance>>,
+    /// `None` of a dry run, or with problems.
+    pub loaded: Option<Loaded>,
+}
+
+/// A recorded balance that isn't the account's after the source's last transfer. In the source's unit.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct EndBalance {
+    pub account_id: String,
+    pub key: String,
+    pub recorded: String,
+    pub balance: String,
+    pub difference: String,
+}
+
+impl Report {
+    pub fn of(extract: &Extract, source: String, dry_run: bool) -> Report {
+        Report {
+            source,
+            dry_run,
+            control_totals: extract.control_totals(),
+            problems: extract.problems.iter().chain(&extract.unbalanced).cloned().collect(),
+            unused_columns: extract.unused_columns.clone(),
+            warnings: extract.first_not_normalized.iter().map(Problem::to_string).collect(),
+            held_back: 0,
+            dates: None,
+            dates_moved: 0,
+            dates_failure: None,
+            end_balances_that_differ: None,
+            loaded: None,
+        }
+    }
+
+    /// Adds what the plan has found, and compares the balances that it predicts.
+    pub fn add_plan(&mut self, extract: &Extract, plan: &Plan) {
+        self.problems.extend(plan.problems.iter().cloned());
+        self.warnings.extend(plan.unconfirmed_lines.first().map(|line| {
+            format!(
+                "{} row(s), such as line {line}, count as already there by their ids and fields, but the ledger doesn't have \
+                 their dates. If the source uses an id for several payments, give each new payment an id of its own",
+                text::grouped(plan.unconfirmed_lines.len() as u64)
+            )
+        }));
+        (self.held_back, self.dates_moved) = (plan.held_back, plan.dates_moved(extract));
+        self.dates = plan.transfers.first().map(|_| if plan.dated_after.is_some() { "kept" } else { "not_kept" });
+        let differing = recorded(extract).filter_map(|(id, recorded)| differs(extract, id, recorded, plan.balance(id)));
+        self.end_balances_that_differ = recorded(extract).next().map(|_| differing.collect());
+    }
+
+    /// Compares the recorded balances with the ledger's as of a timestamp (0: now), so that later payments make no
+    /// difference. Blocks on a quorum.
+    pub async fn compare_as_of(&mut self, extract: &Extract, target: Target<'_>, at: u64) -> Result<(), Failure> {
+        let accounts = target.accounts(recorded(extract).map(|(id, _)| id)).await?;
+        let mut differing = Vec::new();
+        for (id, recorded) in recorded(extract) {
+            let mut sums = accounts.get(&id).map(Sums::of).unwrap_or_default();
+            if sums.balance() != Some(recorded) && at != 0 {
+                let then = target.client.get_balance_at(id, at).await?.value;
+                sums = then
+                    .map(|it| Sums { debits: it.debits_posted.0, credits: it.credits_posted.0 })
+                    .unwrap_or_default();
+            }
+            differing.extend(differs(extract, id, recorded, sums.balance()));
+        }
+        self.end_balances_that_differ = recorded(extract).next().map(|_| differing);
+        Ok(())
+    }
+
+    pub fn differing(&self) -> &[EndBalance] {
+        self.end_balances_that_differ.as_deref().unwrap_or_default()
+    }
+
+    pub fn check(&self) -> Result<(), Failure> {
+        check(&self.problems)?;
+        self.dates_failure.clone().map_or(Ok(()), Err)?;
+        let created = if self.loaded.is_some() { "the rows are in the ledger" } else { "nothing was created" };
+        match self.differing().len() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} end balance(s) differ; {created}"))
+                .advise("a row is missing, or the recorded balance is wrong; an opening balance is a row of its own")),
+        }
+    }
+
+    pub fn text(&self) -> String {
+        let totals = &self.control_totals;
+        let mut pairs =
+            vec![("accounts", text::grouped(totals.accounts)), ("transfers", text::grouped(totals.transfers))];
+        let sums = totals.ledgers.iter().map(|total| format!("{} in ledger {}", total.amount, total.ledger));
+        pairs.extend(sums.map(|sum| ("sum in ledger units", sum)));
+        if !self.unused_columns.is_empty() {
+            pairs.push(("columns not loaded", self.unused_columns.join(", ")));
+        }
+        if self.held_back > 0 {
+            pairs.push(("rows held back", format!("{}, until a later row covers them", text::grouped(self.held_back))));
+        }
+        pairs.extend(self.dates.map(|dates| ("dates", dates_text(dates == "kept", self.dates_moved))));
+        pairs.push(("rows with problems", text::grouped(self.problems.len() as u64)));
+        pairs.push(match &self.end_balances_that_differ {
+            Some(differing) => ("end balances that differ", text::grouped(differing.len() as u64)),
+            None => ("end balances", "not compared".into()),
+        });
+        let counted =
+            |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
+        match &self.loaded {
+            Some(loaded) => pairs.extend([
+                ("accounts created", counted(loaded.accounts_created, loaded.accounts_already_there)),
+                ("transfers created", counted(loaded.transfers_created, loaded.transfers_already_there)),
+                ("took", format!("{:.2} s", loaded.seconds)),
+            ]),
+            None if self.dry_run => pairs.push(("created", "nothing: this is a dry run".into())),
+            None => pairs.push(("created", "nothing".into())),
+        }
+        let mut lines = vec![output::pairs(pairs)];
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        // Otherwise one wrong column would hide all other problems. A reason begins with its field or its status.
+        let mut by_cause: BTreeMap<_, Vec<&Problem>> = BTreeMap::new();
+        for problem in &self.problems {
+            by_cause.entry((problem.record, problem.reason.split(' ').next())).or_default().push(problem);
+        }
+        for problems in by_cause.into_values() {
+            lines.extend(first_lines(problems.into_iter().map(Problem::to_string), "-o json shows all"));
+        }
+        let balance = |it: &EndBalance| {
+            format!(
+                "account {}: the source records {}, but its transfers add up to {}",
+                it.key, it.recorded, it.balance
+            )
+        };
+        lines.extend(first_lines(self.differing().iter().map(balance), "-o json shows all"));
+        lines.join("\n")
+    }
+}
+
+pub fn dates_text(are_kept: bool, moved: u64) -> String {
+    match (are_kept, moved) {
+        (false, _) => {
+            "not kept (that needs a column `timestamp`, and no later records): new rows get the time of their creation"
+                .into()
+        }
+        (true, 0) => "kept".into(),
+        (true, _) => format!("kept, but {} row(s) are dated later, to stay in order", text::grouped(moved)),
+    }
+}
+
+/// Fails if there are problems, with the exit code of the most basic kind.
+pub fn check(problems: &[Problem]) -> Result<(), Failure> {
+    let kinds = [
+        (ProblemKind::Invalid, Kind::Usage, "are invalid", "correct them, or the options that say how to read them"),
+        (
+            ProblemKind::BalanceAfter,
+            Kind::Unhealthy,
+            "don't add up to their balance",
+            "check the direction and --newest-first; to load them all the same, leave the balance column out",
+        ),
+        (
+            ProblemKind::Journal,
+            Kind::Unhealthy,
+            "end journals that don't balance",
+            "correct their lines, or leave the column `journal` out",
+        ),
+        (ProblemKind::Taken, Kind::Conflict, "have ids that another ledger has", "give them other ids"),
+        (
+            ProblemKind::Different,
+            Kind::Conflict,
+            "are in the ledger with other fields",
+            "a record never changes: correct the source",
+        ),
+        (
+            ProblemKind::Refused,
+            Kind::Conflict,
+            "would be refused",
+            "correct them, or add the accounts and rows that they lack",
+        ),
+    ];
+    for (problem_kind, kind, what, advice) in kinds {
+        let count = problems.iter().filter(|problem| problem.kind == problem_kind).count();
+        if count > 0 {
+            return Err(Failure::new(kind, format!("{count} row(s) {what}; nothing was created")).advise(advice));
+        }
+    }
+    Ok(())
+}
+
+/// The balances of the accounts' file, and those after each account's last row.
+fn recorded(extract: &Extract) -> impl Iterator<Item = (AccountId, i128)> {
+    let listed = extract.accounts.iter().filter_map(|row| Some((row.account.id, row.balance?)));
+    let mut recorded: Vec<_> =
+        listed.chain(extract.closing_balances.iter().map(|(id, balance)| (*id, *balance))).collect();
+    recorded.sort_unstable();
+    recorded.dedup();
+    recorded.into_iter()
+}
+
+fn differs(extract: &Extract, id: AccountId, recorded: i128, balance: Option<i128>) -> Option<EndBalance> {
+    let scale = extract.scale_of_account(id);
+    (Some(recorded) != balance).then(|| EndBalance {
+        account_id: id.to_string(),
+        key: account_key(extract, id),
+        recorded: money(Some(recorded), scale),
+        balance: money(balance, scale),
+        difference: money(balance.and_then(|balance| recorded.checked_sub(balance)), scale),
+    })
+}

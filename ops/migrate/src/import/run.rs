@@ -1,0 +1,293 @@
+//! Creates the accounts and transfers of a plan, one request after the other.
+//!
+//! Invariants
+//! * Through a failover, a request is retried with the same ids until it is answered or the retry timeout is over.
+//! * A chain of linked events is never split between requests.
+//! * Nothing is sent after a request with a refusal: what depends on the refused row would burn its id.
+
+use std::{collections::HashSet, time::Instant};
+
+use indicatif::{ProgressBar, ProgressDrawTarget};
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
+use jangbu_client::{ClientError, reason};
+use jangbu_ledger::{
+    Account, AccountFlags, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
+};
+use jangbu_shared::{
+    connection,
+    failure::{Failure, Kind},
+    interruption, progress, text,
+};
+use serde::Serialize;
+
+use super::plan::{NO_DATES, Plan, chain_too_long};
+use crate::target::Target;
+
+/// What was created.
+///
+/// A record was already there if the plan found it. Any other counts as created, also when its status is `exists`: that is the
+/// answer to this command's own retry.
+#[derive(Debug, Default, Serialize)]
+pub struct Loaded {
+    pub seconds: f64,
+    pub accounts_created: u64,
+    pub accounts_already_there: u64,
+    pub transfers_created: u64,
+    pub transfers_already_there: u64,
+    /// The latest timestamp of the extract's transfers; 0 if there is none.
+    #[serde(skip)]
+    pub newest: u64,
+}
+
+/// Blocks on a quorum. `batch`: events per request.
+pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usize) -> Result<Loaded, Failure> {
+    assert!(
+        extract.problems.is_empty() && plan.problems.is_empty(),
+        "a plan with problems may have rows that burn their ids"
+    );
+    let began = Instant::now();
+    let mut loaded = Loaded {
+        accounts_already_there: plan.accounts_there,
+        transfers_already_there: plan.transfers_there,
+        newest: plan.newest_there,
+        ..Loaded::default()
+    };
+    plan.controls.check_role(target.client).await?;
+    let mut timestamps = plan.timestamps(extract);
+
+    let bar = bar_for("accounts", plan.accounts.len(), batch);
+    let accounts = plan.accounts.iter().zip(&mut timestamps).map(|(index, timestamp)| {
+        let account = &extract.accounts[*index].account;
+        let flags = if timestamp == 0 { account.flags } else { account.flags.with(AccountFlags::IMPORTED) };
+        Ok(Account { flags, timestamp, ..account.clone() })
+    });
+    let mut requests = Requests::new(accounts, batch);
+    while let Some(accounts) = requests.next(|account| account.flags.contains(AccountFlags::LINKED))? {
+        let results = target.client.create_accounts(&accounts).await?.results;
+        stop_at_limit(results.iter().map(|result| result.status.code()))?;
+        for result in results {
+            match result.status {
+                CreateAccountStatus::Created | CreateAccountStatus::Exists => loaded.accounts_created += 1,
+                CreateAccountStatus::LinkedEventFailed => {}
+                status => {
+                    let row = &extract.accounts[plan.accounts[bar.position() as usize]];
+                    let problem = row.problem(ProblemKind::Refused, status.name());
+                    return Err(refused(problem).advise(advice_for_account(status)));
+                }
+            }
+            bar.inc(1);
+        }
+        record_progress(&bar);
+    }
+    bar.finish_and_clear();
+
+    let bar = bar_for("transfers", plan.transfers.len(), batch);
+    let transfers = plan.transfers.iter().zip(timestamps).map(|(index, timestamp)| {
+        let transfer = extract.row(*index)?.transfer;
+        let flags = if timestamp == 0 { transfer.flags } else { transfer.flags.with(TransferFlags::IMPORTED) };
+        Ok(Transfer { flags, timestamp, ..transfer })
+    });
+    let mut requests = Requests::new(transfers, batch);
+    while let Some(transfers) = requests.next(is_linked)? {
+        // The first dated chain goes alone: records of other ledgers may be later than it, and not later than the next.
+        let first = transfers
+            .iter()
+            .position(|it| !is_linked(it))
+            .filter(|_| bar.position() == 0 && plan.dated_after.is_some());
+        let (first, rest) = transfers.split_at(first.map_or(0, |last| last + 1));
+        for transfers in
+            [first].into_iter().chain(independent(rest, |id| plan.may_expire(id))).filter(|part| !part.is_empty())
+        {
+            for result in create_transfers(target, transfers).await? {
+                match result.status {
+                    CreateTransferStatus::Created | CreateTransferStatus::Exists => loaded.transfers_created += 1,
+                    CreateTransferStatus::LinkedEventFailed => {}
+                    status => {
+                        let row = extract.row(plan.transfers[bar.position() as usize])?;
+                        let problem = row.problem(ProblemKind::Refused, status.name());
+                        return Err(refused(problem).advise(advice_for_transfer(status)));
+                    }
+                }
+                loaded.newest = loaded.newest.max(result.timestamp);
+                bar.inc(1);
+            }
+            record_progress(&bar);
+        }
+    }
+    bar.finish_and_clear();
+    loaded.seconds = began.elapsed().as_secs_f64();
+    Ok(loaded)
+}
+
+fn bar_for(what: &'static str, count: usize, batch: usize) -> ProgressBar {
+    let bar = progress::bar(what, count as u64);
+    if count <= batch {
+        bar.set_draw_target(ProgressDrawTarget::hidden());
+    }
+    if count > 0 {
+        record_progress(&bar);
+    }
+    bar
+}
+
+/// The plan had ruled this out, so something has changed since.
+fn refused(problem: Problem) -> Failure {
+    Failure::new(Kind::Conflict, format!("the ledger refused {problem}"))
+}
+
+const CLOCK_IS_BEHIND: &str = "the cluster's clock is behind this machine's: compare them";
+const OTHER_WRITER: &str =
+    "another client has written to these accounts or used this id; what was created stays: run the command again";
+
+fn advice_for_account(status: CreateAccountStatus) -> &'static str {
+    match status {
+        CreateAccountStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
+        CreateAccountStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
+        _ => OTHER_WRITER,
+    }
+}
+
+fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
+    match status {
+        CreateTransferStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
+        CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
+        CreateTransferStatus::PendingTransferExpired => "its hold has timed out meanwhile; what was created stays",
+        CreateTransferStatus::IdAlreadyFailed => {
+            "the row needs another id; only a credential for all ledgers can see such ids beforehand"
+        }
+        _ => OTHER_WRITER,
+    }
+}
+
+fn is_linked(transfer: &Transfer) -> bool {
+    transfer.flags.contains(TransferFlags::LINKED)
+}
+
+/// Splits a request where a row can be refused against the plan, so that the rows that depend on it don't burn their ids:
+/// * between a transfer that is dated or has a timeout, and the chain that names it. Any client's transfer can make the ledger
+///   refuse the first, and so can a quota;
+/// * after a chain with a timeout, as a quota refuses its other transfers too;
+/// * after a post or void of a pending transfer that `may_expire`.
+fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) -> Vec<&[Transfer]> {
+    let (mut parts, mut start, mut end, mut uncertain) = (Vec::new(), 0, 0, HashSet::new());
+    let mut follows_uncertain = false;
+    for chain in transfers.split_inclusive(|transfer| !is_linked(transfer)) {
+        if follows_uncertain || chain.iter().any(|transfer| uncertain.contains(&transfer.named_id())) {
+            parts.push(&transfers[start..end]);
+            start = end;
+            uncertain.clear();
+        }
+        uncertain.extend(chain.iter().filter(|it| it.timestamp != 0 || it.timeout != 0).map(|transfer| transfer.id));
+        follows_uncertain = chain.iter().any(|it| may_expire(it.pending_id) || (chain.len() > 1 && it.timeout != 0));
+        end += chain.len();
+    }
+    parts.push(&transfers[start..]);
+    parts
+}
+
+/// Blocks on a quorum.
+pub async fn create_transfers(
+    target: Target<'_>,
+    transfers: &[Transfer],
+) -> Result<Vec<CreateResult<CreateTransferStatus>>, Failure> {
+    let results = target.client.create_transfers(transfers).await?.results;
+    stop_at_limit(results.iter().map(|result| result.status.code()))?;
+    Ok(results)
+}
+
+/// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be repeated.
+fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
+    match statuses.find_map(reason::of_not_admitted) {
+        Some(limit) => Err(connection::failure(ClientError::at_limit(limit))),
+        None => Ok(()),
+    }
+}
+
+/// For the report of an interruption.
+pub fn record_progress(bar: &ProgressBar) {
+    let (what, there, all) = (bar.message(), bar.position(), bar.length().unwrap_or(0));
+    let (there, all) = (text::grouped(there), text::grouped(all));
+    interruption::progress(format!("{there} of {all} {what} are in the ledger, and perhaps those of one more request"));
+}
+
+/// Groups events into requests of at most `batch` events, without splitting chains.
+pub struct Requests<I, E> {
+    events: I,
+    buffer: Vec<E>,
+    batch: usize,
+}
+
+impl<E, I: Iterator<Item = Result<E, Failure>>> Requests<I, E> {
+    pub fn new(events: I, batch: usize) -> Requests<I, E> {
+        Requests { events, buffer: Vec::new(), batch }
+    }
+
+    /// `None` at the end.
+    pub fn next(&mut self, is_linked: impl Fn(&E) -> bool) -> Result<Option<Vec<E>>, Failure> {
+        // One more than a request holds tells whether this is the end.
+        while self.buffer.len() <= self.batch {
+            match self.events.next() {
+                Some(event) => self.buffer.push(event?),
+                None if self.buffer.is_empty() => return Ok(None),
+                None => break,
+            }
+        }
+        let mut end = self.buffer.len().min(self.batch);
+        while end > 0 && end < self.buffer.len() && is_linked(&self.buffer[end - 1]) {
+            end -= 1;
+        }
+        if end == 0 {
+            return Err(chain_too_long());
+        }
+        Ok(Some(self.buffer.drain(..end).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_are_full_and_never_split_a_chain() {
+        let split = |events: &str, batch: usize| {
+            let (mut requests, mut texts) = (Requests::new(events.chars().map(Ok), batch), Vec::new());
+            while let Some(request) = requests.next(|event| event.is_uppercase())? {
+                texts.push(String::from_iter(request));
+            }
+            Ok::<_, Failure>(texts.join(" "))
+        };
+        assert_eq!(split("abcdefgh", 3).unwrap(), "abc def gh");
+        assert_eq!(split("abCDe", 3).unwrap(), "ab CDe");
+        assert_eq!(split("abCDe", 4).unwrap(), "ab CDe");
+        assert_eq!(split("abCDe", 5).unwrap(), "abCDe");
+        assert_eq!(split("aBCDe", 4).unwrap(), "a BCDe");
+        assert!(split("aBCDEf", 4).unwrap_err().message.starts_with("a chain"));
+    }
+
+    #[test]
+    fn a_post_is_not_sent_with_its_dated_pending_transfer_unless_they_are_linked() {
+        let lengths = |timestamp, flags| {
+            let pending = Transfer { id: TransferId(1), timestamp, flags, ..Transfer::default() };
+            let post = Transfer { id: TransferId(2), pending_id: TransferId(1), ..Transfer::default() };
+            independent(&[pending, post], |_| false).iter().map(|part| part.len()).collect::<Vec<_>>()
+        };
+        assert_eq!(lengths(7, TransferFlags::NONE), [1, 1]);
+        assert_eq!(lengths(7, TransferFlags::LINKED), [2]);
+        assert_eq!(lengths(0, TransferFlags::NONE), [2]);
+    }
+
+    #[test]
+    fn nothing_is_sent_behind_the_post_of_a_pending_transfer_that_may_expire() {
+        let post = Transfer { pending_id: TransferId(1), ..Transfer::default() };
+        let transfers = [Transfer::default(), post, Transfer::default(), Transfer::default()];
+        let parts = independent(&transfers, |id| id == TransferId(1));
+        assert_eq!(parts.iter().map(|part| part.len()).collect::<Vec<_>>(), [2, 2]);
+    }
+
+    #[test]
+    fn nothing_is_sent_behind_a_chain_that_a_quota_may_refuse() {
+        let hold = Transfer { id: TransferId(1), timeout: 9, flags: TransferFlags::LINKED, ..Transfer::default() };
+        let transfers = [hold, Transfer::default(), Transfer::default()];
+        assert_eq!(independent(&transfers, |_| false).iter().map(|part| part.len()).collect::<Vec<_>>(), [2, 1]);
+    }
+}

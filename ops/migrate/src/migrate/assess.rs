@@ -1,0 +1,164 @@
+//! `jangbu migrate assess`: names the source's own errors, by planning its import into an empty cluster.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, Record};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, progress,
+};
+use tokio_postgres::types::Type;
+
+use crate::{
+    config::{Migration, Source},
+    global_options::GlobalOptions,
+    import::{
+        plan::{DATES_SLACK, Plan},
+        report::Report,
+    },
+    postgres::{self, Connection, PositionType, literal},
+    target::Target,
+    write_block,
+};
+
+#[derive(Debug, Args)]
+#[group(id = "assess")]
+#[command(after_help = "Examples:
+  jangbu migrate assess migrate.toml
+  jangbu migrate assess migrate.toml -o json > assessment.json
+
+Names each row that is invalid, has a duplicate id, is in the future, would be refused or doesn't add up to
+its balance; each journal that doesn't balance; and each account whose recorded balance isn't the sum of its
+rows. Then the exit code is 3. It needs no cluster; if one is named, it also says whether dates can be kept there.")]
+pub struct Arguments {
+    /// The migration's file.
+    config: PathBuf,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+        let migration = Migration::read(&self.config)?;
+        let (extract, _) = migration.read_all().await?;
+        let spinner = progress::spinner("trying the rows");
+        let mut plan = Plan::of(&extract, None).await?;
+        let mut report = Report::of(&extract, self.config.display().to_string(), true);
+        report.warnings.extend(warnings_of_columns(&extract));
+        if let Source::Postgres(postgres) = &migration.source {
+            let source = postgres.connect().await?;
+            write_block::check_names(&source, &migration.write_block).await?;
+            report.problems.extend(source.future_positions().await?.into_iter().map(in_future));
+            report.warnings.extend(warning_of_order(&extract)?);
+            report.warnings.extend(warnings_of_database(&source).await?);
+        }
+        let client = global.has_cluster()?.then(|| global.client()).transpose()?;
+        let client = client.map(|client| client.with_retry_timeout(global.timeout()));
+        let target = client.as_ref().map(|client| Target { client });
+        match plan.keep_dates(&extract, target).await {
+            Err(failure) if failure.kind == Kind::Conflict => {
+                report.warnings.push(format!("{failure}; `run` needs --no-dates, or another cluster"));
+            }
+            Err(failure) => {
+                report.warnings.push(format!("whether the cluster can keep the dates is unknown: {failure}"))
+            }
+            Ok(()) => {}
+        }
+        report.add_plan(&extract, &plan);
+        spinner.finish_and_clear();
+        output::show(global.output(), &report, Report::text)?;
+        match (report.problems.len(), report.differing().len()) {
+            (0, 0) => Ok(()),
+            (rows, balances) => {
+                let message =
+                    format!("the source has {rows} row(s) with problems, and {balances} balance(s) that differ");
+                Err(Failure::new(Kind::Unhealthy, message).advise("correct them in the source, or in the queries"))
+            }
+        }
+    }
+}
+
+fn in_future((key, position): (String, String)) -> Problem {
+    let reason =
+        format!("position: {position} is in the future, so this row is ordered after rows that are yet to come");
+    Problem { kind: ProblemKind::Position, record: Record::Transfer, line: 0, key, reason }
+}
+
+/// Warns if the dates show that rows were added below the highest position, as with a random number or with one outlier.
+fn warning_of_order(extract: &Extract) -> Result<Option<String>, Failure> {
+    let Some(newest) = (0..extract.len()).max_by_key(|index| extract.date(*index)) else { return Ok(None) };
+    let newest = extract.row(newest)?;
+    let highest = extract.row(extract.len() - 1)?;
+    if newest.date <= highest.date + DATES_SLACK {
+        return Ok(None);
+    }
+    Ok(Some(format!(
+        "transfers: row {} has the highest `position`, but row {} is dated later. If new rows get lower positions, `run` misses them",
+        highest.key, newest.key
+    )))
+}
+
+fn warnings_of_columns(extract: &Extract) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (table, fields) in [("accounts", &extract.account_fields), ("transfers", &extract.transfer_fields)] {
+        for text in ["reference", "memo"].into_iter().filter(|text| fields.contains(text)) {
+            warnings.push(format!(
+                "{table}: the text of `{text}` can never be erased from the ledger: copy no personal data"
+            ));
+        }
+    }
+    let unrecorded = extract.accounts.iter().filter(|row| row.balance.is_none()).count();
+    if unrecorded > 0 {
+        warnings.push(format!("accounts: {unrecorded} have no `balance`, which the cut-over needs"));
+    }
+    if extract.transfer_fields.contains("pending_id") && !extract.account_fields.contains("debits_pending") {
+        warnings.push("accounts: without `debits_pending`, the cut-over doesn't compare what holds reserve".into());
+    }
+    if !extract.has_refunds && !extract.is_empty() {
+        warnings.push(
+            "transfers: no row is a refund, so Jangbu can refund a payment that the source has refunded already: give the \
+             source's refunds the flag `refund`, and their payment as `original_id`"
+                .into(),
+        );
+    }
+    warnings
+}
+
+async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Failure> {
+    let mut warnings = Vec::new();
+    if let Some(highest) = source.highest_position(None).await? {
+        // The planner still scans the table if it has no other way.
+        source.execute("SET enable_seqscan = off").await?;
+        let poll = source.transfers("1", &format!("WHERE source.position >= {}", literal(&highest)));
+        let plan = source.column::<String>(&format!("EXPLAIN {poll}")).await?.concat();
+        if plan.contains("Seq Scan") || !plan.contains("Index Cond") {
+            warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
+        }
+    }
+    let query = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
+    if [Type::INT4, Type::INT8].contains(query.columns()[0].type_()) {
+        let advice = "for `back`, make the id columns numeric(39), or choose ids that fit in the new application";
+        warnings.push(format!("transfers: `id` is too narrow for Jangbu's generated ids of 128 bits: {advice}"));
+    }
+    if source.position_type().await? == PositionType::LocalTime {
+        warnings.push(
+            "transfers: `position` has no time zone, so `run` can miss rows: use a sequence or a timestamptz".into(),
+        );
+    }
+    if let Some(outlier) = source.outlying_position().await? {
+        warnings.push(format!(
+            "transfers: the `position` {outlier} is far above most others. If new rows get lower positions, `run` misses them"
+        ));
+    }
+    let open = "SELECT name::text FROM unnest(current_schemas(false)) AS name \
+        WHERE has_schema_privilege('public'::name, name::text, 'CREATE')";
+    warnings.extend(source.column::<String>(open).await?.iter().map(|name| {
+        format!("any role can create functions in schema {name}, which the queries may then call: REVOKE CREATE ON SCHEMA {name} FROM PUBLIC")
+    }));
+    let cached = source.column::<String>("SELECT seqrelid::regclass::text FROM pg_sequence WHERE seqcache > 1").await?;
+    let cached = cached.iter().map(|name| {
+        format!(
+            "sequence {name} is cached: if `position` comes from it, `run` misses rows; ALTER SEQUENCE {name} CACHE 1"
+        )
+    });
+    Ok(warnings.into_iter().chain(cached).collect())
+}

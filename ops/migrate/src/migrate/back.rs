@@ -1,0 +1,555 @@
+//! `jangbu migrate back`: applies the ledger's changes to the write-blocked source, by the statements of migrate.toml.
+//!
+//! Invariants
+//! * Each change is applied once: its statement and the position commit together, and only if the position is the one read.
+//!   A transfer that `--accept` lists as extra is left out.
+//! * A statement commits only if the query of transfers then returns the payment.
+//! * `--finish` succeeds only if the ledger had no change that the source lacks when the write block was gone.
+//! * A change without a statement for its kind stops the command. Neither its chain nor anything after it is applied.
+//! * All that comes back of a linked chain is applied in one transaction.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+    time::Duration,
+};
+
+use clap::Args;
+use jangbu_archive::import::extract::{Extract, posted};
+use jangbu_client::{ChangeEvent, ChangeEvents, Follower};
+use jangbu_ledger::{
+    Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
+};
+use jangbu_proto::json::{AccountView, ChangeEventView};
+use jangbu_shared::{
+    connection,
+    failure::{Failure, Kind},
+    interruption,
+    output::{self, Output},
+    text,
+};
+use serde::Serialize;
+use tokio_postgres::{Statement, types::Type};
+
+use super::persist;
+use crate::{
+    config::{Change, Migration},
+    difference::{Accepted, Difference},
+    global_options::GlobalOptions,
+    import::report,
+    postgres::{self, Connection, Scope, within},
+    records, source_comparison,
+    target::{self, Position, RETRY_TIMEOUT, Target},
+    write_block,
+};
+
+/// How many events a transaction applies, unless one chain has more. The transaction holds the locks of their rows.
+const PAGE: u32 = 500;
+
+const BOOK_BY_HAND: &str = "revoke the application's credential, and book in the source what `jangbu reconcile` names as extra, or a hold's expiry";
+
+const REPAIR: &str = "the write block exists: correct [back], and the rows after `SET jangbu.back = on` as the role that ran `cutover`; or use --accept";
+
+const NOT_APPLIED: &str = "it was rolled back: correct the statement or the source, and run the command again. If the source \
+    can't take the record, see --accept in docs/reference/migration.md";
+
+#[derive(Debug, Args)]
+#[group(id = "back")]
+#[command(after_help = "Examples:
+  # from the cut-over on
+  jangbu migrate back migrate.toml
+  # to return: revoke the application's credential, then
+  jangbu migrate back migrate.toml --finish
+
+[back] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
+pending, post, void, expiry, control. Its parameters are text: $1 id, $2 debit account, $3 credit account,
+$4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the new account as JSON.
+A change without a statement stops it with exit code 7, and so does a restore that lost events.")]
+pub struct Arguments {
+    /// The migration's file.
+    config: PathBuf,
+    /// Catch up, reconcile, and drop the write block. Nothing may write to the ledger any more.
+    #[arg(long)]
+    finish: bool,
+    /// Known differences: a file of `jangbu reconcile`, with a reason in each row. A record that it lists as extra
+    /// isn't applied.
+    #[arg(long, value_name = "FILE")]
+    accept: Option<PathBuf>,
+    /// Only print the SQL.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A line of progress.
+#[derive(Serialize)]
+struct Applied {
+    accounts: usize,
+    events: usize,
+    cursor: String,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+        let migration = Migration::read(&self.config)?;
+        let postgres = migration.postgres()?;
+        if self.dry_run {
+            let statements =
+                migration.back.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
+            let update = "UPDATE jangbu_migration.state SET cursor = …, log_time = …;";
+            let check = "-- The ledger is checked for later changes.\nCOMMIT;";
+            let drop = if self.finish { format!("{}\n{check}", write_block::DROP) } else { String::new() };
+            return output::line(&format!("BEGIN;\n{update}\n{}COMMIT;\n{drop}", statements.collect::<String>()));
+        }
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        let accepted = Accepted::read(self.accept.as_deref())?;
+        let target = Target { client: &client };
+        let mut has_seen_write_block = false;
+        let caught_up = persist(async || {
+            let Some(mut back) = Back::start(&migration, target, &accepted, global.output()).await? else {
+                return Ok(None);
+            };
+            has_seen_write_block = true;
+            while back.apply_page().await? || !self.finish {}
+            Ok(Some(back))
+        });
+        let Some(back) = caught_up.await? else {
+            output::note("there is no write block: the source takes writes");
+            if !self.finish && !has_seen_write_block {
+                return Err(Failure::new(Kind::Conflict, "the way back begins at the cut-over")
+                    .advise("run `jangbu migrate cutover` first"));
+            }
+            warn_of_sequences(
+                &write_block::setval_statements(&postgres.connect().await?, &migration.write_block).await?,
+            );
+            // A failover may have lost the write block, or a `--finish` was killed before its last check. The source's later rows are
+            // no error.
+            let (compared, mut differences) = source_comparison::compare(&migration, target, Duration::ZERO).await?;
+            warn_of_holds(compared.accounts_with_holds);
+            differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
+            return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
+        };
+        let (compared, mut differences) = source_comparison::compare(&migration, target, Duration::ZERO).await?;
+        back.compare_holds(&mut differences).await?;
+        accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
+        let sequences = write_block::setval_statements(&back.writer, &migration.write_block).await?;
+        back.drop_write_block().await?;
+        warn_of_sequences(&sequences);
+        warn_of_holds(compared.accounts_with_holds);
+        let finished = serde_json::json!({ "write_blocked": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string(), "accounts_with_holds": compared.accounts_with_holds });
+        output::show(global.output(), &finished, |_| {
+            let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
+            let ledgers = ledgers.join(", ");
+            format!(
+                "both sides agree, and the write block is dropped: the source takes writes\nledgers compared: {ledgers}"
+            )
+        })
+    }
+}
+
+fn warn_of_holds(accounts_count: u64) {
+    if accounts_count > 0 {
+        output::note(format!(
+            "warning: {accounts_count} account(s) have pending transfers, which the application must post, void or expire in the source"
+        ));
+    }
+}
+
+fn warn_of_sequences(statements: &[String]) {
+    if !statements.is_empty() {
+        output::note(format!(
+            "warning: if [back] has inserted ids that a sequence draws, run this before the application starts:\n{}",
+            statements.join("\n")
+        ));
+    }
+}
+
+/// Prepares the statements of `[back]`, which checks their syntax, names and types. Runs none.
+pub async fn prepare(source: &Connection<'_>, migration: &Migration) -> Result<BTreeMap<Change, Statement>, Failure> {
+    let mut statements = BTreeMap::new();
+    for (change, sql) in &migration.back {
+        let types = vec![Type::TEXT; if *change == Change::Account { 2 } else { 6 }];
+        let statement = source.client.prepare_typed(sql, &types).await.map_err(postgres::failure);
+        let statement = statement.map_err(advise_after_hint("correct the statement, and run the command again"));
+        statements.insert(*change, statement.map_err(within(&format!("back.{}", change.name())))?);
+    }
+    Ok(statements)
+}
+
+/// Adds advice, and keeps PostgreSQL's hint before it.
+fn advise_after_hint(advice: &'static str) -> impl Fn(Failure) -> Failure {
+    move |failure| {
+        let hint = failure.advice.as_ref().map(|hint| format!("{hint} ")).unwrap_or_default();
+        failure.advise(format!("{hint}{advice}"))
+    }
+}
+
+struct Back<'a> {
+    writer: Connection<'a>,
+    target: Target<'a>,
+    accepted: &'a Accepted,
+    output: Output,
+    statements: BTreeMap<Change, Statement>,
+    events: Follower,
+    ledgers: BTreeSet<u32>,
+    position: Position,
+    /// Of the source's transfers.
+    highest: Option<String>,
+    /// The source at the start, for the text of its ids and for which it has.
+    extract: Extract,
+    /// Whether the ids of its accounts, and of its transfers, are UUIDs.
+    has_uuids: [bool; 2],
+    /// Whether the database's encoding lacks characters. SQL_ASCII takes any bytes, and can't decode an escape.
+    needs_escapes: bool,
+}
+
+impl<'a> Back<'a> {
+    /// `None` if there is no write block.
+    async fn start(
+        migration: &'a Migration,
+        target: Target<'a>,
+        accepted: &'a Accepted,
+        output: Output,
+    ) -> Result<Option<Back<'a>>, Failure> {
+        let postgres = migration.postgres()?;
+        let reader = postgres.connect_to_primary().await?;
+        write_block::require_no_creation(&reader).await?;
+        let Some(position) = write_block::existing(&reader, &migration.write_block).await? else { return Ok(None) };
+        let writer = postgres.connect_to_write().await?;
+        let statements = prepare(&writer, migration).await?;
+        let mut has_uuids = [false; 2];
+        for (has_uuids, query) in has_uuids.iter_mut().zip([&postgres.accounts, &postgres.transfers]) {
+            let ids =
+                reader.client.prepare(&format!("SELECT source.id FROM {query}")).await.map_err(postgres::failure)?;
+            *has_uuids = *ids.columns()[0].type_() == Type::UUID;
+        }
+        let extract = reader.read(Scope::ALL).await?.extract;
+        if extract.accounts.is_empty() {
+            report::check(&extract.problems)?;
+        }
+        let (ledgers, highest) = (records::ledgers(&extract), reader.highest_position(None).await?);
+        // An outage is reported to the operator at once, and `persist` then starts again.
+        let client = target.client.with_retry_timeout(Duration::ZERO);
+        let events = client.follow(ChangeEventsFilter { limit: PAGE, ..target::events(&ledgers, position.cursor) });
+        Ok(Some(Back {
+            writer,
+            target,
+            accepted,
+            output,
+            statements,
+            events,
+            ledgers,
+            position,
+            highest,
+            extract,
+            has_uuids,
+            needs_escapes: reader.value("SELECT getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII')").await?,
+        }))
+    }
+
+    /// Reads the next change events, up to the end of a chain. Waits a moment if there are none.
+    async fn read_whole_chains(&mut self) -> Result<ChangeEvents, Failure> {
+        let mut events: Vec<ChangeEvent> = Vec::new();
+        loop {
+            let page =
+                self.events.next_page().await.map_err(connection::failure).map_err(|failure| match failure.kind {
+                    Kind::Conflict => {
+                        failure.advise("the source has payments that this cluster lacks: `jangbu reconcile` names them")
+                    }
+                    _ => failure,
+                })?;
+            events.extend(page.events);
+            if events.last().is_none_or(|last| !last.continues) {
+                return Ok(ChangeEvents { events, ..page });
+            }
+        }
+    }
+
+    /// Returns whether an event is to be applied: it is of one of the source's ledgers, and `--accept` doesn't list it.
+    fn comes_back(&self, event: &ChangeEvent) -> bool {
+        let transfer = &event.transfer;
+        self.ledgers.contains(&transfer.ledger)
+            && !self.accepted.contains(&source_comparison::extra(&self.extract, transfer))
+    }
+
+    /// Warns of each chain of which the source gets only a part.
+    fn warn_of_partial_chains(&self, events: &[ChangeEvent]) {
+        // The node has left out the rest of this event's chain.
+        let has_hidden_rest = |event: &ChangeEvent| {
+            !event.continues && event.kind.records_transfer() && event.transfer.flags.contains(TransferFlags::LINKED)
+        };
+        for chain in events.split_inclusive(|event| !event.continues) {
+            let Some(applied) = chain.iter().find(|event| self.comes_back(event)) else { continue };
+            if chain.iter().any(|event| !self.comes_back(event) || has_hidden_rest(event)) {
+                output::note(format!(
+                    "warning: only a part of the chain of transfer {} comes back: the rest is in a ledger that the source \
+                     lacks, or is listed by --accept",
+                    applied.transfer.id
+                ));
+            }
+        }
+    }
+
+    /// Ends a page before the first chain that needs a statement which `[back]` lacks. Returns the error for that chain.
+    fn end_before_missing_statement(&self, page: &mut ChangeEvents) -> Option<Failure> {
+        let lacks_statement = |event| self.comes_back(event) && !self.statements.contains_key(&change_of(event));
+        let index = page.events.iter().position(lacks_statement)?;
+        let failure = no_statement(change_of(&page.events[index]), page.events[index].transfer.id.0);
+        let last_chain_end = page.events[..index].iter().rposition(|event| !event.continues);
+        page.events.truncate(last_chain_end.map_or(0, |last| last + 1));
+        page.cursor = page.events.last().map_or(self.position.cursor, ChangeEvent::cursor);
+        Some(failure)
+    }
+
+    /// Returns the accounts up to a log time that the source lacks, as they were created. Blocks on a quorum.
+    async fn new_accounts(&self, events: &[ChangeEvent], log_time: u64) -> Result<Vec<Account>, Failure> {
+        let mut created = Vec::new();
+        let timestamps = self.position.log_time + 1..=log_time;
+        target::each_account(self.target, &self.ledgers, timestamps, |account| created.push(account)).await?;
+        // An imported account can be dated before the position; then its first event shows it.
+        let named = events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
+
+        let mut seen = BTreeSet::new();
+        let mut accounts = Vec::new();
+        for account in created.iter().chain(named) {
+            let is_new = !self.extract.account_keys.contains_key(&account.id) && seen.insert(account.id);
+            if is_new && !self.accepted.contains(&source_comparison::of_account("extra", &self.extract, account.id)) {
+                accounts.push(account);
+            }
+        }
+
+        let mut closed_later = BTreeSet::new();
+        if accounts.iter().any(|account| account.flags.contains(AccountFlags::CLOSED)) {
+            let note_closing = |event: &ChangeEvent| {
+                closed_later.extend(records::closed_by(&event.transfer));
+                Ok(())
+            };
+            target::each_event(self.target, &self.ledgers, self.position.cursor, note_closing).await?;
+        }
+        Ok(accounts.into_iter().map(|account| records::as_created(account, &closed_later)).collect())
+    }
+
+    /// Applies the next change events, and the accounts created before them. Waits a moment if there are none.
+    /// Returns whether there are more.
+    async fn apply_page(&mut self) -> Result<bool, Failure> {
+        let mut page = self.read_whole_chains().await?;
+        let missing_statement = self.end_before_missing_statement(&mut page);
+        self.warn_of_partial_chains(&page.events);
+        page.events.retain(|event| self.comes_back(event));
+        let events = &page.events;
+        let log_time = target::now(self.target).await?.0.log_time;
+        let accounts = self.new_accounts(events, log_time).await?;
+
+        let next = Position { cursor: page.cursor, log_time };
+        self.begin(next, events.is_empty() && accounts.is_empty()).await?;
+        for account in &accounts {
+            self.apply_account(account).await?;
+            let key = self.account_key(account.id);
+            self.extract.account_keys.insert(account.id, key);
+        }
+        // What the source has already was missing at the cut-over, and was booked in the ledger by hand.
+        for event in
+            events.iter().filter(|it| !it.kind.records_transfer() || self.extract.find(it.transfer.id).is_none())
+        {
+            self.apply_event(event).await?;
+        }
+        self.check_booked(events).await?;
+        self.writer.execute("COMMIT").await?;
+        self.position = next;
+
+        let applied = Applied { accounts: accounts.len(), events: events.len(), cursor: next.cursor.to_string() };
+        let has_changes = applied.accounts + applied.events > 0;
+        interruption::progress(format!("the source has the ledger's events up to {}", applied.cursor));
+        match self.output {
+            _ if !has_changes => {}
+            Output::Json => output::json_line(&applied)?,
+            Output::Table => {
+                output::line(&format!(
+                    "applied {} accounts and {} events, up to {}",
+                    applied.accounts, applied.events, applied.cursor
+                ))?;
+            }
+        }
+        match missing_statement {
+            Some(failure) => Err(failure),
+            None => Ok(page.has_more),
+        }
+    }
+
+    /// Adds the differences in `debits_pending`. Blocks on the source and on a quorum.
+    async fn compare_holds(&self, differences: &mut Vec<Difference>) -> Result<(), Failure> {
+        let extract = self.writer.read(Scope { from: self.highest.as_deref(), ..Scope::ALL }).await?.extract;
+        let rows = source_comparison::rows_by_id(&extract);
+        target::each_account(self.target, &self.ledgers, 1..=self.position.log_time, |account| {
+            differences
+                .extend(rows.get(&account.id).and_then(|row| source_comparison::of_held(&extract, row, &account)));
+        })
+        .await
+    }
+
+    /// Drops the write block, unless the ledger has changed by the time that the locks are taken.
+    async fn drop_write_block(&self) -> Result<(), Failure> {
+        self.writer.execute(write_block::DROP).await.map_err(within("the write block exists")).map_err(|failure| {
+            match failure.kind {
+                Kind::Unavailable => failure.advise("run the command again when no long transaction reads the tables"),
+                Kind::General => failure.advise("drop or move your own objects that depend on jangbu_migration"),
+                _ => failure,
+            }
+        })?;
+        // Dropping the connection rolls its transaction back.
+        if self.has_changes().await.map_err(within("the write block exists"))? {
+            return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the write block exists")
+                .advise("revoke the application's credential, and run the command again"));
+        }
+        let dropped = async {
+            self.writer.execute("COMMIT").await?;
+            self.has_changes().await
+        };
+        match interruption::track("dropping the write block", dropped).await {
+            Ok(false) => Ok(()),
+            Ok(true) => {
+                Err(Failure::new(Kind::Unhealthy, "the write block is dropped, but the ledger is still written to")
+                    .advise(BOOK_BY_HAND))
+            }
+            Err(failure) => {
+                Err(Failure::new(Kind::OutcomeUnknown, format!("the write block may or may not exist: {failure}"))
+                    .advise("run the command again"))
+            }
+        }
+    }
+
+    /// Whether the ledger has a change event or an account after the position. Blocks on a quorum.
+    async fn has_changes(&self) -> Result<bool, Failure> {
+        let (Back { target, ledgers, position, .. }, mut count) = (self, 0);
+        let now = target::each_event(*target, ledgers, position.cursor, |_| {
+            count += 1;
+            Ok(())
+        });
+        let timestamps = position.log_time + 1..=now.await?.log_time;
+        target::each_account(*target, ledgers, timestamps, |_| count += 1).await?;
+        Ok(count > 0)
+    }
+
+    /// Begins a transaction that moves the position. Fails, to start again, if another `back` has finished, or has
+    /// moved it and this page isn't empty: other ledgers' events move it all the time, and `--finish` would never get its turn.
+    async fn begin(&self, next: Position, is_empty: bool) -> Result<(), Failure> {
+        let Position { cursor, log_time } = self.position;
+        // A suspended `back` keeps the position locked until PostgreSQL ends its session.
+        self.writer.execute("BEGIN; SET LOCAL lock_timeout = '5s'").await?;
+        let update = format!("{} WHERE cursor = '{cursor}' AND log_time = {log_time} RETURNING 1", next.update());
+        match self.writer.rows(&update, &[]).await {
+            Ok(rows) if is_empty || !rows.is_empty() => Ok(()),
+            Err(failure) if failure.kind != Kind::Usage => Err(within("jangbu_migration.state")(failure)),
+            _ => Err(Failure::new(
+                Kind::Unavailable,
+                "another `jangbu migrate back` has moved the position, or has finished",
+            )),
+        }
+    }
+
+    /// Fails unless the query of transfers now returns each event that moved money, with its id, accounts and amount.
+    async fn check_booked(&mut self, events: &[ChangeEvent]) -> Result<(), Failure> {
+        let moved = events.iter().filter(|event| event.kind.records_transfer() && posted(&event.transfer) > 0);
+        let mut unseen: Vec<&ChangeEvent> = moved.collect();
+        let movement = |it: &Transfer| (it.debit_account_id, it.credit_account_id, posted(it));
+        // The new rows are after the highest position, unless the statement chooses its own.
+        for from in [self.highest.as_deref(), None] {
+            if !unseen.is_empty() {
+                if from.is_none() {
+                    // The session is idle while the whole history is parsed.
+                    self.writer.execute("SET LOCAL idle_in_transaction_session_timeout = '10min'").await?;
+                }
+                let rows = self.writer.read_transfers(from).await?;
+                let row = |id| rows.find(id).and_then(|index| rows.row(index).ok());
+                unseen.retain(|it| {
+                    row(it.transfer.id).is_none_or(|row| movement(&row.transfer) != movement(&it.transfer))
+                });
+            }
+        }
+        if let Some(event) = unseen.first() {
+            let (name, id) = (change_of(event).name(), event.transfer.id);
+            let message =
+                format!("back.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount");
+            return Err(Failure::new(Kind::Conflict, message).advise(
+                "it was rolled back; the statement must store $1 as the id, the query must return that id, and no other row may have it",
+            ));
+        }
+        self.highest = self.writer.highest_position(self.highest.as_deref()).await?.or(self.highest.take());
+        Ok(())
+    }
+
+    async fn apply_account(&self, account: &Account) -> Result<(), Failure> {
+        let json = self.json(&AccountView::from(account))?;
+        self.execute(Change::Account, account.id.0, &[Some(self.account_key(account.id)), Some(json)]).await
+    }
+
+    async fn apply_event(&self, event: &ChangeEvent) -> Result<(), Failure> {
+        let transfer = &event.transfer;
+        let amount = i128::try_from(transfer.amount.0);
+        let amount = amount.map_err(|_| {
+            Failure::new(Kind::Conflict, format!("transfer {}: its amount is beyond 127 bits", transfer.id))
+                .advise("reverse it in the ledger, and pass the rows of both from `jangbu reconcile` as --accept")
+        })?;
+        let parameters = [
+            Some(self.transfer_key(transfer.id)?),
+            Some(self.account_key(transfer.debit_account_id)),
+            Some(self.account_key(transfer.credit_account_id)),
+            Some(text::decimal_text(amount, self.extract.scale_of_ledger(transfer.ledger))),
+            (transfer.named_id() != TransferId::ZERO).then(|| self.transfer_key(transfer.named_id())).transpose()?,
+            Some(self.json(&ChangeEventView::from(event))?),
+        ];
+        self.execute(change_of(event), transfer.id.0, &parameters).await
+    }
+
+    async fn execute(&self, change: Change, id: u128, parameters: &[Option<String>]) -> Result<(), Failure> {
+        let statement = self.statements.get(&change).ok_or_else(|| no_statement(change, id))?;
+        let rows = self.writer.client.execute_raw(statement, parameters).await.map_err(postgres::failure);
+        let applied = rows.and_then(|rows| match rows {
+            0 => Err(Failure::new(Kind::Conflict, "the statement neither changed nor returned a row")),
+            _ => Ok(()),
+        });
+        let applied = applied.map_err(advise_after_hint(NOT_APPLIED));
+        applied.map_err(|failure| within(&format!("back.{}, for id {id}", change.name()))(failure))
+    }
+
+    /// PostgreSQL converts each parameter to the database's encoding, even one that the statement doesn't use.
+    fn json(&self, view: &impl Serialize) -> Result<String, Failure> {
+        let json = serde_json::to_string(view).map_err(std::io::Error::other)?;
+        let escape =
+            |unit: u16| if unit < 0x80 { char::from(unit as u8).to_string() } else { format!("\\u{unit:04x}") };
+        Ok(if self.needs_escapes { json.encode_utf16().map(escape).collect() } else { json })
+    }
+
+    fn account_key(&self, id: AccountId) -> String {
+        self.extract.account_keys.get(&id).cloned().unwrap_or_else(|| id_text(id.0, self.has_uuids[0]))
+    }
+
+    fn transfer_key(&self, id: TransferId) -> Result<String, Failure> {
+        match self.extract.find(id) {
+            Some(index) => Ok(self.extract.row(index)?.key),
+            None => Ok(id_text(id.0, self.has_uuids[1])),
+        }
+    }
+}
+
+fn change_of(event: &ChangeEvent) -> Change {
+    match event.kind {
+        EventKind::SinglePhase if event.transfer.flags.intersects(TransferFlags::CONTROL) => Change::Control,
+        EventKind::SinglePhase if event.transfer.flags.contains(TransferFlags::REFUND) => Change::Refund,
+        EventKind::SinglePhase => Change::Transfer,
+        EventKind::Pending => Change::Pending,
+        EventKind::Posted => Change::Post,
+        EventKind::Voided => Change::Void,
+        EventKind::Expired => Change::Expiry,
+    }
+}
+
+fn no_statement(change: Change, id: u128) -> Failure {
+    let name = change.name();
+    Failure::new(Kind::Conflict, format!("[back] has no statement `{name}`, which id {id} needs"))
+        .advise(format!("add `{name} = \"…\"`, and run the command again: it continues here"))
+}
+
+fn id_text(id: u128, is_uuid: bool) -> String {
+    let hex = format!("{id:032x}");
+    if is_uuid { [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-") } else { id.to_string() }
+}

@@ -1,0 +1,467 @@
+//! `jangbu migrate run`: copies the source, then polls it for the rows from a watermark on.
+//!
+//! A transaction draws its position before it commits, so a row can appear below the highest position that was read. The
+//! watermark therefore advances only behind a barrier:
+//!
+//! ```text
+//!     note the highest position, then the open transactions ─► all of them have ended ─► read once more ─► advance to it
+//! ```
+//!
+//! Meanwhile each pass reads from the old watermark, and leaves out the rows that the ledger has.
+//!
+//! Invariants
+//! * Every row below the watermark is in the ledger, if positions come from an uncached sequence, or are a `timestamptz` from `now()`.
+//! * A stored watermark counts only for the same source and query, and for a cluster whose history has its cursor.
+//! * Passes never overlap, also between processes: each holds `PASS_LOCK`.
+
+use std::{
+    collections::{BTreeSet, HashSet},
+    io,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
+
+use clap::Args;
+use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
+use jangbu_client::ClientError;
+use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
+use jangbu_shared::{
+    atomic_file, connection,
+    failure::{During as _, Failure, Kind},
+    interruption,
+    output::{self, Output},
+    progress, text,
+};
+use serde::{Deserialize, Serialize};
+use tokio::time::sleep;
+
+use super::persist;
+use crate::{
+    config::{Migration, Source},
+    excerpt::first_lines,
+    global_options::GlobalOptions,
+    import::{
+        plan::{OTHER_LEDGERS, Plan},
+        report,
+        run::{self, Loaded},
+    },
+    postgres::{Connection, Scope},
+    target::{RETRY_TIMEOUT, Target},
+    write_block,
+};
+
+/// Keys of PostgreSQL's advisory locks: "jangbu" in ASCII, and a number.
+const POLLER_LOCK: i64 = 0x6a61_6e67_6275_0001;
+const PASS_LOCK: i64 = 0x6a61_6e67_6275_0002;
+
+/// Between the lines of progress for people.
+const STATUS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long the source may have no new transfer before `run` checks that it still follows the primary.
+const QUIET_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Args)]
+#[group(id = "follow")]
+#[command(after_help = "Examples:
+  jangbu migrate run migrate.toml
+  # adds rows that `jangbu reconcile` names as missing
+  jangbu migrate run migrate.toml --rescan --once
+
+It only reads the source, waits while the source or the cluster is unavailable, and ends after the cut-over.
+A row that is invalid or would be refused stops it before that row is sent. Its watermark is in
+migrate.toml.state; without that file it reads all rows again. Files are copied once.")]
+pub struct Arguments {
+    /// The migration's file.
+    config: PathBuf,
+    /// End when the rows that are there now are in the ledger.
+    #[arg(long)]
+    once: bool,
+    /// Give every row the time of its creation. Needed if the cluster has records that are later than the rows.
+    #[arg(long)]
+    no_dates: bool,
+    /// Read all rows again, and add those that are missing.
+    #[arg(long)]
+    rescan: bool,
+    /// Copy rows although their accounts have transfers that the source lacks, such as rows that it has deleted.
+    #[arg(long)]
+    allow_extra: bool,
+    /// The pause between polls.
+    #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = text::duration)]
+    interval: Duration,
+}
+
+/// A line of progress.
+#[derive(Default, Serialize)]
+struct Status {
+    accounts_created: u64,
+    transfers_created: u64,
+    rows_read: u64,
+    /// The longest that a row of this pass can have been in the source and not in the ledger, since the start of `run`.
+    lag_ms: u64,
+    watermark: Option<String>,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+        let migration = Migration::read(&self.config)?;
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        let mut loader = Loader {
+            target: Target { client: &client },
+            keeps_dates: !self.no_dates,
+            is_reconciled: false,
+            first_load: Some(FirstLoad { allows_different: self.rescan, allows_extra: self.allow_extra }),
+            different: HashSet::new(),
+        };
+        if let Source::Files { .. } = migration.source {
+            let (began, (extract, _)) = (Instant::now(), migration.read_all().await?);
+            let loaded = loader.load(&extract, true).await?;
+            Status::of(&extract, &loaded, began, None).show(global.output())?;
+        } else if self.once {
+            self.follow(&migration, &mut loader, global.output()).await?;
+        } else {
+            return persist(async || self.follow(&migration, &mut loader, global.output()).await).await;
+        }
+        match loader.different.len() {
+            0 => Ok(()),
+            count => Err(Failure::new(Kind::Unhealthy, format!("{count} row(s) are in the ledger with other fields"))
+                .advise("the other rows were copied; `jangbu reconcile` shows the differences")),
+        }
+    }
+
+    async fn follow(&self, migration: &Migration, loader: &mut Loader<'_>, output: Output) -> Result<(), Failure> {
+        let mut poller = SourcePoller::connect(migration).await?;
+        // The session of a poller that was just killed needs a moment to end.
+        if let Some(holder) = poller.try_lock(POLLER_LOCK, Duration::from_secs(3)).await? {
+            // After a lost connection the lock may still be this command's own.
+            let kind = if loader.first_load.is_some() { Kind::Conflict } else { Kind::Unavailable };
+            return Err(Failure::new(kind, format!("another `jangbu migrate run` follows this database: {holder}"))
+                .advise("end it first; the session of one that was cut off ends within half a minute"));
+        }
+        let (mut began, mut shown, mut sum) = (Instant::now(), None, Status::default());
+        let mut quiet_since = Instant::now();
+        loop {
+            poller.lock().await?;
+            let rescan = self.rescan && loader.first_load.is_some();
+            if let Some(position) = write_block::existing(&poller.source, &migration.write_block).await? {
+                position.require_in_history(loader.target).await?;
+                if rescan {
+                    return Err(Failure::new(
+                        Kind::Conflict,
+                        "the source is write-blocked, so nothing is copied any more",
+                    )
+                    .advise("book a missing row in the ledger, with the id that `jangbu reconcile` names"));
+                }
+                output::note("the source is write-blocked: there is nothing more to follow");
+                return Ok(());
+            }
+            let previous = std::mem::replace(&mut began, Instant::now());
+            let (extract, loaded) = poller.pass(loader, rescan).await?;
+            poller.source.execute(&format!("SELECT pg_advisory_unlock({PASS_LOCK})")).await?;
+
+            let mut status = Status::of(&extract, &loaded, previous, poller.watermark.clone());
+            drop(extract);
+            status.accounts_created += sum.accounts_created;
+            status.transfers_created += sum.transfers_created;
+            status.lag_ms = status.lag_ms.max(sum.lag_ms);
+            let has_news = status.accounts_created + status.transfers_created > 0;
+            let is_due = |shown: Instant| has_news && (output == Output::Json || shown.elapsed() >= STATUS_INTERVAL);
+            sum = Status::default();
+            if shown.is_none_or(is_due) {
+                status.show(output)?;
+                shown = Some(Instant::now());
+            } else if has_news {
+                sum = status;
+            }
+            if self.once {
+                return Ok(());
+            }
+            interruption::progress("the ledger has the source's rows up to the last poll");
+            if loaded.transfers_created > 0 {
+                quiet_since = Instant::now();
+            } else if quiet_since.elapsed() >= QUIET_MAX {
+                poller.source.check_is_primary().await?;
+                quiet_since = Instant::now();
+            }
+            sleep(self.interval).await;
+        }
+    }
+}
+
+impl Status {
+    fn of(extract: &Extract, loaded: &Loaded, since: Instant, watermark: Option<String>) -> Status {
+        let Loaded { accounts_created, transfers_created, .. } = *loaded;
+        let (rows_read, lag_ms) = (extract.len() as u64, since.elapsed().as_millis() as u64);
+        Status { accounts_created, transfers_created, rows_read, lag_ms, watermark }
+    }
+
+    fn show(&self, output: Output) -> Result<(), Failure> {
+        if output == Output::Json {
+            return output::json_line(self);
+        }
+        let (accounts, transfers) = (text::grouped(self.accounts_created), text::grouped(self.transfers_created));
+        let watermark = self.watermark.as_ref().map(|at| format!(", watermark {at}")).unwrap_or_default();
+        let lag = self.lag_ms as f64 / 1e3;
+        output::line(&format!("created {accounts} accounts and {transfers} transfers; lag {lag:.1} s{watermark}"))
+    }
+}
+
+/// Plans and creates the rows of extracts.
+pub struct Loader<'a> {
+    target: Target<'a>,
+    keeps_dates: bool,
+    /// The caller compares the rows itself, and knows which differences are accepted.
+    is_reconciled: bool,
+    /// `None` once rows were loaded or reconciled.
+    first_load: Option<FirstLoad>,
+    /// The rows that were updated after their copy. They stop nothing, as no run can change them.
+    different: HashSet<String>,
+}
+
+/// What the first read of all rows tolerates in the ledger. Otherwise these are signs of another's ids, or of changed ones.
+#[derive(Clone, Copy)]
+struct FirstLoad {
+    allows_different: bool,
+    allows_extra: bool,
+}
+
+impl<'a> Loader<'a> {
+    /// For a source that was just reconciled with the ledger.
+    pub fn reconciled(target: Target<'a>) -> Loader<'a> {
+        Loader { target, keeps_dates: false, is_reconciled: true, first_load: None, different: HashSet::new() }
+    }
+
+    /// `is_all`: the extract has all rows of the source. Only then are dates kept.
+    pub async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
+        stop_at(&extract.problems)?;
+        let first_load = self.first_load.filter(|_| is_all);
+        if first_load.is_some() {
+            let unbalanced = extract.unbalanced.iter().map(Problem::to_string);
+            for line in first_lines(unbalanced, "`jangbu migrate assess` names all") {
+                output::note(format!("warning: {line}"));
+            }
+        }
+        let spinner = is_all.then(|| progress::spinner("trying the rows"));
+        let mut plan = Plan::of(extract, Some(self.target)).await?;
+        if let Some(first_load) = first_load {
+            first_load.check_ids(extract, &plan, self.target).await?;
+        }
+        if is_all && self.keeps_dates {
+            match plan.keep_dates(extract, Some(self.target)).await {
+                // After the copy, rows get the cluster's time anyway.
+                Err(failure) if failure.kind == Kind::Conflict && first_load.is_none() => {}
+                kept => kept?,
+            }
+        }
+        spinner.inspect(indicatif::ProgressBar::finish_and_clear);
+        let is_tolerated = |it: &mut Problem| {
+            it.kind == ProblemKind::Different || (it.kind == ProblemKind::Taken && self.is_reconciled)
+        };
+        for problem in plan.problems.extract_if(.., is_tolerated) {
+            if self.different.insert(problem.to_string()) {
+                output::note(format!("warning: {problem}"));
+            }
+        }
+        stop_at(&plan.problems)?;
+        plan.check_chains(EVENTS_MAX)?;
+        if first_load.is_some() && !plan.transfers.is_empty() {
+            if !self.target.sees_all_ledgers().await? {
+                output::note(format!("warning: {OTHER_LEDGERS}"));
+            }
+            let dates = report::dates_text(plan.dated_after.is_some(), plan.dates_moved(extract));
+            output::note(format!("copying {} transfers; dates {dates}", text::grouped(plan.transfers.len() as u64)));
+        }
+        let loaded = run::run(extract, &plan, self.target, EVENTS_MAX).await?;
+        self.first_load = None;
+        Ok(loaded)
+    }
+}
+
+impl FirstLoad {
+    /// Fails if the plan of all rows might book payments on another's account, or a second time under new ids. Blocks
+    /// on a quorum.
+    async fn check_ids(self, extract: &Extract, plan: &Plan, target: Target<'_>) -> Result<(), Failure> {
+        if !self.allows_different
+            && plan.problems.iter().any(|it| matches!(it.kind, ProblemKind::Different | ProblemKind::Taken))
+        {
+            let advice = "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
+            stop_at(&plan.problems).map_err(|failure| failure.advise(advice))?;
+        }
+        if self.allows_extra || plan.transfers.is_empty() {
+            return Ok(());
+        }
+        let Some(id) = target.account_with_other_transfers(extract).await? else { return Ok(()) };
+        let (key, count) = (&extract.account_keys[&id], plan.transfers.len());
+        Err(Failure::new(Kind::Conflict, format!("account {key} has transfers that the source lacks, so the {count} new row(s) may be booked already under other ids"))
+            .advise("keep the ids of the first copy. `jangbu reconcile` names these transfers as extra; if they are rightly so, pass --allow-extra"))
+    }
+}
+
+fn stop_at(problems: &[Problem]) -> Result<(), Failure> {
+    report::check(problems).map_err(|failure| {
+        let lines = first_lines(problems.iter().map(Problem::to_string), "`jangbu migrate assess` names all");
+        let message = [failure.message].into_iter().chain(lines).collect::<Vec<_>>().join("\n  ");
+        Failure::new(failure.kind, message).advise("correct the source or the queries, and run the command again")
+    })
+}
+
+/// Reads the source in passes.
+pub struct SourcePoller<'a> {
+    pub source: Connection<'a>,
+    path: PathBuf,
+    watermark: Option<String>,
+    barrier: Option<Barrier>,
+    /// As of the last pass. Accounts have no position, so they are read again if their number changes.
+    pub accounts_count: Option<i64>,
+}
+
+/// A position that was the highest, and the transactions that can still add rows below it.
+struct Barrier {
+    position: String,
+    open: BTreeSet<String>,
+}
+
+/// The file beside migrate.toml.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    source: String,
+    watermark: String,
+    /// The ledger's latest change event when the watermark advanced.
+    cursor: String,
+}
+
+impl<'a> SourcePoller<'a> {
+    pub async fn connect(migration: &'a Migration) -> Result<SourcePoller<'a>, Failure> {
+        let source = migration.postgres()?.connect_to_primary().await?;
+        let path = migration.path.with_added_extension("state");
+        Ok(SourcePoller { source, path, watermark: None, barrier: None, accounts_count: None })
+    }
+
+    /// Waits for the pass of another process to end, and keeps out the next.
+    pub async fn lock(&self) -> Result<(), Failure> {
+        let Some(holder) = self.try_lock(PASS_LOCK, Duration::from_secs(10)).await? else { return Ok(()) };
+        Err(Failure::new(Kind::Unavailable, format!("the migration's lock is held by {holder}"))
+            .advise("wait for that copy or cut-over to end, or end its session with pg_terminate_backend"))
+    }
+
+    /// Takes an advisory lock, or returns who has it.
+    async fn try_lock(&self, key: i64, wait: Duration) -> Result<Option<String>, Failure> {
+        let wait_ms = wait.as_millis();
+        match self.source.execute(&format!("SET LOCAL lock_timeout = {wait_ms}; SELECT pg_advisory_lock({key})")).await
+        {
+            Err(failure) if failure.kind == Kind::Unavailable => {}
+            locked => return locked.map(|()| None),
+        }
+        // Fails in its turn if it was the connection that failed.
+        let query = "SELECT pid, usename::text FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' \
+            AND granted AND datname = current_database() AND classid = $1 AND objid = $2";
+        let holder = self.source.rows(query, &[&((key >> 32) as u32), &(key as u32)]).await?.pop();
+        Ok(Some(holder.map_or("a session that has just ended".into(), |row| {
+            format!("session {} of role {}", row.get::<_, i32>(0), row.get::<_, Option<&str>>(1).unwrap_or_default())
+        })))
+    }
+
+    /// Creates what the source has and the ledger lacks. Call `lock` first. Blocks on the source and on a quorum.
+    pub async fn pass(&mut self, loader: &mut Loader<'_>, rescan: bool) -> Result<(Extract, Loaded), Failure> {
+        self.watermark = self.stored_watermark(loader.target).await?;
+        if let Some(first_load) = &mut loader.first_load {
+            // A stored watermark is of the same query, so the ids haven't changed.
+            first_load.allows_extra |= self.watermark.is_some();
+        }
+        if self.watermark.is_some() && self.source.highest_position(self.watermark.as_deref()).await?.is_none() {
+            // The source was restored, and draws these positions again.
+            (self.watermark, self.barrier) = (None, None);
+        }
+        let from = self.watermark.clone().filter(|_| !rescan);
+        if self.barrier.is_none() {
+            self.barrier = self.note_barrier().await?;
+        }
+        // Waiting a moment is cheaper than reading all rows twice.
+        let deadline = Instant::now() + if from.is_none() { Duration::from_secs(2) } else { Duration::ZERO };
+        while !self.has_settled().await? && Instant::now() < deadline {
+            sleep(Duration::from_millis(20)).await;
+        }
+        let settled = self.barrier.take_if(|barrier| barrier.open.is_empty());
+        let read = loop {
+            let unless_accounts_count = self.accounts_count.filter(|_| from.is_some());
+            let snapshot = self.source.read(Scope { from: from.as_deref(), unless_accounts_count }).await?;
+            self.accounts_count = Some(snapshot.accounts_count);
+            if self.barrier.is_none() {
+                self.barrier = self.note_barrier().await?;
+            }
+            match loader.load(&snapshot.extract, from.is_none()).await {
+                // One account may have come, and another gone.
+                Err(failure) if failure.kind == Kind::Conflict && unless_accounts_count == self.accounts_count => {
+                    self.accounts_count = None;
+                }
+                loaded => break (snapshot.extract, loaded?),
+            }
+        };
+        if let Some(Barrier { position, .. }) = settled.filter(|it| Some(&it.position) != self.watermark.as_ref()) {
+            self.store_watermark(position, &read.0, loader.target).await?;
+        }
+        Ok(read)
+    }
+
+    /// Returns `None` while the source has no transfer whose position can be a watermark.
+    async fn note_barrier(&self) -> Result<Option<Barrier>, Failure> {
+        let Some(position) = self.source.highest_position(self.watermark.as_deref()).await? else { return Ok(None) };
+        Ok(Some(Barrier { position, open: self.open_transactions().await? }))
+    }
+
+    /// By their locks: a transaction that has only drawn from a sequence is in no snapshot. Without those of other databases,
+    /// and of autovacuum, which has no user.
+    async fn open_transactions(&self) -> Result<BTreeSet<String>, Failure> {
+        let query = "SELECT virtualxid FROM pg_locks WHERE locktype = 'virtualxid' AND granted AND pid <> pg_backend_pid() \
+            AND pid NOT IN (SELECT pid FROM pg_stat_activity WHERE datname <> current_database() OR usesysid IS NULL)";
+        Ok(self.source.column(query).await?.into_iter().collect())
+    }
+
+    async fn has_settled(&mut self) -> Result<bool, Failure> {
+        let open = self.open_transactions().await?;
+        // One of the barrier's transactions may have been prepared, which releases its lock. Asked second, so that none is missed.
+        let prepared = "SELECT transaction::text FROM pg_prepared_xacts WHERE database = current_database()";
+        let prepared: Vec<String> = self.source.column(prepared).await?;
+        let Some(barrier) = &mut self.barrier else { return Ok(true) };
+        barrier.open.retain(|transaction| open.contains(transaction));
+        barrier.open.extend(prepared);
+        Ok(barrier.open.is_empty())
+    }
+
+    pub async fn stored_watermark(&self, target: Target<'_>) -> Result<Option<String>, Failure> {
+        let bytes = match atomic_file::read(&self.path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            bytes => bytes.during(|| self.path.display().to_string())?,
+        };
+        let stored = serde_json::from_slice::<Stored>(&bytes).ok();
+        let stored = stored.filter(|stored| stored.source == self.source.source.fingerprint());
+        let Some((Ok(cursor), watermark)) = stored.map(|it| (it.cursor.parse(), it.watermark)) else { return Ok(None) };
+        let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(cursor) };
+        // This can be a command's first call to the cluster, which should report wrong endpoints soon.
+        let client = target.client.with_retry_timeout(Duration::ZERO);
+        match client.get_change_events(&filter).await {
+            Err(ClientError::HistoryChanged { .. }) => Ok(None),
+            read => read.map(|_| Some(watermark)).map_err(connection::failure),
+        }
+    }
+
+    async fn store_watermark(
+        &mut self,
+        watermark: String,
+        loaded: &Extract,
+        target: Target<'_>,
+    ) -> Result<(), Failure> {
+        let cursor = target.client.latest_cursor().await?.to_string();
+        // A restored cluster may have begun to answer within the pass. Checked after the cursor, which shows any later loss.
+        let lacking = Plan::of(loaded, Some(target)).await?;
+        let has_older_rows = self.watermark.is_none() || self.stored_watermark(target).await?.is_some();
+        if !(has_older_rows && lacking.accounts.is_empty() && lacking.transfers.is_empty()) {
+            return Err(Failure::new(Kind::Unavailable, "the cluster has lost rows that were copied")
+                .advise("run the command again: it copies them"));
+        }
+        let stored = Stored { source: self.source.source.fingerprint(), watermark, cursor };
+        let bytes = serde_json::to_vec(&stored).map_err(io::Error::other)?;
+        atomic_file::replace(&self.path, &bytes, 0o644).during(|| self.path.display().to_string())?;
+        self.watermark = Some(stored.watermark);
+        Ok(())
+    }
+}

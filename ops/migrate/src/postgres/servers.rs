@@ -1,0 +1,308 @@
+//! Parses the address of the source, and opens a session with one of its servers.
+//!
+//! Invariants
+//! * A session has all of `REQUIRED_SETTINGS`, as the server itself reports. So it doesn't pass through a connection pooler.
+//! * The server's certificate and name are verified. Plain text is used only on this machine, or with `sslmode=disable`.
+
+use std::{env, net::IpAddr, path::Path, time::Duration};
+
+use jangbu_shared::{
+    dialer,
+    failure::{During as _, Failure, Kind},
+};
+use tokio::time::timeout;
+use tokio_postgres::{
+    Client, Config, SimpleQueryMessage,
+    config::{Host, SslMode, TargetSessionAttrs},
+    error::SqlState,
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{certificate, failure};
+
+/// How long one server may take to open a session, unless the address has a `connect_timeout`.
+const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+
+const DEFAULT_PORT: u16 = 5432;
+
+/// The settings that a migration depends on. They are sent as startup options, because a pooler would pass a `SET` on to the
+/// application's sessions.
+const REQUIRED_SETTINGS: [(&str, &str); 8] = [
+    ("TimeZone", "UTC"),
+    ("DateStyle", "ISO"),
+    ("standard_conforming_strings", "on"),
+    ("extra_float_digits", "3"),
+    // Without row security, a query fails where it would have lacked rows.
+    ("row_security", "off"),
+    // The keepalives free the locks of a client that is cut off.
+    ("tcp_keepalives_idle", "10"),
+    ("tcp_keepalives_interval", "5"),
+    ("tcp_keepalives_count", "3"),
+];
+
+/// The timeouts that replace those of the role or the database. The address's `options` can override them.
+///
+/// Reading a whole history takes long. The idle limit frees the locks of a client that is suspended between two statements.
+const TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=10s";
+
+/// Switches off the timeouts that only newer servers have. An older server would refuse them as startup options.
+const DISABLE_NEWER_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
+    WHERE name IN ('transaction_timeout', 'idle_session_timeout') AND source <> 'client'";
+
+const ADDRESS_ADVICE: &str = "write postgres://USER@HOST:PORT/DATABASE, with commas between several hosts; sslmode can be \
+    disable, require or verify-full, target_session_attrs can be any, primary or read-write, and the certificate \
+    authority comes from PGSSLROOTCERT";
+
+const POOLER_ADVICE: &str = "the address seems to be that of a connection pooler, such as PgBouncer, through which a \
+    migration can miss rows: name PostgreSQL's own host and port in `source`";
+
+/// The servers that the setting `source` names: one, or a primary and its standbys.
+pub(super) struct Servers {
+    config: Config,
+    /// Whether the address has `target_session_attrs=primary`.
+    asks_for_primary: bool,
+}
+
+/// What a server allows a new session.
+enum State {
+    Writable,
+    /// The server is no standby, but it, the database or the role has `default_transaction_read_only`.
+    ReadOnly,
+    Standby,
+}
+
+/// Which server a session needs.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Role {
+    Primary,
+    /// A standby suffices, if the address names only that server and doesn't ask for a primary.
+    Any,
+}
+
+impl Servers {
+    /// Parses a URL, or `key=value` pairs. An error repeats no part of the text, which may have a password.
+    pub(super) fn parse(address: &str) -> Result<Servers, &'static str> {
+        // The library knows neither of these two values. Its `require` verifies everything here.
+        let asks_for_primary = address.contains("target_session_attrs=primary");
+        let address = address
+            .replace("sslmode=verify-full", "sslmode=require")
+            .replace("target_session_attrs=primary", "target_session_attrs=any");
+        let mut config: Config = address.parse().map_err(|_| ADDRESS_ADVICE)?;
+        if has_misplaced_password(&config) || config.get_target_session_attrs() == TargetSessionAttrs::ReadOnly {
+            return Err(ADDRESS_ADVICE);
+        }
+        let count = hosts_count(&config);
+        let lists_agree = [0, count].contains(&config.get_hosts().len())
+            && [0, count].contains(&config.get_hostaddrs().len())
+            && [0, 1, count].contains(&config.get_ports().len());
+        if count == 0 || !lists_agree {
+            return Err("name at least one host; a list of ports or of hostaddr needs one value for each host");
+        }
+        if config.get_ssl_mode() == SslMode::Prefer {
+            let is_local = config.get_hosts().iter().all(is_local) && config.get_hostaddrs().is_empty();
+            config.ssl_mode(if is_local { SslMode::Disable } else { SslMode::Require });
+        }
+        if let (None, Ok(password)) = (config.get_password(), env::var("PGPASSWORD")) {
+            config.password(password);
+        }
+        Ok(Servers { config, asks_for_primary })
+    }
+
+    /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the schema.
+    /// It lacks the user, because `run` and `cutover` share a watermark, and have their own roles.
+    pub(super) fn identity(&self) -> String {
+        let config = &self.config;
+        let database = config.get_dbname().or(config.get_user());
+        format!("{:?}", (config.get_hosts(), config.get_ports(), database, config.get_options()))
+    }
+
+    pub(super) fn has_several(&self) -> bool {
+        hosts_count(&self.config) > 1
+    }
+
+    /// Opens a session with the first server that answers and has the role. A server that takes writes is preferred, because
+    /// the former primary of a switchover may still answer, and only be read-only.
+    ///
+    /// Returns the host's index too. Fails with `Kind::Unavailable` while there is no such server, as during a failover.
+    pub(super) async fn connect(&self, role: Role) -> Result<(usize, Client), Failure> {
+        let count = hosts_count(&self.config);
+        let needs_writes = self.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
+        let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
+        let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_LIMIT);
+        let mut read_only = Vec::new();
+        let mut reasons = Vec::new();
+        for index in 0..count {
+            let reason = match timeout(limit, open_session(&self.config_of(index))).await {
+                Ok(Ok((client, State::Writable))) => return Ok((index, client)),
+                Ok(Ok((_, State::Standby))) if needs_primary => {
+                    "PostgreSQL: the server is a standby, and the primary is needed".into()
+                }
+                Ok(Ok(_)) if needs_writes => {
+                    "PostgreSQL: the session is read-only, and target_session_attrs is read-write".into()
+                }
+                Ok(Ok((client, _))) => {
+                    read_only.push((index, client));
+                    continue;
+                }
+                Ok(Err(failure)) if failure.kind == Kind::Unavailable => failure.message,
+                Ok(Err(failure)) => return Err(failure),
+                Err(_) => "PostgreSQL: no response".into(),
+            };
+            reasons.push(if count == 1 { reason } else { format!("host {}: {reason}", index + 1) });
+        }
+        if read_only.len() > 1 {
+            return Err(Failure::new(
+                Kind::Unavailable,
+                "PostgreSQL: several hosts are primaries, and all are read-only",
+            )
+            .advise("remove the former primary from `source`"));
+        }
+        read_only.pop().ok_or_else(|| {
+            Failure::new(Kind::Unavailable, reasons.join("; "))
+                .advise("check that the primary runs, and that `source` names it")
+        })
+    }
+
+    /// Returns the configuration for one of the hosts. The library's own search for a primary can't be used: it takes a
+    /// read-only role for a standby, and waits without end for a host that hangs.
+    fn config_of(&self, index: usize) -> Config {
+        let all = &self.config;
+        let mut config = Config::new();
+        match all.get_hosts().get(index) {
+            Some(Host::Tcp(name)) => _ = config.host(name),
+            Some(Host::Unix(directory)) => _ = config.host_path(directory),
+            None => {}
+        }
+        if let Some(address) = all.get_hostaddrs().get(index) {
+            config.hostaddr(*address);
+        }
+        let port = all.get_ports().get(index).or(all.get_ports().first());
+        config.port(port.copied().unwrap_or(DEFAULT_PORT));
+        if let Some(user) = all.get_user() {
+            config.user(user);
+        }
+        if let Some(password) = all.get_password() {
+            config.password(password);
+        }
+        if let Some(database) = all.get_dbname() {
+            config.dbname(database);
+        }
+        // Of two values for one setting, the later one holds.
+        let required = REQUIRED_SETTINGS.map(|(name, value)| format!("-c {name}={value}")).join(" ");
+        config
+            .options(format!("{TIMEOUTS} {} {required}", all.get_options().unwrap_or_default()))
+            .application_name("jangbu")
+            .ssl_mode(all.get_ssl_mode())
+            .ssl_negotiation(all.get_ssl_negotiation())
+            .channel_binding(all.get_channel_binding())
+            .keepalives_idle(CONNECT_LIMIT)
+            .keepalives_interval(CONNECT_LIMIT)
+            .keepalives_retries(3)
+            .tcp_user_timeout(3 * CONNECT_LIMIT);
+        config
+    }
+}
+
+async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
+    let tls = match env::var_os("PGSSLROOTCERT").filter(|path| path != "system") {
+        Some(path) => certificate::tls_trusting(Path::new(&path)).during(|| "PGSSLROOTCERT".into())?,
+        None => dialer::tls()?,
+    };
+    let (client, connection) = config.connect(MakeRustlsConnect::new(tls)).await.map_err(startup_failure)?;
+    // The connection's error is also that of the next call. The task ends when the client is dropped.
+    tokio::spawn(connection);
+    check_settings(&client).await?;
+    client.batch_execute(DISABLE_NEWER_TIMEOUTS).await.map_err(failure)?;
+    let state = if first_column(&client, "SELECT pg_is_in_recovery()").await? == ["t"] {
+        State::Standby
+    } else if first_column(&client, "SHOW transaction_read_only").await? == ["on"] {
+        State::ReadOnly
+    } else {
+        State::Writable
+    };
+    Ok((client, state))
+}
+
+/// Fails unless the server got each required setting at the start of this session. A pooler drops the settings, or replays them
+/// by `SET` on a session that it shares.
+async fn check_settings(client: &Client) -> Result<(), Failure> {
+    let arrived = first_column(client, "SELECT name FROM pg_settings WHERE source = 'client'").await?;
+    for (name, _) in REQUIRED_SETTINGS {
+        if !arrived.iter().any(|arrived| arrived == name) {
+            let message = format!("source: the session's setting `{name}` didn't reach PostgreSQL");
+            return Err(Failure::usage(message).advise(POOLER_ADVICE));
+        }
+    }
+    Ok(())
+}
+
+/// Runs a query without preparing it: a prepared statement would stay behind in a pooled session.
+async fn first_column(client: &Client, query: &str) -> Result<Vec<String>, Failure> {
+    let mut values = Vec::new();
+    for message in client.simple_query(query).await.map_err(startup_failure)? {
+        if let SimpleQueryMessage::Row(row) = message {
+            values.extend(row.get(0).map(String::from));
+        }
+    }
+    Ok(values)
+}
+
+/// Converts an error at the start of a session. Poolers refuse startup options with codes that PostgreSQL has no cause for here.
+fn startup_failure(error: tokio_postgres::Error) -> Failure {
+    let pooler_codes = [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
+    if error.code().is_some_and(|code| pooler_codes.contains(code)) {
+        return Failure::usage(failure(error).message).advise(POOLER_ADVICE);
+    }
+    failure(error)
+}
+
+fn hosts_count(config: &Config) -> usize {
+    config.get_hosts().len().max(config.get_hostaddrs().len())
+}
+
+/// Returns whether a name seems to hold a part of the password. The server's errors would repeat it, or the resolver would get it.
+fn has_misplaced_password(config: &Config) -> bool {
+    let has_separator = |name: Option<&str>| name.unwrap_or_default().contains([':', '=']);
+    let has_at = |host: &Host| matches!(host, Host::Tcp(name) if name.contains('@'));
+    has_separator(config.get_user()) || has_separator(config.get_dbname()) || config.get_hosts().iter().any(has_at)
+}
+
+fn is_local(host: &Host) -> bool {
+    match host {
+        Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
+        Host::Unix(_) => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_text_is_used_only_on_this_machine_or_on_request() {
+        for (url, mode) in [
+            ("postgres://old/bank", SslMode::Require),
+            ("postgres://old/bank?sslmode=prefer", SslMode::Require),
+            ("postgres://localhost,old/bank", SslMode::Require),
+            ("postgres://localhost/bank?hostaddr=192.0.2.1", SslMode::Require),
+            ("postgres://localhost/bank?sslmode=verify-full", SslMode::Require),
+            ("postgres://old/bank?sslmode=disable", SslMode::Disable),
+            ("postgres://127.0.0.1/bank", SslMode::Disable),
+            ("host=/run/postgresql", SslMode::Disable),
+        ] {
+            assert_eq!(Servers::parse(url).unwrap().config.get_ssl_mode(), mode, "{url}");
+        }
+    }
+
+    #[test]
+    fn a_password_in_the_wrong_place_is_neither_sent_nor_printed() {
+        for url in [
+            "postgres://old/bank&password=secret",
+            "host=old user=me:secret",
+            "pg+x://me:secret@old/bank?a=b",
+            "postgres://me:a@secret@old/bank",
+        ] {
+            assert!(Servers::parse(url).is_err_and(|why| !why.contains("secret")), "{url}");
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! `jangbu reconcile`: compares the ledger with a migration's source, or an account with a bank's statement.
+//!
+//! Invariants
+//! * It writes to neither side.
+//!
+//! Not here: the comparisons (`source_comparison.rs`, `reconcile/statement.rs`), and their result (`difference.rs`).
+
+pub mod statement;
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use serde::Serialize;
+
+use crate::{
+    config::Migration,
+    csv_files::ReadingOptions,
+    difference::{self, Accepted, Difference, IN_TRANSIT},
+    excerpt::first_lines,
+    global_options::GlobalOptions,
+    source_comparison,
+    target::{RETRY_TIMEOUT, Target},
+};
+
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  jangbu reconcile migrate.toml --out differences.csv
+  jangbu reconcile migrate.toml -o json > manifest.json
+  jangbu reconcile statement.csv --account 41 --day 2026-12-24 --utc-offset +09:00 --grace 2d \\
+    --scale 2 --map reference=Reference --map signed_amount=Amount --map timestamp=Date
+
+It names what is missing in the ledger, extra in the ledger or different, and each balance that differs; then
+the exit code is 3. It only reads, and both sides can stay in use.")]
+pub struct Arguments {
+    /// A migration's file; with --account, a bank's statement as CSV.
+    file: PathBuf,
+    /// Where to write the differences, as CSV. Default: differences.csv beside the file, if there are any.
+    #[arg(long, value_name = "FILE")]
+    out: Option<PathBuf>,
+    /// Known differences: rows of such a file, each with a reason.
+    #[arg(long, value_name = "FILE")]
+    accept: Option<PathBuf>,
+    /// How long to wait for `migrate run` or `migrate back` to make progress, before rows count as missing or extra.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = text::duration, conflicts_with = "account")]
+    wait: Duration,
+    #[command(flatten)]
+    statement: statement::Options,
+    #[command(flatten)]
+    reading: ReadingOptions,
+}
+
+#[derive(Serialize)]
+struct Report<S> {
+    #[serde(flatten)]
+    summary: S,
+    /// How many differences were left out, as known.
+    accepted: usize,
+    differences: Vec<Difference>,
+}
+
+impl Arguments {
+    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+        let accepted = Accepted::read(self.accept.as_deref())?;
+        if self.statement.account.is_some() {
+            let compared =
+                statement::compare(&self.statement, &self.file, self.reading.reading()?, &global.client()?).await?;
+            return self.finish(global, compared.summary.pairs(), compared.summary, compared.differences, &accepted);
+        }
+        if self.reading != ReadingOptions::default()
+            || self.file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"))
+        {
+            return Err(Failure::usage("a statement needs --account")
+                .advise("the options of a migration's files are in its `import_options`"));
+        }
+        let migration = Migration::read(&self.file)?;
+        let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
+        let (manifest, differences) =
+            source_comparison::compare(&migration, Target { client: &client }, self.wait).await?;
+        self.finish(global, manifest.pairs(), manifest, differences, &accepted)
+    }
+
+    fn finish(
+        &self,
+        global: &dyn GlobalOptions,
+        mut pairs: Vec<(&str, String)>,
+        summary: impl Serialize,
+        mut differences: Vec<Difference>,
+        accepted: &Accepted,
+    ) -> Result<(), Failure> {
+        let accepted = accepted.remove_from(&mut differences);
+        let count = differences.iter().filter(|difference| difference.kind != IN_TRANSIT).count();
+        let out = self.out.clone().unwrap_or_else(|| self.file.with_file_name("differences.csv"));
+        if self.out.is_some() || count > 0 || difference::is_unexplained(&out) {
+            let inputs = [Some(&self.file), self.accept.as_ref()].into_iter().flatten();
+            difference::write(&out, self.out.is_some(), &differences, inputs)?;
+        }
+        pairs.extend((accepted > 0).then(|| ("accepted differences", text::grouped(accepted as u64))));
+        pairs.push(("differences", text::grouped(count as u64)));
+        output::show(global.output(), &Report { summary, accepted, differences }, |report| {
+            let lines =
+                first_lines(report.differences.iter().map(Difference::to_string), "the file and -o json have all");
+            [output::pairs(pairs)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
+        })?;
+        match count {
+            0 => Ok(()),
+            _ => Err(Failure::new(Kind::Unhealthy, format!("{count} difference(s), listed in {}", out.display()))
+                .advise("correct them; to accept one, copy the header and its row to another file, fill in the reason, and pass that as --accept")),
+        }
+    }
+}

@@ -1,0 +1,540 @@
+//! Reconciles one account with a bank's statement, for a period of whole days.
+//!
+//! The statement's rows and the account's posted transfers become items: a key, a signed amount and a time. Both sides are read
+//! for the period and the grace around it, because a bank books earlier or later than the ledger. They are read for a second
+//! grace beyond that, where an item within the first may have its real partner.
+//!
+//! Invariants
+//! * The days of a pair are at most the grace apart.
+//! * Two items match only if neither has another candidate, except that n equal rows match n equal transfers of their day.
+//! * An item's age counts from the end of the period, so the result doesn't depend on when the command runs.
+
+use std::{fs::File, ops::Range, path::Path, time::Duration};
+
+use clap::Args;
+use futures_util::TryStreamExt as _;
+use jangbu_archive::import::{
+    csv,
+    extract::{Extract, NO_ROWS, Origin, posted, text_id},
+};
+use jangbu_client::Client;
+use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TIMESTAMP_MAX, Transfer, TransferFlags};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    output, text,
+};
+use serde::Serialize;
+
+use crate::{
+    difference::{Difference, IN_TRANSIT},
+    records::parse_id,
+    target::RETRY_TIMEOUT,
+};
+
+const DAY_NS: u64 = 86_400 * 1_000_000_000;
+/// A wrong option makes every row invalid; a screenful shows that.
+const INVALID_ROWS_SHOWN_MAX: usize = 20;
+
+#[derive(Debug, Args)]
+#[group(id = "statement")]
+pub struct Options {
+    /// Compares this account with a bank's statement. Rows match transfers by --map id=COLUMN or --id-from, else by
+    /// --map reference=COLUMN, else by amount and day.
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    pub account: Option<u128>,
+    /// The day to compare, such as 2026-12-24, in the time zone of --utc-offset.
+    #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account", conflicts_with_all = ["since", "until"])]
+    pub day: Option<u64>,
+    /// The first day of a longer period.
+    #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account")]
+    pub since: Option<u64>,
+    /// The last day of that period.
+    #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account")]
+    pub until: Option<u64>,
+    /// How much earlier or later the bank may book, in whole days: 2d. An unmatched item that is at most this old at the end of
+    /// the period is `in_transit`, which is no error. To find an item that stays in transit, compare a period longer than the grace.
+    #[arg(long, value_name = "DURATION", value_parser = text::duration, default_value = "0d", requires = "account")]
+    pub grace: Duration,
+    /// Money that the bank receives is a debit of the account in the ledger, as for an asset. Without it, a credit.
+    #[arg(long, requires = "account")]
+    pub debit_normal: bool,
+}
+
+/// Returns the timestamp at which a day begins in UTC.
+fn midnight(day: &str) -> Result<u64, String> {
+    text::timestamp(&format!("{day}T00:00:00Z")).map_err(|_| "write a day as 2026-12-24".into())
+}
+
+#[derive(Debug)]
+pub struct Compared {
+    pub differences: Vec<Difference>,
+    pub summary: Summary,
+}
+
+#[derive(Debug, Serialize)]
+pub struct Summary {
+    /// All rows of the statement.
+    pub rows: usize,
+    pub rows_outside_period: usize,
+    /// The account's posted transfers in the period.
+    pub transfers: usize,
+    /// Pairs of equal amounts, with a side in the period, or one before and one after it.
+    pub matched: usize,
+    /// The statement's, at the end of the period. `None`: it has no balance column, or no rows.
+    pub closing_balance: Option<String>,
+    pub unused_columns: Vec<String>,
+}
+
+impl Summary {
+    pub fn pairs(&self) -> Vec<(&'static str, String)> {
+        let unused = if self.unused_columns.is_empty() { "none".into() } else { self.unused_columns.join(", ") };
+        vec![
+            ("rows of the statement", self.rows.to_string()),
+            ("rows outside the period", self.rows_outside_period.to_string()),
+            ("transfers in the period", self.transfers.to_string()),
+            ("matched", self.matched.to_string()),
+            ("closing balance", self.closing_balance.clone().unwrap_or_else(|| "not compared".into())),
+            ("unused columns", unused),
+        ]
+    }
+}
+
+/// Reads the statement and the account's transfers, and lists their differences. Blocks on the disk and the cluster.
+pub async fn compare(
+    options: &Options,
+    file: &Path,
+    mut reading: csv::Reading,
+    client: &Client,
+) -> Result<Compared, Failure> {
+    let account = AccountId(options.account.ok_or_else(|| Failure::usage("a statement needs --account"))?);
+    let period = Period::of(options, &reading)?;
+    let by_id = reading.map.contains_key("id") || !reading.id_from.is_empty();
+    let by_reference = reading.map.contains_key("reference");
+    add_defaults(&mut reading, account, by_id);
+    let extract = read(file, reading).await?;
+    let scale = extract.scale_of_account(account);
+    if !extract.transfer_fields.contains("timestamp") && (period.end - period.start > DAY_NS || period.grace > 0) {
+        return Err(Failure::usage("a grace or several days need the rows' dates").advise("--map timestamp=COLUMN"));
+    }
+    let is_side = |name: &&String| matches!(name.to_lowercase().as_str(), "debit_account_id" | "credit_account_id");
+    if let Some(name) = extract.unused_columns.iter().find(is_side) {
+        return Err(Failure::usage(format!("column `{name}` gives the direction, but isn't read"))
+            .advise("--map debit_account_id=COLUMN --map credit_account_id=COLUMN"));
+    }
+    let closing = extract.closing_balances.get(&account).copied();
+    let has_balances = extract.transfer_fields.iter().any(|field| field.ends_with("_balance_after"));
+    if has_balances && closing.is_none() && !extract.is_empty() {
+        return Err(Failure::usage(format!("the statement's last row has no balance of account {account}")).advise(
+            "repeat the import's options, including --set: they decide the direction and the balance's account",
+        ));
+    }
+
+    let item = |transfer: &Transfer, time, line| {
+        let amount = i128::try_from(posted(transfer)).unwrap_or(i128::MAX);
+        let is_inflow = (transfer.credit_account_id == account) != (line == 0 && options.debit_normal);
+        let id = if by_id || line == 0 { transfer.id.to_string() } else { String::new() };
+        let reference = if by_reference { transfer.text.reference() } else { "" };
+        let key = if by_id { id.clone() } else { reference.to_owned() };
+        Item { label: key.clone(), key, amount: if is_inflow { amount } else { -amount }, time, line, id }
+    };
+    let mut items = Vec::new();
+    for row in extract.rows() {
+        let row = row?;
+        if ![row.transfer.debit_account_id, row.transfer.credit_account_id].contains(&account) {
+            return Err(Failure::usage(format!("line {}: neither side is account {account}", row.line)));
+        }
+        if row.transfer.debit_account_id == row.transfer.credit_account_id {
+            return Err(Failure::usage(format!("line {}: both sides are account {account}", row.line)));
+        }
+        if row.transfer.flags != TransferFlags::default() {
+            return Err(Failure::usage(format!("line {}: a statement's row can't have flags", row.line))
+                .advise("ignore the column: --set flags="));
+        }
+        let item = item(&row.transfer, if row.date == 0 { period.start } else { row.date }, row.line);
+        items.push(if by_id { Item { label: row.key, ..item } } else { item });
+    }
+    if !items.is_empty() && !items.iter().any(|row| period.with_graces(1).contains(&row.time)) {
+        return Err(Failure::usage("all rows of the statement lie outside the period and its grace")
+            .advise("check the period, --dates and --utc-offset"));
+    }
+    if has_balances && let Some(pair) = items.windows(2).find(|it| it[0].time >= period.end && it[1].time < period.end)
+    {
+        let message = format!("line {}: dated after the period, but the next row isn't", pair[0].line);
+        return Err(Failure::usage(message).advise("check its date, --dates and --newest-first"));
+    }
+    let rows_outside_period = items.iter().filter(|row| !period.contains(row)).count();
+    let closing = closing.map(|last| last.wrapping_sub(sum(items.iter().filter(|row| row.time >= period.end))));
+
+    let (opening, transfers) = read_ledger(client, account, &period).await?;
+    items.extend(transfers.iter().map(|transfer| item(transfer, transfer.timestamp, 0)));
+    items.retain(|item| item.amount != 0);
+    let in_ledger = || items.iter().filter(|item| !item.is_row());
+    let opening = if options.debit_normal { opening.wrapping_neg() } else { opening };
+    let ledger_balance = opening.wrapping_add(sum(in_ledger().filter(|item| item.time < period.end)));
+
+    let Matched { mut differences, pairs_count, in_transit } = match_items(&items, &period, scale);
+    differences.extend(extract.unbalanced.iter().map(|problem| Difference {
+        key: if by_id { problem.key.clone() } else { String::new() },
+        ..Difference::unbalanced(problem)
+    }));
+    let expected = ledger_balance.wrapping_add(in_transit);
+    differences.extend(closing.filter(|closing| *closing != expected).map(|closing| Difference {
+        kind: "balance",
+        record: "account",
+        key: account.to_string(),
+        id: account.to_string(),
+        field: "balance".into(),
+        recorded: text::decimal_text(closing, scale),
+        ledger: text::decimal_text(ledger_balance, scale),
+        difference: text::decimal_text(closing.wrapping_sub(expected), scale),
+        ..Difference::default()
+    }));
+    let summary = Summary {
+        rows: extract.len(),
+        rows_outside_period,
+        transfers: in_ledger().filter(|item| period.contains(item)).count(),
+        matched: pairs_count,
+        closing_balance: closing.map(|closing| text::decimal_text(closing, scale)),
+        unused_columns: extract.unused_columns.clone(),
+    };
+    if pairs_count == 0 {
+        items.iter_mut().filter(|item| item.is_row()).for_each(|row| row.amount = -row.amount);
+        let reversed = match_items(&items, &period, scale);
+        if reversed.pairs_count > 0 && reversed.differences.iter().all(|it| it.kind == IN_TRANSIT) {
+            let with = if options.debit_normal { "without" } else { "with" };
+            output::note(format!("the rows differ only in their sign: try {with} --debit-normal"));
+        }
+    }
+    Ok(Compared { differences, summary })
+}
+
+/// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the options
+/// make it the debit account.
+fn add_defaults(reading: &mut csv::Reading, account: AccountId, has_ids: bool) {
+    // `--account 012` or `text:12` is 12, but a row's isn't: such a row is refused, and must not pass for the other side.
+    let names_account = |id: &String| text_id(id.trim()) == account.0 || parse_id(id.trim()) == Ok(account.0);
+    let is_account = |field: &str| reading.set.get(field).map(names_account);
+    let (own, other) = match (is_account("debit_account_id"), is_account("credit_account_id")) {
+        (Some(true), _) | (None, Some(false)) => ("debit_account_id", "credit_account_id"),
+        _ => ("credit_account_id", "debit_account_id"),
+    };
+    let any_other_account = if account.0 == 1 { 2 } else { 1 };
+    for (field, value) in [(own, account.0), (other, any_other_account), ("ledger", 1), ("code", 1)] {
+        if !reading.map.contains_key(field) {
+            reading.set.entry(field.into()).or_insert_with(|| value.to_string());
+        }
+    }
+    if !has_ids {
+        // The importer numbers rows whose cells of `id_from` are equal. These ids aren't compared. A set `id` leaves a bank's
+        // own column `ID` unused.
+        reading.id_from.push("(constant)".into());
+        reading.set.extend(["id", "(constant)"].map(|field| (field.to_owned(), "1".to_owned())));
+    }
+}
+
+async fn read(path: &Path, reading: csv::Reading) -> Result<Extract, Failure> {
+    let file = File::open(path).map_err(|error| Failure::unreadable(path, &error))?;
+    let reader = tokio::task::spawn_blocking(move || Extract::read(file, None::<File>, &reading, Origin::File, false));
+    let extract = reader.await.map_err(|error| Failure::general(error.to_string()))??;
+    // The statement of a quiet day has no rows.
+    if extract.problems.iter().all(|problem| problem.reason == NO_ROWS) {
+        return Ok(extract);
+    }
+    let shown: Vec<String> = extract.problems.iter().take(INVALID_ROWS_SHOWN_MAX).map(ToString::to_string).collect();
+    let (path, count) = (path.display(), extract.problems.len());
+    Err(Failure::usage(format!("{path} has invalid rows ({count}); nothing was compared:\n{}", shown.join("\n"))))
+}
+
+/// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it. Fails
+/// unless every sum of these fits an `i128`.
+async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<(i128, Vec<Transfer>), Failure> {
+    let client = client.with_retry_timeout(RETRY_TIMEOUT);
+    if client.lookup_accounts(&[account]).await?.value.is_empty() {
+        return Err(Failure::general(format!("there is no account {account}")));
+    }
+    // To a node, the timestamp 0 means "none".
+    let reach = period.with_graces(2);
+    let (since, until) = (reach.start.max(2), reach.end.min(TIMESTAMP_MAX) - 1);
+    let opening = client.get_balance_at(account, since - 1).await?.value;
+    let (credits, debits) = opening.map_or((0, 0), |sums| (sums.credits_posted.0, sums.debits_posted.0));
+    let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
+    let filter = AccountFilter {
+        account_id: account,
+        timestamp_min: since,
+        timestamp_max: until,
+        limit: EVENTS_MAX as u32,
+        flags,
+        ..AccountFilter::default()
+    };
+    let mut transfers: Vec<Transfer> = Vec::new();
+    let mut pages = client.account_transfer_pages(filter);
+    while let Some(page) = pages.try_next().await? {
+        transfers.extend(page.value);
+    }
+    if transfers.iter().map(posted).fold(credits.abs_diff(debits), u128::saturating_add) >= i128::MAX as u128 {
+        let why =
+            format!("the amounts of account {account} are too large to be compared: they add up to 2^127 or more");
+        return Err(Failure::new(Kind::Unhealthy, why).advise("look for them in the account's history"));
+    }
+    Ok((credits.wrapping_sub(debits) as i128, transfers))
+}
+
+/// Whole days in the statement's time zone. All fields are nanoseconds; `end` is exclusive.
+struct Period {
+    start: u64,
+    end: u64,
+    grace: u64,
+    utc_offset: i64,
+}
+
+impl Period {
+    fn of(options: &Options, reading: &csv::Reading) -> Result<Period, Failure> {
+        let days = options.day.or(options.since).zip(options.day.or(options.until));
+        let (first, last) = days
+            .filter(|(first, last)| first <= last)
+            .ok_or_else(|| Failure::usage("name the period: --day DAY, or --since FIRST_DAY --until LAST_DAY"))?;
+        let offset = reading.utc_offset.ok_or_else(|| {
+            Failure::usage("the time zone of the statement's days is unknown").advise("name it: --utc-offset +09:00")
+        })?;
+        let utc_offset = i64::from(offset.seconds()) * 1_000_000_000;
+        let [start, end] = [first, last.saturating_add(DAY_NS)].map(|time| time.saturating_add_signed(-utc_offset));
+        Ok(Period { start, end, grace: u64::try_from(options.grace.as_nanos()).unwrap_or(u64::MAX), utc_offset })
+    }
+
+    fn contains(&self, item: &Item) -> bool {
+        (self.start..self.end).contains(&item.time)
+    }
+
+    /// The period, and `count` graces before and after it.
+    fn with_graces(&self, count: u64) -> Range<u64> {
+        let margin = self.grace.saturating_mul(count);
+        self.start.saturating_sub(margin)..self.end.saturating_add(margin)
+    }
+
+    /// When the item's day begins, in local time.
+    fn day(&self, item: &Item) -> u64 {
+        item.time.saturating_add_signed(self.utc_offset) / DAY_NS * DAY_NS
+    }
+}
+
+/// A row of the statement, or a posted transfer.
+#[derive(Debug, Default)]
+struct Item {
+    /// The id or the reference that it is matched by; empty if it has none.
+    key: String,
+    /// Positive: the bank receives it for the account.
+    amount: i128,
+    time: u64,
+    /// 0 for a transfer.
+    line: u64,
+    /// The key as the statement writes it.
+    label: String,
+    /// The transfer's id, if it is known.
+    id: String,
+}
+
+impl Item {
+    fn is_row(&self) -> bool {
+        self.line != 0
+    }
+
+    /// What it adds to the bank's balance less the ledger's.
+    fn excess(&self) -> i128 {
+        if self.is_row() { self.amount } else { -self.amount }
+    }
+}
+
+/// Wraps, so it is exact whenever the result fits.
+fn sum<'a>(items: impl Iterator<Item = &'a Item>) -> i128 {
+    items.fold(0, |sum: i128, item| sum.wrapping_add(item.amount))
+}
+
+struct Matched {
+    differences: Vec<Difference>,
+    pairs_count: usize,
+    /// By how much the bank's balance exceeds the ledger's at the end of the period, because one side books later.
+    in_transit: i128,
+}
+
+/// Matches in three passes, each over what the one before left: by key, amount and day; then, within the grace, by key and amount;
+/// by key alone.
+fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
+    let describe = |kind: &'static str, row: Option<&Item>, transfer: Option<&Item>| {
+        let excess = row.map_or(0, Item::excess).saturating_add(transfer.map_or(0, Item::excess));
+        let amount = |item: Option<&Item>| item.map_or_else(String::new, |item| text::decimal_text(item.amount, scale));
+        let day = |item: &Item| -> String {
+            text::timestamp_text(period.day(item)).chars().take("2026-12-24".len()).collect()
+        };
+        let label = |item: &Item| if item.label.is_empty() { day(item) } else { item.label.clone() };
+        Difference {
+            kind,
+            record: "transfer",
+            key: row.or(transfer).map(label).unwrap_or_default(),
+            id: transfer.or(row).map(|item| item.id.clone()).unwrap_or_default(),
+            line: row.map_or(0, |row| row.line),
+            // With the day, an accepted difference doesn't hide a later one of the same key and amount.
+            field: format!("amount on {}", row.or(transfer).map(day).unwrap_or_default()),
+            source: amount(row),
+            ledger: amount(transfer),
+            difference: text::decimal_text(excess, scale),
+            ..Difference::default()
+        }
+    };
+    let alone = |kind, item: &Item| describe(kind, item.is_row().then_some(item), (!item.is_row()).then_some(item));
+    let (mut differences, mut pairs_count, mut in_transit) = (Vec::new(), 0, 0_i128);
+
+    let mut open: Vec<&Item> = items.iter().filter(|item| period.with_graces(2).contains(&item.time)).collect();
+    for (by_amount, apart_max) in [(true, 0), (true, period.grace), (false, period.grace)] {
+        let amount = |item: &Item| by_amount.then_some(item.amount);
+        open.sort_by(|a, b| (&a.key, amount(a), a.time).cmp(&(&b.key, amount(b), b.time)));
+        let are_candidates = |a: &&Item, b: &&Item| {
+            let is_near = period.day(a).abs_diff(period.day(b)) <= apart_max;
+            is_near && a.key == b.key && amount(a) == amount(b) && (by_amount || !a.key.is_empty())
+        };
+        let mut left = Vec::new();
+        for group in open.chunk_by(are_candidates) {
+            let (rows, transfers): (Vec<&Item>, Vec<&Item>) = group.iter().copied().partition(|item| item.is_row());
+            if rows.is_empty() || transfers.is_empty() {
+                left.extend_from_slice(group);
+            } else if group.len() == 2 || (rows.len() == transfers.len() && by_amount && apart_max == 0) {
+                for (row, transfer) in rows.into_iter().zip(transfers) {
+                    let (earlier, later) = if row.time < transfer.time { (row, transfer) } else { (transfer, row) };
+                    if earlier.time >= period.end || later.time < period.start {
+                        continue;
+                    }
+                    if later.time >= period.end {
+                        in_transit = in_transit.wrapping_add(earlier.excess());
+                    }
+                    if row.amount == transfer.amount {
+                        pairs_count += 1;
+                    } else {
+                        differences.push(describe("different", Some(row), Some(transfer)));
+                    }
+                }
+            } else {
+                let listed = group.iter().copied().filter(|item| period.contains(item));
+                differences.extend(listed.map(|item| alone("ambiguous", item)));
+            }
+        }
+        open = left;
+    }
+
+    // Before the statement's first day, a transfer without a row proves nothing.
+    let first_day = items.iter().filter(|item| item.is_row()).map(|row| period.day(row)).min().unwrap_or(u64::MAX);
+    for item in open {
+        let is_young = (period.end.saturating_sub(period.grace)..period.end).contains(&item.time);
+        if is_young && (period.contains(item) || period.day(item) >= first_day) {
+            in_transit = in_transit.wrapping_add(item.excess());
+            differences.push(alone(IN_TRANSIT, item));
+        } else if period.contains(item) {
+            differences.push(alone(if item.is_row() { "missing" } else { "extra" }, item));
+        }
+    }
+    differences.sort_by_key(|difference| difference.line);
+    Matched { differences, pairs_count, in_transit }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn row(key: &str, amount: i128, day: u64) -> Item {
+        Item { key: key.into(), label: key.into(), amount, time: day * DAY_NS, line: 2, ..Item::default() }
+    }
+
+    fn transfer(key: &str, amount: i128, day: u64) -> Item {
+        Item { time: day * DAY_NS + DAY_NS / 2, line: 0, ..row(key, amount, day) }
+    }
+
+    /// Compares days 10 to 19 with a grace of two days. Returns "KIND DIFFERENCE, …", the pairs, and the amount in transit.
+    fn matched(items: &[Item]) -> (String, usize, i128) {
+        let period = Period { start: 10 * DAY_NS, end: 20 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
+        let matched = match_items(items, &period, 0);
+        let lines = matched.differences.iter().map(|line| format!("{} {}", line.kind, line.difference));
+        (lines.collect::<Vec<_>>().join(", "), matched.pairs_count, matched.in_transit)
+    }
+
+    #[test]
+    fn items_of_one_key_match_or_differ_in_amount_or_direction() {
+        let pair = |amount| matched(&[row("a", 5, 11), transfer("a", amount, 13)]);
+        assert_eq!(pair(5), (String::new(), 1, 0));
+        assert_eq!(pair(4), ("different 1".into(), 0, 0));
+        assert_eq!(pair(-5), ("different 10".into(), 0, 0));
+        let refunded = [row("a", 5, 11), row("a", -5, 12), transfer("a", 5, 12), transfer("a", -5, 13)];
+        assert_eq!(matched(&refunded), (String::new(), 2, 0));
+    }
+
+    #[test]
+    fn an_unmatched_item_is_in_transit_until_it_is_older_than_the_grace() {
+        let on = |day| matched(&[row("a", 5, day), transfer("b", 7, day)]);
+        assert_eq!(on(17), ("extra -7, missing 5".into(), 0, 0));
+        assert_eq!(on(18), ("in_transit -7, in_transit 5".into(), 0, -2));
+        assert_eq!([on(9), on(20)], [(String::new(), 0, 0), (String::new(), 0, 0)]);
+    }
+
+    #[test]
+    fn a_partner_is_found_within_the_grace_outside_the_period() {
+        assert_eq!(matched(&[row("a", 5, 10), transfer("a", 5, 8)]), (String::new(), 1, 0));
+        assert_eq!(matched(&[row("a", 5, 10), transfer("a", 5, 7)]), ("missing 5".into(), 0, 0));
+        assert_eq!(matched(&[row("a", 5, 19), transfer("a", 5, 21)]), (String::new(), 1, 5));
+        assert_eq!(matched(&[row("a", 5, 21), transfer("a", 5, 19)]), (String::new(), 1, -5));
+    }
+
+    #[test]
+    fn a_duplicate_does_not_match_an_item_whose_partner_lies_beyond_the_grace() {
+        for key in ["a", ""] {
+            for [real, partner, duplicate] in [[7, 8, 10], [22, 21, 19]] {
+                let rows = [row(key, 5, real), transfer(key, 5, partner), row(key, 5, duplicate)];
+                assert_eq!(matched(&rows), ("ambiguous 5".into(), 0, 0));
+                let transfers = [transfer(key, 5, real), row(key, 5, partner), transfer(key, 5, duplicate)];
+                assert_eq!(matched(&transfers), ("ambiguous -5".into(), 0, 0));
+            }
+        }
+    }
+
+    #[test]
+    fn no_pair_is_further_apart_than_the_grace() {
+        for (key, amount) in [("a", 5), ("a", 4), ("", 5)] {
+            let items = [row(key, amount, 11), transfer(key, 5, 14)];
+            assert_eq!(matched(&items), (format!("extra -5, missing {amount}"), 0, 0));
+        }
+    }
+
+    #[test]
+    fn an_unequal_pair_that_spans_the_period_is_listed() {
+        let period = Period { start: 10 * DAY_NS, end: 11 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
+        let differences = match_items(&[row("x", -1_000, 9), transfer("x", 1, 11)], &period, 0).differences;
+        assert_eq!(differences.iter().map(|line| line.kind).collect::<Vec<_>>(), ["different"]);
+    }
+
+    #[test]
+    fn equal_differences_of_two_days_are_told_apart() {
+        let period = Period { start: 10 * DAY_NS, end: 20 * DAY_NS, grace: 0, utc_offset: 0 };
+        let differences = match_items(&[row("fee", -5, 11), row("fee", -5, 15)], &period, 0).differences;
+        let fields: Vec<&str> = differences.iter().map(|line| line.field.as_str()).collect();
+        assert_eq!(fields, ["amount on 1970-01-12", "amount on 1970-01-16"]);
+    }
+
+    #[test]
+    fn items_without_keys_match_only_if_unique_or_equally_many_on_one_day() {
+        let of = |rows: &[u64], transfers: &[u64]| {
+            let rows = rows.iter().map(|day| row("", 5, *day));
+            matched(&rows.chain(transfers.iter().map(|day| transfer("", 5, *day))).collect::<Vec<_>>())
+        };
+        assert_eq!(of(&[11, 12], &[11, 12]), (String::new(), 2, 0));
+        assert_eq!(of(&[13], &[11]), (String::new(), 1, 0));
+        assert_eq!(of(&[11, 11], &[11, 11]), (String::new(), 2, 0));
+        assert_eq!(of(&[11, 11], &[11]).0, "ambiguous -5, ambiguous 5, ambiguous 5");
+        assert_eq!(of(&[12], &[11, 13]).0, "ambiguous -5, ambiguous -5, ambiguous 5");
+    }
+
+    #[test]
+    fn an_item_before_the_period_stays_in_transit_if_the_statement_covers_its_day() {
+        let period = Period { start: 10 * DAY_NS, end: 11 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
+        let in_transit = |first_day| {
+            let items = [row("a", 5, first_day), transfer("a", 5, first_day), transfer("b", 7, 9)];
+            match_items(&items, &period, 0).in_transit
+        };
+        assert_eq!([in_transit(9), in_transit(10)], [-7, 0]);
+    }
+}
