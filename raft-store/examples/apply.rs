@@ -1,15 +1,17 @@
 //! Measures how the store's costs change as history grows: applies transfers through the state machine, without Raft.
 //!
 //! ```text
-//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] [filter MiB] [cache MiB] [plain|distinct|same]
+//! cargo run --release -p jangbu-raft-store --example apply -- [transfers] [accounts] [time|random] \
+//!     [filter MiB] [cache MiB] [plain|distinct|same]
 //! ```
 //!
-//! For each ten million transfers: microseconds of CPU per transfer, background included, less what it takes to make the requests; the
-//! pauses; memory and disk. After the second ten million and at the end: what a restart, lookups and a repeated request take. The state is
-//! in a temporary directory under the current one, so that it lies on a real disk.
+//! For each ten million transfers: microseconds of CPU per transfer, background included, less what it takes to make
+//! the requests; the pauses; memory and disk. After the second ten million and at the end: what a restart, lookups and
+//! a repeated request take. The state is in a temporary directory under the current one, so that it lies on a real
+//! disk.
 //!
-//! With `distinct` or `same` each transfer has a reference of 20 bytes, its own or that of all, and a memo of 40. Searches by reference are
-//! then timed too.
+//! With `distinct` or `same` each transfer has a reference of 20 bytes, its own or that of all, and a memo of 40.
+//! Searches by reference are then timed too.
 
 #![allow(clippy::disallowed_methods, reason = "a measurement reads the real clock")]
 
@@ -33,16 +35,16 @@ use openraft::{
     storage::{RaftSnapshotBuilder, RaftStateMachine},
 };
 
-/// Of a request.
+/// The number of events in a request.
 const EVENTS: u64 = 8_000;
 
 /// Transfers in one line of the report.
 const PERIOD: u64 = 10_000_000;
 
-/// Of each kind; as many before them warm the caches.
+/// The number of timed queries of each kind. As many queries before them warm the caches.
 const QUERIES: u64 = 5_000;
 
-/// As in a node whose limit of file descriptors is 65,536.
+/// The limit of open tables, as in a node whose limit of file descriptors is 65,536.
 const OPEN_TABLES_MAX: usize = 14_000;
 
 const MEMO: &str = "Two kilograms of apples, delivered today";
@@ -234,7 +236,8 @@ async fn measure_queries(what: &str, query: impl AsyncFn(u64)) {
     println!("  {what}: {us:.0} µs of CPU, {reads:.1} reads");
 }
 
-/// Times searches for the first ten transfers with a reference, without warming the caches. `reference` gets a random number.
+/// Times searches for the first ten transfers with a reference, without warming the caches. `reference` gets a random
+/// number.
 async fn measure_searches(store: &Store, what: &str, exists: bool, reference: impl Fn(u64) -> String) {
     let mut times = Vec::new();
     for n in 0..QUERIES {
@@ -281,7 +284,8 @@ fn mixed(n: u64) -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// As `jangbud` does at its start: large buffers come and go with every flush, and must not go back to the kernel each time.
+/// As `jangbud` does at its start: large buffers come and go with every flush, and must not go back to the kernel each
+/// time.
 fn allocate_like_a_node() {
     // SAFETY: called before other threads allocate; it sets two numbers.
     unsafe {

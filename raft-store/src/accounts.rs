@@ -1,12 +1,15 @@
 //! Persists accounts: pages of 32 records, of which each flush writes one contiguous range (a stripe).
 //!
-//! All accounts are in memory. With millions of them, writing each one that was touched since the last flush would cost more than everything
-//! else together (docs/internals/decisions/0003). So each flush writes one contiguous stripe in turn, and the pages of new accounts. A restart reads
-//! all pages, and then replays the events since the oldest stripe was written, each of which contains the balances of its two accounts.
+//! All accounts are in memory. With millions of them, writing each one that was touched since the last flush would cost
+//! more than everything else together (docs/internals/decisions/0003). So each flush writes one contiguous stripe in
+//! turn, and the pages of new accounts. A restart reads all pages, and then replays the events since the oldest stripe
+//! was written, each of which contains the balances of its two accounts.
 //!
 //! Invariants
-//! * A page on disk is at least as new as its stripe's event number says, and every event from that number on is in the journal. The last event wins.
-//! * The oldest stripe is at most [`STRIPE_AGE_FLUSHES_MAX`] flushes old. Up to [`ACCOUNTS_PER_STRIPE`] accounts are one stripe, written by every flush.
+//! * A page on disk is at least as new as its stripe's event number says, and every event from that number on is in the
+//!   journal. The last event wins.
+//! * The oldest stripe is at most [`STRIPE_AGE_FLUSHES_MAX`] flushes old. Up to [`ACCOUNTS_PER_STRIPE`] accounts are
+//!   one stripe, written by every flush.
 //!
 //! Not here: the accounts themselves (`ledger`'s Books), their limits and text (`flushed_state/rows.rs`).
 
@@ -22,10 +25,11 @@ use crate::{
     state_header::StateHeader,
 };
 
-/// 16 MiB: a few milliseconds to copy at the freeze, and little beside the 30 MiB of a full flush.
+/// The number of accounts in a stripe. Their 16 MiB take a few milliseconds to copy when a flush begins, and add little
+/// to the 30 MiB of a full flush.
 pub const ACCOUNTS_PER_STRIPE: usize = 131_072;
 
-/// Bounds what a restart replays: this many flush intervals of events.
+/// Every stripe is rewritten within this many flushes, which bounds the events that a restart replays.
 pub const STRIPE_AGE_FLUSHES_MAX: usize = 32;
 
 /// An encoded account.
@@ -33,27 +37,29 @@ type Record = [u8; Account::BYTES];
 
 /// Which accounts a flush writes, and how new the stripes are after it.
 pub struct Plan {
-    /// Ranges of slots, each beginning with a page.
+    /// The ranges of slots to write. Each range starts at a page boundary.
     pub ranges: Vec<Range<usize>>,
     pub stripes: Vec<EventNumber>,
 }
 
-/// `before`: the header of the last flush. `count`: accounts now. `next_event`: the accounts include the events before it.
-/// `per_stripe`: the accounts of one stripe, as in all earlier flushes.
+/// Chooses the accounts that a flush writes: the oldest stripe with its neighbours, and the pages of new accounts.
+///
+/// `before` is the header of the last flush. There are `count` accounts now, and they reflect all events before
+/// `next_event`. `per_stripe` is the number of accounts in a stripe, and must be the same in every flush.
 pub fn plan(before: &StateHeader, count: usize, next_event: EventNumber, per_stripe: usize) -> Plan {
     let mut stripes = before.stripes.clone();
     let oldest = (0..stripes.len()).min_by_key(|stripe| (stripes[*stripe], *stripe));
     // Stripes that are new are written whole, as all of their accounts are new.
     stripes.resize(count.div_ceil(per_stripe), next_event);
-    let turn = oldest.map_or(0..0, |oldest| turn_of(oldest, stripes.len()));
-    stripes[turn.clone()].fill(next_event);
+    let rewritten = oldest.map_or(0..0, |oldest| stripes_written_with(oldest, stripes.len()));
+    stripes[rewritten.clone()].fill(next_event);
 
-    let mut ranges: Vec<Range<usize>> = turn.map(|stripe| of_stripe(stripe, count, per_stripe)).collect();
-    let known = before.accounts_count as usize;
-    if count > known {
-        let first_new_page = known / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
+    let mut ranges: Vec<Range<usize>> = rewritten.map(|stripe| slots_of_stripe(stripe, count, per_stripe)).collect();
+    let flushed_count = before.accounts_count as usize;
+    if count > flushed_count {
+        let first_new_page = flushed_count / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
         for stripe in first_new_page / per_stripe..stripes.len() {
-            let whole = of_stripe(stripe, count, per_stripe);
+            let whole = slots_of_stripe(stripe, count, per_stripe);
             if !ranges.contains(&whole) {
                 ranges.push(whole.start.max(first_new_page)..whole.end);
             }
@@ -63,19 +69,19 @@ pub fn plan(before: &StateHeader, count: usize, next_event: EventNumber, per_str
     Plan { ranges, stripes }
 }
 
-/// The neighbouring stripes that are written together with `stripe`, so that all are written within [`STRIPE_AGE_FLUSHES_MAX`] flushes.
-/// Neighbours, because a flush then writes a small part of the key range, and only that part is compacted.
-fn turn_of(stripe: usize, count: usize) -> Range<usize> {
+/// Returns the stripes that are written together with `stripe`, so that all `count` stripes are written within
+/// [`STRIPE_AGE_FLUSHES_MAX`] flushes. They are adjacent, so that only a small key range has to be compacted.
+fn stripes_written_with(stripe: usize, count: usize) -> Range<usize> {
     let together = count.div_ceil(STRIPE_AGE_FLUSHES_MAX);
     let first = stripe / together * together;
     first..(first + together).min(count)
 }
 
-fn of_stripe(stripe: usize, count: usize, per_stripe: usize) -> Range<usize> {
+fn slots_of_stripe(stripe: usize, count: usize, per_stripe: usize) -> Range<usize> {
     stripe * per_stripe..((stripe + 1) * per_stripe).min(count)
 }
 
-/// The pages of consecutive accounts, each with its number; `first` begins a page.
+/// Encodes consecutive accounts as numbered pages. `first` is the first account's slot, at a page boundary.
 pub fn pages(first: usize, accounts: &[AccountRecord]) -> impl Iterator<Item = (u32, Vec<u8>)> {
     assert_eq!(first % ACCOUNTS_PER_PAGE, 0, "what is written begins with a page");
     accounts.chunks(ACCOUNTS_PER_PAGE).zip(first / ACCOUNTS_PER_PAGE..).map(|(accounts, number)| {
@@ -89,7 +95,8 @@ pub fn pages(first: usize, accounts: &[AccountRecord]) -> impl Iterator<Item = (
     })
 }
 
-/// Visits the records of a range of slots in order, a page at a time, as they are on disk. The range begins with a page.
+/// Visits the records of a range of slots in order, a page at a time, as they are on disk. The range begins with a
+/// page.
 pub fn read(
     engine: &dyn Engine,
     header: &StateHeader,
@@ -98,8 +105,9 @@ pub fn read(
 ) -> Result<(), StoreError> {
     assert_eq!(slots.start % ACCOUNTS_PER_PAGE, 0, "what is read begins with a page");
     let end = slots.end.min(header.accounts_count as usize);
-    let (from, to) = (slots.start / ACCOUNTS_PER_PAGE, end.div_ceil(ACCOUNTS_PER_PAGE));
-    let (from, to) = (schema::accounts_page(from as u32), schema::accounts_page(to as u32));
+    let from = schema::accounts_page((slots.start / ACCOUNTS_PER_PAGE) as u32);
+    let to = schema::accounts_page(end.div_ceil(ACCOUNTS_PER_PAGE) as u32);
+
     let mut seen = slots.start;
     engine.scan(Family::Accounts, &from, &to, &mut |key, value| {
         let payload = codec::unseal(Family::Accounts, key, value)?;
@@ -156,7 +164,7 @@ mod tests {
                 assert!(plan.ranges.iter().any(|range| range.contains(&slot)), "slot {slot} is new in flush {flush}");
             }
             for (stripe, at) in plan.stripes.iter().enumerate().filter(|(_, at)| **at == EventNumber(flush * 10)) {
-                for slot in of_stripe(stripe, count, 64) {
+                for slot in slots_of_stripe(stripe, count, 64) {
                     assert!(plan.ranges.iter().any(|range| range.contains(&slot)), "stripe {stripe} says {at:?}");
                 }
             }

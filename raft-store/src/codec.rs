@@ -1,11 +1,12 @@
-//! Encodes values of the state with a version and a checksum over themselves and their key ("sealed"), and numbers in few bytes.
+//! Encodes values of the state with a version and a checksum over themselves and their key ("sealed"), and numbers in
+//! few bytes.
 //!
 //! ```text
 //! payload … | version u8 | xxh3-64 u64 (of the payload and the version, seeded by the hash of family and key)
 //! ```
 //!
-//! The checksum covers the key, so that a value under the wrong key is noticed as well as a flipped bit. It is at the end, so that a page is
-//! built and sealed in one buffer.
+//! The checksum covers the key, so that a value under the wrong key is noticed as well as a flipped bit. It is at the
+//! end, so that a page is built and sealed in one buffer.
 //!
 //! Not here: the log's records and the snapshot's manifest, which have checksums of their own (`raft-log`).
 
@@ -28,21 +29,21 @@ pub fn seal(family: Family, key: &[u8], mut payload: Vec<u8>) -> Vec<u8> {
 
 /// Verifies a sealed value and returns its payload.
 pub fn unseal<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
-    let Some(border) = value.len().checked_sub(SEAL_BYTES) else {
+    let Some(payload_bytes) = value.len().checked_sub(SEAL_BYTES) else {
         return Err(corrupt(family, key, "is too short to be sealed"));
     };
-    let (covered, checksum) = value.split_at(border + 1);
+    let (covered, checksum) = value.split_at(payload_bytes + 1);
     if xxh3_64_with_seed(covered, seed(family, key)).to_le_bytes() != checksum {
         return Err(corrupt(family, key, "doesn't match its checksum"));
     }
-    if covered[border] != FORMAT {
+    if covered[payload_bytes] != FORMAT {
         return Err(corrupt(
             family,
             key,
-            &format!("has the unknown format {}; this binary supports {FORMAT}", covered[border]),
+            &format!("has the unknown format {}; this binary supports {FORMAT}", covered[payload_bytes]),
         ));
     }
-    Ok(&covered[..border])
+    Ok(&covered[..payload_bytes])
 }
 
 /// The error for a damaged value.
@@ -62,7 +63,7 @@ pub trait Put {
     fn put_u32(&mut self, value: u32);
     fn put_u64(&mut self, value: u64);
     fn put_u128(&mut self, value: u128);
-    /// Seven bits to a byte, low ones first: small numbers in few bytes.
+    /// Appends a varint (LEB128): seven bits per byte, lowest first. A byte's high bit says that more bytes follow.
     fn put_varint(&mut self, value: u128);
 }
 
@@ -90,10 +91,10 @@ impl Put for Vec<u8> {
         if value >> WORD_VARINT_BITS == 0 {
             let value = value as u64;
             let bytes = (64 - value.leading_zeros()).div_ceil(7);
-            let more = 0x8080_8080_8080_8080 & ((1 << (8 * (bytes - 1))) - 1);
+            let continuation_bits = 0x8080_8080_8080_8080 & ((1 << (8 * (bytes - 1))) - 1);
             let end = self.len() + bytes as usize;
-            // A whole word is cheaper to copy than as many bytes as it has.
-            self.extend_from_slice(&(spread(value) | more).to_le_bytes());
+            // Copying a whole word and truncating is faster than a copy of variable length.
+            self.extend_from_slice(&(spread(value) | continuation_bits).to_le_bytes());
             self.truncate(end);
             return;
         }
@@ -106,25 +107,26 @@ impl Put for Vec<u8> {
     }
 }
 
-/// Nearly all numbers have fewer bits than this and take at most eight bytes: they are written and read as one word, without a loop.
+/// Nearly all numbers have fewer bits than this and take at most eight bytes: they are written and read as one word,
+/// without a loop.
 const WORD_VARINT_BITS: u32 = 56;
 
-/// Eight groups of seven bits, each into a byte of its own.
+/// Splits the low 56 bits into eight groups of seven, and puts each group into a byte of its own.
 fn spread(value: u64) -> u64 {
     let halves = (value & 0x0000_0000_0fff_ffff) | ((value & 0x00ff_ffff_f000_0000) << 4);
     let quarters = (halves & 0x0000_3fff_0000_3fff) | ((halves & 0x0fff_c000_0fff_c000) << 2);
     (quarters & 0x007f_007f_007f_007f) | ((quarters & 0x3f80_3f80_3f80_3f80) << 1)
 }
 
-/// The low seven bits of each byte, side by side.
+/// Concatenates the low seven bits of each byte. This is the inverse of [`spread`].
 fn gather(bytes: u64) -> u64 {
     let pairs = (bytes & 0x007f_007f_007f_007f) | ((bytes & 0x7f00_7f00_7f00_7f00) >> 1);
     let quarters = (pairs & 0x0000_3fff_0000_3fff) | ((pairs & 0x3fff_0000_3fff_0000) >> 2);
     (quarters & 0x0000_0000_0fff_ffff) | ((quarters & 0x0fff_ffff_0000_0000) >> 4)
 }
 
-/// Reads numbers from a payload. Every method returns `None` past the end: that never happens with a valid checksum, so callers make one
-/// error of it for the whole value.
+/// Reads numbers from a payload. Every method returns `None` past the end: that never happens with a valid checksum, so
+/// callers make one error of it for the whole value.
 pub struct Take<'a> {
     rest: &'a [u8],
 }
@@ -182,6 +184,7 @@ impl<'a> Take<'a> {
         }
     }
 
+    /// Reads a varint of any length, byte by byte. Returns `None` if it is cut off, or exceeds 128 bits.
     #[inline]
     fn varint_by_bytes(&mut self) -> Option<u128> {
         let mut value = 0;
@@ -200,7 +203,8 @@ impl<'a> Take<'a> {
         }
     }
 
-    /// One that ends within eight bytes, unless the payload does before.
+    /// Reads a varint as one word. Consumes nothing, and returns `None`, if the varint is longer than eight bytes or
+    /// fewer than eight bytes are left.
     #[inline(always)]
     fn word_varint(&mut self) -> Option<u64> {
         let word = u64::from_le_bytes(*self.rest.first_chunk()?);
@@ -208,7 +212,7 @@ impl<'a> Take<'a> {
         if last == 0 {
             return None;
         }
-        // From the lowest bit to the first byte's that has no more behind it.
+        // The mask covers all bytes up to and including the first byte without a continuation bit.
         let covered = last ^ (last - 1);
         self.rest = &self.rest[last.trailing_zeros() as usize / 8 + 1..];
         Some(gather(word & covered))

@@ -1,13 +1,15 @@
 //! The key-value engine beneath the state: an interface with two implementations, RocksDB and memory.
 //!
-//! The keys lie in five families. RocksDB ([`rocks`]) is used in production; memory ([`memory`]) in simulations, where a crash must be able
-//! to lose what was not flushed. One test suite runs on both (`tests/state/engine_contract.rs`).
+//! The keys lie in five families. RocksDB ([`rocks`]) is used in production; memory ([`memory`]) in simulations, where
+//! a crash must be able to lose what was not flushed. One test suite runs on both (`tests/state/engine_contract.rs`).
 //!
 //! Invariants
-//! * A batch is written whole or not at all, and becomes durable whole or not at all: a crash leaves the state after a prefix of the batches.
+//! * A batch is written whole or not at all, and becomes durable whole or not at all: a crash leaves the state after a
+//!   prefix of the batches.
 //! * What was written before a successful [`Engine::flush`] is durable. Nothing else is promised to be.
-//! * Rows can also be staged ([`Engine::stage`]) and appear together, durable at once, independently of the batches ([`Engine::ingest`]).
-//!   Nothing durable may refer to them before, so a crash leaves at most rows without a reference.
+//! * Rows can also be staged ([`Engine::stage`]) and appear together, durable at once, independently of the batches
+//!   ([`Engine::ingest`]). Nothing durable may refer to them before, so a crash leaves at most rows without a
+//!   reference.
 //! * One thread writes at a time (the Flush lane). Any number read.
 //!
 //! Not here: what keys and values mean (`schema.rs`), checksums (`codec.rs`), and when to flush (`flush.rs`).
@@ -28,7 +30,7 @@ use crate::schema::Family;
 /// A key and its value.
 pub type Row = (Vec<u8>, Bytes);
 
-/// The same, borrowed.
+/// A borrowed key and its value.
 pub type RowRef<'a> = (&'a [u8], &'a [u8]);
 
 /// The read-ahead of a scan: fewer and larger reads.
@@ -39,7 +41,12 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Visits the rows of these keys, in their order, without those that don't exist. Cheaper than a `get` for each.
     fn get_many(&self, family: Family, keys: &[&[u8]], visit: &mut Visit<'_>) -> Result<(), StoreError> {
-        keys.iter().try_for_each(|key| self.get(family, key)?.map_or(Ok(()), |value| visit(key, &value)))
+        for key in keys {
+            if let Some(value) = self.get(family, key)? {
+                visit(key, &value)?;
+            }
+        }
+        Ok(())
     }
 
     /// The row with the greatest key that is not after `key`.
@@ -48,8 +55,8 @@ pub trait Engine: Send + Sync + 'static {
     /// The row with the smallest key that is not before `key`.
     fn at_or_after(&self, family: Family, key: &[u8]) -> Result<Option<Row>, StoreError>;
 
-    /// Iterates over the rows from `from` up to, not including, `to`, ascending. Concurrent writes may be included or not. For data that is
-    /// read once: it isn't cached. `ahead_bytes` are read ahead; 0: the engine's own choice.
+    /// Iterates over the rows in `from..to`, ascending, without caching them. Concurrent writes may or may not be
+    /// included. The engine reads `ahead_bytes` ahead, or chooses the read-ahead itself if that is 0.
     fn rows<'e>(&'e self, family: Family, from: &[u8], to: &[u8], ahead_bytes: usize) -> Box<dyn Rows + 'e>;
 
     /// Visits the rows from `from` up to, not including, `to`, ascending. An error of the visitor ends the scan.
@@ -66,15 +73,16 @@ pub trait Engine: Send + Sync + 'static {
     /// Makes everything written durable. Blocks on the disk.
     fn flush(&self) -> Result<(), StoreError>;
 
-    /// Writes rows without making them visible: the puts of a batch, all of one family, in ascending order. A crash loses them.
+    /// Writes rows without making them visible: the puts of a batch, all of one family, in ascending order. A crash
+    /// loses them.
     fn stage(&self, batch: WriteBatch) -> Result<Staged, StoreError>;
 
-    /// Makes staged rows visible and durable, in one step. No row of their family may lie between the first and the last of one part. Unlike
-    /// written rows, ingested ones are never rewritten by compaction.
+    /// Makes staged rows visible and durable, in one step. No row of their family may lie between the first and the
+    /// last of one part. Unlike written rows, ingested ones are never rewritten by compaction.
     fn ingest(&self, family: Family, parts: Vec<Staged>) -> Result<(), StoreError>;
 
-    /// Deletes rows from `from` to `to`, inclusive, to which nothing durable refers. A row may remain as long as it shares a file with one
-    /// outside; repeating the call is cheap.
+    /// Deletes rows from `from` to `to`, inclusive, to which nothing durable refers. A row may remain as long as it
+    /// shares a file with one outside; repeating the call is cheap.
     fn delete_unreferenced(&self, family: Family, from: &[u8], to: &[u8]) -> Result<(), StoreError>;
 
     /// Creates a consistent, synced copy in the new directory `dir`. Cheap: files that never change are linked.
@@ -83,13 +91,13 @@ pub trait Engine: Send + Sync + 'static {
     /// Reads every table and verifies the engine's own checksums.
     fn scrub(&self) -> Result<(), StoreError>;
 
-    /// Bytes of memory and disk in use, for the metrics.
+    /// Returns the bytes of memory and disk in use, for the metrics.
     fn usage(&self) -> Usage;
 }
 
 /// An iterator over rows.
 pub trait Rows {
-    /// The next row; `None` at the end. Reads the disk.
+    /// Returns the next row, or `None` at the end. Reads the disk.
     fn next(&mut self) -> Result<Option<RowRef<'_>>, StoreError>;
 }
 
@@ -167,7 +175,7 @@ impl WriteBatch {
         self.changes.push(Change::DeleteRange { family, from: from.into(), to: to.into() });
     }
 
-    /// The size of all values in it.
+    /// Returns the size of all values in the batch.
     pub fn value_bytes(&self) -> usize {
         self.value_bytes
     }
@@ -182,7 +190,7 @@ pub fn get_sealed(engine: &dyn Engine, family: Family, key: &[u8]) -> Result<Opt
     Ok(Some(value.slice(..length)))
 }
 
-/// Sorts after every key.
+/// A key that sorts after every stored key.
 const AFTER_ALL_KEYS: &[u8] = &[0xff; 40];
 
 /// What was read and verified.

@@ -5,7 +5,7 @@
 //! * Memory holds one piece at a time, however large the state.
 //! * A reader of everything can recompute the digest.
 //!
-//! Not here: the format that it is written in (`ops/cli/src/export`).
+//! Not here: the format that it is written in (`ops/cli/src/ledger/export`).
 
 use std::sync::Arc;
 
@@ -14,13 +14,14 @@ use jangbu_raft_log::error::StoreError;
 
 use crate::{accounts, flushed_state::FlushedState, journal, schema::ACCOUNTS_PER_PAGE};
 
-/// Accounts in one piece: 160 MiB, and their text. Each costs a scan of the events since the oldest stripe was written.
+/// The number of accounts in one piece: 160 MiB, and their text. Each piece costs a scan of the events since the oldest
+/// stripe was written.
 const ACCOUNTS_AT_ONCE: usize = (1 << 20) / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
 
-/// Events in one piece: 3 MiB.
+/// The number of events in one piece: 3 MiB.
 const EVENTS_AT_ONCE: usize = 8_192;
 
-/// Every method blocks on the disk.
+/// A reader of one flushed state. Its methods block on the disk.
 #[derive(Clone)]
 pub struct ExportReader {
     flushed: Arc<FlushedState>,
@@ -31,12 +32,12 @@ impl ExportReader {
         ExportReader { flushed }
     }
 
-    /// The index of the last entry that was applied to it.
+    /// Returns the index of the last entry that was applied to the state.
     pub fn log_index(&self) -> u64 {
         self.flushed.header.applied_index()
     }
 
-    /// Log time.
+    /// Returns the log time of the state.
     pub fn timestamp(&self) -> u64 {
         self.flushed.header.head.last_timestamp
     }
@@ -54,19 +55,20 @@ impl ExportReader {
         self.flushed.header.head.next_event.0
     }
 
-    /// Pending transfers that are neither posted, voided nor expired.
+    /// Returns the number of pending transfers that are neither posted, voided nor expired.
     pub fn pendings_open(&self) -> u64 {
         self.flushed.header.head.pendings_open
     }
 
-    /// Those of them that would expire.
+    /// Returns the number of open pending transfers that have a timeout.
     pub fn pendings_expiring(&self) -> Result<u64, StoreError> {
         let mut count = 0;
         self.flushed.expiries(&mut |_, _, _| count += 1)?;
         Ok(count)
     }
 
-    /// The next accounts in the order of creation, with their balances, limits and text; none at the end. `first`: how many were returned before.
+    /// Returns the next piece of accounts in the order of creation, with their balances, limits and text. `first` is
+    /// the number of accounts that earlier calls returned. The result is empty at the end.
     pub fn accounts(&self, first: u64) -> Result<Vec<Account>, StoreError> {
         let header = &self.flushed.header;
         if first >= self.accounts_count() {
@@ -75,18 +77,20 @@ impl ExportReader {
         let first = first as usize;
         let range = first..(first + ACCOUNTS_AT_ONCE).min(header.accounts_count as usize);
         let slots = range.start as u32..range.end as u32;
+
         let mut found = Vec::with_capacity(range.len());
         accounts::read(self.flushed.engine.as_ref(), header, range, &mut |records| {
             found.extend(records.iter().map(AccountRecord::decode))
         })?;
         self.flushed.roll_forward(first, &mut found)?;
+
         let mut found: Vec<Account> = found.iter().map(|record| record.with(Amount::ZERO, Text::NONE)).collect();
         self.flushed.limits(slots.clone(), &mut |slot, limit| found[slot.0 as usize - first].limit = limit)?;
         self.flushed.account_texts(slots, &mut |slot, text| found[slot.0 as usize - first].text = text)?;
         Ok(found)
     }
 
-    /// The events from a number on; none at the end.
+    /// Returns the next piece of events, beginning with `first`. The result is empty at the end.
     pub fn events(&self, first: EventNumber) -> Result<Vec<JournalEvent>, StoreError> {
         let end = journal::first_of_page(journal::place(EventNumber(first.0 + EVENTS_AT_ONCE as u64)).0);
         let end = end.min(self.flushed.header.head.next_event);

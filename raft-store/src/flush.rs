@@ -1,16 +1,18 @@
-//! Schedules flushes: what was applied in memory becomes durable in one atomic batch, while further entries are applied.
+//! Schedules flushes: what was applied in memory becomes durable in one atomic batch, while further entries are
+//! applied.
 //!
 //! ```text
-//! apply:       … freeze ─┬─ continues; lookups still see what is frozen … ── adopts the new FlushedState, drops the frozen part
-//! Flush lane:            └─ pages, index runs, rows, header -> write -> flush -> a step of each merge ┘
+//! apply:  … seal ─┬─ continues; lookups still see the sealed buffers ── adopts the new FlushedState, drops them
+//! Flush lane:     └─ pages, index runs, rows, header -> write -> flush -> a step of each merge ┘
 //! ```
 //!
 //! Invariants
-//! * The batch holds everything of the frozen interval and the header that says so: a crash leaves the state of this flush, or of the one before.
+//! * The batch holds all of the sealed write buffers, and the header that says so: a crash leaves the state of this
+//!   flush, or of the flush before.
 //! * Nothing is flushed before the log has it durably.
-//! * When to freeze, and what is written, follow from the entries alone (and from restarts and snapshots), never from a clock or from timing: a
-//!   late flush delays the next entry, not the next freeze.
-//! * Memory is bounded: two intervals of events (one frozen, one gathering), and one batch.
+//! * When the buffers are sealed, and what is written, follow from the entries alone (and from restarts and snapshots),
+//!   never from timing. A slow flush delays the next entry, but doesn't move the point at which the next flush begins.
+//! * Memory is bounded: two intervals of events (one sealed, one growing), and one batch.
 //!
 //! Not here: how the batch is made (`flush/flusher.rs`).
 
@@ -49,10 +51,10 @@ pub(crate) struct Flushes {
     fatal: Fatal,
     flusher: Arc<Mutex<Flusher>>,
     in_progress: Option<Flushing>,
-    /// Of the entries applied since the last freeze.
+    /// The size of the entries that were applied since the last flush began.
     log_bytes: u64,
-    /// As of the last freeze.
-    accounts_frozen: usize,
+    /// The number of accounts when the last flush began.
+    accounts_sealed: usize,
 }
 
 impl Flushes {
@@ -63,21 +65,21 @@ impl Flushes {
         blocking: Arc<dyn Blocking>,
         fatal: Fatal,
     ) -> Flushes {
-        let accounts_frozen = shared.read().books.accounts_count();
+        let accounts_sealed = shared.read().books.accounts_count();
         let flusher = Arc::new(Mutex::new(flusher));
-        Flushes { shared, log, blocking, fatal, flusher, in_progress: None, log_bytes: 0, accounts_frozen }
+        Flushes { shared, log, blocking, fatal, flusher, in_progress: None, log_bytes: 0, accounts_sealed }
     }
 
-    /// An entry's body was applied.
+    /// Counts the body of an applied entry towards the next flush.
     pub(crate) fn count(&mut self, body_bytes: usize) {
         self.log_bytes += body_bytes as u64;
     }
 
-    /// Freezes if enough has gathered. Waits for the flush before, if that is still in progress.
+    /// Starts a flush if enough has gathered. Waits for the previous flush, if that is still in progress.
     pub(crate) async fn start_if_due(&mut self, config: &StateConfig) -> Result<(), StoreError> {
         let gathered = {
             let books = &self.shared.read().books;
-            books.recent_events_count() + books.recent_burnt_count() + books.accounts_count() - self.accounts_frozen
+            books.recent_events_count() + books.recent_burnt_count() + books.accounts_count() - self.accounts_sealed
         };
         if gathered >= config.flush_events || self.log_bytes >= config.flush_log_bytes {
             let _in_progress = self.start(config).await?;
@@ -85,18 +87,22 @@ impl Flushes {
         Ok(())
     }
 
-    /// Freezes, and queues the flush. Waits for the flush before, and for the log: an entry is applied once a quorum has it, though this disk
-    /// may not have it yet, and if a crash left the state ahead of its log, no log and no snapshot here would hold the entries between.
+    /// Seals the write buffers, and queues their flush. First waits for the previous flush, and for the log's sync.
+    ///
+    /// An entry is applied once a quorum has it, though this disk may not have it yet. If a crash left the state ahead
+    /// of its log, neither the log nor a snapshot of this node would hold the entries in between.
     pub(crate) async fn start(&mut self, config: &StateConfig) -> Result<Flushing, StoreError> {
         self.finish().await?;
         self.log.synced().await?;
         let input = {
             let mut state = self.shared.write();
-            self.accounts_frozen = state.books.accounts_count();
-            FlushInput::freeze(&mut state, config.accounts_per_stripe)
+            self.accounts_sealed = state.books.accounts_count();
+            FlushInput::seal(&mut state, config.accounts_per_stripe)
         };
         self.log_bytes = 0;
-        let (flusher, fatal) = (self.flusher.clone(), self.fatal.clone());
+
+        let flusher = self.flusher.clone();
+        let fatal = self.fatal.clone();
         let work = run_blocking(&*self.blocking, Lane::Flush, move || {
             let mut flusher = flusher.lock().expect("a panic in a lane ends the process");
             flusher.flush(input).map_err(|error| fatal.raise(error))
@@ -122,7 +128,7 @@ impl Flushes {
         }
     }
 
-    /// From now on lookups find what was frozen in the flushed state.
+    /// Switches lookups to the new flushed state, and drops the sealed write buffers that it now contains.
     fn adopt(&mut self, flushed: Result<Arc<FlushedState>, Arc<StoreError>>) -> Result<(), StoreError> {
         self.in_progress = None;
         let flushed = flushed.map_err(|cause| StoreError::Fenced(cause.to_string()))?;
@@ -136,7 +142,7 @@ impl Flushes {
     /// Replaces the state and its flusher by newly opened ones, and returns the old state. No flush is in progress.
     pub(crate) fn replace_state(&mut self, state: ReplicaState, flusher: Flusher) -> ReplicaState {
         assert!(self.in_progress.is_none(), "the old state has no flush in progress");
-        self.accounts_frozen = state.books.accounts_count();
+        self.accounts_sealed = state.books.accounts_count();
         self.log_bytes = 0;
         self.flusher = Arc::new(Mutex::new(flusher));
         std::mem::replace(&mut *self.shared.write(), state)
@@ -145,7 +151,7 @@ impl Flushes {
 
 /// What one flush writes, taken out of memory between two entries.
 pub struct FlushInput {
-    frozen: Arc<Frozen>,
+    sealed: Arc<Frozen>,
     /// Pages of accounts, with their numbers.
     accounts: Vec<(u32, Vec<u8>)>,
     /// The text of new accounts, by the first slot of each row.
@@ -157,18 +163,19 @@ pub struct FlushInput {
 }
 
 impl FlushInput {
-    /// Freezes the books. Short: it packs at most some stripes of accounts (16 MiB each) and moves the rest.
-    fn freeze(state: &mut ReplicaState, accounts_per_stripe: usize) -> FlushInput {
-        let frozen = state.books.freeze();
+    /// Seals the write buffers, and collects what their flush writes. This is quick enough for the write lock: it
+    /// encodes at most some stripes of accounts (16 MiB each), and moves the rest.
+    fn seal(state: &mut ReplicaState, accounts_per_stripe: usize) -> FlushInput {
+        let sealed = state.books.freeze();
         let accounts_count = state.books.accounts_count();
-        let plan = accounts::plan(&state.flushed.header, accounts_count, frozen.head.next_event, accounts_per_stripe);
+        let plan = accounts::plan(&state.flushed.header, accounts_count, sealed.head.next_event, accounts_per_stripe);
         let pages = |range: Range<usize>| accounts::pages(range.start, &state.books.records()[range]);
         let accounts = plan.ranges.into_iter().flat_map(pages).collect();
         let header = StateHeader {
             applied: state.applied,
             membership: state.membership.clone(),
             highest_node_id: state.highest_node_id,
-            head: frozen.head.clone(),
+            head: sealed.head.clone(),
             accounts_count: accounts_count as u32,
             stripes: plan.stripes,
             version: state.control.version(),
@@ -176,8 +183,8 @@ impl FlushInput {
         let new_slots = state.flushed.header.accounts_count..header.accounts_count;
         let account_texts = rows::account_text_rows(&state.books, new_slots);
         let audit = state.control.freeze();
-        // Not before there is something in it: binaries of version 1 know nothing of it.
-        let control = (state.control.records_count() > 0).then(|| state.control.encode());
-        FlushInput { frozen, accounts, account_texts, header, control, audit }
+        // An empty control state isn't written, because binaries of version 1 don't know its row.
+        let control = if state.control.records_count() > 0 { Some(state.control.encode()) } else { None };
+        FlushInput { sealed, accounts, account_texts, header, control, audit }
     }
 }

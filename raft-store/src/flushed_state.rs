@@ -1,9 +1,11 @@
 //! The state as of the last flush, for lookups that memory can't answer.
 //!
-//! A `FlushedState` never changes; the next flush makes a new one. A reader that holds one sees the same state until it drops it.
+//! A `FlushedState` never changes; the next flush makes a new one. A reader that holds one sees the same state until it
+//! drops it.
 //!
 //! Invariants
-//! * A read costs a number of pages that depends on its result and, logarithmically, on history; nothing is scanned that isn't returned.
+//! * A read costs a number of pages that depends on its result and, logarithmically, on history; nothing is scanned
+//!   that isn't returned.
 //! * What an index run leads to is compared in full (id, timestamp) before it is used.
 //!
 //! Not here: what happened since (`ledger`'s Books), and which of the two to use (`state_machine.rs`, `reader.rs`).
@@ -39,23 +41,24 @@ pub struct FlushedState {
     pub engine: Arc<dyn Engine>,
     pub header: StateHeader,
     pub catalogue: Catalogue,
-    /// Of the runs of ids, and of the books above this state.
+    /// The key with which the runs of ids, and the books in memory, hash ids.
     pub hash_key: HashKey,
     /// The last events, fewer than a page.
     pub tail: Vec<JournalEvent>,
     /// The highest timestamp of a transfer before the tail.
     pub tail_floor: u64,
     pub open_pendings: OpenPendings,
-    /// Since the state was opened.
+    /// The number of filter pages that were read since the state was opened.
     pub filter_page_reads: Arc<AtomicU64>,
 }
 
 impl FlushedState {
-    /// Opens what the last flush wrote; its filters have no memory yet. `new_key` is used if nothing was flushed yet; `None` for a snapshot,
-    /// which always was.
+    /// Opens what the last flush wrote, without a memory budget for filters yet. `new_key` becomes the hash key if
+    /// nothing was flushed yet. Pass `None` for a snapshot, which must have a key already.
     pub fn open(engine: Arc<dyn Engine>, new_key: Option<HashKey>) -> Result<FlushedState, StoreError> {
         let header = StateHeader::read(engine.as_ref())?;
-        let hash_key = read_hash_key(engine.as_ref(), new_key.filter(|_| header.applied.is_none()))?;
+        let new_key = if header.applied.is_none() { new_key } else { None };
+        let hash_key = read_hash_key(engine.as_ref(), new_key)?;
         let catalogue = match get_sealed(engine.as_ref(), Family::Meta, CATALOGUE)? {
             None => Catalogue::default(),
             Some(payload) => Catalogue::decode(&payload)
@@ -88,7 +91,8 @@ impl FlushedState {
         self.page(page)?.event(index).ok_or_else(|| not_a_page(page))
     }
 
-    /// These events, in the same order. Reads their pages together, once for neighbours in the list, and decodes no other event.
+    /// Returns the events with these numbers, in the same order. Reads their pages in one batch, and decodes no other
+    /// event. Adjacent numbers of the same page share a read.
     pub fn events(&self, numbers: &[EventNumber]) -> Result<Vec<JournalEvent>, StoreError> {
         let key_of = |number: &EventNumber| schema::journal_page(journal::place(*number).0);
         let tail_first = self.tail_first();
@@ -96,7 +100,9 @@ impl FlushedState {
         let mut keys: Vec<_> = in_pages.clone().map(key_of).collect();
         keys.dedup();
         let keys: Vec<&[u8]> = keys.iter().map(|key| key.as_slice()).collect();
-        let (mut wanted, mut events) = (in_pages.peekable(), Vec::with_capacity(numbers.len()));
+
+        let mut wanted = in_pages.peekable();
+        let mut events = Vec::with_capacity(numbers.len());
         self.engine.get_many(Family::Journal, &keys, &mut |key, value| {
             let found = JournalPage::decode(codec::unseal(Family::Journal, key, value)?, EVENTS_PER_PAGE);
             while let Some(number) = wanted.next_if(|number| key == key_of(number)) {
@@ -108,20 +114,22 @@ impl FlushedState {
         if let Some(number) = wanted.next() {
             return Err(missing_page(journal::place(*number).0));
         }
+
+        // The events of the tail are in memory, and are inserted at their places.
         for (place, number) in numbers.iter().enumerate().filter(|(_, number)| **number >= tail_first) {
             events.insert(place, self.event(*number)?);
         }
         Ok(events)
     }
 
-    /// A full page. Reads the disk.
+    /// Reads a full page of the journal from disk.
     pub fn page(&self, page: u64) -> Result<JournalPage, StoreError> {
         let key = schema::journal_page(page);
         let payload = get_sealed(self.engine.as_ref(), Family::Journal, &key)?.ok_or_else(|| missing_page(page))?;
         JournalPage::decode(payload, EVENTS_PER_PAGE).ok_or_else(|| not_a_page(page))
     }
 
-    /// The events of the page that holds `number`, from it on; at the end of the journal those of the tail.
+    /// Returns the events from `number` to the end of its page, or to the end of the tail.
     pub fn events_from(&self, number: EventNumber) -> Result<Vec<JournalEvent>, StoreError> {
         if number >= self.tail_first() {
             return Ok(self.tail[(number.0 - self.tail_first().0) as usize..].to_vec());
@@ -132,22 +140,28 @@ impl FlushedState {
         Ok(events)
     }
 
-    /// Visits the events from `first` up to `end`, oldest first, a page at a time; `end` begins a page, or is behind the last flushed event.
-    /// Reads ahead, and past the cache.
+    /// Visits a range of events, oldest first, a page at a time. The range must end at a page boundary, or with the
+    /// flushed events. Reads ahead, and bypasses the cache.
     pub(crate) fn each_page(
         &self,
         Range { start: first, end }: Range<EventNumber>,
         visit: &mut dyn FnMut(&[JournalEvent]),
     ) -> Result<(), StoreError> {
-        let ((mut page, mut skip), (end_page, in_tail)) = (journal::place(first), journal::place(end));
+        let (mut page, mut skip) = journal::place(first);
+        let (end_page, in_tail) = journal::place(end);
         assert!(in_tail == 0 || end == self.header.head.next_event, "only the tail is less than a page");
-        let (from, to) = (schema::journal_page(page), schema::journal_page(end_page));
+
+        let from = schema::journal_page(page);
+        let to = schema::journal_page(end_page);
         self.engine.scan(Family::Journal, &from, &to, &mut |key, value| {
             let payload = codec::unseal(Family::Journal, key, value)?;
-            let events = JournalPage::decode(payload, EVENTS_PER_PAGE);
-            let events = events.and_then(|page| page.events()).filter(|_| key == schema::journal_page(page));
+            if key != schema::journal_page(page) {
+                return Err(not_a_page(page));
+            }
+            let events = JournalPage::decode(payload, EVENTS_PER_PAGE).and_then(|page| page.events());
             visit(&events.ok_or_else(|| not_a_page(page))?[skip..]);
-            (page, skip) = (page + 1, 0);
+            page += 1;
+            skip = 0;
             Ok(())
         })?;
         if page < end_page {
@@ -157,19 +171,19 @@ impl FlushedState {
         Ok(())
     }
 
-    /// The first event whose log time is not before `timestamp`; the number behind the last one if there is none.
+    /// Returns the first event whose log time is at least `timestamp`, or the end of the journal if there is none.
     pub fn first_event_at(&self, timestamp: u64) -> Result<EventNumber, StoreError> {
         let page = self.last_page_where(|page| page.first_timestamp < timestamp)?;
         self.first_from(page, |event| event.timestamp >= timestamp)
     }
 
-    /// The first transfer whose own timestamp is not before `timestamp`; the number behind the last event if there is none.
+    /// Returns the first transfer whose own timestamp is at least `timestamp`, or else the end of the journal.
     pub fn first_transfer_at(&self, timestamp: u64) -> Result<EventNumber, StoreError> {
         let page = self.last_page_where(|page| page.transfer_floor < timestamp)?;
         self.first_from(page, |event| event.kind.records_transfer() && event.transfer.timestamp >= timestamp)
     }
 
-    /// The number behind the last transfer below `end`; 0 if there is none.
+    /// Returns the number that follows the last transfer below `end`, skipping expiries. Returns 0 if there is none.
     pub fn end_of_transfers(&self, mut end: EventNumber) -> Result<EventNumber, StoreError> {
         while let Some(last) = end.0.checked_sub(1) {
             let (page, index) = journal::place(EventNumber(last));
@@ -179,18 +193,22 @@ impl FlushedState {
                 return Ok(EventNumber(first.0 + index as u64 + 1));
             }
             if first < self.tail_first() {
-                return Ok(EventNumber(self.first_transfer_at(self.page(page)?.transfer_floor)?.0 + 1));
+                // The page holds only expiries up to `end`. Its floor is the timestamp of the last transfer before it.
+                let last_transfer = self.first_transfer_at(self.page(page)?.transfer_floor)?;
+                return Ok(EventNumber(last_transfer.0 + 1));
             }
             end = first;
         }
         Ok(end)
     }
 
-    /// Returns those of the timestamps, which ascend, that a transfer has. One binary search serves them all, so the pages on its
-    /// way are read once, not once for each.
+    /// Returns the timestamps, out of an ascending list, that belong to a transfer. One binary search serves the whole
+    /// list, so that the timestamps share the reads of pages.
     pub fn transfer_timestamps(&self, timestamps: &[u64]) -> Result<Vec<u64>, StoreError> {
         let tail_page = journal::place(self.tail_first()).0;
-        let (mut searches, mut found) = (vec![(0..tail_page + 1, timestamps)], Vec::new());
+        // Each search is a range of pages, with the timestamps that can only be in that range.
+        let mut searches = vec![(0..tail_page + 1, timestamps)];
+        let mut found = Vec::new();
         while let Some((pages, wanted)) = searches.pop() {
             if wanted.is_empty() {
                 continue;
@@ -211,9 +229,11 @@ impl FlushedState {
         Ok(found)
     }
 
-    /// Binary search: `holds` is true for the first pages and false for the others. Page 0 if it holds for none.
+    /// Returns the last page for which `holds` is true, or else page 0. This is a binary search: `holds` must be true
+    /// for a prefix of the pages.
     fn last_page_where(&self, holds: impl Fn(&JournalPage) -> bool) -> Result<u64, StoreError> {
-        let (mut low, mut high) = (0, journal::place(self.tail_first()).0);
+        let mut low = 0;
+        let mut high = journal::place(self.tail_first()).0;
         while low < high {
             let middle = low + (high - low) / 2;
             if holds(&self.page(middle)?) {
@@ -225,11 +245,12 @@ impl FlushedState {
         Ok(low.saturating_sub(1))
     }
 
-    fn first_from(&self, page: u64, is_it: impl Fn(&JournalEvent) -> bool) -> Result<EventNumber, StoreError> {
+    /// Returns the first matching event from the start of `page` on, or else the end of the journal.
+    fn first_from(&self, page: u64, matches: impl Fn(&JournalEvent) -> bool) -> Result<EventNumber, StoreError> {
         let mut number = journal::first_of_page(page);
         while number < self.header.head.next_event {
             for event in self.events_from(number)? {
-                if is_it(&event) {
+                if matches(&event) {
                     return Ok(number);
                 }
                 number.0 += 1;
@@ -238,7 +259,7 @@ impl FlushedState {
         Ok(number)
     }
 
-    /// As of the flush.
+    /// Reads the control state that was last flushed.
     pub fn control(&self) -> Result<ControlState, StoreError> {
         match get_sealed(self.engine.as_ref(), Family::Meta, ADMIN)? {
             None => Ok(ControlState::default()),
@@ -247,26 +268,29 @@ impl FlushedState {
         }
     }
 
-    /// Records of the audit trail from `number` on, at most `limit`. Reads the disk.
+    /// Reads at most `limit` records of the audit trail from disk, beginning with `number`.
     pub fn audit(&self, number: u64, limit: usize) -> Result<Vec<AuditRecord>, StoreError> {
         let mut records = Vec::new();
         for number in number..=u64::MAX {
+            if records.len() >= limit {
+                break;
+            }
             let key = schema::audit_row(number);
-            let found =
-                if records.len() < limit { get_sealed(self.engine.as_ref(), Family::Rows, &key)? } else { None };
-            let Some(payload) = found else { break };
+            let Some(payload) = get_sealed(self.engine.as_ref(), Family::Rows, &key)? else { break };
             let record = AuditRecord::decode(&payload[..]);
             records.push(record.map_err(|_| codec::corrupt(Family::Rows, &key, "is not a record of the audit trail"))?);
         }
         Ok(records)
     }
 
-    /// The states of pending transfers, whose numbers ascend, as of the last flush. Reads the disk, in one pass over each run.
+    /// Returns the flushed states of pending transfers, whose numbers must ascend. A transfer is open unless a run of
+    /// resolutions lists it. Reads the disk, in one pass over each run.
     pub fn pending_states(&self, pendings: &[EventNumber]) -> Result<Vec<PendingState>, StoreError> {
         let mut states = vec![PendingState::Open; pendings.len()];
         for run in self.catalogue.of(RunKind::Resolutions) {
-            let (first, last) = (run.info.first, run.info.last);
-            let (mut cursor, mut next) = (Cursor::new(run.info.clone(), first, last), first);
+            let last = run.info.last;
+            let mut next = run.info.first;
+            let mut cursor = Cursor::new(run.info.clone(), next, last);
             for (EventNumber(pending), state) in pendings.iter().zip(&mut states) {
                 if *state != PendingState::Open || *pending > last.key {
                     continue;
@@ -286,7 +310,8 @@ impl FlushedState {
         Ok(states)
     }
 
-    /// The first or, reversed, the last `count` values within a range under a key of the index of references. Reads a page or two of each run.
+    /// Returns up to `count` event numbers or slots that the index of references has under `key`, within a range. They
+    /// ascend, or descend if `is_reversed`. Reads a page or two of each run.
     pub fn references(
         &self,
         key: u64,
@@ -325,7 +350,8 @@ impl FlushedState {
         })
     }
 
-    /// Visits the ids that were burnt as of this flush. Later flushes add rows to the same engine, so each row has the log index of its flush.
+    /// Visits the ids that were burnt as of this flush. Later flushes add rows to the same engine, so each row has the
+    /// log index of its flush.
     pub fn burnt_ids(&self, visit: &mut dyn FnMut(TransferId)) -> Result<(), StoreError> {
         let (from, to) = schema::burnt_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
@@ -341,7 +367,7 @@ impl FlushedState {
     }
 }
 
-/// The stored key; `new_key` if there is none. Under any other key the runs would miss ids that exist.
+/// Returns the stored hash key, or `new_key` if there is none. With any other key, lookups would miss stored ids.
 fn read_hash_key(engine: &dyn Engine, new_key: Option<HashKey>) -> Result<HashKey, StoreError> {
     let key = match get_sealed(engine, Family::Meta, HASH_KEY)? {
         Some(payload) => payload[..].try_into().ok().map(HashKey::new),

@@ -1,4 +1,5 @@
-//! The directory of a Raft group: its paths, the pointer to the state in use, and the file that bars a damaged state (fence).
+//! The directory of a Raft group: its paths, the pointer to the state in use, and the file that bars a damaged state
+//! (fence).
 //!
 //! ```text
 //! group-0/CURRENT          names the state in use, with a checksum: "state-3 8bca2f31"
@@ -9,10 +10,13 @@
 //! ```
 //!
 //! Invariants
-//! * A directory becomes the state by one rename of `CURRENT`, after everything in it is durable: a crash leaves the old state or the new one.
-//! * What `CURRENT` doesn't name, and what isn't complete, is removed at the next start; only `incoming` is kept, to be resumed.
+//! * A directory becomes the state by one rename of `CURRENT`, after everything in it is durable: a crash leaves the
+//!   old state or the new one.
+//! * What `CURRENT` doesn't name, and what isn't complete, is removed at the next start; only `incoming` is kept, to be
+//!   resumed.
 //!
-//! Not here: the log (`raft-store/log/src/log`), and which node the data directory belongs to (`raft-store/log/src/identity.rs`).
+//! Not here: the log (`raft-store/log/src/log`), and which node the data directory belongs to
+//! (`raft-store/log/src/identity.rs`).
 
 use std::{
     path::{Path, PathBuf},
@@ -54,7 +58,8 @@ impl GroupDirectory {
         self.dir.join(format!("state-{number}"))
     }
 
-    /// Returns the number of the state in use, and removes others; creates the first state unless one `must_exist`. Blocks on a disk.
+    /// Returns the number of the state in use, and removes others; creates the first state unless one `must_exist`.
+    /// Blocks on a disk.
     pub fn prepare(&self, must_exist: bool) -> Result<u64, StoreError> {
         self.refuse_if_fenced()?;
         for dir in [self.dir.clone(), self.snapshots(), self.incoming()] {
@@ -74,7 +79,7 @@ impl GroupDirectory {
                 0
             }
         };
-        self.sweep(number)?;
+        self.remove_other_states(number)?;
         Ok(number)
     }
 
@@ -117,7 +122,7 @@ impl GroupDirectory {
         }
     }
 
-    /// Why this replica may not start with its state; `None` if it may.
+    /// Returns the reason for which this replica was fenced, or `None` if it may start.
     pub fn fence(&self) -> Result<Option<String>, StoreError> {
         let fence = self.dir.join("FENCED");
         if !self.vfs.exists(&fence) {
@@ -131,7 +136,7 @@ impl GroupDirectory {
         self.dir.join("CURRENT")
     }
 
-    /// The number of the state in use.
+    /// Returns the number of the state in use, or `None` if there is no file `CURRENT`.
     pub fn current(&self) -> Result<Option<u64>, StoreError> {
         let pointer = self.pointer();
         if !self.vfs.exists(&pointer) {
@@ -147,7 +152,7 @@ impl GroupDirectory {
         number.map(Some).ok_or_else(|| StoreError::damaged(&pointer, 0, "it names no state, or its checksum is wrong"))
     }
 
-    fn sweep(&self, current: u64) -> Result<(), StoreError> {
+    fn remove_other_states(&self, current: u64) -> Result<(), StoreError> {
         let in_use = self.state(current);
         for path in self.io("listing", &self.dir, self.vfs.list(&self.dir))? {
             let is_state =

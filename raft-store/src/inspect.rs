@@ -2,10 +2,11 @@
 //!
 //! Invariants
 //! * The directory is locked meanwhile: it is never one that a node has open, and no node can start with it.
-//! * Nothing of the node's is changed: damage is reported and left as it is. (RocksDB writes its own messages into `LOG` beside the state.)
+//! * Nothing of the node's is changed: damage is reported and left as it is. (RocksDB writes its own messages into
+//!   `LOG` beside the state.)
 //! * What is returned is bounded by the caller.
 //!
-//! Not here: how it is shown (`ops/cli/src/inspect.rs`).
+//! Not here: how it is shown (`ops/cli/src/monitoring/inspect.rs`).
 
 use std::{ops::Range, path::Path, sync::Arc};
 
@@ -57,7 +58,7 @@ pub enum PayloadView {
     Batch { time: u64, requests: usize, events: usize, bytes: usize },
     /// Requests of clients that were marked as skipped (`skip.rs`).
     Skipped { requests: usize, events: usize, bytes: usize },
-    /// Expires pending transfers.
+    /// An expiry entry, which expires pending transfers.
     Pulse { time: u64 },
     /// An administrative action.
     Admin { time: u64, bytes: usize },
@@ -69,7 +70,7 @@ pub enum PayloadView {
 
 pub struct SnapshotView {
     pub name: String,
-    /// `Err`: why its manifest is invalid.
+    /// The snapshot's manifest, or the reason why it is invalid.
     pub manifest: Result<Manifest, String>,
 }
 
@@ -82,7 +83,8 @@ pub struct StateView {
 }
 
 impl Inspector {
-    /// Locks the directory. Fails while a node has it open, or if it is not a node's. Blocks on a disk, like every method here.
+    /// Locks the directory. Fails while a node has it open, or if it is not a node's. Blocks on a disk, like every
+    /// method here.
     pub fn open(data_dir: &Path) -> Result<Self, StoreError> {
         let vfs: Arc<dyn Vfs> = Arc::new(StdVfs);
         let directory = DataDirectory::open_existing(vfs.clone(), data_dir)?;
@@ -109,7 +111,7 @@ impl Inspector {
         })
     }
 
-    /// Complete snapshots, and one that is being received.
+    /// Lists the complete snapshots, and a snapshot that is being received.
     pub fn snapshots(&self) -> Result<Vec<SnapshotView>, StoreError> {
         let mut views = Vec::new();
         for parent in [self.group.snapshots(), self.group.incoming()] {
@@ -133,7 +135,8 @@ impl Inspector {
             reason: "this node has no state: there is no file CURRENT".into(),
         })?;
         let engine = self.group.engines.open_read_only(&self.group.state(number))?;
-        let (header, usage) = (StateHeader::read(&*engine)?, engine.usage());
+        let header = StateHeader::read(&*engine)?;
+        let usage = engine.usage();
         Ok(StateView { number, fenced: self.group.fence()?, header, usage })
     }
 }
@@ -163,7 +166,8 @@ impl PayloadView {
             Err(malformed) => return Self::Unreadable { bytes, reason: malformed.to_string() },
         };
         let time = batch.time();
-        let (requests, events) = (batch.requests().len(), batch.events_count());
+        let requests = batch.requests().len();
+        let events = batch.events_count();
         match batch.kind() {
             Kind::Batch => Self::Batch { time, requests, events, bytes },
             Kind::Skipped => Self::Skipped { requests, events, bytes },

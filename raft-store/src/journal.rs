@@ -1,15 +1,18 @@
-//! Encodes the journal's pages of events: the only part of the state that grows with history, packed so that one event can be read alone.
+//! Encodes the journal's pages of events: the only part of the state that grows with history, packed so that one event
+//! can be read alone.
 //!
 //! ```text
 //! page   first_timestamp u64 | transfer_floor u64 | ends u16 x count | events …
 //! event  marks u16 | varint fields, zero ones omitted (see `put_event`) | text, if any
 //! ```
 //!
-//! `first_timestamp` is the log time of the page's first event; `transfer_floor` is the highest timestamp of a transfer before it. Both ascend
-//! from page to page, so that a binary search finds a time, whether it is an event's or an imported transfer's.
+//! `first_timestamp` is the log time of the page's first event; `transfer_floor` is the highest timestamp of a transfer
+//! before it. Both ascend from page to page, so that a binary search finds a time, whether it is an event's or an
+//! imported transfer's.
 //!
 //! Invariants
-//! * A page in the journal holds [`EVENTS_PER_PAGE`] events and is written once. The events that don't fill a page yet are the tail, one row that each flush rewrites.
+//! * A page in the journal holds [`EVENTS_PER_PAGE`] events and is written once. The events that don't fill a page yet
+//!   are the tail, one row that each flush rewrites.
 //!
 //! Not here: finding an event by id or account (`runs.rs`), the events not flushed yet (`ledger`'s Books).
 
@@ -66,10 +69,11 @@ pub struct JournalPage<P = Bytes> {
 const PAGE_HEADER_BYTES: usize = 16;
 
 impl<P: Deref<Target = [u8]>> JournalPage<P> {
-    /// `count` events; `None` if the payload can't be that.
+    /// Decodes the header of a page of `count` events. Returns `None` if the payload is too short.
     pub fn decode(payload: P, count: usize) -> Option<Self> {
         let mut take = Take::new(&payload);
-        let (first_timestamp, transfer_floor) = (take.u64()?, take.u64()?);
+        let first_timestamp = take.u64()?;
+        let transfer_floor = take.u64()?;
         take.bytes(count * 2)?;
         Some(JournalPage { payload, count, first_timestamp, transfer_floor })
     }
@@ -106,7 +110,7 @@ impl<P: Deref<Target = [u8]>> JournalPage<P> {
     }
 }
 
-/// The highest timestamp of a transfer up to and with `event`, `floor` being that of all before it.
+/// Returns the highest timestamp of a transfer up to and including `event`. `floor` is the highest before `event`.
 pub fn raise_floor(floor: u64, event: &JournalEvent) -> u64 {
     if event.kind.records_transfer() { floor.max(event.transfer.timestamp) } else { floor }
 }
@@ -124,6 +128,8 @@ const TIMEOUT: u16 = 1 << 9;
 const FLAGS: u16 = 1 << 10;
 const TEXT: u16 = 1 << 11;
 
+/// Appends an event to a page. Its marks say which optional fields follow, and its timestamp is stored relative to the
+/// page's `first_timestamp`.
 fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
     let transfer = &event.transfer;
     let mark = |present: bool, mark: u16| if present { mark } else { 0 };
@@ -137,6 +143,7 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
         | mark(transfer.timeout != 0, TIMEOUT)
         | mark(transfer.flags != TransferFlags::NONE, FLAGS)
         | mark(!transfer.text.is_empty(), TEXT);
+
     out.put_u16(marks);
     out.put_varint(u128::from(event.timestamp - first_timestamp));
     if let Some(pending) = event.pending {
@@ -148,6 +155,7 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
     out.put_varint(transfer.amount.0);
     out.put_varint(u128::from(transfer.ledger));
     out.put_varint(u128::from(transfer.code));
+
     if marks & OWN_TIMESTAMP != 0 {
         out.put_u64(transfer.timestamp);
     }
@@ -169,6 +177,7 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
     if marks & FLAGS != 0 {
         out.put_u16(transfer.flags.0);
     }
+
     put_side(out, &event.debit);
     put_side(out, &event.credit);
     if marks & TEXT != 0 {
@@ -185,6 +194,7 @@ fn put_side(out: &mut Vec<u8>, side: &Side) {
     out.put_varint(side.balances.credits_posted.0);
 }
 
+/// Decodes what [`put_event`] wrote. Returns `None` unless the bytes are exactly one event.
 fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
     let mut take = Take::new(bytes);
     let marks = take.u16()?;
@@ -208,7 +218,8 @@ fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
         flags: if has(FLAGS) { TransferFlags(take.u16()?) } else { TransferFlags::NONE },
         text: Text::NONE,
     };
-    let (debit, credit) = (take_side(&mut take)?, take_side(&mut take)?);
+    let debit = take_side(&mut take)?;
+    let credit = take_side(&mut take)?;
     if has(TEXT) {
         transfer.text = take.text()?;
     }

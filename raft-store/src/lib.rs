@@ -8,9 +8,11 @@
 //! ```
 //!
 //! Invariants
-//! * The log must never be lost. The state is the result of applying it, as of the last flush; a restart applies the rest again.
+//! * The log must never be lost. The state is the result of applying it, as of the last flush; a restart applies the
+//!   rest again.
 //! * Everything of a group lies in its directory, and every path, record and snapshot names the group.
-//! * No state is durable before the log that it follows from is, on the same disk: after a crash the log reaches at least as far as the state.
+//! * No state is durable before the log that it follows from is, on the same disk: after a crash the log reaches at
+//!   least as far as the state.
 //! * What this replica can't trust stops it ([`Fatal`]).
 //!
 //! Not here: the rules of money (`ledger`), connections between replicas (`node`), the encoding of entries (`proto`).
@@ -84,7 +86,8 @@ pub struct StoreConfig {
     pub state: StateConfig,
 }
 
-/// The secret keys of a store's hashes. They are two, because the state leaves the node in snapshots and backups, and the log doesn't.
+/// The secret keys of a store's hashes. They are two, because the state leaves the node in snapshots and backups, and
+/// the log doesn't.
 #[derive(Clone, Copy, Debug)]
 pub struct Keys {
     log: ChecksumKey,
@@ -92,7 +95,7 @@ pub struct Keys {
 }
 
 impl Keys {
-    /// Where clients are served, both must be random.
+    /// Creates the keys from two secrets. Both must be random on a node that serves clients.
     pub fn new(log: [u8; 16], state: [u8; 16]) -> Keys {
         Keys { log: ChecksumKey::new(log), state: HashKey::new(state) }
     }
@@ -106,16 +109,16 @@ impl Keys {
 /// The disk, engine and threads of a store: real, or simulated.
 #[derive(Clone)]
 pub struct StoreEnv {
-    /// For the log and the identity.
+    /// The file system that holds the log and the identity.
     pub log_vfs: Arc<dyn Vfs>,
-    /// For what lies beside the engine's own files: pointers, manifests, snapshots being received.
+    /// The file system that holds what lies beside the engine's own files: pointers, manifests and incoming snapshots.
     pub state_vfs: Arc<dyn Vfs>,
     pub engines: Arc<dyn EngineFactory>,
     pub blocking: Arc<dyn Blocking>,
 }
 
 impl StoreEnv {
-    /// The real ones.
+    /// Returns the real file system, RocksDB and real threads.
     pub fn production() -> StoreEnv {
         StoreEnv {
             log_vfs: Arc::new(StdVfs),
@@ -140,9 +143,9 @@ pub struct Store {
 impl Store {
     /// Takes a snapshot if the newest one ends before the purged part of the log does; to be called before Raft starts.
     ///
-    /// A damaged snapshot is removed at start-up, and the log that it covered was purged: a follower that lacks that part could not
-    /// catch up from this node. (openraft takes one only if there is no snapshot at all.) Blocks on the disk: reads the files that are
-    /// newer than the last snapshot.
+    /// A damaged snapshot is removed at start-up, and the log that it covered was purged: a follower that lacks that
+    /// part could not catch up from this node. (openraft takes one only if there is no snapshot at all.) Blocks on the
+    /// disk: reads the files that are newer than the last snapshot.
     pub async fn ensure_snapshot_covers_purged_log(&mut self) -> Result<(), StoreError> {
         let applied = self.reader.applied().log_index;
         let purged = self.log_stats.purged_index().unwrap_or(0);
@@ -160,18 +163,19 @@ impl Store {
 /// read all accounts and the tail of the log.
 pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreError> {
     let fatal = Fatal::default();
-    let (vfs, data_dir) = (env.log_vfs.clone(), config.data_dir.clone());
+    let vfs = env.log_vfs.clone();
+    let data_dir = config.data_dir.clone();
     let opening =
         run_blocking(&*env.blocking, Lane::Snapshot, move || DataDirectory::open(vfs, &data_dir, config.node_id));
     let directory = opening.await?;
-    let founded = directory.is_initialized();
+    let is_initialized = directory.is_initialized();
 
     let group_dir = config.data_dir.join(format!("group-{}", config.group));
     let log_setup = LogSetup {
         dir: group_dir.join("log"),
         group: config.group,
         config: config.log,
-        must_exist: founded,
+        must_exist: is_initialized,
         new_key: config.new_keys.log,
     };
     let log = LogStore::open(log_setup, env.log_vfs, env.blocking.clone(), fatal.clone());
@@ -180,26 +184,31 @@ pub async fn open(config: StoreConfig, env: StoreEnv) -> Result<Store, StoreErro
     let StateConfig { filter_bytes, page_text_bytes_max, .. } = config.state;
     let new_key = Some(config.new_keys.state);
     let open_state = move || {
-        let number = group_directory.prepare(founded)?;
+        let number = group_directory.prepare(is_initialized)?;
         let (state, flusher) = snapshot::install::open_state(&group_directory, number, filter_bytes, new_key)?;
         Ok::<_, StoreError>((group_directory, number, state, flusher))
     };
     let state = async { run_blocking(&*env.blocking, Lane::Snapshot, open_state).await };
-    // Both at once; but a state is created only beside a log.
-    let (log, state) = if founded { join(log, state).await } else { (Ok(log.await?), state.await) };
-    let (log, (group_directory, number, state, flusher)) = (log?, state?);
+    // An existing log and state are opened concurrently. A new state is created only after its log.
+    let (log, state) = if is_initialized { join(log, state).await } else { (Ok(log.await?), state.await) };
+    let log = log?;
+    let (group_directory, number, state, flusher) = state?;
 
-    let (data_directory, blocking, applied_index) = (directory.clone(), env.blocking.clone(), state.point().log_index);
+    let data_directory = directory.clone();
+    let blocking = env.blocking.clone();
+    let applied_index = state.point().log_index;
     let opening = run_blocking(&*env.blocking, Lane::Snapshot, move || {
         let snapshots =
             Snapshots::open(group_directory, data_directory.clone(), config.group, number, applied_index, blocking)?;
-        if !founded {
+        if !is_initialized {
             data_directory.initialize(config.new_incarnation)?;
         }
         Ok::<_, StoreError>(snapshots)
     });
     let snapshots = opening.await?;
-    let (version, version_max) = (state.control.version(), config.state.version_max);
+
+    let version = state.control.version();
+    let version_max = config.state.version_max;
     if version > version_max {
         return Err(StoreError::TooNew { version, version_max });
     }

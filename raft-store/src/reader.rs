@@ -4,16 +4,17 @@
 //! read lock { what is in memory, the applied point, the flushed state } -> (Read lane: the disk) -> one answer
 //! ```
 //!
-//! Accounts are all in memory. Transfers since the last flush are in memory, older ones in the journal, found by id, by account or reference (index runs), or
-//! by a scan.
+//! Accounts are all in memory. Transfers since the last flush are in memory, older ones in the journal, found by id, by
+//! account or reference (index runs), or by a scan.
 //!
 //! Invariants
-//! * Events never change once written, so a response put together from memory and disk is that of the moment the lock was held.
-//! * A search of all accounts, or of one account's events in memory, releases the lock and yields after each chunk. So it ends when its
-//!   caller drops it, at a deadline for example.
+//! * Events never change once written, so a response put together from memory and disk is that of the moment the lock
+//!   was held.
+//! * A search of all accounts, or of one account's events in memory, releases the lock and yields after each chunk. So
+//!   it ends when its caller drops it, at a deadline for example.
 //! * Work that waits for the disk is dropped with its caller.
-//! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`), which lies within
-//!   the range that was asked for: a caller that continues from there makes progress.
+//! * A query examines at most [`EXAMINED_MAX`] events; a result that ends there says how far it got (`scanned_to`),
+//!   which lies within the range that was asked for: a caller that continues from there makes progress.
 //!
 //! Not here: whether this replica is fresh enough to answer (`node`'s reader), and the encoding of responses (`proto`).
 
@@ -35,10 +36,11 @@ use jangbu_raft_log::{
     error::{Fatal, StoreError},
     type_config::LogId,
 };
-pub use scan::{EXAMINED_MAX, MissingStart, PAGE_TEXT_BYTES_MAX};
+pub use scan::{EXAMINED_MAX, MissingStart};
 use tokio::{sync::Mutex, task::yield_now};
 pub use verify::VerifyReport;
 
+pub use crate::state::PAGE_TEXT_BYTES_MAX;
 use crate::{
     engine::Usage,
     export_reader::ExportReader,
@@ -47,10 +49,11 @@ use crate::{
     state::{AppliedPoint, ReplicaState, SharedState, StateMark},
 };
 
-/// Accounts that a query examines each time it takes the lock: some hundreds of microseconds.
+/// The number of accounts that a query examines each time it takes the lock: some hundreds of microseconds of work.
 const ACCOUNTS_CHUNK: usize = 16_384;
 
-/// Events that are read from the journal together. Their pages stay in the engine's cache meanwhile: up to three megabytes.
+/// The number of events that are read from the journal together. Their pages, up to three megabytes, stay in the
+/// engine's cache meanwhile.
 const EVENTS_AT_ONCE: usize = 128;
 
 /// A response, and the point in the log at which it holds.
@@ -63,7 +66,8 @@ pub struct Read<T> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page<T> {
     pub items: Vec<T>,
-    /// Not 0: the scan ended at its limit, and has returned every match up to this timestamp (down to it, if reversed).
+    /// The timestamp at which the scan stopped because it had examined too many events, or 0 if it didn't stop early.
+    /// The page has every match up to this timestamp (down to it, if reversed).
     pub scanned_to: u64,
 }
 
@@ -88,9 +92,9 @@ pub struct StateReader {
     fatal: Fatal,
     /// A page of change events ends with this much text.
     page_text_bytes_max: usize,
-    /// Held by the verification that reads a piece of the journal, …
+    /// The lock that a verification holds while it reads a piece of the journal.
     recounting: Arc<Mutex<()>>,
-    /// … and by the one that reads everything.
+    /// The lock that a scrub holds while it reads the whole state.
     scrubbing: Arc<Mutex<()>>,
 }
 
@@ -103,12 +107,20 @@ impl StateReader {
         fatal: Fatal,
         page_text_bytes_max: usize,
     ) -> StateReader {
-        let (recounting, scrubbing) = Default::default();
-        StateReader { shared, node_id, blocking, snapshots, fatal, page_text_bytes_max, recounting, scrubbing }
+        StateReader {
+            shared,
+            node_id,
+            blocking,
+            snapshots,
+            fatal,
+            page_text_bytes_max,
+            recounting: Arc::default(),
+            scrubbing: Arc::default(),
+        }
     }
 
-    /// Whether this replica has reached the entry that made its node a member. Until then, it holds nothing, or a part of the
-    /// cluster's history from before the node existed.
+    /// Whether this replica has reached the entry that made its node a member. Until then, it holds nothing, or a part
+    /// of the cluster's history from before the node existed.
     pub fn has_state(&self) -> bool {
         // Ids only increase, so no earlier membership has an id as high as this node's.
         self.highest_node_id() >= self.node_id
@@ -130,7 +142,7 @@ impl StateReader {
         self.shared.read().books.accounts_count() as u64
     }
 
-    /// Transfers that the rules have refused since this state was opened.
+    /// Returns the number of transfers that the rules have refused since this state was opened.
     pub fn refusals_count(&self) -> u64 {
         self.shared.read().refusals.count
     }
@@ -145,7 +157,7 @@ impl StateReader {
         self.shared.read().control.version()
     }
 
-    /// A token, revoked or not.
+    /// Returns the token with this id, even if it is revoked.
     pub fn token(&self, id: &str) -> Option<Token> {
         self.shared.read().control.token(id).cloned()
     }
@@ -155,14 +167,15 @@ impl StateReader {
         self.shared.read().control.tokens().filter(|token| matches(token)).cloned().collect()
     }
 
-    /// Returns how many stored ids and timestamps these events would look up on disk if they were applied now, as far as memory can tell; and
-    /// the ids of which it can't ([`Self::count_likely_stored`]).
+    /// Estimates how many stored ids and timestamps these events would look up on disk if they were applied now. Also
+    /// returns the ids that memory can't judge, which [`Self::count_likely_stored`] can count.
     pub fn disk_lookups(&self, accounts: &[Account], transfers: &[Transfer]) -> (usize, Vec<TransferId>) {
         let state = self.shared.read();
         crate::state_machine::DiskLookup::of(&state, accounts, transfers).estimate(&state.flushed)
     }
 
-    /// Returns how many of these ids are stored on disk, by the filters: a few in a hundred too many. Blocks on the disk.
+    /// Returns how many of these ids are stored on disk, by the filters: a few in a hundred too many. Blocks on the
+    /// disk.
     pub async fn count_likely_stored(&self, ids: Vec<TransferId>) -> Result<usize, StoreError> {
         let flushed = self.shared.read().flushed.clone();
         let ids = ids.into_iter().map(|id| (id, flushed.hash_key.hash(id.0))).collect();
@@ -180,17 +193,18 @@ impl StateReader {
         read(state.control.quotas(), state.books.usage())
     }
 
-    /// When the last backup was completed, in log time; 0: never.
+    /// Returns the log time at which the last backup was completed, or 0 if there was none.
     pub fn backed_up_at(&self) -> u64 {
         self.shared.read().control.backed_up_at()
     }
 
-    /// The last entry that a backup has reported as archived; 0: none.
+    /// Returns the index of the last entry that a backup has reported as archived, or 0 if there is none.
     pub fn backed_up_index(&self) -> u64 {
         self.shared.read().control.backed_up_index()
     }
 
-    /// Records of the audit trail from `number` (from 1) on, at most `limit`; and how many there are, with the last one's hash.
+    /// Returns at most `limit` audit records from `number` on, the length of the whole audit trail, and the hash of its
+    /// last record. Records are numbered from 1.
     pub async fn audit(&self, number: u64, limit: usize) -> Result<(Vec<AuditRecord>, u64, [u8; 32]), StoreError> {
         let (flushed, recent, count, last_hash) = {
             let state = self.shared.read();
@@ -204,7 +218,7 @@ impl StateReader {
         Ok((records, count, last_hash))
     }
 
-    /// Of all memberships ever applied here; node ids are never used again.
+    /// Returns the highest node id in all memberships that were ever applied here. Node ids are never reused.
     pub fn highest_node_id(&self) -> u64 {
         self.shared.read().highest_node_id
     }
@@ -235,8 +249,9 @@ impl StateReader {
         flushed.filter_usage()
     }
 
-    /// Stops this replica because its state or its log differs from the others', and prevents any start with this state. Blocks on the disk, on the
-    /// caller's thread: the process may end as soon as the error is raised, and the fence must exist by then.
+    /// Stops this replica because its state or its log differs from the others', and prevents any start with this
+    /// state. Blocks on the disk, on the caller's thread: the process may end as soon as the error is raised, and the
+    /// fence must exist by then.
     pub fn fence(&self, reason: impl Into<String>) {
         let reason = reason.into();
         self.snapshots.write_fence(&reason);
@@ -248,7 +263,7 @@ impl StateReader {
         self.fatal.raised().await
     }
 
-    /// If a node was removed from the cluster, by the committed membership: the log id of that membership.
+    /// Returns the log id of the committed membership if the node was removed from the cluster, and `None` otherwise.
     pub fn removed(&self, node_id: u64) -> Option<LogId> {
         let state = self.shared.read();
         let is_member = state.membership.membership().get_node(&node_id).is_some();
@@ -257,31 +272,37 @@ impl StateReader {
         if was_member && !is_member { *state.membership.log_id() } else { None }
     }
 
-    /// Those that exist, in the order of `ids`.
+    /// Returns the accounts that exist, in the order of `ids`.
     pub async fn lookup_accounts(&self, ids: Vec<AccountId>) -> Result<Read<Vec<Account>>, StoreError> {
         let state = self.shared.read();
         let value = ids.iter().filter_map(|id| state.books.account(*id)).collect();
         Ok(Read { at: state.point(), value })
     }
 
-    /// Examines the accounts of the filter's time range, which a binary search finds in memory, or those with its reference. The fields that a filter
-    /// compares never change, so matches are found in chunks and then read at one moment, together with those among the accounts that were created meanwhile.
+    /// Returns the accounts that match a filter. The candidates are the accounts of the filter's time range, narrowed
+    /// by the index if the filter has a reference.
+    ///
+    /// The fields that a filter compares never change, so the search may release the lock. The matches are then read at
+    /// one moment, together with the matching accounts that were created meanwhile.
     pub async fn query_accounts(&self, filter: QueryFilter) -> Result<Read<Vec<Account>>, StoreError> {
         let (count, slots) = {
             let state = self.shared.read();
             let accounts = state.books.records();
             let max = if filter.timestamp_max == 0 { u64::MAX } else { filter.timestamp_max };
             let first = accounts.partition_point(|account| account.timestamp < filter.timestamp_min);
-            (accounts.len() as u32, first as u32..accounts.partition_point(|account| account.timestamp <= max) as u32)
+            let end = accounts.partition_point(|account| account.timestamp <= max);
+            (accounts.len() as u32, first as u32..end as u32)
         };
         let found = match filter.reference.is_empty() {
             true => self.scan_accounts(&filter, slots).await,
             false => self.slots_by_reference(&filter, slots).await?,
         };
+
         let state = self.shared.read();
         let newer = (count..state.books.accounts_count() as u32).map(Slot);
         let newer = newer.filter(|slot| filter.matches_account(&state.books.account_at(*slot)));
-        let (limit, account) = (filter.limit as usize, |slot| state.books.account_at(slot));
+        let limit = filter.limit as usize;
+        let account = |slot| state.books.account_at(slot);
         let value = match filter.is_reversed() {
             true => newer.rev().chain(found).take(limit).map(account).collect(),
             false => found.into_iter().chain(newer).take(limit).map(account).collect(),
@@ -289,9 +310,10 @@ impl StateReader {
         Ok(Read { at: state.point(), value })
     }
 
-    /// The slots of the accounts among a range that match a filter without a reference, in its order.
+    /// Returns the slots in a range whose accounts match a filter without a reference, in the filter's order.
     async fn scan_accounts(&self, filter: &QueryFilter, mut slots: Range<u32>) -> Vec<Slot> {
-        let (mut found, limit) = (Vec::new(), filter.limit as usize);
+        let mut found = Vec::new();
+        let limit = filter.limit as usize;
         loop {
             {
                 let state = self.shared.read();
@@ -320,8 +342,8 @@ impl StateReader {
         Ok(recent.into_iter().filter_map(|found| found.or_else(|| older.next())).collect())
     }
 
-    /// Reads the disk for a query. This future owns the work until it begins: a lane runs whatever was queued, and cancelled calls are
-    /// not limited in number.
+    /// Runs a query's disk work in the read lane, unless the caller is cancelled first. The lane's queue holds only a
+    /// weak reference to the work, so that any number of cancelled calls cost no reads and keep little memory.
     async fn on_disk<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
@@ -337,14 +359,14 @@ impl StateReader {
         Ok(value.expect("work is skipped only if this future was dropped"))
     }
 
-    /// Reads the disk. Damage stops the replica.
+    /// Runs disk work in a lane. An error of the work stops the replica.
     async fn in_lane<T: Send + 'static>(
         &self,
         lane: Lane,
         work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let fatal = self.fatal.clone();
-        // Raised on the lane: the caller may be gone.
+        // The lane raises the error itself, because the caller may be gone.
         let work = move || work().map_err(|error| StoreError::Fenced(fatal.raise(error).to_string()));
         run_blocking(&*self.blocking, lane, work).await
     }

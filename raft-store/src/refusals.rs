@@ -1,7 +1,7 @@
 //! The latest transfers that the rules refused, with their reasons, for diagnosing a failed payment.
 //!
-//! They are no part of the replicated state: each replica notes what it applies, in memory, and begins anew with a restart or
-//! an installed snapshot.
+//! They are no part of the replicated state: each replica notes what it applies, in memory, and begins anew with a
+//! restart or an installed snapshot.
 //!
 //! Invariants
 //! * No decision, digest or file depends on them.
@@ -17,10 +17,10 @@ use std::{
 use jangbu_ledger::{CreateResult, CreateTransferStatus as Status, Transfer, TransferFlags, TransferId};
 use jangbu_proto::convert::Refusal;
 
-/// About 250 bytes each, and their text.
+/// The number of refusals that are kept. Each takes about 250 bytes, and its text.
 const REFUSALS_MAX: usize = 100_000;
 
-/// Transfers of a chain that are returned on each side of one. The state is locked while they are collected.
+/// The most transfers of a chain that are returned on each side of a transfer. They are collected under the lock.
 const CHAIN_REACH: usize = 200;
 
 #[derive(Default)]
@@ -29,14 +29,15 @@ pub struct Refusals {
     /// The index that is overwritten next, once the ring is full.
     oldest: usize,
     indexes: BTreeMap<TransferId, usize>,
-    /// Including those that are forgotten. A chain counts once.
+    /// The number of all refusals, including the evicted ones. A chain counts once.
     pub count: u64,
 }
 
 struct Noted {
     transfer: Transfer,
     status: Status,
-    /// Its neighbours in its chain. By id, not by time: a retry renews the times of all but the one that was burnt.
+    /// The previous transfer in the chain. Neighbours are linked by id, not by time, because a retry renews the times
+    /// of all transfers but the burnt one.
     previous: Option<TransferId>,
     next: Option<TransferId>,
 }
@@ -70,7 +71,8 @@ impl Refusals {
             let neighbour = |noted: &&Noted| self.noted(step(noted).filter(|id| seen.insert(*id))?);
             iter::successors(self.noted(id), neighbour).skip(1).take(CHAIN_REACH).map(Noted::refusal).collect()
         };
-        let (before, after) = (walk(|noted| noted.previous), walk(|noted| noted.next));
+        let before = walk(|noted| noted.previous);
+        let after = walk(|noted| noted.next);
         if before.is_empty() && after.is_empty() {
             return Vec::new();
         }
@@ -81,6 +83,8 @@ impl Refusals {
         self.indexes.get(&id).map(|index| &self.ring[*index])
     }
 
+    /// Records the refusal of `transfers[index]`. It replaces an earlier refusal of the same id, unless that refusal
+    /// burnt the id. A new id evicts the oldest refusal if the ring is full.
     #[cold]
     fn insert(&mut self, transfers: &[Transfer], index: usize, result: &CreateResult<Status>) {
         let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
@@ -89,7 +93,7 @@ impl Refusals {
             transfer: Transfer { timestamp: result.timestamp, ..transfer.clone() },
             status: result.status,
             previous: transfers[..index].last().filter(|previous| is_linked(previous)).map(|previous| previous.id),
-            next: transfers.get(index + 1).filter(|_| is_linked(transfer)).map(|next| next.id),
+            next: if is_linked(transfer) { transfers.get(index + 1).map(|next| next.id) } else { None },
         };
         let id = transfer.id;
         match self.indexes.get(&id) {

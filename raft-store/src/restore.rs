@@ -1,4 +1,5 @@
-//! Restores a backup into an empty directory: its node becomes the only member of a new cluster, to which others can be added.
+//! Restores a backup into an empty directory: its node becomes the only member of a new cluster, to which others can be
+//! added.
 //!
 //! ```text
 //! snapshot's files -> incoming/ (verified) -> installed -> entries applied, up to the wanted one -> snapshot there
@@ -9,11 +10,12 @@
 //! This is the code by which a replica receives a snapshot and applies its log; an interrupted restore resumes.
 //!
 //! Invariants
-//! * The log is written last. A directory with an empty log belongs to no cluster, and a node that is started with it waits to be added to one.
+//! * The log is written last. A directory with an empty log belongs to no cluster, and a node that is started with it
+//!   waits to be added to one.
 //! * Entries are applied in order and without a gap, each with a log id that may follow the one before.
 //! * A new cluster has an id of its own: the nodes of the old and the new one refuse each other.
 //!
-//! Not here: where the backup is, and which part of it is wanted (`ops/cli/src/backup`).
+//! Not here: where the backup is, and which part of it is wanted (`ops/cli/src/recovery/backup`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -56,7 +58,7 @@ pub enum RestoreError {
     /// The backup contains invalid data.
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    /// Its snapshot can't be received or opened.
+    /// The backup's snapshot can't be received or opened.
     #[error(transparent)]
     Snapshot(#[from] ReceiveError),
     /// An error of this node's disk.
@@ -96,15 +98,17 @@ pub struct Restoring {
 }
 
 impl Restoring {
-    /// Begins or resumes a restore. `snapshot`: the manifest of the backup's snapshot. `drawn`: the cluster id and the incarnation, if the directory
-    /// has none yet. Blocks on the disk, like every method here.
+    /// Begins or resumes a restore. Blocks on the disk, like every method here.
+    ///
+    /// `snapshot` is the manifest of the backup's snapshot. `new_ids` holds the cluster id and the incarnation that the
+    /// directory gets if it has none yet.
     pub async fn open(
         dir: &Path,
         node_id: u64,
-        drawn: ([u8; 16], [u8; 16]),
+        new_ids: ([u8; 16], [u8; 16]),
         snapshot: &[u8],
     ) -> Result<Restoring, RestoreError> {
-        let (cluster_id, new_incarnation) = drawn;
+        let (cluster_id, new_incarnation) = new_ids;
         let config = StoreConfig {
             node_id,
             data_dir: dir.to_owned(),
@@ -118,6 +122,8 @@ impl Restoring {
         if store.directory.identity().cluster_id.is_none() {
             store.directory.join(cluster_id)?;
         }
+
+        // The manifest gets the new cluster's id, because a snapshot of another cluster would be refused.
         let mut manifest = Manifest::parse(snapshot)?;
         manifest.cluster_id = store.directory.identity().cluster_id.map(|id| hex(&id)).unwrap_or_default();
         let incoming = match store.incoming.begin(manifest.encode()).await? {
@@ -176,22 +182,25 @@ impl Restoring {
         self.store.reader.export_reader()
     }
 
-    /// How far an earlier restore into this directory got.
+    /// Returns how far an earlier restore into this directory got. A complete restore has left exactly what
+    /// [`Self::complete`] appends to the log, and none of that is applied until the node starts.
     pub async fn progress(&mut self) -> Result<RestoreProgress, RestoreError> {
         let mut log = self.store.log.clone();
         let state = log.get_log_state().await?;
-        let (Some(last), begins_behind) = (state.last_log_id, state.last_purged_log_id) else {
+        let (Some(last), last_purged) = (state.last_log_id, state.last_purged_log_id) else {
             return Ok(RestoreProgress::Incomplete);
         };
-        if begins_behind == Some(last) {
+        if last_purged == Some(last) {
             return Ok(RestoreProgress::Incomplete); // interrupted before the first entry
         }
+
         let (applied, membership) = self.store.state.applied_state().await?;
-        let is_known = membership.nodes().any(|(id, _)| *id == self.identity().node_id);
-        if is_known || applied.is_none() || applied != begins_behind {
+        let is_applied_member = membership.nodes().any(|(id, _)| *id == self.identity().node_id);
+        if is_applied_member || applied.is_none() || applied != last_purged {
             return Ok(RestoreProgress::Started);
         }
-        let entries = log.try_get_log_entries(begins_behind.map_or(0, |id| id.index + 1)..).await?;
+
+        let entries = log.try_get_log_entries(last_purged.map_or(0, |id| id.index + 1)..).await?;
         let is_alone = match &*entries.iter().map(|entry| &entry.payload).collect::<Vec<_>>() {
             [EntryPayload::Membership(_)] => true,
             [EntryPayload::Membership(_), EntryPayload::Normal(Command(body))] => {
@@ -202,12 +211,12 @@ impl Restoring {
         Ok(if is_alone { RestoreProgress::Complete } else { RestoreProgress::Started })
     }
 
-    /// Reopens a [complete](RestoreProgress::Complete) restore: the state remains, and more entries can be applied. Durable with the next
-    /// [`Self::complete`].
+    /// Reopens a [complete](RestoreProgress::Complete) restore: the state remains, and more entries can be applied.
+    /// Durable with the next [`Self::complete`].
     pub async fn reopen(&self) -> Result<(), RestoreError> {
         let mut log = self.store.log.clone();
-        let begins_behind = log.get_log_state().await?.last_purged_log_id;
-        Ok(log.truncate_after(begins_behind).await?)
+        let last_purged = log.get_log_state().await?.last_purged_log_id;
+        Ok(log.truncate_after(last_purged).await?)
     }
 
     /// The log time of the last event in an entry; `None` if it has none.
@@ -260,7 +269,8 @@ impl Restoring {
         Ok(())
     }
 
-    /// Makes this node the only member of its cluster, with an audit record. `at`: the last durable entry. Durable when it returns.
+    /// Makes this node the only member of its cluster, with an audit record. `at`: the last durable entry. Durable when
+    /// it returns.
     pub async fn complete(&self, at: LogId, node: NodeInfo, note: &AuditNote) -> Result<(), RestoreError> {
         let mut log = self.store.log.clone();
         log.purge(at).await?;
@@ -270,7 +280,8 @@ impl Restoring {
     }
 }
 
-/// Appends to a log that the node was elected, that it is the only member, and an audit record.
+/// Appends to a log, in a new term, a membership of this node alone, and an audit record if the cluster version has an
+/// audit trail. Saves the node's vote for itself first. Everything is durable when this function returns.
 pub(crate) async fn append_single_member(
     log: &mut LogStore,
     last: LogId,
@@ -282,6 +293,7 @@ pub(crate) async fn append_single_member(
     let voted = log.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
     let term = voted.max(last.leader_id.term) + 1;
     log.save_vote(&Vote { leader_id: LeaderId { term, node_id }, committed: true }).await?;
+
     let alone = openraft::Membership::new(vec![BTreeSet::from([node_id])], BTreeMap::from([(node_id, node)]));
     let alone = alone.map_err(io::Error::other)?;
     let mut payloads = vec![EntryPayload::Membership(alone)];
@@ -292,6 +304,7 @@ pub(crate) async fn append_single_member(
             AdminCommand { actor: note.actor.clone(), node_id, command: Some(command), ..AdminCommand::default() };
         payloads.push(EntryPayload::Normal(Command(batch::admin(&command.encode_to_vec(), note.time))));
     }
+
     let entry = |(index, payload)| Entry::new(log_id(term, node_id, index), payload);
     let entries: Vec<Entry> = (last.index + 1..).zip(payloads).map(entry).collect();
     let (done, durable) = crate::TypeConfig::oneshot();

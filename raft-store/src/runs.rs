@@ -7,16 +7,19 @@
 //! | resolutions | event number of a pending       | its final state            |
 //! | references  | keyed hash of ledger, reference | event number, or slot      |
 //!
-//! Each flush writes one run of each kind; four runs of a level are merged into one of the next, a bounded step after each flush
-//! (`runs/merge.rs`). So there are few runs, and each covers consecutive events: those of an older run precede those of a newer one.
+//! Each flush writes one run of each kind; four runs of a level are merged into one of the next, a bounded step after
+//! each flush (`runs/merge.rs`). So there are few runs, and each covers consecutive events: those of an older run
+//! precede those of a newer one.
 //!
-//! The hashes of ids are spread evenly, so each page of a run of ids, and of its filter, takes an equal range of them. The row of a hash is then
-//! computed, not searched, and the rows of a whole request are read together. Pages of other kinds are full, and lie under their first pair.
+//! The hashes of ids are spread evenly, so each page of a run of ids, and of its filter, takes an equal range of them.
+//! The row of a hash is then computed, not searched, and the rows of a whole request are read together. Pages of other
+//! kinds are full, and lie under their first pair.
 //!
 //! Invariants
 //! * The pairs of a run ascend by key, then value, and are written once.
 //! * A hash only narrows the search: the full id is compared before an event is used.
-//! * Clients can't choose ids that share a hash or a block of a filter: the hash has a secret key, which is stored with the runs.
+//! * Clients can't choose ids that share a hash or a block of a filter: the hash has a secret key, which is stored with
+//!   the runs.
 //! * Memory holds a few bytes per run, and Bloom filters up to a budget (`runs/filter.rs`).
 //!
 //! Not here: what is written into runs (`flush/flusher.rs`), and the lookups (`flushed_state.rs`).
@@ -62,7 +65,8 @@ impl RunKind {
         RunKind::ALL.into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    /// Whether its pages are addressed by hash, and have a filter. Ids alone: each transfer looks one up, and no two share a key.
+    /// Returns whether runs of this kind address their pages by hash, and have a filter. Only runs of ids do, because
+    /// each new transfer looks up an id, and ids hardly ever share a key.
     fn is_hashed(self) -> bool {
         self == RunKind::Ids
     }
@@ -94,12 +98,13 @@ pub fn history_key(slot: Slot, side: SideKey) -> u64 {
 pub struct RunInfo {
     pub id: u64,
     pub kind: RunKind,
-    /// 0: written by a flush; n + 1: merged from runs of level n.
+    /// The run's level. A flush writes runs of level 0, and a merge of runs of level n writes a run of level n + 1.
     pub level: u8,
     pub pairs: u64,
     pub first: Pair,
     pub last: Pair,
-    /// The least and the greatest transfer id: ids that grow with time are ruled out by these alone. Zero for other kinds.
+    /// The least and the greatest transfer id: ids that grow with time are ruled out by these alone. Zero for other
+    /// kinds.
     pub ids: (u128, u128),
 }
 
@@ -107,7 +112,7 @@ pub struct RunInfo {
 pub struct Run {
     pub info: RunInfo,
     pub filter: Filter,
-    /// Held by every reader of this run: it isn't deleted before they drop it.
+    /// A token that every reader of this run holds. The run isn't deleted before all readers have dropped it.
     in_use: Arc<()>,
 }
 
@@ -120,7 +125,7 @@ impl Run {
         Arc::new(Run { info: self.info.clone(), filter: self.filter.within(budget_bytes), in_use: self.in_use.clone() })
     }
 
-    /// After the catalogue has dropped the run: whether there is still a reader.
+    /// Returns a weak reference that tells whether the run still has readers after the catalogue has dropped it.
     pub fn readers(&self) -> Weak<()> {
         Arc::downgrade(&self.in_use)
     }
@@ -130,9 +135,10 @@ impl Run {
         (self.info.ids.0..=self.info.ids.1).contains(&id.0)
     }
 
-    /// Adds the pairs that have one of these hashes, which ascend. Reads the disk.
+    /// Adds to `found` the run's pairs that have one of these hashes. The hashes must ascend. Reads the disk.
     pub fn find_hashes(&self, engine: &dyn Engine, keys: &[u64], found: &mut Vec<Pair>) -> Result<(), StoreError> {
-        let (run, mut pairs) = (self.info.id, Vec::new());
+        let run = self.info.id;
+        let mut pairs = Vec::new();
         read_pages(engine, run, RunPart::Page, page::hashed_pages_count(self.info.pairs), keys, &mut |row, wanted| {
             page::read_page(run, Some(row), &mut pairs)?;
             for key in wanted {
@@ -151,7 +157,8 @@ fn page_of(key: u64, pages_count: u64) -> u64 {
 
 type VisitPage<'v> = dyn FnMut(RowRef<'_>, &[u64]) -> Result<(), StoreError> + 'v;
 
-/// Reads the pages of hashes, which ascend, together; visits each with the hashes that belong to it.
+/// Reads the pages that cover these ascending hashes in one batch, and visits each page with its hashes. A missing page
+/// is an error.
 fn read_pages(
     engine: &dyn Engine,
     run: u64,
@@ -169,7 +176,10 @@ fn read_pages(
         Some((row, keys)) if row == key => visit((key, value), keys),
         _ => Err(missing_page(run)),
     })?;
-    unread.next().map_or(Ok(()), |_| Err(missing_page(run)))
+    if unread.next().is_some() {
+        return Err(missing_page(run));
+    }
+    Ok(())
 }
 
 fn missing_page(run: u64) -> StoreError {

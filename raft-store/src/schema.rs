@@ -20,9 +20,11 @@
 //! | `rows`     | `r`, original's event u64, !refund's event u64 | the sum u128 of the original's refunds up to this one        |
 //!
 //! Invariants
-//! * Keys of `journal` and `runs` only ever ascend, and a value there is written once. Merged runs have ids in a range of their own, behind the
-//!   others, and are ingested as tables of their own: compaction moves tables, it doesn't rewrite them.
-//! * Every value has a version and a checksum ([`crate::codec`]): a flipped bit, and a value under the wrong key, are noticed when read.
+//! * Keys of `journal` and `runs` only ever ascend, and a value there is written once. Merged runs have ids in a range
+//!   of their own, behind the others, and are ingested as tables of their own: compaction moves tables, it doesn't
+//!   rewrite them.
+//! * Every value has a version and a checksum ([`crate::codec`]): a flipped bit, and a value under the wrong key, are
+//!   noticed when read.
 //! * A run that the catalogue doesn't list was left by a crash, and is deleted at start-up.
 //!
 //! Not here: what the bytes of a value mean (`state_header.rs`, `journal.rs`, `runs.rs`).
@@ -32,10 +34,11 @@ use jangbu_ledger::{EventNumber, Slot, TransferId};
 /// The version of everything in this table. Values of another version are refused.
 pub const FORMAT: u8 = 5;
 
-/// Accounts in one page: 4 KiB.
+/// The number of accounts in one page, which then has 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;
 
-/// Events in one page: about 3 KiB as they are packed, so that fetching one event costs little more than its own page's checksum.
+/// The number of events in one page. They pack into about 3 KiB, so that fetching one event costs little more than its
+/// page's checksum.
 pub const EVENTS_PER_PAGE: usize = 32;
 
 /// A row of accounts' text never crosses a multiple of this slot: some 4 KiB with short references.
@@ -130,7 +133,7 @@ pub fn expiry_row(expires_at: u64, pending: EventNumber) -> [u8; 17] {
     out
 }
 
-/// The bounds of all expiry rows: from, and the first key behind.
+/// Returns the start and the exclusive end of the keys of all expiry rows.
 pub fn expiry_rows() -> ([u8; 1], [u8; 1]) {
     ([ROW_EXPIRY], [ROW_EXPIRY + 1])
 }
@@ -150,12 +153,12 @@ pub fn burnt_row(id: TransferId) -> [u8; 17] {
     out
 }
 
-/// The bounds of all burnt rows: from, and the first key behind.
+/// Returns the start and the exclusive end of the keys of all rows of burnt ids.
 pub fn burnt_rows() -> ([u8; 1], [u8; 1]) {
     ([ROW_BURNT], [ROW_BURNT + 1])
 }
 
-/// A record of the audit trail.
+/// Returns the key of a record of the audit trail.
 pub fn audit_row(number: u64) -> [u8; 9] {
     let mut out = [ROW_AUDIT; 9];
     out[1..].copy_from_slice(&number.to_be_bytes());
@@ -187,7 +190,7 @@ pub fn parse_slot_row(key: &[u8]) -> Option<Slot> {
     Some(Slot(u32::from_be_bytes(key.get(1..)?.try_into().ok()?)))
 }
 
-/// An original's newest refund, whose row has the whole sum, sorts first.
+/// Returns the key of a refund. An original's newest refund, whose row has the whole sum, sorts first.
 pub fn refund_row(original: EventNumber, refund: EventNumber) -> [u8; 17] {
     let mut out = [ROW_REFUND; 17];
     out[1..9].copy_from_slice(&original.0.to_be_bytes());

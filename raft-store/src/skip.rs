@@ -1,11 +1,11 @@
 //! Finds the entry that stops every replica, and marks its requests as skipped in the log of a stopped node.
 //!
-//! If an assertion fails while an entry is applied, the process ends: on every replica, and again at each restart. Here the log is applied in
-//! memory, as a start would do it, until an assertion fails. A marked entry is applied without executing its requests
-//! (`StateMachine::apply_skipped`).
+//! If an assertion fails while an entry is applied, the process ends: on every replica, and again at each restart. Here
+//! the log is applied in memory, as a start would do it, until an assertion fails. A marked entry is applied without
+//! executing its requests (`StateMachine::apply_skipped`).
 //!
 //! ```text
-//! flushed state ─► log applied in memory ─► an assertion fails ─► a code for this entry, behind this state, on this node
+//! flushed state ─► log applied in memory ─► an assertion fails ─► a code for this entry, state and node
 //! all members' codes agree ─► the entry is replaced in each log: the log id and the requests stay, the kind is another
 //! ```
 //!
@@ -14,7 +14,7 @@
 //! * Only requests of clients are skipped: members, cluster version and tokens follow from the other entries.
 //! * An interruption leaves the entry marked, or as it was.
 //!
-//! Not here: comparing the members' codes (`ops/cli/src/skip_entry.rs`).
+//! Not here: comparing the members' codes (`ops/cli/src/recovery/skip_entry.rs`).
 
 use std::{
     any::Any,
@@ -44,13 +44,13 @@ use crate::{
     restore::{GROUP, RestoreError},
 };
 
-/// How a stopped node's log can be applied. Its directory stays locked as long as this lives.
+/// The result of applying a stopped node's log in memory. The node's directory stays locked while this value lives.
 pub struct Examination {
     pub identity: Identity,
     pub membership: StoredMembership,
     /// The last entry of the log.
     pub last: LogId,
-    /// `None`: this binary can apply the whole log.
+    /// The faulty entry, or `None` if this binary can apply the whole log and has found no marked entry.
     pub faulty: Option<FaultyEntry>,
     data_dir: PathBuf,
     _directory: DataDirectory,
@@ -60,26 +60,28 @@ pub struct Examination {
 #[derive(Debug)]
 pub struct FaultyEntry {
     pub log_id: LogId,
-    /// The assertion that fails; `None`: the entry is marked.
+    /// The message of the assertion that fails, or `None` if the entry is marked as skipped already.
     pub failure: Option<String>,
-    /// Accounts that it would create.
+    /// The number of accounts that the entry would create.
     pub accounts_count: usize,
-    /// Its transfers whose ids aren't in the ledger: skipping it refuses them for good.
+    /// The entry's transfers whose ids aren't in the ledger. Skipping the entry refuses them permanently.
     pub transfers: Vec<Transfer>,
-    /// Transfers of earlier entries, as the ledger has them, whose ids it repeats. They stand.
+    /// The stored transfers whose ids the entry repeats. Skipping the entry doesn't affect them.
     pub existing: Vec<Transfer>,
-    /// Its requests, not marked.
+    /// The entry's body, without the mark.
     body: Bytes,
-    /// The state before it.
+    /// The state before the entry.
     before: StateMark,
 }
 
-/// Applies the log behind the flushed state, in memory only, up to the first entry whose assertion fails. Without one, finds the last entry that
-/// is marked as skipped. Blocks on the disk, for as long as a start of the node does.
+/// Applies the log behind the flushed state, in memory only, up to the first entry whose assertion fails. Without one,
+/// finds the last entry that is marked as skipped. Blocks on the disk, for as long as a start of the node does.
 pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
     let inspector = Inspector::open(data_dir)?;
-    let (identity, header) = (inspector.identity(), inspector.state()?.header);
+    let identity = inspector.identity();
+    let header = inspector.state()?.header;
     drop(inspector);
+
     let config = StoreConfig {
         node_id: identity.node_id,
         data_dir: data_dir.to_owned(),
@@ -93,6 +95,7 @@ pub async fn examine(data_dir: &Path) -> Result<Examination, RestoreError> {
     let mut log = store.log.clone();
     let refuse = |reason: String| StoreError::Refused { path: data_dir.to_owned(), reason };
     let last = log.get_log_state().await?.last_log_id.ok_or_else(|| refuse("its log is empty".into()))?;
+
     let (membership, _) = as_of_the_log(&mut log, &header).await?;
     let faulty = match first_failing(&mut store, header.applied.map_or(0, |applied| applied.index + 1)).await? {
         None => None,
@@ -111,12 +114,15 @@ struct Failing {
     failure: Option<String>,
 }
 
+/// Applies the log from index `first` on, in memory, and returns the first entry that panics. If none does, returns the
+/// last entry that is marked as skipped.
 async fn first_failing(store: &mut Store, first: u64) -> Result<Option<Failing>, RestoreError> {
     let mut log = store.log.clone();
     let mut entries = pin!(log.entries_stream(first..).await);
     let mut marked = None;
     while let Some(entry) = entries.try_next().await? {
-        let (before, existing) = (store.reader.mark(), existing_transfers(store, &entry).await?);
+        let before = store.reader.mark();
+        let existing = existing_transfers(store, &entry).await?;
         // The state is left half changed by a panic, and never used again.
         match AssertUnwindSafe(store.state.apply_in_memory(entry.clone())).catch_unwind().await {
             Ok(applied) => drop(applied?),
@@ -149,7 +155,7 @@ fn message_of(panic: &(dyn Any + Send)) -> String {
 }
 
 impl FaultyEntry {
-    /// Fails with the reason if the entry can't be skipped.
+    /// Describes what skipping an entry would refuse. Fails with the reason if the entry can't be skipped.
     fn of(Failing { entry, before, existing, failure }: Failing) -> Result<FaultyEntry, String> {
         let log_id = entry.log_id;
         let cause = failure.as_deref().unwrap_or("it is marked");
@@ -164,6 +170,7 @@ impl FaultyEntry {
         if batch.kind() != Kind::Batch {
             return Err(not_skippable("no request of clients"));
         }
+
         let accounts = batch.requests().filter(|request| request.operation == Operation::CreateAccounts);
         let accounts_count = accounts.map(|request| request.events_count as usize).sum();
         // A retry may be in the same entry as its first attempt: listed twice, it would be paid twice under new ids.
@@ -175,7 +182,8 @@ impl FaultyEntry {
 }
 
 impl Examination {
-    /// The code that member `node_id` has if it holds the same entry behind the same state. `None`: there is no faulty entry here.
+    /// Returns the confirmation code that member `node_id` has if it holds the same faulty entry after the same state.
+    /// Returns `None` if this node has no faulty entry.
     pub fn code(&self, node_id: u64) -> Option<String> {
         let FaultyEntry { log_id, body, before, .. } = self.faulty.as_ref()?;
         let numbers = [node_id, log_id.leader_id.term, log_id.leader_id.node_id, log_id.index].map(u64::to_le_bytes);
@@ -190,7 +198,8 @@ impl Examination {
         Some(hex(&xxh3_128(&bytes.concat()).to_be_bytes()[..4]))
     }
 
-    /// Marks the faulty entry as skipped in this node's log; does nothing if it is. Durable when it returns. Blocks on the disk.
+    /// Marks the faulty entry as skipped in this node's log; does nothing if it is. Durable when it returns. Blocks on
+    /// the disk.
     pub fn mark_skipped(&self) -> Result<(), StoreError> {
         let Some(FaultyEntry { log_id, failure: Some(_), body, .. }) = &self.faulty else { return Ok(()) };
         let skipped = batch::skipped(body).expect("a faulty entry has requests");

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! build     flush -> checkpoint (hard links) -> read its header -> checksums of new files -> manifest -> rename
-//! receive   offer -> which files are missing? -> chunks, each file verified when complete -> open and verify  (`snapshot/receive.rs`)
-//! install   links into a new state directory -> open, compare with the manifest -> CURRENT                       (`snapshot/install.rs`)
+//! receive   offer -> which files are missing? -> chunks, verified per file -> open and verify  (`snapshot/receive.rs`)
+//! install   links into a new state directory -> open, compare with the manifest -> CURRENT     (`snapshot/install.rs`)
 //! ```
 //!
 //! Invariants
@@ -80,7 +80,7 @@ impl SnapshotData {
         &self.0.dir
     }
 
-    /// The log time of its state. Opens it; blocks on the disk.
+    /// Opens the snapshot, and returns the log time of its state. Blocks on the disk.
     pub async fn timestamp(&self) -> Result<u64, StoreError> {
         let this = self.clone();
         let read = run_blocking(&*self.0.blocking, Lane::Read, move || {
@@ -90,14 +90,15 @@ impl SnapshotData {
         read.await
     }
 
-    /// Up to `bytes_max` bytes of a file; none at its end. Blocks on the disk.
+    /// Reads up to `bytes_max` bytes of one of the snapshot's files, or nothing at its end. Blocks on the disk.
     pub async fn read(&self, file: &str, offset: u64, bytes_max: usize) -> Result<Bytes, StoreError> {
         let Some(info) = self.0.manifest.file(file) else {
             let reason = format!("this snapshot has no file {file:?}");
             return Err(StoreError::Refused { path: self.0.dir.clone(), reason });
         };
         let count = info.bytes.saturating_sub(offset).min(bytes_max as u64) as usize;
-        let (this, path) = (self.clone(), self.0.dir.join(file));
+        let this = self.clone();
+        let path = self.0.dir.join(file);
         let read = run_blocking(&*self.0.blocking, Lane::Read, move || {
             let mut bytes = vec![0; count];
             let file = this.0.directory.vfs.open(&path, OpenMode::Read);
@@ -155,6 +156,7 @@ impl Snapshots {
         let snapshots = Snapshots { shared: Arc::new(shared) };
         let directory = &snapshots.shared.directory;
         let mut paths = directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))?;
+        // The names sort by log index, so this visits the newest snapshot first.
         while let Some(path) = paths.pop() {
             let manifest = match snapshots.kept().newest {
                 None => read_manifest(directory, &path)?,
@@ -168,7 +170,7 @@ impl Snapshots {
         Ok(snapshots)
     }
 
-    /// For openraft.
+    /// Returns the newest complete snapshot, in openraft's form.
     pub fn newest(&self) -> Option<Snapshot> {
         let snapshot = self.kept().newest.clone()?;
         Some(Snapshot { meta: snapshot.meta(), snapshot })
@@ -217,8 +219,10 @@ impl Snapshots {
         let mut unread = Vec::new();
         {
             let mut kept = self.kept();
-            kept.older.retain(|(path, readers)| keep_if(readers.strong_count() > 0, path, &mut unread));
-            kept.old_states.retain(|(path, readers)| keep_if(readers.strong_count() > 0, path, &mut unread));
+            let snapshots = kept.older.extract_if(.., |(_, readers)| readers.strong_count() == 0);
+            unread.extend(snapshots.map(|(path, _)| path));
+            let states = kept.old_states.extract_if(.., |(_, readers)| readers.strong_count() == 0);
+            unread.extend(states.map(|(path, _)| path));
         }
         unread.iter().try_for_each(|path| self.shared.directory.remove(path))
     }
@@ -229,6 +233,7 @@ impl Snapshots {
         let building = directory.snapshots().join("building");
         directory.remove(&building)?;
         engine.checkpoint(&building)?;
+
         let header = StateHeader::read(&*directory.engines.open_read_only(&building)?)?;
         let files = self.describe_files(&building, &source)?;
         let cluster_id = self.shared.identity.identity().cluster_id;
@@ -244,6 +249,7 @@ impl Snapshots {
             source,
             files,
         };
+
         let dir = self.put_in_place(&building, &manifest)?;
         let snapshot = self.keep(dir, manifest);
         self.sweep()?;
@@ -257,7 +263,8 @@ impl Snapshots {
         format!("{incarnation}/state-{}", self.state_number())
     }
 
-    /// Name, size and checksum of each file. Files that the newest snapshot also has were read and synced then.
+    /// Returns the name, size and checksum of each file, and syncs the new files. A table that the newest snapshot of
+    /// the same `source` also has was synced then, and keeps its checksum.
     fn describe_files(&self, dir: &Path, source: &str) -> Result<Vec<FileInfo>, StoreError> {
         let directory = &self.shared.directory;
         let before = self.kept().newest.clone();
@@ -291,38 +298,34 @@ impl Snapshots {
             &path,
             jangbu_raft_log::vfs::replace_file(&*directory.vfs, &path, &manifest.encode()),
         )?;
-        let dir = self.free_place(manifest)?;
+        let dir = self.unused_directory(manifest)?;
         directory.io("renaming", complete, directory.vfs.rename(complete, &dir))?;
         directory.io("syncing", &directory.snapshots(), directory.vfs.sync_dir(&directory.snapshots()))?;
         Ok(dir)
     }
 
     /// An unused directory name: if there is a snapshot of the same index, this one sorts after it.
-    fn free_place(&self, manifest: &Manifest) -> Result<PathBuf, StoreError> {
+    fn unused_directory(&self, manifest: &Manifest) -> Result<PathBuf, StoreError> {
         let directory = &self.shared.directory;
         let name = manifest.directory_name();
         let there = directory.io("listing", &directory.snapshots(), directory.vfs.list(&directory.snapshots()))?;
-        let turn = there.iter().filter_map(|path| turn(&file_name(path), &name)).max();
-        Ok(directory.snapshots().join(turn.map_or(name.clone(), |turn| format!("{name}.{:06}", turn + 1))))
+        let name = match there.iter().filter_map(|path| sequence_number(&file_name(path), &name)).max() {
+            Some(highest) => format!("{name}.{:06}", highest + 1),
+            None => name,
+        };
+        Ok(directory.snapshots().join(name))
     }
 }
 
 /// The number of a directory among those of the same index, from 0.
-fn turn(directory_name: &str, first: &str) -> Option<u64> {
+fn sequence_number(directory_name: &str, first: &str) -> Option<u64> {
     match directory_name.strip_prefix(first)? {
         "" => Some(0),
         rest => rest.strip_prefix('.')?.parse().ok(),
     }
 }
 
-fn keep_if(wanted: bool, path: &Path, unwanted: &mut Vec<PathBuf>) -> bool {
-    if !wanted {
-        unwanted.push(path.to_owned());
-    }
-    wanted
-}
-
-/// RocksDB's tables never change, and their numbers are never reused within one database.
+/// Returns whether a file is a table of RocksDB. Tables never change, and one database never reuses their names.
 fn is_immutable(name: &str) -> bool {
     name.ends_with(".sst")
 }
@@ -331,7 +334,7 @@ fn file_name(path: &Path) -> String {
     path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default()
 }
 
-/// The manifest of a directory; `None` if it has none or a damaged one, as then the snapshot is not complete.
+/// Reads the manifest of a snapshot's directory. Returns `None` if the manifest is missing or damaged.
 fn read_manifest(directory: &GroupDirectory, dir: &Path) -> Result<Option<Manifest>, StoreError> {
     let path = dir.join(manifest::FILE_NAME);
     if !directory.vfs.exists(&path) {
@@ -394,7 +397,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let flushing = self.flushing.clone().map_err(io::Error::other)?;
         let flushed = flushing.await.map_err(io::Error::other)?;
-        let (snapshots, source) = (self.snapshots.clone(), self.source.clone());
+        let snapshots = self.snapshots.clone();
+        let source = self.source.clone();
         let blocking = self.snapshots.shared.blocking.clone();
         let built = run_blocking(&*blocking, Lane::Snapshot, move || snapshots.build(&*flushed.engine, source)).await;
         built.map_err(|error| io::Error::other(self.fatal.raise(error)))

@@ -1,9 +1,11 @@
-//! The replica's state under its lock: the in-memory `Books` and the flushed state beneath them, always of one log index.
+//! The replica's state under its lock: the in-memory `Books` and the flushed state beneath them, always of one log
+//! index.
 //!
 //! Invariants
-//! * Only the state machine's task changes anything; so what it looked up before a decision still holds at the decision.
+//! * Only the state machine's task changes anything; so what it looked up before a decision still holds at the
+//!   decision.
 //! * Books and flushed state are replaced together: no reader sees an event in both, or in neither.
-//! * The write lock is held for a decision or a freeze, never during disk I/O.
+//! * The write lock is held to decide an entry or to seal the write buffers, never during disk I/O.
 //!
 //! Not here: applying entries (`state_machine.rs`), and queries (`reader.rs`).
 
@@ -16,34 +18,40 @@ use jangbu_control::{ControlState, VERSION_MAX, VERSION_MIN};
 use jangbu_ledger::{Books, Digest, EventNumber, Head, Totals};
 use jangbu_raft_log::{
     error::StoreError,
+    panics::poisoned,
     type_config::{LogId, StoredMembership},
 };
 use tokio::sync::oneshot;
 
-use crate::{
-    accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, panics::poisoned, reader::PAGE_TEXT_BYTES_MAX,
-    refusals::Refusals,
-};
+use crate::{accounts::ACCOUNTS_PER_STRIPE, flushed_state::FlushedState, refusals::Refusals};
+
+/// A page of change events ends once it has this much text. Each event carries the text of its transfer and of both
+/// accounts, so a full page of the longest texts would take several times as long to encode as any other response.
+pub const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// The digest is recorded at every index that is a multiple of this, for replicas to compare. A power of two.
 pub const DIGEST_INTERVAL: u64 = 1_024;
 
-/// Digests that are kept: at 1,000 entries a second those of the last 17 minutes.
+/// The number of digests that are kept. At 1,000 entries a second they cover the last 17 minutes.
 pub const DIGESTS_MAX: usize = 1_024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateConfig {
-    /// A flush is due after this many events, burnt ids and new accounts. At the default they take about 50 MiB of memory, and twice that during a flush.
+    /// A flush is due after this many events, burnt ids and new accounts. At the default they take about 50 MiB of
+    /// memory, and twice that during a flush.
     pub flush_events: usize,
-    /// A flush is due after this many bytes of applied log, which a restart has to replay. It limits refused and repeated events, which
-    /// gather nothing but may each read the disk: the default is twice the log of `flush_events` transfers.
+    /// A flush is due after this many bytes of applied log, which a restart has to replay. It limits refused and
+    /// repeated events, which gather nothing but may each read the disk: the default is twice the log of `flush_events`
+    /// transfers.
     pub flush_log_bytes: u64,
-    /// Memory for Bloom filters over transfer ids: two bytes per id. New ids that grow with time load none; lookups and retries do. The filters beyond it are read from disk.
+    /// The memory budget of the Bloom filters over transfer ids, which take two bytes per id. Lookups and retries load
+    /// filters; new ids that grow with time don't. Filters beyond the budget are read from disk.
     pub filter_bytes: usize,
-    /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is rehearsed.
+    /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is
+    /// rehearsed.
     pub version_max: u32,
-    /// How many accounts one stripe has (`accounts.rs`): a multiple of the accounts of a page. A state doesn't record this number, so
-    /// all replicas must use the same one for ever. Only a simulation changes it.
+    /// How many accounts one stripe has (`accounts.rs`): a multiple of the accounts of a page. A state doesn't record
+    /// this number, so all replicas must use the same one for ever. Only a simulation changes it.
     pub accounts_per_stripe: usize,
     /// A page of change events ends with this much text. It is above 0, and only a simulation changes it.
     pub page_text_bytes_max: usize,
@@ -72,7 +80,7 @@ pub struct AppliedPoint {
     pub digest: [u8; 16],
 }
 
-/// The same with the audit trail's hash: a backup records it, and its restore must reproduce it.
+/// An applied point with the audit trail's hash. A backup records the mark, and a restore must reproduce it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateMark {
     pub at: AppliedPoint,
@@ -83,7 +91,7 @@ pub struct ReplicaState {
     pub books: Books,
     pub applied: Option<LogId>,
     pub membership: StoredMembership,
-    /// Of all memberships ever applied.
+    /// The highest node id in all memberships that were ever applied.
     pub highest_node_id: u64,
     pub control: ControlState,
     pub flushed: Arc<FlushedState>,
@@ -101,7 +109,7 @@ pub struct RecountInput {
     pub totals: BTreeMap<u32, Totals>,
     pub accounts_over_limit: u64,
     pub accounts_count: u64,
-    /// Recomputed from the events since the last flush.
+    /// The digest of the events since the last flush, recomputed from those events.
     pub recent_digest: u128,
     pub flushed: Arc<FlushedState>,
 }
@@ -137,7 +145,7 @@ impl ReplicaState {
         StateMark { at: self.point(), audit_hash: self.control.last_hash() }
     }
 
-    /// Records that an entry was applied.
+    /// Records that an entry was applied, keeps the digest if one is due, and serves the recounts that wait for it.
     pub fn advance(&mut self, id: LogId) {
         assert!(self.applied.is_none_or(|applied| applied.index < id.index), "the applied log id never moves back");
         self.applied = Some(id);
@@ -147,18 +155,21 @@ impl ReplicaState {
                 self.digests.pop_front();
             }
         }
+
         // Callers that wait for an index that a snapshot skipped get none.
         while let Some(waiting) = self.recounts_waiting.first_entry().filter(|waiting| *waiting.key() <= id.index) {
             let (index, callers) = waiting.remove_entry();
             if index == id.index && callers.iter().any(|caller| !caller.is_closed()) {
                 let input = self.recount_input();
-                callers.into_iter().for_each(|caller| drop(caller.send(input.clone())));
+                for caller in callers {
+                    drop(caller.send(input.clone()));
+                }
             }
         }
     }
 
-    /// The digest of books and control state, which replicas compare. The last audit hash stands for the whole control state; it is zero before
-    /// the first command, and this is the digest of the books.
+    /// Returns the digest that replicas compare: the books' digest plus the last audit hash, which covers the whole
+    /// control state. That hash is zero before the first administrative command.
     fn whole_digest(&self) -> [u8; 16] {
         let books = u128::from_le_bytes(self.books.head().digest.to_bytes());
         let trail = *self.control.last_hash().first_chunk().expect("a hash has 32 bytes");
@@ -186,17 +197,19 @@ impl ReplicaState {
         })
     }
 
-    /// The accounts and events that a recount reads under the lock.
+    /// Returns the number of accounts and events that a recount reads under the lock.
     pub fn recount_records_count(&self) -> u64 {
         self.books.accounts_count() as u64 + (self.books.head().next_event.0 - self.books.recent_first().0)
     }
 
-    /// Returns the input at an index, now or once it is applied; the sender is dropped if the index is past.
+    /// Returns a channel that receives the input of a recount as soon as `index` is applied, or at once if `index` is
+    /// `None`. The channel closes without a value if the state is past the index.
     pub fn recount_input_at(&mut self, index: Option<u64>) -> oneshot::Receiver<Arc<RecountInput>> {
         self.recounts_waiting.retain(|_, callers| {
             callers.retain(|caller| !caller.is_closed());
             !callers.is_empty()
         });
+
         let (caller, answer) = oneshot::channel();
         let applied = self.applied.map_or(0, |id| id.index);
         match index {
@@ -207,7 +220,8 @@ impl ReplicaState {
         answer
     }
 
-    /// Takes over a committed membership. The first one also sets the cluster version, and is refused if that is above `version_max`.
+    /// Takes over a committed membership. The first one also sets the cluster version, and is refused if that is above
+    /// `version_max`.
     pub fn adopt_membership(&mut self, membership: StoredMembership, version_max: u32) -> Result<(), StoreError> {
         if let Some(version) = founding_version(&membership) {
             if version > version_max {
@@ -221,14 +235,14 @@ impl ReplicaState {
         Ok(())
     }
 
-    /// Newest last.
+    /// Returns the recorded digests with their log indexes, newest last.
     pub fn digests(&self) -> Vec<(u64, [u8; 16])> {
         self.digests.iter().copied().collect()
     }
 }
 
-/// The cluster version at which a cluster begins, if `membership` is the first entry of its log: the newest version that all its
-/// founders support. `None` for any later membership.
+/// The cluster version at which a cluster begins, if `membership` is the first entry of its log: the newest version
+/// that all its founders support. `None` for any later membership.
 pub(crate) fn founding_version(membership: &StoredMembership) -> Option<u32> {
     if membership.log_id().as_ref()?.index != 0 {
         return None;

@@ -1,4 +1,5 @@
-//! The header of the durable state: its last applied entry and membership, written in the same atomic batch as the state itself.
+//! The header of the durable state: its last applied entry and membership, written in the same atomic batch as the
+//! state itself.
 //!
 //! Not here: the identity of the node and its cluster (`raft-store/log/src/identity.rs`).
 
@@ -28,7 +29,7 @@ pub struct StateHeader {
     pub highest_node_id: u64,
     pub head: Head,
     pub accounts_count: u32,
-    /// Per stripe of accounts: the events below this number are in its pages (`accounts.rs`).
+    /// The first event that each stripe of accounts may not reflect (`accounts.rs`).
     pub stripes: Vec<EventNumber>,
     /// The cluster's version (`jangbu_control`). A binary that doesn't know it refuses the state.
     pub version: u32,
@@ -65,11 +66,12 @@ impl StateHeader {
         self.applied.map_or(0, |id| id.index)
     }
 
-    /// The voters; those of both configurations while they change.
+    /// Returns the voters. During a membership change, these are the voters of both configurations.
     pub fn voters(&self) -> Vec<u64> {
         self.membership.voter_ids().collect()
     }
 
+    /// Encodes the header's fields in the order of their declaration.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         put_log_id(&mut out, self.applied);
@@ -81,14 +83,18 @@ impl StateHeader {
         put_head(&mut out, &self.head);
         out.put_u32(self.accounts_count);
         out.put_u32(self.stripes.len() as u32);
-        self.stripes.iter().for_each(|stripe| out.put_u64(stripe.0));
-        // Binaries that don't know versions read and write version 1, without this field; with it, they refuse the state.
+        for stripe in &self.stripes {
+            out.put_u64(stripe.0);
+        }
+        // Binaries that don't know versions read and write version 1, without this field; with it, they refuse the
+        // state.
         if self.version > VERSION_MIN {
             out.put_u32(self.version);
         }
         out
     }
 
+    /// Decodes what [`Self::encode`] wrote. Returns `None` if the payload is malformed.
     fn decode(payload: &[u8]) -> Option<StateHeader> {
         let mut take = Take::new(payload);
         let applied = take_log_id(&mut take)?;
@@ -118,12 +124,13 @@ fn check_version(version: u32) -> Result<(), StoreError> {
 
 fn put_log_id(out: &mut Vec<u8>, id: Option<LogId>) {
     out.put_u8(u8::from(id.is_some()));
-    let (term, node_id, index) = id.map_or((0, 0, 0), |id| (id.leader_id.term, id.leader_id.node_id, id.index));
-    out.put_u64(term);
-    out.put_u64(node_id);
-    out.put_u64(index);
+    let id = id.unwrap_or_else(|| log_id(0, 0, 0));
+    out.put_u64(id.leader_id.term);
+    out.put_u64(id.leader_id.node_id);
+    out.put_u64(id.index);
 }
 
+/// Reads an optional log id. The outer `None` means that the payload is too short.
 fn take_log_id(take: &mut Take<'_>) -> Option<Option<LogId>> {
     let present = take.u8()? == 1;
     let id = log_id(take.u64()?, take.u64()?, take.u64()?);

@@ -1,12 +1,13 @@
 //! Applies committed entries to the state: loads what they need from disk, runs the ledger's rules, and replies.
 //!
 //! ```text
-//! entry -> decode -> what can't memory answer? -> (Apply lane: the disk) -> write lock { load, decide, unload } -> replies
-//!                                                                             └ enough gathered? flush (flush.rs)
+//! entry -> decode -> what does memory lack? -> (Apply lane: the disk) -> write lock { load, decide, unload }
+//!       -> replies -> a flush, if one is due (flush.rs)
 //! ```
 //!
 //! Invariants
-//! * The effect of an entry follows from it and the entries before: no clock, no randomness, nothing of this machine. Time is the entry's, made to ascend.
+//! * The effect of an entry follows from it and the entries before: no clock, no randomness, nothing of this machine.
+//!   Time is the entry's, made to ascend.
 //! * Every responder is called, after its entry was applied.
 //! * An entry that this binary can't read, and any error of the disk, stops the replica.
 //!
@@ -43,11 +44,13 @@ use crate::{
     state::{ReplicaState, SharedState, StateConfig},
 };
 
-/// Pending transfers that one entry expires at most, as many as a full request has; the leader proposes the next at once if more are due.
+/// The most pending transfers that one expiry entry expires: as many as a full request has. If more are due, the leader
+/// proposes the next expiry entry at once.
 pub const PULSE_EXPIRIES_MAX: usize = 8_189;
 
-/// After entries of so many bytes, a millisecond or two of work, other tasks get the thread: heartbeats may have no other.
-const TURN_BYTES: usize = 256 << 10;
+/// The state machine yields after it has applied this many bytes, a millisecond or two of work, because Raft's
+/// heartbeats may need the same thread.
+const YIELD_AFTER_BYTES: usize = 256 << 10;
 
 /// openraft's state machine: the state of one group.
 pub struct StateMachine {
@@ -61,7 +64,7 @@ pub struct StateMachine {
     scratch: Scratch,
 }
 
-/// Reused from entry to entry.
+/// Buffers that are reused from entry to entry.
 #[derive(Default)]
 struct Scratch {
     /// The events of all requests of the entry, in order, by type.
@@ -76,10 +79,13 @@ struct Scratch {
 pub(crate) struct DiskLookup {
     /// Open pending transfers that the cache had.
     cached: Vec<(EventNumber, Transfer)>,
+    /// The transfer ids that may be stored on disk.
     ids: Vec<(TransferId, IdHash)>,
     /// The ids that refunds name.
     originals: Vec<TransferId>,
+    /// The timestamps of imported accounts, which no stored transfer may have.
     timestamps: Vec<u64>,
+    /// The flushed pending transfers that are due to expire.
     due: Vec<EventNumber>,
 }
 
@@ -89,9 +95,9 @@ struct DiskLookupResults {
     /// Open pending transfers.
     open: Vec<(EventNumber, Transfer)>,
     found: BTreeMap<TransferId, FoundId>,
-    /// Of the pending transfers among them.
+    /// The states of the pending transfers in `found`.
     states: BTreeMap<EventNumber, PendingState>,
-    /// Of the originals among them: the sum of their refunds.
+    /// The sum of the refunds of each original in `found`.
     refunded: BTreeMap<EventNumber, Amount>,
     timestamps: Vec<u64>,
 }
@@ -119,6 +125,7 @@ impl StateMachine {
         }
     }
 
+    /// Applies one committed entry of any kind in memory, and returns its encoded replies.
     async fn apply_entry(&mut self, entry: Entry) -> Result<AppliedEntry, StoreError> {
         self.flushes.adopt_finished()?;
         let id = entry.log_id;
@@ -139,7 +146,7 @@ impl StateMachine {
                     Batch::parse(body).map_err(|error| StoreError::unreadable_entry(id.index, &error.to_string()))?;
                 match batch.kind() {
                     Kind::Batch => self.apply_requests(id, &batch).await?,
-                    Kind::Pulse => self.apply_pulse(id, batch.time()).await?,
+                    Kind::Pulse => self.apply_expiry(id, batch.time()).await?,
                     Kind::Admin => self.apply_admin(id, &batch)?,
                     Kind::Skipped => self.apply_skipped(id, &batch).await?,
                 }
@@ -148,25 +155,30 @@ impl StateMachine {
         Ok(AppliedEntry { log_index: id.index, term: id.leader_id.term, replies })
     }
 
+    /// Executes a batch of clients' requests: loads what they need, decides each request, and records the entry as
+    /// applied. Returns the encoded replies.
     async fn apply_requests(&mut self, id: LogId, batch: &Batch) -> Result<Bytes, StoreError> {
         self.scratch.unpack(batch);
         let lookup = self.disk_lookup();
         let results = self.look_up_on_disk(lookup).await?;
+
         let mut replies = RepliesBuilder::new();
         let mut state = self.shared.write();
         let scratch = &mut self.scratch;
         load(&mut state, results);
-        let (mut accounts, mut transfers) = (scratch.accounts.as_slice(), scratch.transfers.as_slice());
+
+        let mut accounts = scratch.accounts.as_slice();
+        let mut transfers = scratch.transfers.as_slice();
         for (time, request) in batch.stamped(state.books.head().last_timestamp) {
             match request.operation {
                 Operation::CreateAccounts => {
-                    let events = first_of(&mut accounts, request);
+                    let events = take_events(&mut accounts, request);
                     scratch.account_results.clear();
                     state.books.create_accounts(time, events, &mut scratch.account_results);
                     replies.push(time, scratch.account_results.iter().map(event_result));
                 }
                 Operation::CreateTransfers => {
-                    let events = first_of(&mut transfers, request);
+                    let events = take_events(&mut transfers, request);
                     scratch.transfer_results.clear();
                     state.books.create_transfers(time, events, &mut scratch.transfer_results);
                     state.refusals.note(events, &scratch.transfer_results);
@@ -174,13 +186,15 @@ impl StateMachine {
                 }
             }
         }
+
         state.books.unload();
         state.advance(id);
         Ok(replies.finish())
     }
 
-    /// Expires pending transfers. Event j of k happens at `now` + j, `now` being the entry's time or right after the last event's.
-    async fn apply_pulse(&mut self, id: LogId, time: u64) -> Result<Bytes, StoreError> {
+    /// Applies an expiry entry: expires the pending transfers that are due. The expiries get consecutive timestamps,
+    /// which begin at `time`, or right after the last timestamp if that is later.
+    async fn apply_expiry(&mut self, id: LogId, time: u64) -> Result<Bytes, StoreError> {
         let mut lookup = DiskLookup::default();
         let mut due = Vec::new();
         let now = {
@@ -190,6 +204,7 @@ impl StateMachine {
             lookup.due.extend(due.iter().copied().filter(|number| *number < state.books.recent_first()));
             now
         };
+
         let results = self.look_up_on_disk(lookup).await?;
         let mut state = self.shared.write();
         load(&mut state, results);
@@ -204,26 +219,29 @@ impl StateMachine {
         Ok(Bytes::new())
     }
 
-    /// The reply is the audit record.
+    /// Applies an administrative command, and returns its encoded audit record.
     fn apply_admin(&mut self, id: LogId, batch: &Batch) -> Result<Bytes, StoreError> {
         execute_admin(&mut self.shared.write(), id, batch.time(), batch.admin(), self.config.version_max)
     }
 
-    /// Executes none of the requests: burns the ids of their transfers, and records that in the audit trail. Their time is ignored, as it may be
-    /// what was wrong with them.
+    /// Applies an entry that an operator marked as skipped. Executes none of its requests, burns the unused ids of
+    /// their transfers, and records that in the audit trail. The entry's time is ignored, because it may have caused
+    /// the fault.
     async fn apply_skipped(&mut self, id: LogId, batch: &Batch) -> Result<Bytes, StoreError> {
         self.scratch.unpack(batch);
         self.scratch.accounts.clear();
-        // Nothing but their ids is looked at.
+        // Only the ids are looked up: any other field may have caused the fault.
         for skipped in &mut self.scratch.transfers {
             *skipped = Transfer { id: skipped.id, ..Transfer::default() };
         }
+
         let lookup = self.disk_lookup();
         let results = self.look_up_on_disk(lookup).await?;
         let mut state = self.shared.write();
         load(&mut state, results);
         state.books.burn_unused(self.scratch.transfers.iter().map(|skipped| skipped.id));
         state.books.unload();
+
         if state.control.version() < VERSION_WITH_ADMIN {
             state.advance(id);
             return Ok(Bytes::new());
@@ -247,19 +265,23 @@ impl StateMachine {
     /// Makes a snapshot the state. Blocks on the disk.
     async fn install(&mut self, meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), StoreError> {
         self.flushes.finish().await?;
-        // What the log truncated for it must not reappear behind it.
+        // A truncation of the log must be durable first, or a crash could bring back entries that conflict with the
+        // snapshot.
         self.log.synced().await?;
         let (applied, old_engine) = {
             let state = self.shared.read();
             (state.applied, state.flushed.engine.clone())
         };
         install::check(&snapshot, meta, applied)?;
-        let (snapshots, filter_bytes) = (self.snapshots.clone(), self.config.filter_bytes);
+
+        let snapshots = self.snapshots.clone();
+        let filter_bytes = self.config.filter_bytes;
         let work = run_blocking(&*self.blocking, Lane::Snapshot, move || snapshots.install(&snapshot, filter_bytes));
-        let (number, state, flusher) = work.await?;
+        let install::Installed { number, state, flusher } = work.await?;
         let old_state = self.flushes.replace_state(state, flusher);
         self.snapshots.retire_state(number, &old_engine);
         drop(old_engine);
+
         let snapshots = self.snapshots.clone();
         let remove_old_state = move || {
             // Freeing millions of accounts must not block the threads that answer the watchdog and the liveness probe.
@@ -281,28 +303,29 @@ impl StateMachine {
         Ok(applied)
     }
 
-    /// The same without ever flushing; only as far as memory suffices.
+    /// Applies one entry without openraft, and never flushes. Memory grows with each call.
     pub(crate) async fn apply_in_memory(&mut self, entry: Entry) -> io::Result<AppliedEntry> {
         self.apply_or_fail(entry).await
     }
 
+    /// Applies entries in order, sends each entry's response, and starts flushes when they are due.
     async fn apply_stream<S>(&mut self, mut entries: S) -> io::Result<()>
     where
         S: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut turn_bytes = 0;
+        let mut bytes_since_yield = 0;
         while let Some((entry, responder)) = entries.try_next().await? {
             if let EntryPayload::Normal(Command(body)) = &entry.payload {
-                turn_bytes += body.len();
+                bytes_since_yield += body.len();
             }
             let applied = self.apply_or_fail(entry).await?;
-            // Before waiting for the disk: the response doesn't depend on it.
+            // The response doesn't depend on the flush, so it is sent before the flush can block.
             if let Some(responder) = responder {
                 responder.send(applied);
             }
             self.flush_or_fail().await?;
-            if turn_bytes >= TURN_BYTES {
-                turn_bytes = 0;
+            if bytes_since_yield >= YIELD_AFTER_BYTES {
+                bytes_since_yield = 0;
                 tokio::task::yield_now().await;
             }
         }
@@ -352,13 +375,14 @@ fn execute_admin(
 }
 
 /// Splits off the events of the next request.
-fn first_of<'a, T>(events: &mut &'a [T], request: &RequestView) -> &'a [T] {
+fn take_events<'a, T>(events: &mut &'a [T], request: &RequestView) -> &'a [T] {
     let (first, rest) = events.split_at(request.events_count as usize);
     *events = rest;
     first
 }
 
 impl DiskLookup {
+    /// Determines, from memory alone, what must be loaded before these events can be decided.
     pub(crate) fn of(state: &ReplicaState, accounts: &[Account], transfers: &[Transfer]) -> DiskLookup {
         let mut lookup = DiskLookup::default();
         state.books.unresolved_timestamps(accounts, &mut lookup.timestamps);
@@ -379,14 +403,14 @@ impl DiskLookup {
         lookup
     }
 
-    /// The number of timestamps and of ids that are likely stored; and the ids whose filters are not in memory.
+    /// Returns how many of the timestamps and ids are likely stored, and the ids whose filters are not in memory.
     pub(crate) fn estimate(self, flushed: &FlushedState) -> (usize, Vec<TransferId>) {
         let undecided = self.ids.iter().filter(|(id, hash)| !flushed.is_likely_stored(*id, *hash));
         let undecided: Vec<TransferId> = undecided.map(|(id, _)| *id).collect();
         (self.timestamps.len() + self.ids.len() - undecided.len(), undecided)
     }
 
-    /// Reads the disk.
+    /// Reads from disk the used ids, the states and refunds of their transfers, the due transfers, and the timestamps.
     fn run(mut self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
         let found = flushed.find_ids(self.ids)?;
         let pendings = found.values().filter_map(|found| match found {
@@ -396,16 +420,20 @@ impl DiskLookup {
         let mut pendings = Vec::from_iter(pendings);
         pendings.sort_unstable();
         let states = pendings.iter().copied().zip(flushed.pending_states(&pendings)?).collect();
+
         let mut refunded = BTreeMap::new();
         for original in &self.originals {
             if let Some(FoundId::Event(number, _)) = found.get(original)
                 && !refunded.contains_key(number)
             {
-                refunded.insert(*number, flushed.refunds(*number, 1)?.first().map_or(Amount::ZERO, |(_, sum)| *sum));
+                let newest_refund = flushed.refunds(*number, 1)?;
+                let sum = newest_refund.first().map_or(Amount::ZERO, |(_, sum)| *sum);
+                refunded.insert(*number, sum);
             }
         }
         let mut results = DiskLookupResults { open: self.cached, found, states, refunded, timestamps: Vec::new() };
-        // What is due is open.
+
+        // Only open pending transfers are due, so their states need no lookup.
         self.due.sort_unstable();
         let due = flushed.events(&self.due)?.into_iter().map(|event| event.transfer);
         results.open.extend(self.due.into_iter().zip(due));
@@ -415,7 +443,8 @@ impl DiskLookup {
     }
 }
 
-/// Loads what was found into the books. Pendings that were resolved since the last flush are newer there, and stay.
+/// Loads what was found on disk into the books. If a pending transfer was resolved since the last flush, the books keep
+/// that newer state.
 fn load(state: &mut ReplicaState, results: DiskLookupResults) {
     for (number, transfer) in results.open {
         state.books.load_transfer(number, transfer, Some(PendingState::Open));
@@ -452,7 +481,8 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         self.apply_stream(entries).await
     }
 
-    /// Freezes here, between two entries; the flush and the checkpoint run beside the entries that follow.
+    /// Seals the write buffers here, between two entries. The flush and the checkpoint run concurrently with the
+    /// entries that follow.
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let flushing = self.flushes.start(&self.config).await.map_err(|error| self.fatal.raise(error));
         SnapshotBuilder::new(self.snapshots.clone(), flushing, self.fatal.clone())

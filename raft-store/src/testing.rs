@@ -1,11 +1,11 @@
-//! For tests of a store: the log's test doubles, and an exit that skips the destructors of C++.
+//! Supports tests of a store with the log's test doubles, and with an exit that skips the destructors of C++.
 
 pub use jangbu_raft_log::testing::*;
 
 /// Makes this process exit without running the global destructors of C++; its exit status is unchanged.
 ///
-/// To be called once a store on RocksDB is open. A test's threads may still be running in it when the test ends, and one that locks a
-/// destroyed mutex aborts the process. `jangbud` exits in the same way.
+/// To be called once a store on RocksDB is open. A test's threads may still be running in it when the test ends, and
+/// one that locks a destroyed mutex aborts the process. `jangbud` exits in the same way.
 pub fn leave_without_destructors() {
     use std::ffi::{c_int, c_void};
 

@@ -1,7 +1,7 @@
 //! Runs openraft's own storage test suite on the log and on both engines of the state.
 //!
-//! It tests what openraft relies on. What it leaves out (durability, order, damage) is in `raft-store/log/tests/log_crash_points.rs` and
-//! `tests/state/`.
+//! It tests what openraft relies on. What it leaves out (durability, order, damage) is in
+//! `raft-store/log/tests/log_crash_points.rs` and `tests/state/`.
 
 use std::sync::Arc;
 
@@ -67,7 +67,8 @@ async fn openraft_accepts_the_store_on_rocksdb() {
     jangbu_raft_store::testing::leave_without_destructors();
 }
 
-/// No cache and tiny segments: every read of a written entry reads the disk, and the log begins new segments all the time.
+/// No cache and tiny segments: every read of a written entry reads the disk, and the log begins new segments all the
+/// time.
 #[tokio::test(flavor = "multi_thread")]
 async fn openraft_accepts_a_log_that_always_reads_the_disk() {
     let log = LogConfig { segment_bytes: 512, cache_bytes: 0, append_bytes_max: 1, spares_max: 1 };

@@ -185,11 +185,12 @@ async fn burst(
     }
 }
 
-/// How often a customer pays. Together they do so several times a second, which costs a run some hundredths of its time.
+/// How often a customer pays. Together they do so several times a second, which costs a run some hundredths of its
+/// time.
 const CUSTOMERS_PAY_EVERY: Duration = Duration::from_millis(500);
 
-/// Pays through each node and reads from the next, until the load ends. So whenever no payment is acknowledged, some wait
-/// (`invariants/payments_go_on.rs`), and replicas are read right after writes elsewhere.
+/// Pays through each node and reads from the next, until the load ends. So whenever no payment is acknowledged, some
+/// wait (`invariants/payments_go_on.rs`), and replicas are read right after writes elsewhere.
 pub async fn customers(recorder: Recorder, seed: u64, nodes: usize) {
     join_all((0..nodes).map(|node| customer(recorder.clone(), seed, node, (node + 1) % nodes))).await;
 }
@@ -413,8 +414,8 @@ async fn finish(
     members: &RefCell<Vec<usize>>,
     workload: &SharedWorkload,
 ) -> Result<(), String> {
-    // First wait for the operator's and the clients' open calls. A node that is stopping could answer one call and not the
-    // next.
+    // First wait for the operator's and the clients' open calls. A node that is stopping could answer one call and not
+    // the next.
     within("the calls in flight", || {
         let data = recorder.data();
         let idle = data.commands.is_empty() && data.command_running.is_none();
@@ -531,7 +532,8 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
     Ok(())
 }
 
-/// Waits until all replicas have applied the same index, and compares a recount of their state with their running digest.
+/// Waits until all replicas have applied the same index, and compares a recount of their state with their running
+/// digest.
 async fn agree(recorder: &Recorder, members: &[usize]) -> Result<(), String> {
     within("agreement of the replicas", || {
         let data = recorder.data();
@@ -605,7 +607,8 @@ async fn read_books(recorder: &Recorder, seed: u64, members: &[usize]) -> Result
 
 const PAGE: u32 = 1_000;
 
-/// Reads events and accounts as of one moment. An expiry may run between two reads, so events are read again until none is new.
+/// Reads events and accounts as of one moment. An expiry may run between two reads, so events are read again until none
+/// is new.
 async fn books_of(client: &Client) -> Result<Books, String> {
     let mut books = Books::default();
     loop {

@@ -9,10 +9,10 @@
 //! Every response names its place in the log, so the order need not be searched for: sort, replay, compare, in n log n.
 //! Log time and log index must agree on that order, which is itself checked.
 //!
-//! A request may have been applied by an attempt whose response was lost. Such an unacknowledged attempt shows by its effects
-//! (`unacknowledged.rs`): its request is replayed whole, and must have had exactly the effects that the state shows. If all of
-//! its events failed, it leaves at most a burnt id; that is assumed where a later response says so, and only if the call can
-//! have had such an attempt.
+//! A request may have been applied by an attempt whose response was lost. Such an unacknowledged attempt shows by its
+//! effects (`unacknowledged.rs`): its request is replayed whole, and must have had exactly the effects that the state
+//! shows. If all of its events failed, it leaves at most a burnt id; that is assumed where a later response says so,
+//! and only if the call can have had such an attempt.
 //!
 //! Invariants
 //! * Nothing of `ledger/` is used here: an oracle that shares code with the product shares its mistakes.
@@ -28,6 +28,7 @@ mod real_time;
 pub mod records;
 #[cfg(test)]
 mod tests;
+pub mod text;
 mod unacknowledged;
 
 use std::collections::{BTreeMap, HashMap};
@@ -79,7 +80,8 @@ pub struct Verdict {
 /// More than this says nothing new.
 const VIOLATIONS_MAX: usize = 20;
 
-/// Audits a whole run. `page_text_bytes_max`: the text with which a page of change events ends, if the plan has lowered it.
+/// Audits a whole run. `page_text_bytes_max`: the text with which a page of change events ends, if the plan has lowered
+/// it.
 pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>) -> Verdict {
     let mut judge = Judge {
         history,
@@ -274,8 +276,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Creates the accounts of a request, except those that the quota has refused. A node decides that before the request is in
-    /// the log, so the replay can't tell whether the refusal was right; `actors/quota.rs` checks that.
+    /// Creates the accounts of a request, except those that the quota has refused. A node decides that before the
+    /// request is in the log, so the replay can't tell whether the refusal was right; `actors/quota.rs` checks that.
     fn create_admitted_accounts(&mut self, timestamp: u64, events: &[Account], results: &[Outcome]) -> Vec<Outcome> {
         let is_refused = |index: &usize| {
             events[*index].ledger == QUOTA_LEDGER && results[*index].status == codes::account::QUOTA_EXCEEDED
@@ -293,8 +295,9 @@ impl Judge<'_> {
         expected
     }
 
-    /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get `exists` or
-    /// the field that differs instead of `linked_event_failed`. `timestamp`: that of the request's last event.
+    /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get
+    /// `exists` or the field that differs instead of `linked_event_failed`. `timestamp`: that of the request's last
+    /// event.
     fn resolve_chains(&mut self, op: &Op, timestamp: u64, expected: &mut [Outcome]) {
         let repeats_own_chain = |index: &usize| {
             status_name(op, expected[*index].status).starts_with("EXISTS")
@@ -328,7 +331,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Accepts `id_already_failed` for an id that no response shows as failed, if an attempt of the same call may have burnt it.
+    /// Accepts `id_already_failed` for an id that no response shows as failed, if an attempt of the same call may have
+    /// burnt it.
     fn believe_burnt(&mut self, call: usize, events: &[Transfer], results: &[Outcome]) {
         for (index, event) in events.iter().enumerate() {
             let first = events[..index].iter().all(|earlier| earlier.id != event.id);

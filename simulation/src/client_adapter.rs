@@ -1,6 +1,7 @@
 //! Calls the cluster through the shipped client, with the auditor's types on the outside.
 //!
-//! Between the two stand the client's own types, so that the bytes on the network are exactly those of a real application.
+//! Between the two stand the client's own types, so that the bytes on the network are exactly those of a real
+//! application.
 //!
 //! Not here: which requests are sent (`workload.rs`), and how answers are checked (`auditor.rs`).
 
@@ -13,9 +14,12 @@ use jangbu_ledger as product;
 use jangbu_ledger::CreateResult;
 use jangbu_proto::convert::CreateStatus;
 
-use crate::auditor::records::{
-    Account, AccountFilter, Answer, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op, Outcome,
-    QueryFilter, Rows, Text, Transfer,
+use crate::auditor::{
+    records::{
+        Account, AccountFilter, Answer, Balance, ChangeEvent, Details, EventsFilter, EventsPage, Level, Op, Outcome,
+        QueryFilter, Rows, Text, Transfer,
+    },
+    text::{MEMO_BYTES_MAX, REFERENCE_BYTES_MAX, spell},
 };
 
 /// Makes a call and returns its response.
@@ -249,24 +253,6 @@ pub fn transfer_in(transfer: &product::Transfer) -> Transfer {
         timestamp: u64::from_le_bytes(from.take()),
         text: text_in(&transfer.text),
     }
-}
-
-const REFERENCE_BYTES_MAX: usize = 64;
-const MEMO_BYTES_MAX: usize = 255;
-
-/// Spells the reference or memo of this number. Some are prefixes of others; all but the longest have characters that JSON
-/// escapes, and ones of several bytes.
-fn spell(number: u8, bytes_max: usize) -> String {
-    match number {
-        0 => String::new(),
-        Text::LONGEST => "x".repeat(bytes_max),
-        _ => format!("\"주문\" {number}"),
-    }
-}
-
-/// Returns the length of a reference and its memo together, as they are spelt.
-pub fn text_bytes(text: Text) -> usize {
-    spell(text.reference, REFERENCE_BYTES_MAX).len() + spell(text.memo, MEMO_BYTES_MAX).len()
 }
 
 fn text_out(text: Text) -> product::Text {

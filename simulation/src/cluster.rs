@@ -3,8 +3,10 @@
 //! Every node is `jangbu_node::run` over the interfaces that `environment.rs` and `disk.rs` implement.
 //!
 //! ```text
-//!     step turmoil ─> inject faults that are due, revert those that are over ─> restart ended nodes ─> now and then: check disks
-//!                     inject.rs                   revert.rs                     lifecycle.rs, hosts.rs               and health.rs
+//!     step turmoil ─> inject faults that are due     inject.rs
+//!                  ─> revert those that are over     revert.rs
+//!                  ─> restart ended nodes            lifecycle.rs, hosts.rs
+//!                  ─> now and then: check disks      and health.rs
 //! ```
 //!
 //! Invariants
@@ -99,6 +101,8 @@ pub struct Cluster<'a> {
     message_faults: Option<MessageFaults>,
     /// To the prober, if the plan deposes a leader.
     splits: Option<mpsc::UnboundedSender<Split>>,
+    /// The bank's books and the responses of the voucher service, if people used it.
+    pub vouchers: Rc<RefCell<Option<vouchers::Record>>>,
 }
 
 /// Statistics of a run.
@@ -147,6 +151,7 @@ impl<'a> Cluster<'a> {
             faults_injected: Default::default(),
             message_faults: plan.needs_relay().then(|| MessageFaults::new(Rng::new(plan.seed, "wiretap"))),
             splits: None,
+            vouchers: Rc::default(),
         };
         for _ in 0..plan.nodes {
             cluster.add_node();
@@ -201,7 +206,8 @@ impl<'a> Cluster<'a> {
         self.actor("customers", actors::customers(self.recorder.clone(), seed, nodes));
         self.callers.push("customers".into());
         if let Some(scheme) = vouchers::scheme(&self.plan) {
-            self.actor("people", vouchers::people(self.recorder.clone(), self.plan.clone(), scheme));
+            let people = vouchers::people(self.recorder.clone(), self.plan.clone(), scheme, self.vouchers.clone());
+            self.actor("people", people);
             self.callers.push("people".into());
         }
         let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());

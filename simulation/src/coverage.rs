@@ -1,7 +1,7 @@
 //! Counts which operation had which outcome during which fault.
 //!
-//! A fault during which no client calls proves nothing. A cell that stays empty over many seeds is a combination that was never
-//! tested, and a reason to change the plan's weights or the clients' habits.
+//! A fault during which no client calls proves nothing. A cell that stays empty over many seeds is a combination that
+//! was never tested, and a reason to change the plan's weights or the clients' habits.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,7 +1,8 @@
 //! Simulates a slow CPU. turmoil's hosts are infinitely fast, so no load would overload them.
 //!
-//! Work is counted in bytes. When a connection has read what had arrived, or written what it had, it waits for as long as the
-//! CPU needs for that; longer if other connections wait, too. Clients and peers have a core each, as a node has threads for each.
+//! Work is counted in bytes. When a connection has read what had arrived, or written what it had, it waits for as long
+//! as the CPU needs for that; longer if other connections wait, too. Clients and peers have a core each, as a node has
+//! threads for each.
 //!
 //! Not here: what the work really costs, and how a kernel schedules threads (`ops/overload.sh` measures both).
 
@@ -21,8 +22,8 @@ use tokio::{
 
 use crate::time::now_ns;
 
-/// The longest wait on each [`Core`]. So large batches cost less for each byte, as they do on real CPUs, and the largest
-/// message is answered before a timeout that was chosen for those.
+/// The longest wait on each [`Core`]. So large batches cost less for each byte, as they do on real CPUs, and the
+/// largest message is answered before a timeout that was chosen for those.
 const WAIT_NS_MAX: [u64; 2] = [300_000_000, 100_000_000];
 
 #[derive(Clone, Copy)]

@@ -1,8 +1,9 @@
-//! An in-memory disk for each host: loses unsynced writes in a crash, tears partial ones, and fails when the plan says so.
+//! An in-memory disk for each host: loses unsynced writes in a crash, tears partial ones, and fails when the plan says
+//! so.
 //!
-//! It implements the product's own disk interface (`jangbu_raft_store::vfs`), so the code under test runs unchanged. Turmoil
-//! has a simulated file system as well; this one exists because a fault must affect one host at a planned time, and because
-//! the durable part of a crashed host's log must be readable from outside.
+//! It implements the product's own disk interface (`jangbu_raft_store::vfs`), so the code under test runs unchanged.
+//! Turmoil has a simulated file system as well; this one exists because a fault must affect one host at a planned time,
+//! and because the durable part of a crashed host's log must be readable from outside.
 //!
 //! Invariants
 //! * What `sync_data` covered survives every crash. What it did not may survive whole, in part, or not at all.
@@ -215,8 +216,8 @@ impl SimDisk {
         self.lock().stats
     }
 
-    /// Flips one bit in the durable part of a file whose path contains `part`, within the first `percent` of its bytes before
-    /// the zeros at its end. Returns where, if there was such a file.
+    /// Flips one bit in the durable part of a file whose path contains `part`, within the first `percent` of its bytes
+    /// before the zeros at its end. Returns where, if there was such a file.
     pub fn rot(&self, part: &str, percent: u64) -> Option<(PathBuf, usize)> {
         let mut inner = self.lock();
         let Inner { files, durable_names, rng, .. } = &mut *inner;

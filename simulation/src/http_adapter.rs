@@ -25,8 +25,8 @@ use crate::{
 /// How long the caller waits beyond the deadline that it gives the node.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// Makes a call and returns its response. One of its events must be new: the response has no log time, and that of an event which
-/// exists is an earlier one.
+/// Makes a call and returns its response. One of its events must be new: the response has no log time, and that of an
+/// event which exists is an earlier one.
 pub async fn create(node: usize, op: &Op, deadline: Duration) -> Answer {
     let (list, events): (_, Vec<Value>) = match op {
         Op::CreateAccounts(events) => ("accounts", events.iter().map(account).collect()),

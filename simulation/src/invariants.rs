@@ -1,7 +1,7 @@
 //! The invariants that are checked during a run, on every replica: one file each, and a table of them all.
 //!
-//! They see what operators see: the status of each node, polled all the time. What needs the clients' responses is in the auditor, and
-//! in `payments_go_on.rs` and `each_event_arrives_once.rs`.
+//! They see what operators see: the status of each node, polled all the time. What needs the clients' responses is in
+//! the auditor, and in `payments_go_on.rs` and `each_event_arrives_once.rs`.
 //!
 //! To add an invariant: a file with a type that implements [`Invariant`], and a line in [`all`] and [`TABLE`].
 
@@ -131,6 +131,9 @@ pub trait Invariant {
     }
 }
 
+/// The name of the invariant that `actors/quota.rs` checks.
+pub const QUOTAS_REFUSE_RIGHTLY: &str = "quotas_refuse_rightly";
+
 /// The name and the meaning of an invariant, for people.
 pub struct Entry {
     pub name: &'static str,
@@ -218,7 +221,7 @@ pub const TABLE: &[Entry] = &[
     },
     Entry { name: "a_day_has_one_payout_file", about: "each run of a settlement returns exactly the ledger's payouts" },
     Entry {
-        name: crate::actors::quota::INVARIANT,
+        name: QUOTAS_REFUSE_RIGHTLY,
         about: "only a full ledger refuses an account, and only a new one; a node that has shown it full creates no more",
     },
     Entry {

@@ -1,4 +1,5 @@
-//! Blocked links between hosts. Several faults may block the same link; it is open again when the last of them has ended.
+//! Blocked links between hosts. Several faults may block the same link; it is open again when the last of them has
+//! ended.
 
 use std::collections::BTreeMap;
 

@@ -42,7 +42,8 @@ enum Command {
         /// As A..B; B is not included.
         #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
         seeds: std::ops::Range<u64>,
-        /// Runs a scenario instead of random plans: a name, a plan file of `jangbu-lab drill`, or `all` for each in turn.
+        /// Runs a scenario instead of random plans: a name, a plan file of `jangbu-lab drill`, or `all` for each in
+        /// turn.
         #[arg(long)]
         scenario: Option<String>,
         /// Ends after this many minutes.

@@ -1,10 +1,10 @@
 //! Coverage marks: rare situations that the simulation exists for, counted ("sometimes" assertions).
 //!
-//! A simulation that never reaches them proves nothing, however many seeds are green. So each mark says within how many seeds
-//! it must have been reached; a run of at least that many seeds without it fails.
+//! A simulation that never reaches them proves nothing, however many seeds are green. So each mark says within how many
+//! seeds it must have been reached; a run of at least that many seeds without it fails.
 //!
-//! To add a mark: a constant with its line in [`TABLE`], and a `recorder.mark` where it happens, or a line in [`seen`] or
-//! [`look_back`] if it shows in a node's status or in the responses.
+//! To add a mark: a constant with its line in [`TABLE`], and a `recorder.mark` where it happens, or a line in [`seen`]
+//! or [`look_back`] if it shows in a node's status or in the responses.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use crate::{
 
 pub struct Mark {
     pub name: &'static str,
-    /// A run of at least this many seeds must have reached it. About eight times as many as it took on average when it was
-    /// measured, so that a run fails by chance only once in thousands.
+    /// A run of at least this many seeds must have reached it. About eight times as many as it took on average when it
+    /// was measured, so that a run fails by chance only once in thousands.
     pub within: u64,
 }
 

@@ -7,8 +7,8 @@
 //!
 //! TCP neither duplicates nor replays: a message that arrives twice stands for one that was sent over two connections.
 //!
-//! Not here: when a fault begins and ends (`plan.rs`), how messages are intercepted (`environment/relay.rs`), and what a client may
-//! conclude where messages can arrive twice (`recorder.rs`).
+//! Not here: when a fault begins and ends (`plan.rs`), how messages are intercepted (`environment/relay.rs`), and what
+//! a client may conclude where messages can arrive twice (`recorder.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -24,7 +24,8 @@ use crate::{plan::End, random::Rng, time::now_ns};
 /// Calls kept for a replay. A new one then replaces any of them, so that some stay for long.
 const RECORDED_MAX: usize = 400;
 
-/// Bytes of the largest message that passes a path which loses large ones. Heartbeats and entries with one or two transfers do.
+/// Bytes of the largest message that passes a path which loses large ones. Heartbeats and entries with one or two
+/// transfers do.
 const SMALL_BYTES_MAX: usize = 600;
 
 /// Snapshot transfers kept for a replay.

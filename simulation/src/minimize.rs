@@ -1,8 +1,9 @@
 //! Shrinks a failing plan to the fewest faults and the least work that still violate the same invariant.
 //!
-//! Delta debugging: first removes the time after the violation, which makes all that follows faster. Then removes a half, a
-//! quarter, … of the faults; then clients, habits, and the length of faults. Each attempt is a run in its own process, and
-//! counts only if it violates the invariant that was violated at first. Ends when nothing can be left out any more.
+//! Delta debugging: first removes the time after the violation, which makes all that follows faster. Then removes a
+//! half, a quarter, … of the faults; then clients, habits, and the length of faults. Each attempt is a run in its own
+//! process, and counts only if it violates the invariant that was violated at first. Ends when nothing can be left out
+//! any more.
 
 #![expect(clippy::disallowed_methods, reason = "how long a search may take is real time")]
 

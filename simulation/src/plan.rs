@@ -1,13 +1,13 @@
 //! The plan of a run: the size of the cluster, its clients, and which faults happen when.
 //!
-//! A plan follows from the seed alone: it is drawn before the run begins, so the code under test can't shift it. As JSON it
-//! can be saved, edited and shrunk (`minimize.rs`).
+//! A plan follows from the seed alone: it is drawn before the run begins, so the code under test can't shift it. As
+//! JSON it can be saved, edited and shrunk (`minimize.rs`).
 //!
-//! Each seed enables a random subset of all faults ("swarm testing"): faults that are always on together hide what each of
-//! them alone would show, and long quiet periods matter too.
+//! Each seed enables a random subset of all faults ("swarm testing"): faults that are always on together hide what each
+//! of them alone would show, and long quiet periods matter too.
 //!
-//! To add a fault: a variant of [`Kind`] with its line in [`KINDS`] (`plan/faults.rs`), how it is drawn (`plan/generate.rs`),
-//! and its effect (`cluster/inject.rs`, and `cluster/revert.rs` if it lasts).
+//! To add a fault: a variant of [`Kind`] with its line in [`KINDS`] (`plan/faults.rs`), how it is drawn
+//! (`plan/generate.rs`), and its effect (`cluster/inject.rs`, and `cluster/revert.rs` if it lasts).
 //!
 //! Not here: the effects of faults (`cluster.rs`, `disk.rs`, `environment.rs`).
 
@@ -20,6 +20,9 @@ pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, 
 use serde::{Deserialize, Serialize};
 
 use crate::{marks::Mark, random::Rng};
+
+/// The shipped terms of the voucher service.
+pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
 
 /// One run, complete.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
@@ -83,7 +86,8 @@ pub struct Tuning {
     pub latency_ms: u64,
     /// Accounts with a small balance, from which clients pay.
     pub wallets: u64,
-    /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes all.
+    /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes
+    /// all.
     #[serde(default)]
     pub accounts_per_stripe: Option<usize>,
     /// A page of change events ends with this much text. `None`: with as much as in production, which no page here has.
@@ -257,8 +261,8 @@ impl Plan {
         is_one_kind && !loses_entries
     }
 
-    /// Adds a power failure right after a node has next synced its log's directory. Mostly, that sync makes a reused file the
-    /// newest segment. The faults stay in the order of their times.
+    /// Adds a power failure right after a node has next synced its log's directory. Mostly, that sync makes a reused
+    /// file the newest segment. The faults stay in the order of their times.
     pub fn with_crash_at_new_segment(mut self, at_ms: u64, node: Target) -> Plan {
         let step = Step { act: Act::SyncDirectory, place: Place::Log, skip: 0, before: false };
         let kind = Kind::CrashAtStep { node, step, survival: Survival::Nothing };

@@ -1,7 +1,7 @@
 //! Prints the trace of a run to a terminal while it happens.
 //!
-//! Faults and the actions of nodes and operators are printed line by line. Of the calls, only those without a response are;
-//! the others are summed up each simulated second. [`Verbosity::Full`] prints everything.
+//! Faults and the actions of nodes and operators are printed line by line. Of the calls, only those without a response
+//! are; the others are summed up each simulated second. [`Verbosity::Full`] prints everything.
 //!
 //! Not here: what is recorded (`recorder.rs`), and the trace as a picture (`report.rs`).
 

@@ -1,4 +1,5 @@
-//! Random numbers from a seed. Every part of a run has a stream of its own, so that a change to one doesn't shift the others.
+//! Random numbers from a seed. Every part of a run has a stream of its own, so that a change to one doesn't shift the
+//! others.
 
 /// SplitMix64: small, fast, and stable across versions.
 #[derive(Debug, Clone)]

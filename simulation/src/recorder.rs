@@ -1,7 +1,8 @@
 //! Records what happens in a run: calls, faults, and what nodes report; checks the invariants on the way.
 //!
 //! Invariants
-//! * Every line carries simulated time and follows from the seed alone. It contains no address, no path and no real time.
+//! * Every line carries simulated time and follows from the seed alone. It contains no address, no path and no real
+//!   time.
 //!
 //! Not here: how the trace is shown (`printer.rs`, `report.rs`).
 
@@ -12,11 +13,11 @@ use std::{
     rc::Rc,
 };
 
+use jangbu_client::Cursor;
 use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    actors::{consumer::Consumed, deposition::Deposition},
     auditor::{Books, describe, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
@@ -24,6 +25,27 @@ use crate::{
     plan::GrowthStage,
     printer::{Printer, Verbosity},
 };
+
+/// What the consumer has stored.
+#[derive(Default)]
+pub struct Consumed {
+    /// Its filter; 0 is all ledgers.
+    pub ledger: u32,
+    pub events: Vec<ChangeEvent>,
+    pub cursor: Cursor,
+}
+
+/// A leader to be cut off from the majority.
+pub struct Deposition {
+    pub leader: usize,
+    /// The nodes that it still reaches.
+    pub companions: Vec<usize>,
+    /// For so long the majority receives entries and syncs none. It then acknowledges these, and the cut follows.
+    pub stall_ms: u64,
+    pub for_ms: u64,
+    /// Reached if it is read from within its lease, after another leader has acknowledged a write.
+    pub mark: &'static Mark,
+}
 
 /// The phases of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,8 +123,6 @@ pub struct RunData {
     pub books: Option<Books>,
     /// What the consumer of change events has stored, if the run has one.
     pub consumed: Option<Consumed>,
-    /// The bank's books and the responses of the voucher service, if people used it.
-    pub vouchers: Option<crate::vouchers::Record>,
     /// Requests with an unknown outcome, as indexes of `history`.
     pub unknown: Vec<usize>,
     pub unknown_resolved: usize,
@@ -159,8 +179,8 @@ impl Recorder {
         self.phase.get()
     }
 
-    /// Whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would dismiss its read confirmer
-    /// before the majority has elected another.
+    /// Whether clients send requests. They pause while a growing cluster's leader is deposed: their reads would dismiss
+    /// its read confirmer before the majority has elected another.
     pub fn is_under_load(&self) -> bool {
         let is_paused = matches!(self.data().command_running, Some(Command::Grow { deposition: Some(_), .. }));
         self.phase() == Phase::Load && !is_paused
@@ -202,8 +222,8 @@ impl Recorder {
         self.data().violations.push(Violation { invariant: invariant.into(), text, at_ns, call });
     }
 
-    /// Where messages may arrive twice, another copy of a write may be applied than the one that was answered, even after "nothing
-    /// was done": the node that answers can't know.
+    /// Where messages may arrive twice, another copy of a write may be applied than the one that was answered, even
+    /// after "nothing was done": the node that answers can't know.
     fn doubted(&self, mut call: Call) -> Call {
         if self.echoes && call.op.is_write() {
             call.retried = true;

@@ -1,7 +1,7 @@
 //! Renders a run as one HTML file: its violations, a timeline of faults, nodes and clients, and the whole trace.
 //!
-//! The file loads nothing from elsewhere, so it opens without a network, and years later. Lanes are plain boxes at percentages
-//! of the run's length; a small script zooms, filters, and links the timeline to the trace.
+//! The file loads nothing from elsewhere, so it opens without a network, and years later. Lanes are plain boxes at
+//! percentages of the run's length; a small script zooms, filters, and links the timeline to the trace.
 //!
 //! Not here: what is recorded (`recorder.rs`).
 

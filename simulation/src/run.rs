@@ -1,8 +1,8 @@
 //! Executes one run: a plan in, an outcome out.
 //!
 //! Invariants
-//! * One process makes one run (`runner.rs`): tokio's task ids are process-global and decide the order in which a crash drops
-//!   tasks.
+//! * One process makes one run (`runner.rs`): tokio's task ids are process-global and decide the order in which a crash
+//!   drops tasks.
 //! * A run that can't decide has failed.
 
 use std::collections::BTreeMap;
@@ -68,9 +68,10 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let recorder = Recorder::new(verbosity, plan.needs_relay());
     let mut cluster = Cluster::new(plan, recorder.clone());
     let ran = cluster.run();
-    let (history, books, vouchers, consumed) = {
+    let vouchers = cluster.vouchers.take();
+    let (history, books, consumed) = {
         let mut data = recorder.data();
-        (std::mem::take(&mut data.history), data.books.take(), data.vouchers.take(), data.consumed.take())
+        (std::mem::take(&mut data.history), data.books.take(), data.consumed.take())
     };
     let verdict =
         auditor::judge(&history, books.as_ref().unwrap_or(&auditor::Books::default()), plan.tuning.page_text_bytes_max);

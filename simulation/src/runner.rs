@@ -1,7 +1,7 @@
 //! Executes many runs, each in a child process, several at a time.
 //!
-//! tokio's task ids are process-global and decide the order in which a crash drops tasks; a panic under turmoil's borrow ends in
-//! an abort. So each run has its own process, and a process that ends by a signal has failed.
+//! tokio's task ids are process-global and decide the order in which a crash drops tasks; a panic under turmoil's
+//! borrow ends in an abort. So each run has its own process, and a process that ends by a signal has failed.
 //!
 //! Not here: the run itself (`run.rs`).
 
@@ -23,8 +23,8 @@ use crate::{plan::Plan, recorder::Violation, run::Outcome};
 /// Starts the line on which a child reports its outcome.
 pub const OUTCOME_MARK: &str = "OUTCOME ";
 
-/// Real time after which a run is killed and has failed. A run takes seconds; this allows for a busy machine, and ends an
-/// endless loop.
+/// Real time after which a run is killed and has failed. A run takes seconds; this allows for a busy machine, and ends
+/// an endless loop.
 const CHILD_MAX: Duration = Duration::from_secs(1_800);
 
 /// Runs one plan in its own process and waits for it.
@@ -124,8 +124,8 @@ fn wait(mut child: Child, seed: u64) -> Outcome {
 /// Waits for a child. Returns how it ended, and its CPU time in microseconds, which doesn't depend on other load.
 fn wait_for_end(child: Child) -> (std::io::Result<ExitStatus>, u64) {
     let mut status = 0;
-    // SAFETY: all zeros is a `rusage`; both pointers are to values that live here. The child has not been waited for, so the id
-    // is its own.
+    // SAFETY: all zeros is a `rusage`; both pointers are to values that live here. The child has not been waited for,
+    // so the id is its own.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
     let id = unsafe { libc::wait4(child.id() as libc::pid_t, &raw mut status, 0, &raw mut usage) };
     if id < 0 {

@@ -1,8 +1,8 @@
-//! Hand-written scenarios: each for one specific risk or past bug. A scenario is a plan, so it runs, replays and shrinks as a
-//! seed does; the seed still draws the requests, and where a crash tears writes.
+//! Hand-written scenarios: each for one specific risk or past bug. A scenario is a plan, so it runs, replays and
+//! shrinks as a seed does; the seed still draws the requests, and where a crash tears writes.
 //!
-//! To add one: an entry in `STORIES`, beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as well,
-//! and so is a plan file of `jangbu-lab drill`.
+//! To add one: an entry in `STORIES`, beginning with its story. Each fault of `plan::KINDS` is a scenario by itself as
+//! well, and so is a plan file of `jangbu-lab drill`.
 
 use std::{fs, path::Path};
 
@@ -12,9 +12,8 @@ use jangbu_vouchers::terms::Scheme;
 
 use crate::{
     marks,
-    plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Survival, Target},
+    plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Survival, TERMS, Target},
     random::Rng,
-    vouchers::TERMS,
 };
 
 pub struct Scenario {
@@ -443,8 +442,8 @@ const STORIES: &[Story] = &[
         plan: |seed| {
             let mut plan = Plan::quiet(seed, 3, 19_000);
             plan.older = 0b111;
-            // A call to finalize is retried for up to 2 s. The first begins at 4.87 s, so it has ended when the last node is
-            // upgraded at 7 s; otherwise it could succeed, and no downgrade would.
+            // A call to finalize is retried for up to 2 s. The first begins at 4.87 s, so it has ended when the last
+            // node is upgraded at 7 s; otherwise it could succeed, and no downgrade would.
             plan.with(1_000, 3_000, Kind::RollingUpgrade { back: false, finalize_percent: Some(43) })
                 .with(9_000, 300, Kind::RollingUpgrade { back: true, finalize_percent: None })
                 .with(11_000, 400, Kind::RollingUpgrade { back: false, finalize_percent: Some(200) })

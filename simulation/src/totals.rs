@@ -113,7 +113,8 @@ impl Totals {
         self.failed.is_empty() && self.marks_missing.is_empty()
     }
 
-    /// Returns totals, violations and unreached required marks; with `details` also the tables of what the runs covered.
+    /// Returns totals, violations and unreached required marks; with `details` also the tables of what the runs
+    /// covered.
     pub fn table(&self, details: bool) -> String {
         let mut out = String::new();
         let _ = writeln!(out, "\n{} runs, {} failed {:?}", self.seeds, self.failed.len(), self.failed);

@@ -1,13 +1,16 @@
 //! The voucher service on the simulated cluster: its workloads, and the checks of what they did.
 //!
 //! ```text
-//!     races, attacker ─► requests ─► instances of the service ─► ledger ─► the cluster      responses: checked against the ledger
-//!     crowd, notes, settlement ────►           └───────────────► bank                       payouts:   the bank's books
+//!     races, attacker ─► requests ─► instances of the service ─► ledger ─► the cluster
+//!     crowd, notes, settlement ────►           └───────────────► bank
+//!
+//!     responses: checked against the ledger
+//!     payouts:   the bank's books
 //! ```
 //!
-//! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is checked at
-//! the end, over all change events: by `payouts`, `responses`, `notes`, `note_expiry`, `settlement` and `bank_answer`, which share no
-//! logic with the service, and by the service's audit.
+//! All its calls to the ledger are in the history like those of other clients, so the auditor checks them. The rest is
+//! checked at the end, over all change events: by `payouts`, `responses`, `notes`, `note_expiry`, `settlement` and
+//! `bank_answer`, which share no logic with the service, and by the service's audit.
 
 mod attacker;
 mod bank;
@@ -58,9 +61,6 @@ use crate::{
     recorder::{Phase, Recorder},
     time::EPOCH_NS,
 };
-
-/// The shipped terms.
-pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
 
 /// The merchants: one is honest, one in league with the attacker, and one has a single digital sale.
 const MERCHANT: u128 = 1;
@@ -170,7 +170,8 @@ impl Platform {
         client_config(self.seed, &format!("{name} {instance}"), deadline, attempts_max)
     }
 
-    /// Whether an instance's client retries, as in production. Without retries the auditor knows each attempt's outcome.
+    /// Whether an instance's client retries, as in production. Without retries the auditor knows each attempt's
+    /// outcome.
     fn retries(&self, instance: u64) -> bool {
         self.is_crowded || instance % 2 == 1
     }
@@ -181,8 +182,8 @@ impl Platform {
     }
 }
 
-/// Uses the service through all nodes until the load ends, then settles what is left.
-pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
+/// Uses the service through all nodes until the load ends, settles what is left, and fills in `record`.
+pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme, record: Rc<RefCell<Option<Record>>>) {
     recorder.data().callers_running += 1;
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(20)).await;
@@ -211,11 +212,12 @@ pub async fn people(recorder: Recorder, plan: Plan, scheme: Scheme) {
     }
     let exchanges = (!platform.is_crowded).then(|| platform.exchanges.take());
     let (scheme, chart, bank) = (platform.scheme.clone(), platform.chart(), platform.bank.books());
-    recorder.data().vouchers = Some(Record { scheme, chart, bank, exchanges, notes, old_notes, payout_files, answer });
+    *record.borrow_mut() = Some(Record { scheme, chart, bank, exchanges, notes, old_notes, payout_files, answer });
     recorder.data().callers_running -= 1;
 }
 
-/// Settles the day, and books the bank's answer. Returns the file of each run of the settlement, and the rows of the answer.
+/// Settles the day, and books the bank's answer. Returns the file of each run of the settlement, and the rows of the
+/// answer.
 async fn pay_merchants(platform: &Platform) -> (Vec<PayoutFile>, Vec<Row>) {
     let files = settlement::run(platform).await;
     let answer = match files.first() {

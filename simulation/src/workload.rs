@@ -1,8 +1,8 @@
 //! Generates the requests of simulated clients from a seed.
 //!
-//! Requests are drawn to collide: few accounts with small balances, ids used twice, pending transfers that several clients try
-//! to resolve, originals that several refund, requests repeated whole. A [`Generator`] makes requests and learns from the responses. It needs no cluster, so the
-//! rules alone can be tested with the same requests.
+//! Requests are drawn to collide: few accounts with small balances, ids used twice, pending transfers that several
+//! clients try to resolve, originals that several refund, requests repeated whole. A [`Generator`] makes requests and
+//! learns from the responses. It needs no cluster, so the rules alone can be tested with the same requests.
 //!
 //! Not here: how requests are sent (`client_adapter.rs`), and when clients stop (`cluster.rs`).
 
@@ -67,7 +67,8 @@ impl Workload {
         Self { wallets: tuning.wallets, ..Self::default() }
     }
 
-    /// The requests that create the accounts and their balances. Imported accounts come first, as their timestamps lie in the past.
+    /// The requests that create the accounts and their balances. Imported accounts come first, as their timestamps lie
+    /// in the past.
     pub fn initial_requests(&self) -> Vec<Op> {
         let account = |id, ledger, flags| Account { id, ledger, code: 10, flags, ..Account::default() };
         let imported = IMPORTED

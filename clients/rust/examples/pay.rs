@@ -4,7 +4,9 @@
 //     jangbu cert client shop --roles writer --ledgers 700 --dir jangbu-dev/certs
 //     export JANGBU_CA=jangbu-dev/certs/client-authority.crt
 //     export JANGBU_CERT=jangbu-dev/certs/client-shop.crt JANGBU_KEY=jangbu-dev/certs/client-shop.key
-//     cargo run --release -p jangbu-client --example pay -- HOST:PORT…        (client ports, as in `jangbu cluster status`)
+//     cargo run --release -p jangbu-client --example pay -- HOST:PORT…
+//
+// The arguments are the nodes' client ports, as `jangbu cluster status` shows them.
 use std::{env, sync::Arc};
 
 use jangbu_client::{

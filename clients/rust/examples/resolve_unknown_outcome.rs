@@ -1,5 +1,5 @@
-// Pays, and resolves an unknown outcome: the reply was lost, and the money may have moved or not. Run `pay` before: it opens the
-// accounts. To see an unknown outcome, kill all nodes while this runs, and restart them.
+// Pays, and resolves an unknown outcome: the reply was lost, and the money may have moved or not. Run `pay` before: it
+// opens the accounts. To see an unknown outcome, kill all nodes while this runs, and restart them.
 use std::{env, sync::Arc, time::Duration};
 
 use jangbu_client::{
@@ -37,7 +37,8 @@ async fn pay(client: &Client, payment: Transfer) -> Result<bool, ClientError> {
                 return Ok(matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
             }
             Err(error) if error.nothing_was_done() && !in_doubt => return Err(error),
-            // From the first unknown outcome on, only a result is a response: a later error says nothing of the first attempt.
+            // From the first unknown outcome on, only a result resolves the payment: a later error says nothing of the
+            // first attempt.
             Err(error) => {
                 in_doubt = true;
                 println!("{error}");

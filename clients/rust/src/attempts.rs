@@ -1,6 +1,6 @@
 //! The attempts of one call, of which several may be in flight.
 //!
-//! Not here: when there is another one, and what a failed one shows (`retry`).
+//! Not here: when another attempt is made, and what a failed attempt shows (`retry`).
 
 use std::{future::poll_fn, pin::Pin, task::Poll, time::Duration};
 
@@ -11,13 +11,14 @@ use tonic::Request;
 /// What a call does. It decides which other calls show that a node still answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
+    /// A linearizable read.
     Read,
     /// A read that needs no quorum. It is answered sooner than other calls, and while they wait for a leader.
     StaleRead,
-    /// Retries have no further effect: the ids prevent it.
+    /// A write. Its ids keep a retry from having a second effect.
     Write,
     /// A write that only posts and voids pending transfers. An overloaded node admits these for longest.
-    Finish,
+    PostOrVoid,
 }
 
 impl Kind {
@@ -28,7 +29,7 @@ impl Kind {
     }
 }
 
-/// The time that a node has for an attempt. It drops a request that it can't start in time.
+/// The time that a node has for an attempt. The node drops a request that it can't start in time.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TimeLimit(pub(crate) Duration);
 
@@ -39,41 +40,55 @@ impl TimeLimit {
         request
     }
 
-    /// For a request on a stream, where the node takes it literally: less the time that its response needs to get here.
+    /// Returns the limit for a request on a stream, in milliseconds. The node uses that number unchanged, so the time
+    /// that the response needs to reach the client is subtracted here.
     pub(crate) fn deadline_ms(self) -> u32 {
         less_answer_margin(self.0).as_millis().clamp(1, u32::MAX.into()) as u32
     }
 }
 
-/// `F` is the future of a reply.
+/// The attempts of one call. `F` is the future of a reply.
 pub(crate) struct Attempts<F> {
-    /// The node of each, by index, and when it was sent.
-    nodes: Vec<(usize, Instant)>,
-    /// Those without a reply, the oldest first.
+    /// All attempts so far, the oldest first.
+    sent: Vec<Sent>,
+    /// The attempts that have no reply yet, the oldest first.
     pub(crate) in_flight: Vec<Attempt<F>>,
-    /// How many reached a node, or may have.
+    /// The number of attempts that count against the call's maximum, because they may have reached a node.
     pub(crate) received_count: u32,
-    /// Whether one that has ended may have been carried out.
+    /// Whether an attempt that has ended may have been carried out.
     pub(crate) in_doubt: bool,
 }
 
 pub(crate) struct Attempt<F> {
     pub(crate) node: usize,
     pub(crate) sent_at: Instant,
-    /// From 0.
+    /// The attempt's position among the attempts of its call, from 0.
     number: usize,
     reply: Pin<Box<F>>,
 }
 
+/// Where and when an attempt was sent.
+#[derive(Clone, Copy)]
+pub(crate) struct Sent {
+    pub(crate) node: usize,
+    pub(crate) sent_at: Instant,
+}
+
+impl<F> Attempt<F> {
+    pub(crate) fn sent(&self) -> Sent {
+        Sent { node: self.node, sent_at: self.sent_at }
+    }
+}
+
 impl<F> Default for Attempts<F> {
     fn default() -> Self {
-        Self { nodes: Vec::new(), in_flight: Vec::new(), received_count: 0, in_doubt: false }
+        Self { sent: Vec::new(), in_flight: Vec::new(), received_count: 0, in_doubt: false }
     }
 }
 
 impl<F> Attempts<F> {
     pub(crate) fn begin(&mut self, node: usize, reply: F) {
-        self.nodes.push((node, Instant::now()));
+        self.sent.push(Sent { node, sent_at: Instant::now() });
         self.received_count += 1;
         self.in_flight.push(Attempt {
             node,
@@ -84,28 +99,28 @@ impl<F> Attempts<F> {
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.nodes.len()
+        self.sent.len()
     }
 
     pub(crate) fn count_at(&self, node: usize) -> usize {
-        self.nodes.iter().filter(|(tried, _)| *tried == node).count()
+        self.sent.iter().filter(|sent| sent.node == node).count()
     }
 
-    /// Those that were sent before `attempt`, ended or not: their nodes, and when.
-    pub(crate) fn before(&self, attempt: &Attempt<F>) -> impl Iterator<Item = (usize, Instant)> {
-        self.nodes[..attempt.number].iter().copied()
+    /// Returns the attempts that were sent before `attempt`, whether they have ended or not.
+    pub(crate) fn before(&self, attempt: &Attempt<F>) -> impl Iterator<Item = Sent> {
+        self.sent[..attempt.number].iter().copied()
     }
 
     pub(crate) fn is_in_flight_at(&self, node: usize) -> bool {
         self.in_flight.iter().any(|attempt| attempt.node == node)
     }
 
-    /// Whether any may have been carried out.
+    /// Returns whether any attempt may have been carried out.
     pub(crate) fn maybe_done(&self) -> bool {
         self.in_doubt || !self.in_flight.is_empty()
     }
 
-    /// Waits until one ends, which is for ever if none is in flight. Returns it with its output.
+    /// Waits until an attempt ends, and returns the attempt with its output. Waits for ever if none is in flight.
     pub(crate) async fn next(&mut self) -> (Attempt<F>, F::Output)
     where
         F: Future,

@@ -42,27 +42,38 @@ pub use pages::Pages;
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
 pub struct ClientConfig {
-    /// The time limit of a call, all attempts together. Under overload, a call that can't be sent within a quarter to half of it is refused.
+    /// The time limit of a call, for all attempts together. The default is 5 seconds.
+    ///
+    /// A batched call that can't be sent within half of this time fails with [`ClientError::Overloaded`]. Under
+    /// overload, it may fail after a quarter.
     pub deadline: Duration,
-    /// The most attempts of one call, without those that didn't reach a node; those that wait for the same leader count
-    /// once. After an unknown outcome, the last one can still be hedged. Below 3, only one node is asked at a time, and one that
-    /// doesn't reply uses up the deadline.
+    /// The maximum number of attempts of one call. The default is 4.
+    ///
+    /// * An attempt that reached no node doesn't count, and attempts that waited for the same leader count once.
+    /// * After an unknown outcome, the last attempt can still be hedged: sent to a second node as well.
+    /// * With fewer than 3 attempts, only one node is asked at a time, so a silent node uses up the deadline.
     pub attempts_max: u32,
     /// The cluster that the client may use. With `None`, it is the cluster of the first node that responds, which costs
     /// the first call one more round trip.
     ///
-    /// The cluster stays the same for the client's whole life. A node of another cluster does nothing, and the call goes
-    /// to the next node. A restored cluster has a new id, so it needs a new client.
+    /// The cluster stays the same for the client's whole life. A node of another cluster does nothing, and the call
+    /// goes to the next node. A restored cluster has a new id, so it needs a new client.
     pub cluster_id: Option<ClusterId>,
-    /// Of reads.
+    /// The consistency of reads. The default is linearizable.
     pub consistency: Consistency,
-    /// Whether concurrent small calls share requests. Without it each is sent at once, however many wait: for experiments.
+    /// Whether concurrent small calls share requests, as they do by default. Turn this off only for experiments: each
+    /// call is then sent at once, however many calls are waiting.
     pub batching: bool,
-    /// `None`: the defaults. With them a silent connection is replaced after 3 s if there is one endpoint, and after 20 s if there are
-    /// others to turn to; with `attempts_max` below 3, set shorter times.
+    /// The HTTP/2 settings of the connections, or `None` for the defaults.
+    ///
+    /// By default, a silent connection is replaced after 3 seconds if there is one endpoint, and after 20 seconds if
+    /// there are several. Set shorter times if `attempts_max` is below 3.
     pub http2: Option<Http2Settings>,
+    /// The source of connections. The default is plain TCP; [`TlsTransport`](crate::TlsTransport) adds TLS.
     pub transport: Arc<dyn Transport>,
+    /// The clock from which new ids take their time.
     pub clock: Clock,
+    /// The source of randomness for new ids and for the pauses between retries.
     pub entropy: Entropy,
 }
 
@@ -70,7 +81,7 @@ impl Default for ClientConfig {
     fn default() -> Self {
         Self {
             deadline: Duration::from_secs(5),
-            // One for each node of a small cluster, and one after an election.
+            // This allows an attempt at each node of a small cluster, and one more after an election.
             attempts_max: 4,
             cluster_id: None,
             consistency: Consistency::Linearizable,
@@ -83,17 +94,22 @@ impl Default for ClientConfig {
     }
 }
 
-/// A client of one cluster. Cheap to clone: clones share connections, retry budget, ids and session.
+/// A client of one cluster. It is cheap to clone: clones share connections, retry budget, ids and session.
 ///
-/// A request has 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) events or ids; anything else is [`ClientError::InvalidRequest`].
-/// Every call may wait for nodes, up to the deadline. If a call's future is dropped, the outcome of the call is unknown.
+/// A request has 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) events or ids, and a filter's `limit` has the same bounds. Any
+/// other number fails with [`ClientError::InvalidRequest`].
 ///
-/// The first node in the list is preferred. After it has failed, others are used, and it is tried again after about a
-/// second; after a long failure, within 16 seconds. If a node is silent for longer than usual (0.1 to 2 seconds), another
-/// is asked as well, with the same ids, and the first reply counts.
+/// Every call may wait for nodes, up to the deadline. It can fail with [`ClientError::Overloaded`],
+/// [`ClientError::Unavailable`] or [`ClientError::NotAllowed`], and a write also with [`ClientError::OutcomeUnknown`].
+/// If a call's future is dropped, the outcome of the call is unknown.
+///
+/// The first node in the list is preferred. After a node has failed, the client uses other nodes. It tries the failed
+/// node again after about a second, or within 16 seconds if the failure lasts. If a node is silent for longer than
+/// usual (0.1 to 2 seconds), another node is asked as well, with the same ids, and the first reply counts.
 ///
 /// Concurrent calls that create a few transfers or look up a few accounts are batched while a request is in
-/// flight; each still gets its own results and errors. So an application should have one client, and a clone for each task.
+/// flight; each still gets its own results and errors. So an application should have one client, and a clone for each
+/// task.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -103,10 +119,11 @@ pub struct Client {
     retry_timeout: Duration,
 }
 
+/// The state that all clones of a client share.
 struct Shared {
     retrier: Retrier,
-    /// Of transfers that post or void pending ones. Nodes admit them first.
-    finishing_transfers: Arc<Batcher<Transfer>>,
+    /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
+    posts_and_voids: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
@@ -114,7 +131,7 @@ struct Shared {
     attempts_max: u32,
     batching: bool,
     /// The highest log index in a reply so far.
-    seen: AtomicU64,
+    seen_log_index: AtomicU64,
 }
 
 /// The reply to a request to create accounts or transfers.
@@ -122,29 +139,33 @@ struct Shared {
 pub struct Created<S> {
     /// The log position at which the request was applied; after a retry, that of the last attempt.
     pub at: AppliedAt,
-    /// One per event, in the request's order.
+    /// The result of each event, in the request's order.
     pub results: Vec<CreateResult<S>>,
 }
 
 /// The reply to a read, and how fresh it is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Read<T> {
+    /// The log position of the state that was read, and its staleness.
     pub at: ReadAt,
+    /// The data that was read.
     pub value: T,
 }
 
 /// Whether a transfer exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Resolution {
-    /// It was created.
+    /// The transfer was created.
     Recorded(Transfer),
-    /// It doesn't exist yet. A request that is still in progress may create it later.
+    /// The transfer doesn't exist yet. A request that is still in progress may create it later.
     NotRecorded(TransferId),
 }
 
 impl Client {
-    /// A client of the nodes at `endpoints` (their client ports, as host:port), of which the first is tried first. Makes no
-    /// connection yet. Fails with [`ClientError::InvalidRequest`] if one is no address, or there is none.
+    /// Returns a client of the nodes at `endpoints`, which are their client ports as `host:port`. The first endpoint is
+    /// preferred. No connection is made yet.
+    ///
+    /// Fails with [`ClientError::InvalidRequest`] if the list is empty, or if an endpoint isn't a valid address.
     pub fn connect(
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
@@ -155,25 +176,29 @@ impl Client {
             .map_err(ClientError::InvalidRequest)?;
         let shared = Shared {
             retrier: Retrier::new(endpoints, config.entropy.clone()),
-            finishing_transfers: Batcher::new(Kind::Finish),
+            posts_and_voids: Batcher::new(Kind::PostOrVoid),
             other_transfers: Batcher::new(Kind::Write),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
             batching: config.batching,
-            seen: AtomicU64::new(0),
+            seen_log_index: AtomicU64::new(0),
         };
-        let (deadline, consistency) = (config.deadline, config.consistency);
-        Ok(Self { shared: Arc::new(shared), deadline, consistency, retry_timeout: Duration::ZERO })
+        Ok(Self {
+            shared: Arc::new(shared),
+            deadline: config.deadline,
+            consistency: config.consistency,
+            retry_timeout: Duration::ZERO,
+        })
     }
 
-    /// The same client with another deadline for each call.
+    /// Returns a clone whose calls have another time limit (see [`ClientConfig::deadline`]).
     pub fn with_deadline(&self, deadline: Duration) -> Self {
         Self { deadline, ..self.clone() }
     }
 
-    /// The same client with another consistency of reads.
+    /// Returns a clone whose reads have another consistency.
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self { consistency, ..self.clone() }
     }
@@ -188,26 +213,31 @@ impl Client {
         Self { retry_timeout, ..self.clone() }
     }
 
-    /// A new id for an account or a transfer, above all earlier ones of this client.
+    /// Returns a new id for an account or a transfer, which is greater than all earlier ids of this client.
     pub fn next_id(&self) -> u128 {
         self.shared.ids.next()
     }
 
-    /// The newest state that this client has seen.
+    /// Returns a token for the newest state that this client has seen.
     pub fn session(&self) -> SessionToken {
-        SessionToken { log_index: self.shared.seen.load(Ordering::Relaxed) }
+        SessionToken { log_index: self.shared.seen_log_index.load(Ordering::Relaxed) }
     }
 
-    /// From now on, reads with bounded staleness show at least the state of `token`. Linearizable reads always do; local ones
-    /// may not.
+    /// Makes later reads with bounded staleness show at least the state of `token`. Linearizable reads always show that
+    /// state, and local reads may not.
     pub fn observe(&self, token: &SessionToken) {
-        self.shared.seen.fetch_max(token.log_index, Ordering::Relaxed);
+        self.shared.seen_log_index.fetch_max(token.log_index, Ordering::Relaxed);
     }
 }
 
 /// Writes.
 impl Client {
-    /// Creates accounts; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs.
+    /// Creates 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) accounts, and waits for a quorum.
+    ///
+    /// Check the status of each result: a refusal by the ledger's rules isn't an error. An id that exists already gets
+    /// `exists`, or a status that names the first field that differs.
+    ///
+    /// After [`ClientError::OutcomeUnknown`], send the same accounts again.
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
@@ -226,23 +256,29 @@ impl Client {
             async move { stub(&node).create_accounts(request).await }
         };
         let reply = self.write(Kind::Write, ids, send).await?;
-        let created = self.created(reply.value.applied_at, &reply.value.results, accounts.len())?;
-        admitted(ids, Reply { value: created, in_doubt: reply.in_doubt })
+        let created = self.finish_write(reply.value.applied_at, &reply.value.results, accounts.len())?;
+        check_admitted(ids, Reply { value: created, in_doubt: reply.in_doubt })
     }
 
-    /// Creates transfers; blocks on a quorum. An id that exists already gets `exists`, or the first field that differs; one
-    /// that was refused before for a transient reason gets `id_already_failed`.
+    /// Creates 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) transfers, and waits for a quorum.
+    ///
+    /// Check the status of each result: a refusal by the ledger's rules isn't an error.
+    /// * An id that exists already gets `exists`, or a status that names the first field that differs.
+    /// * An id that was refused before for a transient reason gets `id_already_failed`.
+    ///
+    /// After [`ClientError::OutcomeUnknown`], send the same transfers again. That never moves money twice.
     pub async fn create_transfers(&self, transfers: &[Transfer]) -> Result<Created<CreateTransferStatus>, ClientError> {
-        let finishes = |transfer: &Transfer| {
+        let is_post_or_void = |transfer: &Transfer| {
             transfer.flags.intersects(TransferFlags::RESOLVING) && !transfer.flags.contains(TransferFlags::IMPORTED)
         };
-        let all_finish = !transfers.is_empty() && transfers.iter().all(finishes);
-        let batcher = if all_finish { &self.shared.finishing_transfers } else { &self.shared.other_transfers };
+        let all_post_or_void = !transfers.is_empty() && transfers.iter().all(is_post_or_void);
+        let batcher = if all_post_or_void { &self.shared.posts_and_voids } else { &self.shared.other_transfers };
 
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
             let reply = batcher.call(self, transfers).await;
-            match reply.and_then(|reply| admitted(|| transfer_ids(transfers), reply)) {
+            let outcome = reply.and_then(|reply| check_admitted(|| transfer_ids(transfers), reply));
+            match outcome {
                 Ok(created) => return Ok(created),
                 Err(error) => timer.wait_or_give_up(error).await?,
             }
@@ -257,10 +293,11 @@ impl Client {
     ) -> Result<Reply<Created<CreateTransferStatus>>, ClientError> {
         let send = |node, limit| streamed::create_transfers(node, limit, transfers);
         let reply = self.write(kind, || transfer_ids(transfers), send).await?;
-        let created = self.created(reply.value.applied_at, &reply.value.results, transfers.len())?;
+        let created = self.finish_write(reply.value.applied_at, &reply.value.results, transfers.len())?;
         Ok(Reply { value: created, in_doubt: reply.in_doubt })
     }
 
+    /// Sends a write with retries. `send` makes one attempt, and `ids` lists the ids for an unknown outcome's error.
     async fn write<T, F>(
         &self,
         kind: Kind,
@@ -274,7 +311,8 @@ impl Client {
         reply.map_err(|failed| failed.write_error(ids))
     }
 
-    fn created<S: CreateStatus>(
+    /// Decodes the results of a write, and advances the session to the write's log index.
+    fn finish_write<S: CreateStatus>(
         &self,
         at: Option<AppliedAt>,
         results: &[v1::Result],
@@ -286,7 +324,7 @@ impl Client {
         Ok(Created { at, results })
     }
 
-    /// The same client for the rest of a call.
+    /// Returns a clone whose time limit is the time that is left until `deadline`.
     pub(crate) fn until(&self, deadline: Instant) -> Self {
         Self { deadline: deadline - Instant::now(), ..self.clone() }
     }
@@ -321,7 +359,8 @@ impl Client {
         self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
     }
 
-    /// A transfer with its refunds and, if it is a pending one, its outcome. `None`: there is no such transfer.
+    /// Returns a transfer with its refunds and, for a pending transfer, its outcome. The value is `None` if there is no
+    /// such transfer.
     pub async fn get_transfer(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::GetTransferRequest { id: convert::u128_to_wire(id.0), read });
@@ -330,7 +369,8 @@ impl Client {
         self.read(send, |reply| (reply.read_at, convert::transfer_details(&reply))).await
     }
 
-    /// Why transfers were refused, as far as the answering node remembers. For diagnosis: it resolves no unknown outcome.
+    /// Returns why transfers were refused, as far as the responding node remembers. Use this call only for diagnosis:
+    /// it doesn't resolve an unknown outcome.
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
@@ -350,7 +390,8 @@ impl Client {
         self.read(send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))).await
     }
 
-    /// The transfers of one account, each with the account's balances right after it, whatever its flags.
+    /// Returns a page of one account's transfers, each with the account's balances right after the transfer. The
+    /// account doesn't need the flag `history`.
     pub async fn get_account_statement(
         &self,
         filter: &AccountFilter,
@@ -383,8 +424,10 @@ impl Client {
         self.read(send, page).await
     }
 
-    /// The posted sums of an account after its transfers with a timestamp up to `at` (nanoseconds since 1970), whatever its
-    /// flags. `None`: the account didn't exist then. A time that isn't past is [`ClientError::InvalidRequest`].
+    /// Returns the posted sums of an account after its transfers with a timestamp up to `at` (nanoseconds since 1970).
+    /// The value is `None` if the account didn't exist then. The account doesn't need the flag `history`.
+    ///
+    /// Fails with [`ClientError::InvalidRequest`] if `at` isn't in the past.
     pub async fn get_balance_at(&self, id: AccountId, at: u64) -> Result<Read<Option<PostedBalance>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let request = limit.request(v1::GetBalanceAtRequest { account_id: convert::u128_to_wire(id.0), at, read });
@@ -393,7 +436,7 @@ impl Client {
         self.read(send, |reply| (reply.read_at, Ok(convert::balance_at(&reply)))).await
     }
 
-    /// Accounts by their attributes.
+    /// Returns the accounts that match `filter`, up to its limit.
     pub async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
@@ -403,7 +446,7 @@ impl Client {
         self.read(send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
     }
 
-    /// Transfers by their attributes.
+    /// Returns a page of the transfers that match `filter`.
     pub async fn query_transfers(&self, filter: &QueryFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
@@ -413,8 +456,10 @@ impl Client {
         self.read(send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))).await
     }
 
-    /// All changes of balances in the ledgers that the client may access, gap-free and in the order in which they happened.
-    /// One page; [`follow`](Self::follow) reads on.
+    /// Returns a page of the change events in the ledgers that the client may access, in order and without gaps.
+    /// [`follow`](Self::follow) returns an event stream that also reads the later pages.
+    ///
+    /// Fails with [`ClientError::HistoryChanged`] if the cluster doesn't have the event of the filter's cursor.
     pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<ChangeEvents>, ClientError> {
         let filter = Some(convert::change_events_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
@@ -424,29 +469,34 @@ impl Client {
         self.read(send, |reply| (reply.read_at, convert::change_events(&reply))).await
     }
 
-    /// The cursor of the latest change event, of whichever ledger: the start for a consumer that begins now.
+    /// Returns the cursor of the latest change event of any ledger. A consumer that wants only new events starts there.
     pub async fn latest_cursor(&self) -> Result<Cursor, ClientError> {
         // No event is this late, so the page is empty and has the cursor of the last one.
         let filter = ChangeEventsFilter { timestamp_min: TIMESTAMP_MAX, ..ChangeEventsFilter::after(Cursor::START) };
         Ok(self.get_change_events(&filter).await?.value.cursor)
     }
 
-    /// Whether transfers of unknown outcome exist, in the order of `ids`. Always linearizable.
+    /// Returns whether transfers of unknown outcome exist, in the order of `ids`. The read is always linearizable.
     ///
-    /// `NotRecorded` isn't final while a request may still be in progress. To reach a final outcome, create the transfer
-    /// again with the same id ([`create_transfers`](Self::create_transfers)).
+    /// `NotRecorded` isn't final while a request may still be in progress. To reach a final outcome, create the
+    /// transfer again with the same id ([`create_transfers`](Self::create_transfers)).
     pub async fn resolve(&self, ids: &[TransferId]) -> Result<Vec<Resolution>, ClientError> {
         let found = self.with_consistency(Consistency::Linearizable).lookup_transfers(ids).await?.value;
         // Transfers come in the order of the ids, so each id is either the next one found or absent.
         let mut found = found.into_iter().peekable();
-        let resolution = |id: &TransferId| match found.next_if(|transfer| transfer.id == *id) {
-            Some(transfer) => Resolution::Recorded(transfer),
-            None => Resolution::NotRecorded(*id),
-        };
-        Ok(ids.iter().map(resolution).collect())
+        let mut resolutions = Vec::with_capacity(ids.len());
+        for id in ids {
+            match found.next_if(|transfer| transfer.id == *id) {
+                Some(transfer) => resolutions.push(Resolution::Recorded(transfer)),
+                None => resolutions.push(Resolution::NotRecorded(*id)),
+            }
+        }
+        Ok(resolutions)
     }
 
-    /// `decode`: takes a reply apart into its position and its value.
+    /// Sends a read with retries. `send` makes one attempt, and `decode` splits a reply into its position and value.
+    ///
+    /// With bounded staleness, a reply that is older than the client's session counts as a failed attempt.
     async fn read<W, T, F>(
         &self,
         mut send: impl FnMut(Arc<Endpoint>, TimeLimit, Option<v1::ReadOptions>) -> F,
@@ -460,12 +510,16 @@ impl Client {
             Consistency::BoundedStaleness(_) => self.session(),
             Consistency::Linearizable | Consistency::Local => SessionToken::default(),
         };
-        let (floor, decode) = (&floor, &decode);
+
+        // Each attempt's future takes these references, instead of the values.
+        let floor = &floor;
+        let decode = &decode;
         let mut attempt = |node, limit| {
             let reply = send(node, limit, read);
             async move {
                 let reply = reply.await?.map(decode);
-                not_before(floor, reply.get_ref().0)?;
+                let (read_at, _) = reply.get_ref();
+                check_not_before(floor, *read_at)?;
                 Ok(reply)
             }
         };
@@ -479,10 +533,11 @@ impl Client {
             };
             timer.wait_or_give_up(error).await?;
         };
-        self.seen(at, value)
+        self.finish_read(at, value)
     }
 
-    fn seen<T>(&self, at: Option<ReadAt>, value: Result<T, Malformed>) -> Result<Read<T>, ClientError> {
+    /// Advances the session to the log index of a read, and returns the read's value unless it is malformed.
+    fn finish_read<T>(&self, at: Option<ReadAt>, value: Result<T, Malformed>) -> Result<Read<T>, ClientError> {
         let at = at.ok_or_else(|| missing("read_at"))?;
         self.observe(&SessionToken { log_index: at.log_index });
         Ok(Read { at, value: value.map_err(ClientError::InvalidReply)? })
@@ -504,6 +559,7 @@ impl Client {
     }
 }
 
+/// Returns a gRPC client of `node` that names the pinned cluster in each request.
 fn stub(node: &Endpoint) -> LedgerClient<InterceptedService<Channel, ClusterPin>> {
     LedgerClient::with_interceptor(node.channel.clone(), node.cluster.clone())
         .max_decoding_message_size(CLIENT_REPLY_BYTES_MAX)
@@ -518,7 +574,7 @@ fn missing(field: &str) -> ClientError {
 }
 
 /// Fails if the node's state is older than `floor`, so that another node is tried.
-fn not_before(floor: &SessionToken, at: Option<ReadAt>) -> Result<(), Status> {
+fn check_not_before(floor: &SessionToken, at: Option<ReadAt>) -> Result<(), Status> {
     match at {
         Some(at) if at.log_index < floor.log_index => {
             let message =
@@ -533,9 +589,14 @@ fn transfer_ids(transfers: &[Transfer]) -> Vec<u128> {
     transfers.iter().map(|transfer| transfer.id.0).collect()
 }
 
-/// Handles events that the node didn't admit at a limit. Their ids aren't burnt, so after an attempt in doubt they may still be
-/// created. If they are the whole call, which a batch has hidden from the node, it gets the error that it would have had alone.
-fn admitted<S: CreateStatus>(
+/// Returns the reply to a write, or an error because the node didn't admit some events at a limit, such as a quota.
+///
+/// * If an earlier attempt may have been carried out, the outcome is unknown. The ids of such events aren't burnt, so
+///   that attempt may still create them.
+/// * If no event of the call was admitted, the call gets the error that it would have had alone. The node can't return
+///   that error itself if the call was only a part of a batch.
+/// * Otherwise the reply is returned, and its statuses name the limit.
+fn check_admitted<S: CreateStatus>(
     ids: impl FnOnce() -> Vec<u128>,
     reply: Reply<Created<S>>,
 ) -> Result<Created<S>, ClientError> {
@@ -547,8 +608,9 @@ fn admitted<S: CreateStatus>(
         return Err(ClientError::OutcomeUnknown { ids: ids(), message: error.to_string() });
     }
     // The code is the same for accounts and transfers.
-    let with_chain = CreateTransferStatus::LinkedEventFailed.code();
-    let is_refused = |result: &CreateResult<S>| limit_of(result).is_some() || result.status.code() == with_chain;
+    let linked_event_failed = CreateTransferStatus::LinkedEventFailed.code();
+    let is_refused =
+        |result: &CreateResult<S>| limit_of(result).is_some() || result.status.code() == linked_event_failed;
     if results.iter().all(is_refused) { Err(error) } else { Ok(reply.value) }
 }
 

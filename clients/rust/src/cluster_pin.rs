@@ -24,7 +24,7 @@ struct Pinned {
 }
 
 impl ClusterPin {
-    /// `id`: the cluster that the application has chosen, if it has.
+    /// Returns a pin to the cluster `id`. If `id` is `None`, the cluster is learnt from the first node that responds.
     pub(crate) fn new(id: Option<ClusterId>) -> Self {
         let pin = Self::default();
         if let Some(id) = id {
@@ -35,10 +35,12 @@ impl ClusterPin {
 
     /// Takes the cluster's id from a node's refusal, unless one is known already.
     ///
-    /// Returns true if that node belongs to this client's cluster. It then refused only because the request didn't name the
-    /// cluster yet, so the request can be sent to it again at once.
+    /// Returns true if that node belongs to this client's cluster. It then refused only because the request didn't name
+    /// the cluster yet, so the request can be sent to it again at once.
     pub(crate) fn learn_from(&self, refusal: &Status) -> bool {
-        reason::details(refusal).cluster_id.is_some_and(|of_node| self.get_or_set(of_node) == of_node)
+        let Some(node_cluster) = reason::details(refusal).cluster_id else { return false };
+        let pinned_cluster = self.get_or_set(node_cluster);
+        pinned_cluster == node_cluster
     }
 
     fn get_or_set(&self, id: ClusterId) -> ClusterId {

@@ -1,9 +1,11 @@
 //! The addresses of the nodes, and the choice of the one to call.
 //!
-//! Any node accepts any request, so a client uses the first in its list. One that fails is avoided for a while; then a
-//! single call tests it, and the others follow when it has answered. If all have failed, the oldest failure is retried;
-//! but a node that is only overloaded comes before one that may be gone, and before one that has never answered: thousands of
-//! clients that all connect to further nodes would overload those, too. Only a retry or a hedge tries such a node.
+//! Any node accepts any request, so a client uses the first node in its list. A node that fails is avoided for a while.
+//! Then a single call tests the node, and the other calls return when the node has answered.
+//!
+//! If all nodes have failed, the node whose avoidance ends first is tried. But a node that is only overloaded comes
+//! before a node that may be down. It also comes before a node that has never replied, because thousands of clients
+//! that all connect to further nodes would overload those nodes too. Only a retry or a hedge tries such a node.
 
 use std::{
     sync::{Arc, Mutex, MutexGuard},
@@ -22,11 +24,11 @@ use crate::{attempts::Kind, cluster_pin::ClusterPin};
 /// How long a failed node is avoided at first, on average: about as long as a restart or an election takes.
 const AVOIDED_FOR_MIN: Duration = Duration::from_secs(1);
 
-/// How long it is avoided at most. Each test that fails doubles the time, as it may delay a call.
+/// The longest time for which a node is avoided. Each failed test doubles the time, as a test may delay a call.
 const AVOIDED_FOR_MAX: Duration = Duration::from_secs(16);
 
-/// The silence before a ping, and the time for its response, where calls can leave a silent node by themselves. With less, clients
-/// with few calls ping with each, and all reconnect when a node is behind.
+/// The keepalive interval and timeout of a client with several endpoints, whose calls leave a silent node anyway. With
+/// a shorter time, clients with few calls would ping with each call, and would all reconnect when a node is slow.
 const KEEPALIVE: Duration = Duration::from_secs(10);
 
 pub(crate) struct Endpoints {
@@ -36,17 +38,17 @@ pub(crate) struct Endpoints {
 
 #[derive(Clone, Default)]
 struct Health {
-    /// `None`: it has answered since its last failure.
+    /// When the node may be tested again, or `None` if the node hasn't failed since its last answer.
     avoided_until: Option<Instant>,
     avoided_for: Duration,
-    /// Whether its last failure was a refusal for overload.
+    /// Whether the node's last failure was a refusal for overload.
     is_overloaded: bool,
-    /// When it last answered a call, for each kind.
+    /// When the node last answered a call, for each kind of call.
     answered_at: [Option<Instant>; Kind::COUNT],
 }
 
 impl Health {
-    /// Whether it has neither answered nor refused a call, so that there is probably no connection.
+    /// Returns whether the node has neither answered nor refused a call, so that there is probably no connection.
     fn has_never_replied(&self) -> bool {
         !self.is_overloaded && self.answered_at.iter().all(Option::is_none)
     }
@@ -54,18 +56,36 @@ impl Health {
     fn is_avoided(&self) -> bool {
         self.avoided_until.is_some_and(|until| until > Instant::now())
     }
+
+    /// Begins a period in which the node is avoided. `random`, from 0 to 1, varies the length of the first period, so
+    /// that clients that failed together don't return together.
+    fn avoid(&mut self, random: f64) {
+        if self.avoided_until.is_none() {
+            self.avoided_for = AVOIDED_FOR_MIN.mul_f64(0.5 + random);
+        }
+        self.avoided_until = Some(Instant::now() + self.avoided_for);
+    }
 }
 
+/// The order in which nodes are chosen. Within a variant, the node whose avoidance ends first is chosen.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Preference {
+    Healthy,
+    Overloaded { avoided_until: Option<Instant> },
+    PossiblyDown { avoided_until: Option<Instant> },
+}
+
+/// The connection to one node.
 pub(crate) struct Endpoint {
     pub(crate) address: String,
     pub(crate) channel: Channel,
-    /// The same for all endpoints of a client.
+    /// The client's cluster, which all endpoints share.
     pub(crate) cluster: ClusterPin,
     pub(crate) submits: CallStream<SubmitRequest, SubmitReply>,
 }
 
 impl Endpoints {
-    /// `addresses`: at least one host:port. Makes no connection yet.
+    /// Returns the endpoints without connecting. Fails if `addresses` is empty, or if an address isn't `host:port`.
     pub(crate) fn new(
         addresses: impl IntoIterator<Item = String>,
         transport: &Arc<dyn Transport>,
@@ -77,13 +97,14 @@ impl Endpoints {
             1 => Http2Settings::default(),
             _ => Http2Settings { keepalive_interval: KEEPALIVE, keepalive_timeout: KEEPALIVE, ..Default::default() },
         });
-        let endpoint = |(index, address): (usize, String)| match channel(transport.clone(), &address, http2) {
-            Ok(channel) => {
-                Ok(Arc::new(Endpoint { address, channel, cluster: cluster.clone(), submits: CallStream::default() }))
-            }
-            Err(refusal) => Err(Malformed::new(format!("endpoints[{index}]"), refusal.reason)),
-        };
-        let endpoints = addresses.into_iter().enumerate().map(endpoint).collect::<Result<Vec<_>, _>>()?;
+
+        let mut endpoints = Vec::new();
+        for (index, address) in addresses.into_iter().enumerate() {
+            let channel = channel(transport.clone(), &address, http2)
+                .map_err(|refusal| Malformed::new(format!("endpoints[{index}]"), refusal.reason))?;
+            let endpoint = Endpoint { address, channel, cluster: cluster.clone(), submits: CallStream::default() };
+            endpoints.push(Arc::new(endpoint));
+        }
         if endpoints.is_empty() {
             return Err(Malformed::new("endpoints", "is empty"));
         }
@@ -112,20 +133,28 @@ impl Endpoints {
         !self.lock().iter().all(Health::is_avoided)
     }
 
-    /// The index of the one to call now: of those with the least `cost`, the first that isn't avoided.
+    /// Returns the index of the node to call now. The least `cost` decides, then the [`Preference`], then the order of
+    /// the list.
     pub(crate) fn pick<C: Ord>(&self, cost: impl Fn(usize) -> C) -> usize {
         let health = self.lock();
         let is_any_overloaded = health.iter().any(|health| health.is_avoided() && health.is_overloaded);
         let rank = |index: &usize| {
             let health = &health[*index];
             let is_second_choice = health.is_avoided() || (is_any_overloaded && health.has_never_replied());
-            (cost(*index), is_second_choice.then_some((!health.is_overloaded, health.avoided_until)))
+            let preference = if !is_second_choice {
+                Preference::Healthy
+            } else if health.is_overloaded {
+                Preference::Overloaded { avoided_until: health.avoided_until }
+            } else {
+                Preference::PossiblyDown { avoided_until: health.avoided_until }
+            };
+            (cost(*index), preference)
         };
         (0..self.len()).min_by_key(rank).expect("there is at least one")
     }
 
-    /// Notes that a call is sent to this one. If it was avoided until now, other calls go elsewhere until it has
-    /// answered.
+    /// Notes that a call is sent to a node. If the node's avoidance has run out, this call is the test: other calls
+    /// avoid the node for twice as long as before, or until it answers.
     pub(crate) fn mark_tried(&self, index: usize) {
         let health = &mut self.lock()[index];
         if health.avoided_until.is_some() && !health.is_avoided() {
@@ -134,35 +163,30 @@ impl Endpoints {
         }
     }
 
-    /// Notes that this one has answered a call.
+    /// Notes that a node has answered a call, which ends its avoidance.
     pub(crate) fn mark_healthy(&self, index: usize, kind: Kind) {
         let health = &mut self.lock()[index];
         health.avoided_until = None;
         health.answered_at[kind as usize] = Some(Instant::now());
     }
 
-    /// Whether this one has answered a call of this kind since then.
+    /// Returns whether a node has answered a call of this kind after `since`.
     pub(crate) fn has_answered_since(&self, index: usize, kind: Kind, since: Instant) -> bool {
-        self.lock()[index].answered_at[kind as usize] > Some(since)
+        self.lock()[index].answered_at[kind as usize].is_some_and(|answered_at| answered_at > since)
     }
 
-    /// `random`, from 0 to 1: clients that were refused together must not return together.
+    /// Avoids a node that has failed. `random` is a number from 0 to 1.
     pub(crate) fn mark_failed(&self, index: usize, random: f64) {
-        self.avoid(index, random, false);
-    }
-
-    /// The same for a node that has refused a call for overload.
-    pub(crate) fn mark_overloaded(&self, index: usize, random: f64) {
-        self.avoid(index, random, true);
-    }
-
-    fn avoid(&self, index: usize, random: f64, is_overloaded: bool) {
         let health = &mut self.lock()[index];
-        health.is_overloaded = is_overloaded;
-        if health.avoided_until.is_none() {
-            health.avoided_for = AVOIDED_FOR_MIN.mul_f64(0.5 + random);
-        }
-        health.avoided_until = Some(Instant::now() + health.avoided_for);
+        health.is_overloaded = false;
+        health.avoid(random);
+    }
+
+    /// Avoids a node that has refused a call for overload. `random` is a number from 0 to 1.
+    pub(crate) fn mark_overloaded(&self, index: usize, random: f64) {
+        let health = &mut self.lock()[index];
+        health.is_overloaded = true;
+        health.avoid(random);
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Health>> {

@@ -17,11 +17,13 @@ pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
 /// Returns 64 random bits, for ids and for the pauses between retries.
 pub type Entropy = Arc<dyn Fn() -> u64 + Send + Sync>;
 
+/// Returns the system's clock, which reads 0 if it is set to a time before 1970.
 pub fn system_clock() -> Clock {
     #[expect(clippy::disallowed_methods, reason = "the only place")]
     Arc::new(|| SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos() as u64))
 }
 
+/// Returns a source of randomness that the operating system seeds.
 pub fn system_entropy() -> Entropy {
     #[expect(clippy::disallowed_methods, reason = "the only place")]
     Arc::new(rand::random::<u64>)

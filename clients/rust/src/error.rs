@@ -1,6 +1,6 @@
 //! Errors of a call, divided by what the caller can do next.
 //!
-//! What the rules of the ledger refuse is no error: it is a status in the results.
+//! A refusal by the ledger's rules isn't an error: it is a status in the results.
 
 use std::time::Duration;
 
@@ -23,22 +23,26 @@ pub enum ClientError {
     #[error("unavailable: {message}")]
     Unavailable { reason: String, message: String },
 
-    /// The request may or may not have been carried out. Retry with the same ids: that resolves it, and never moves money twice.
+    /// The request may or may not have been carried out. Retry with the same ids: that resolves it, and never moves
+    /// money twice.
     #[error("the outcome is unknown ({message}): retry with the same id{}", if ids.len() == 1 { "" } else { "s" })]
     OutcomeUnknown { ids: Vec<u128>, message: String },
 
-    /// Nothing was done, because the state of the cluster, a quota or the client's roles don't allow the call, or because
-    /// the node belongs to another cluster. `reason` is one of [`crate::reason`], or empty.
+    /// Nothing was done, because the state of the cluster, a quota or the client's roles don't allow the call, or
+    /// because the node belongs to another cluster. `reason` is one of [`crate::reason`], or empty.
     #[error("not allowed: {message}")]
     NotAllowed { reason: String, message: String },
 
-    /// A read of change events starts behind an event that the cluster doesn't have: a restore has removed it, or it is of another
-    /// cluster. What was processed after `last_common` is no longer in the ledger; a retry is useless. Check that you have seen
-    /// `last_common`: if an abandoned history was restored, the last common event is an earlier one.
+    /// A read of change events starts after an event that the cluster doesn't have. Either a restore has removed the
+    /// event, or the cursor is from another cluster. The events that you processed after `last_common` are no longer in
+    /// the ledger, and a retry is useless.
+    ///
+    /// Check that you have seen `last_common`. If an abandoned history was restored, the last common event is earlier.
     #[error(
         "the history has changed: the cluster doesn't have the cursor's event; the last common event is {last_common}"
     )]
     HistoryChanged { last_common: Cursor },
+
     /// The reply can't be decoded: client and node have incompatible versions. A write was carried out.
     #[error("invalid reply: {0}")]
     InvalidReply(Malformed),
@@ -49,7 +53,7 @@ impl ClientError {
         Self::Unavailable { reason: String::new(), message: message.into() }
     }
 
-    /// The error for events that a node didn't admit, for this reason.
+    /// Returns the error for events that a node didn't admit at a limit. `reason` is one of [`crate::reason`].
     pub fn at_limit(reason: &str) -> Self {
         let message = format!("the cluster has reached a limit ({reason}); an operator must make room");
         Self::NotAllowed { reason: reason.to_owned(), message }
@@ -61,7 +65,7 @@ impl ClientError {
             Self::Unavailable { reason, message } => {
                 Self::Unavailable { reason, message: format!("{address}: {message}") }
             }
-            // What answers there may be no node, or one that doesn't belong in the list.
+            // The address may belong to another service, or to a node of another cluster.
             Self::NotAllowed { reason, message } if reason.is_empty() || reason == WRONG_CLUSTER => {
                 Self::NotAllowed { reason, message: format!("{address}: {message}") }
             }

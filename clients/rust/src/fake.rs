@@ -1,7 +1,7 @@
 //! An in-memory network with nodes that have a real ledger and scripted faults.
 //!
-//! The nodes share one ledger, like replicas of a cluster. A test scripts in advance what a node does with its next requests
-//! ([`Act`]); after that it serves normally. Time stands still while anything can run (tokio's paused clock).
+//! The nodes share one ledger, like replicas of a cluster. A test scripts in advance what a node does with its next
+//! requests ([`Act`]); after that it serves normally. Time stands still while anything can run (tokio's paused clock).
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -1,7 +1,7 @@
 //! Time-ordered ids: 48 bits of milliseconds, 80 random bits.
 //!
-//! They sort by the time they were made; across processes as precisely as their clocks agree. Within a generator each is
-//! above the one before, even if the clock jumps back.
+//! Ids sort by the time at which they were made. Across processes, that order is as precise as the clocks are. Within
+//! one generator, each id is greater than the previous id, even if the clock jumps back.
 //!
 //! Invariants
 //! * An id is neither 0 nor 2^128 - 1.
@@ -25,11 +25,12 @@ pub struct IdGenerator {
 }
 
 impl IdGenerator {
+    /// Returns a generator that takes its time from `clock`, and its random bits from `entropy`.
     pub fn new(clock: Clock, entropy: Entropy) -> Self {
         Self { clock, entropy, last: Mutex::new(0) }
     }
 
-    /// The next id, above all before it.
+    /// Returns a new id, which is greater than all earlier ids of this generator.
     pub fn next(&self) -> u128 {
         let milliseconds = ((self.clock)() / 1_000_000).min(MILLISECONDS_MAX);
         let fresh = ((milliseconds as u128) << RANDOM_BITS) | self.random();
@@ -37,21 +38,25 @@ impl IdGenerator {
         if fresh >> RANDOM_BITS > *last >> RANDOM_BITS {
             *last = fresh;
         } else {
-            // In the same millisecond, or after the clock jumped back, the next id is a random step above the last: so that it
-            // can't be guessed, and two generators with equal ids diverge.
-            *last = last.checked_add(1 + ((self.entropy)() as u32 as u128)).expect("the clock isn't in the year 10889");
+            // In the same millisecond, or after the clock jumped back, the next id is a random step above the last: so
+            // that it can't be guessed, and two generators with equal ids diverge.
+            let step = 1 + u128::from((self.entropy)() as u32);
+            *last = last.checked_add(step).expect("the clock isn't in the year 10889");
         }
         *last
     }
 
+    /// Returns the random part of an id.
     fn random(&self) -> u128 {
-        let (high, low) = ((self.entropy)(), (self.entropy)());
+        let high = u128::from((self.entropy)());
+        let low = u128::from((self.entropy)());
         // The top bit stays 0, so that the steps within one millisecond don't overflow into the next.
-        ((high as u128) << 64 | low as u128) & ((1 << (RANDOM_BITS - 1)) - 1)
+        let mask = (1 << (RANDOM_BITS - 1)) - 1;
+        ((high << 64) | low) & mask
     }
 }
 
-/// A new id, from the system's clock and randomness. Unique; rises within this process.
+/// Returns a new unique id from the system's clock and randomness. Within a process, these ids increase.
 pub fn id() -> TransferId {
     static IDS: LazyLock<IdGenerator> = LazyLock::new(|| IdGenerator::new(system_clock(), system_entropy()));
     TransferId(IDS.next())

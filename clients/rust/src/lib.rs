@@ -4,20 +4,20 @@
 #![doc = include_str!("../examples/pay.rs")]
 //! ```
 //!
-//! More in `examples/`: `hold_and_post.rs`, `resolve_unknown_outcome.rs`. Without a [`TlsTransport`] in
-//! [`ClientConfig::transport`], a client uses plain text.
+//! The directory `examples/` also has `hold_and_post.rs` and `resolve_unknown_outcome.rs`. Without a [`TlsTransport`]
+//! in [`ClientConfig::transport`], a client uses plain text.
 //!
 //! | | |
 //! |---|---|
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`Pages`] | all results of a query, as a stream of pages |
 //! | [`Page`] | a part of a query's results, and the filter of the next part |
-//! | [`Follower`] | the change events, page by page, as they happen |
+//! | [`Follower`] | an event stream: the change events, page by page, as they happen |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
-//! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always safe.
-//! This crate retries by itself until the call's deadline: with the same ids, on any node that answers.
-//! A job that must outlast a longer outage sets a retry timeout ([`Client::with_retry_timeout`]).
+//! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always
+//! safe. This crate retries by itself until the call's deadline: with the same ids, on any node that answers. A job
+//! that must outlast a longer outage sets a retry timeout ([`Client::with_retry_timeout`]).
 //!
 //! Invariants
 //! * Every call ends by its deadline. With a retry timeout, each repetition counts as a call of its own.
@@ -26,8 +26,8 @@
 //!   [`ClientError::OutcomeUnknown`].
 //! * All calls of a client go to one cluster, whatever its endpoints are ([`ClientConfig::cluster_id`]).
 //! * Retries are few, have random pauses, and add at most a tenth to the requests in the long run. While all nodes are
-//!   slow, at most a thirtieth are sent to a second one.
-//! * While a node refuses calls for overload, it gets only as many as it asks for.
+//!   slow, at most a thirtieth are sent to a second node.
+//! * While a node refuses calls for overload, it gets only as many calls as it asks for.
 //!
 //! Not here: the meaning of accounts, transfers and statuses (`docs/reference/ledger.md`).
 
@@ -57,7 +57,7 @@ pub use jangbu_ledger::{
 };
 pub use jangbu_proto::{
     Malformed, Secret,
-    batch::{EVENTS_MAX, Packed},
+    batch::EVENTS_MAX,
     cluster_id::ClusterId,
     convert::{ChangeEvent, ChangeEvents, Consistency, PendingOutcome, PostedBalance, Refusal, TransferDetails},
     jangbu::v1::{AppliedAt, ReadAt},

@@ -8,27 +8,33 @@ use jangbu_ledger::{Account, AccountBalance, AccountFilter, Balances, QueryFilte
 /// To read all pages, use a stream of [`Pages`](crate::Pages).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page<T> {
+    /// The results in the order of their timestamps, descending if the filter is reversed.
     pub items: Vec<T>,
-    /// Zero: the scan was complete, or reached the filter's limit. Otherwise the node stopped it early: everything up to this
-    /// timestamp (down to it, when reversed) is here; continue from the next one.
+    /// The timestamp (nanoseconds since 1970) at which the node stopped the scan early. The page has all results up to
+    /// this timestamp, or down to it if the filter is reversed.
+    ///
+    /// The value is zero if the scan was complete, or reached the filter's limit.
     pub scanned_to: u64,
 }
 
 impl<T: Timestamped> Page<T> {
-    /// Returns the filter of the next page, given the one that returned this page. `None`: the list has ended.
+    /// Returns the filter of an account's next page, or `None` after the last page. `filter` is this page's filter.
     pub fn next_account_filter(&self, filter: &AccountFilter) -> Option<AccountFilter> {
         let (timestamp_min, timestamp_max) =
             self.next_range(filter.timestamp_min, filter.timestamp_max, filter.limit, filter.is_reversed())?;
         Some(AccountFilter { timestamp_min, timestamp_max, ..*filter })
     }
 
-    /// The same for a query. The accounts of a query are a page whose `scanned_to` is zero.
+    /// Returns the filter of a query's next page, or `None` after the last page. `filter` is this page's filter.
+    ///
+    /// To use this method with the accounts of a query, put them into a page whose `scanned_to` is zero.
     pub fn next_query_filter(&self, filter: &QueryFilter) -> Option<QueryFilter> {
         let (timestamp_min, timestamp_max) =
             self.next_range(filter.timestamp_min, filter.timestamp_max, filter.limit, filter.is_reversed())?;
         Some(QueryFilter { timestamp_min, timestamp_max, ..filter.clone() })
     }
 
+    /// Returns the minimum and maximum timestamp of the next page, or `None` if nothing of `min..=max` is left.
     fn next_range(&self, min: u64, max: u64, limit: u32, is_reversed: bool) -> Option<(u64, u64)> {
         let reached = match self.scanned_to {
             0 if self.items.len() < limit as usize => return None,
@@ -37,10 +43,11 @@ impl<T: Timestamped> Page<T> {
         };
         // A node refuses an empty range, and reads a maximum of 0 as no bound.
         if is_reversed {
-            (reached > min.max(1)).then(|| (min, reached - 1))
+            let end = min.max(1);
+            if reached > end { Some((min, reached - 1)) } else { None }
         } else {
             let end = if max == 0 { TIMESTAMP_MAX } else { max };
-            (reached < end).then(|| (reached + 1, max))
+            if reached < end { Some((reached + 1, max)) } else { None }
         }
     }
 }

@@ -1,8 +1,8 @@
 //! Estimates response latency, and from it the timeout after which a node counts as unresponsive.
 //!
-//! As TCP does for retransmissions (RFC 6298): the moving average of the response times, and four times their mean
-//! deviation. When all nodes become slow the limit follows within a few replies, so slowness isn't taken for silence
-//! for long.
+//! The timeout is the moving average of the response times plus four times their mean deviation, as for TCP's
+//! retransmissions (RFC 6298). When all nodes become slow, the timeout follows within a few replies, so slowness isn't
+//! taken for silence for long.
 
 use std::{
     sync::{Mutex, MutexGuard},
@@ -34,6 +34,7 @@ impl Default for ResponseTime {
 }
 
 impl ResponseTime {
+    /// Adds the response time of a successful attempt to the estimate.
     pub(crate) fn observe(&self, took: Duration) {
         // A reply that has waited for an election says little of the next ones.
         let took = took.min(3 * self.limit());
@@ -42,10 +43,11 @@ impl ResponseTime {
         estimate.average = (estimate.average * 7 + took) / 8;
     }
 
-    /// How long a node may be silent. From 0.1 to 2 seconds.
+    /// Returns how long a node may be silent before it counts as unresponsive: from 0.1 to 2 seconds.
     pub(crate) fn limit(&self) -> Duration {
         let estimate = self.lock();
-        (estimate.average + (estimate.deviation * 4).max(MARGIN_MIN)).min(LIMIT_MAX)
+        let margin = (estimate.deviation * 4).max(MARGIN_MIN);
+        (estimate.average + margin).min(LIMIT_MAX)
     }
 
     fn lock(&self) -> MutexGuard<'_, Estimate> {

@@ -1,18 +1,20 @@
-//! Retries a call within a retry budget: on one node after another, until there is a reply, a final error, or no time left.
+//! Retries a call within a retry budget: on one node after another, until there is a reply, a final error, or no time
+//! left.
 //!
 //! ```text
 //! attempt ─► reply                                      ─► return it
 //!         ├► malformed, not allowed                     ─► return the error
 //!         ├► unavailable, connection refused or broken  ─► retry on another node at once
-//!         ├► a node of another cluster                  ─► the same
+//!         ├► a node of another cluster                  ─► retry on another node at once
 //!         ├► outcome unknown                            ─► retry at once; the call is now in doubt
-//!         ├► overloaded                                 ─► retry on another node, after a random part of the delay that it asks for;
-//!         │                                                on the same one after the delay
+//!         ├► overloaded                                 ─► retry on another node, after a random part of the delay
+//!         │                                                that the node asks for; on the same node after the delay
 //!         └► silent for longer than usual               ─► ask another node as well, and return the first reply
 //! ```
 //!
-//! After each node was tried once, attempts are separated by exponential backoff with full jitter, so that callers that failed
-//! together don't retry together. After a refusal for overload, a connection that can't be made counts as another refusal.
+//! After each node was tried once, attempts are separated by exponential backoff with full jitter, so that callers that
+//! failed together don't retry together. After a refusal for overload, a connection that can't be made counts as
+//! another refusal.
 //!
 //! Silence doesn't prove that a node has failed: all may be slow. So only a few calls ask another node as well (they
 //! are hedged). If that one answers first, and the silent node has answered no other call meanwhile, it is avoided, and
@@ -20,11 +22,10 @@
 //!
 //! Retries and hedges can keep an overloaded cluster overloaded, so they take from a small budget. Three kinds are
 //! free:
-//! * On a node that hasn't failed lately, after another has failed. The callers that it had, however many, are no more
-//!   work for the others than they were for it. But if all nodes have failed, further attempts could keep them busy
-//!   with handshakes.
-//! * Of a read, on each other node once, after a connection was refused.
-//! * After the first unknown outcome: the leader was lost, and the node that reports it knows the new one.
+//! * An attempt that leaves a failed node for a node that hasn't failed lately. It only moves load, and adds none. If
+//!   all nodes have failed, attempts aren't free, because they could keep the nodes busy with handshakes.
+//! * A read's attempt on each other node, after a connection was refused.
+//! * The retry after the first unknown outcome. The leader was lost, and the reporting node knows the new leader.
 //!
 //! Invariants
 //! * A call in doubt (an attempt may have been carried out) never ends with an error that says that nothing was done.
@@ -48,7 +49,7 @@ use tonic::{Code, ConnectError, Response, Status};
 
 use crate::{
     ClientError,
-    attempts::{Attempt, Attempts, Kind, TimeLimit},
+    attempts::{Attempt, Attempts, Kind, Sent, TimeLimit},
     endpoints::{Endpoint, Endpoints},
     environment::Entropy,
     response_time::ResponseTime,
@@ -66,8 +67,8 @@ const BUDGET_SHARE: f64 = 0.1;
 /// The most retries in the budget. Thousands of clients have one each, so it is small.
 const BUDGET_MAX: f64 = 10.0;
 
-/// What a hedge takes from the budget, where a retry takes 1: it adds to an attempt that may succeed. The budget is
-/// enough for three: a call can leave two silent nodes of five.
+/// The cost of a hedge, where a retry costs 1. A hedge costs more because it duplicates an attempt that may succeed.
+/// The budget is enough for three hedges, so a call can leave two silent nodes of five.
 const HEDGE_COST: f64 = 3.0;
 
 /// The pause before a call that can't be hedged yet checks again.
@@ -76,9 +77,9 @@ const HOLD_PAUSE: Duration = Duration::from_millis(50);
 /// The limits of a call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetryPolicy {
-    /// Of all attempts together.
+    /// The time limit for all attempts together.
     pub(crate) deadline: Duration,
-    /// Of attempts that reach a node.
+    /// The maximum number of attempts that reach a node.
     pub(crate) attempts_max: u32,
 }
 
@@ -102,10 +103,12 @@ impl FailedCall {
         self.error
     }
 
+    /// Returns the error of a write: an unknown outcome if any attempt may have been carried out, else the last error.
     pub(crate) fn write_error(self, ids: impl FnOnce() -> Vec<u128>) -> ClientError {
-        match self.in_doubt {
-            true => ClientError::OutcomeUnknown { ids: ids(), message: message_of(&self.error) },
-            false => self.error,
+        if self.in_doubt {
+            ClientError::OutcomeUnknown { ids: ids(), message: message_of(&self.error) }
+        } else {
+            self.error
         }
     }
 }
@@ -125,8 +128,9 @@ fn message_of(error: &ClientError) -> String {
 pub(crate) struct Retrier {
     pub(crate) endpoints: Endpoints,
     budget: RetryBudget,
-    /// Of calls that need a quorum, and of those that don't.
-    response_times: [ResponseTime; 2],
+    /// The response time of calls that need a quorum.
+    quorum_response_time: ResponseTime,
+    stale_read_response_time: ResponseTime,
     entropy: Entropy,
 }
 
@@ -138,17 +142,19 @@ struct Call<F> {
     attempts: Attempts<F>,
     /// When to retry, if an attempt has failed.
     retry_at: Option<Instant>,
-    /// Where to retry: at a node that has just learnt of a new leader. One that wasn't asked yet may be the old leader.
+    /// The node for the next attempt, instead of the usual choice. It has just told the cluster's id, or has just
+    /// learnt of a new leader. In the second case, a node that wasn't asked yet might be the old leader.
     retry_node: Option<usize>,
     /// The error of the latest attempt that has failed.
     last_error: Option<ClientError>,
     /// The latest refusal for overload.
-    refusal: Option<(Next, ClientError)>,
+    refusal: Option<FailedAttempt>,
     /// The latest refusal by a node of another cluster.
     wrong_cluster: Option<ClientError>,
 }
 
 impl<F> Call<F> {
+    /// Returns the failure with which the call ends. A refusal by another cluster is reported instead of "unavailable".
     fn failed(&self, error: ClientError) -> FailedCall {
         let error = match (&error, &self.wrong_cluster) {
             // After a restore the client's own nodes are gone, and only the new ones can say what to do.
@@ -161,11 +167,20 @@ impl<F> Call<F> {
 
 impl Retrier {
     pub(crate) fn new(endpoints: Endpoints, entropy: Entropy) -> Self {
-        Self { endpoints, budget: RetryBudget::full(), response_times: Default::default(), entropy }
+        Self {
+            endpoints,
+            budget: RetryBudget::full(),
+            quorum_response_time: ResponseTime::default(),
+            stale_read_response_time: ResponseTime::default(),
+            entropy,
+        }
     }
 
     fn response_time(&self, kind: Kind) -> &ResponseTime {
-        &self.response_times[usize::from(kind == Kind::StaleRead)]
+        match kind {
+            Kind::StaleRead => &self.stale_read_response_time,
+            Kind::Read | Kind::Write | Kind::PostOrVoid => &self.quorum_response_time,
+        }
     }
 
     /// Calls `attempt` until it succeeds, with a node and the time that it has. Waits for nodes, up to the deadline.
@@ -198,42 +213,38 @@ impl Retrier {
             self.endpoints.mark_tried(node);
             let reply = attempt(endpoint.clone(), time_limit);
             call.attempts.begin(node, reply);
-            if let ControlFlow::Break(outcome) = self.follow(&mut call).await {
+            if let ControlFlow::Break(outcome) = self.wait_for_attempts(&mut call).await {
                 return outcome;
             }
         }
     }
 
-    /// Waits for the attempts in flight until the call has an outcome, or another attempt is due.
-    async fn follow<T, F>(&self, call: &mut Call<F>) -> ControlFlow<Result<Reply<T>, FailedCall>>
+    /// Waits for the attempts in flight. Returns `Break` with the call's outcome, or `Continue` when a retry or a hedge
+    /// is due.
+    async fn wait_for_attempts<T, F>(&self, call: &mut Call<F>) -> ControlFlow<Result<Reply<T>, FailedCall>>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // Twice as long for each node that is silent already: perhaps all are slow.
+        // The wait before a hedge doubles for each node that is silent already, because all nodes may be slow.
         let silent_count = call.attempts.in_flight.len() as u32 - 1;
         let mut hedge_at = Instant::now() + self.response_time(call.kind).limit() * (1 << silent_count.min(10));
         loop {
             let next_at = call.retry_at.unwrap_or(hedge_at).min(call.deadline);
             match timeout_at(next_at, call.attempts.next()).await {
                 Ok((attempt, Ok(response))) => {
-                    // The older ones should have been answered before. That includes those that ended with an election: one of
-                    // their nodes is the sick leader, and the next call may have no budget left to leave it.
-                    let passed_over =
-                        call.attempts.before(&attempt).filter(|(node, _)| !self.endpoints.is_avoided(*node));
-                    self.avoid_silent(call.kind, passed_over);
-                    self.response_time(call.kind).observe(attempt.sent_at.elapsed());
-                    self.endpoints.mark_healthy(attempt.node, call.kind);
+                    self.note_success(call, &attempt);
                     let reply = Reply { value: response.into_inner(), in_doubt: call.attempts.maybe_done() };
                     return ControlFlow::Break(Ok(reply));
                 }
-                Ok((attempt, Err(status))) if self.endpoints.get(attempt.node).cluster.learn_from(&status) => {
-                    // The node has only told the cluster's id, so this counts as no attempt.
-                    call.attempts.received_count -= 1;
-                    call.retry_at = None;
-                    call.retry_node = Some(attempt.node);
-                    return ControlFlow::Continue(());
-                }
                 Ok((attempt, Err(status))) => {
+                    if self.endpoints.get(attempt.node).cluster.learn_from(&status) {
+                        // The node has only told the cluster's id, so this counts as no attempt.
+                        call.attempts.received_count -= 1;
+                        call.retry_at = None;
+                        call.retry_node = Some(attempt.node);
+                        return ControlFlow::Continue(());
+                    }
+
                     let error = self.note_failure(call, &attempt, &status);
                     if call.retry_at.is_none() && call.attempts.in_flight.is_empty() {
                         return ControlFlow::Break(Err(call.failed(error)));
@@ -241,46 +252,74 @@ impl Retrier {
                     call.last_error = Some(error);
                 }
                 Err(_) if Instant::now() >= call.deadline => {
-                    let silent = &call.attempts.in_flight;
-                    self.avoid_silent(call.kind, silent.iter().map(|attempt| (attempt.node, attempt.sent_at)));
-                    let addresses: Vec<_> = silent.iter().map(|attempt| self.address(attempt)).collect();
-                    let silence = format!("no reply in time from {}", addresses.join(", "));
-                    let error = match call.last_error.take() {
-                        // A retry was due, and this task woke too late for it.
-                        Some(error) if addresses.is_empty() => error,
-                        // The last attempt may still wait to connect, after a refused handshake for example.
-                        Some(error) => ClientError::unavailable(format!("{silence}; before, {}", message_of(&error))),
-                        None => ClientError::unavailable(silence),
-                    };
+                    let error = self.note_deadline(call);
                     return ControlFlow::Break(Err(call.failed(error)));
                 }
-                Err(_) if call.retry_at.take().is_some() || self.may_hedge(call) => return ControlFlow::Continue(()),
-                Err(_) => hedge_at = Instant::now() + HOLD_PAUSE,
+                Err(_) => {
+                    let is_retry_due = call.retry_at.take().is_some();
+                    if is_retry_due || self.may_hedge(call) {
+                        return ControlFlow::Continue(());
+                    }
+                    hedge_at = Instant::now() + HOLD_PAUSE;
+                }
             }
         }
     }
 
-    /// Notes what a failed attempt shows, and decides whether and when to retry. Returns the call's error if there is
-    /// no retry.
+    /// Updates the nodes' health and the response time after `attempt` has succeeded.
+    fn note_success<F>(&self, call: &Call<F>, attempt: &Attempt<F>) {
+        // The earlier attempts should have been answered first, so their nodes are avoided if they are silent. That
+        // includes attempts that ended with an election: one of their nodes is the faulty leader, and the next call may
+        // have no budget left to leave that node.
+        let overtaken = call.attempts.before(attempt).filter(|sent| !self.endpoints.is_avoided(sent.node));
+        self.avoid_silent(call.kind, overtaken);
+        self.response_time(call.kind).observe(attempt.sent_at.elapsed());
+        self.endpoints.mark_healthy(attempt.node, call.kind);
+    }
+
+    /// Avoids the nodes that are still silent at the call's deadline, and returns the call's error.
+    fn note_deadline<F>(&self, call: &mut Call<F>) -> ClientError {
+        let silent = &call.attempts.in_flight;
+        self.avoid_silent(call.kind, silent.iter().map(Attempt::sent));
+
+        let addresses: Vec<_> = silent.iter().map(|attempt| self.address(attempt)).collect();
+        let silence = format!("no reply in time from {}", addresses.join(", "));
+        match call.last_error.take() {
+            // A retry was due, and this task woke too late for it.
+            Some(error) if addresses.is_empty() => error,
+            // The last attempt may still wait to connect, after a refused handshake for example.
+            Some(error) => ClientError::unavailable(format!("{silence}; before, {}", message_of(&error))),
+            None => ClientError::unavailable(silence),
+        }
+    }
+
+    /// Updates the call and the node's health after a failed attempt, and sets `call.retry_at` if a retry should
+    /// follow. Returns the attempt's error, which becomes the call's error if no other attempt is left.
     fn note_failure<F>(&self, call: &mut Call<F>, attempt: &Attempt<F>, status: &Status) -> ClientError {
-        let (address, attempts) = (self.address(attempt), &mut call.attempts);
+        let address = self.address(attempt);
         let mut failure = classify(status);
         tracing::debug!(address, ?failure, "an attempt failed");
         if matches!(&failure.error, ClientError::NotAllowed { reason, .. } if reason == reason::WRONG_CLUSTER) {
             call.wrong_cluster = Some(failure.error.clone().at(address));
         }
+
+        let attempts = &mut call.attempts;
         let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
         attempts.in_doubt |= failure.maybe_done;
-        // Attempts that waited together for a lost leader count as one: the only retry might go to that very node.
+        // Attempts that waited together for a lost leader count as one. Otherwise a single retry might be left, and
+        // might go to the lost leader.
         let is_one_of_several = failure.next == Next::AnyNode && !attempts.in_flight.is_empty();
-        attempts.received_count -= u32::from(!failure.was_sent || is_one_of_several);
+        if !failure.was_sent || is_one_of_several {
+            attempts.received_count -= 1;
+        }
+
         match failure.next {
-            // The deadline has ended it, however short it was.
-            _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, [(attempt.node, attempt.sent_at)]),
+            // The deadline may have been very short, so the node is avoided only if it was silent for unusually long.
+            _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, [attempt.sent()]),
             Next::OtherNode => self.avoid(attempt.node),
             Next::After(_) => {
                 self.endpoints.mark_overloaded(attempt.node, self.random());
-                call.refusal = Some((failure.next, failure.error.clone()));
+                call.refusal = Some(failure.clone());
             }
             Next::AnyNode => {}
             Next::Stop => {
@@ -289,27 +328,32 @@ impl Retrier {
                 call.retry_at = None;
             }
         }
-        // Overloaded nodes close most new connections, so this counts as another refusal.
-        if let Some(refusal) = call.refusal.as_ref().filter(|_| !failure.was_sent) {
-            (failure.next, failure.error) = refusal.clone();
+        // Overloaded nodes close most new connections, so a failed connection after a refusal counts as a refusal too.
+        if let Some(refusal) = &call.refusal
+            && !failure.was_sent
+        {
+            failure.next = refusal.next;
+            failure.error = refusal.error.clone();
         }
+
         let retry_at = Instant::now() + self.pause(failure.next, attempts.count());
-        // One node may be all that is left, and it answers balances without the others.
+        // A read may try to connect to each node once: even the last running node can serve stale reads.
         let is_read = matches!(call.kind, Kind::Read | Kind::StaleRead);
-        let is_cheap = is_read && !failure.was_sent && attempts.count() < self.endpoints.len();
+        let is_free_read = is_read && !failure.was_sent && attempts.count() < self.endpoints.len();
+        // The last condition may spend from the budget, so it is checked only if all others hold.
         let may_retry = call.retry_at.is_none()
             && retry_at < call.deadline
             && (attempts.in_flight.is_empty() || is_one_of_several || self.has_alternative(attempts))
             && attempts.received_count < call.policy.attempts_max
-            && (is_cheap || self.may_retry(failure.next, is_first_doubt));
+            && (is_free_read || self.may_retry(failure.next, is_first_doubt));
         if may_retry {
             call.retry_at = Some(retry_at);
-            call.retry_node = is_one_of_several.then_some(attempt.node);
+            call.retry_node = if is_one_of_several { Some(attempt.node) } else { None };
         }
         failure.error.at(address)
     }
 
-    /// Whether a failed attempt may be followed by another: free of charge, or from the budget.
+    /// Returns whether a failed attempt may be retried. Spends from the budget unless the retry is free.
     fn may_retry(&self, next: Next, is_first_doubt: bool) -> bool {
         let is_free = match next {
             Next::OtherNode => self.endpoints.has_healthy(),
@@ -320,15 +364,19 @@ impl Retrier {
         is_free || self.budget.spend(1.0)
     }
 
-    /// Whether a call may ask another node as well while those it has asked are silent.
+    /// Returns whether a call whose nodes are silent may ask another node as well. May spend from the budget.
     fn may_hedge<F>(&self, call: &Call<F>) -> bool {
         let next = self.next_node(&call.attempts);
-        // One attempt is left for a retry: when another leader was elected, nodes report unknown outcomes. That retry may go to
-        // the old leader, so it can be hedged even if it was the last.
-        let attempts_max = match (call.attempts.in_doubt, call.policy.attempts_max) {
-            (false, max) => max.saturating_sub(1),
-            (true, max @ ..3) => max,
-            (true, max) => max.saturating_add(1),
+        let configured = call.policy.attempts_max;
+        let attempts_max = if !call.attempts.in_doubt {
+            // One attempt is kept for a retry, because nodes report unknown outcomes when another leader was elected.
+            configured.saturating_sub(1)
+        } else if configured < 3 {
+            // A client with so few attempts asks only one node at a time.
+            configured
+        } else {
+            // The retry after an unknown outcome may go to the old leader, so even the last attempt can be hedged.
+            configured.saturating_add(1)
         };
         (!self.endpoints.has_never_replied(next) || self.is_worth_a_handshake(call))
             && call.attempts.received_count < attempts_max
@@ -336,7 +384,8 @@ impl Retrier {
             && self.may_leave(call.attempts.in_flight[0].node, next)
     }
 
-    /// Not if the silent node is probably just busy, and a handshake and a reply at its pace would end too late.
+    /// Returns whether a hedge should open a new connection. It shouldn't if the silent node has replied before, and so
+    /// is probably just busy, and if a handshake and a reply at the current pace would end after the deadline.
     fn is_worth_a_handshake<F>(&self, call: &Call<F>) -> bool {
         let silent = call.attempts.in_flight[0].node;
         self.endpoints.has_never_replied(silent)
@@ -349,22 +398,24 @@ impl Retrier {
         !attempts.is_in_flight_at(next) && (attempts.count_at(next) == 0 || !self.endpoints.is_avoided(next))
     }
 
-    /// Whether requests that the node `silent` hasn't answered may be sent to the node `next` as well: free of charge
-    /// if others have shown that it has failed, or from the budget.
+    /// Returns whether a request that the node `silent` hasn't answered may be sent to the node `next` as well. The
+    /// hedge is free if only `silent` is known to have failed. Otherwise it spends from the budget.
     fn may_leave(&self, silent: usize, next: usize) -> bool {
-        (self.endpoints.is_avoided(silent) && !self.endpoints.is_avoided(next)) || self.budget.spend(HEDGE_COST)
+        let is_free = self.endpoints.is_avoided(silent) && !self.endpoints.is_avoided(next);
+        is_free || self.budget.spend(HEDGE_COST)
     }
 
-    /// Not one that is silent if there is a choice, and one that was tried least often.
+    /// Returns the node for a call's next attempt. It prefers nodes at which the call has no attempt in flight, and
+    /// among those the nodes that the call has tried least often.
     fn next_node<F>(&self, attempts: &Attempts<F>) -> usize {
         self.endpoints.pick(|node| (attempts.is_in_flight_at(node), attempts.count_at(node)))
     }
 
-    /// Avoids the nodes of these attempts that are silent: for longer than usual, and for all calls of this kind. An
-    /// overloaded node answers the newest first.
-    fn avoid_silent(&self, kind: Kind, attempts: impl IntoIterator<Item = (usize, Instant)>) {
+    /// Avoids the node of each attempt that is overdue, unless the node has answered another call of this kind
+    /// meanwhile. One overdue attempt proves no failure, because an overloaded node answers the newest requests first.
+    fn avoid_silent(&self, kind: Kind, attempts: impl IntoIterator<Item = Sent>) {
         let limit = self.response_time(kind).limit();
-        for (node, sent_at) in attempts {
+        for Sent { node, sent_at } in attempts {
             if sent_at.elapsed() >= limit && !self.endpoints.has_answered_since(node, kind, sent_at) {
                 self.avoid(node);
             }
@@ -375,14 +426,14 @@ impl Retrier {
         &self.endpoints.get(attempt.node).address
     }
 
-    /// Other nodes are used for a while.
+    /// Makes calls use other nodes than `node` for a while.
     fn avoid(&self, node: usize) {
         self.endpoints.mark_failed(node, self.random());
     }
 
-    /// The pause before the next attempt.
+    /// Returns the pause before the next attempt of a call that has made `attempts_count` attempts.
     fn pause(&self, next: Next, attempts_count: usize) -> Duration {
-        // How often each node was tried.
+        // The count is 0 until each node could be tried once. From then on, it rises by one with each attempt.
         let rounds = attempts_count.saturating_sub(self.endpoints.len() - 1) as u32;
         match next {
             // Callers that were refused together must not retry together, and none on the same node before the delay is
@@ -394,7 +445,7 @@ impl Retrier {
         }
     }
 
-    /// The random pause before the `rounds`-th retry in a row, from 1.
+    /// Returns a random pause whose bound doubles with each round of backoff. `rounds` is at least 1.
     fn jitter(&self, rounds: u32) -> Duration {
         let bound = PAUSE_MIN.saturating_mul(1 << (rounds - 1).min(10)).min(PAUSE_MAX);
         self.random_up_to(bound)
@@ -404,8 +455,9 @@ impl Retrier {
         bound.mul_f64(self.random())
     }
 
-    /// From 0 to 1.
+    /// Returns a random number from 0 to 1.
     fn random(&self) -> f64 {
+        // An `f64` has 53 significant bits.
         ((self.entropy)() >> 11) as f64 / (1u64 << 53) as f64
     }
 }
@@ -416,25 +468,27 @@ pub(crate) fn overloaded(message: &str) -> ClientError {
 }
 
 /// A failed attempt, classified by what the client can conclude and do.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct FailedAttempt {
-    /// Whether it may have been carried out.
+    /// Whether the attempt may have been carried out.
     maybe_done: bool,
-    /// False: there was no connection.
+    /// Whether there was a connection to send the request on.
     was_sent: bool,
     next: Next,
     /// The call's error if this was the last attempt and nothing was done.
     error: ClientError,
 }
 
+/// Where and when a failed attempt can be retried.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Next {
+    /// The error is final, so there is no retry.
     Stop,
-    /// This one can't serve the call, or is gone.
+    /// The node can't serve the call, or is down.
     OtherNode,
-    /// This one is fine: it reports that the leader was lost.
+    /// The node is healthy, and reports that the leader was lost.
     AnyNode,
-    /// This one is overloaded, and asks for a delay.
+    /// The node is overloaded, and asks for this delay.
     After(Duration),
 }
 
@@ -448,6 +502,8 @@ impl FailedAttempt {
     }
 }
 
+/// Decides from a gRPC status whether the attempt may have been carried out, and how to retry it. After a status that
+/// the client doesn't recognize, the attempt may have been carried out.
 fn classify(status: &Status) -> FailedAttempt {
     let details = reason::details(status);
     let message = status.message().to_owned();
@@ -475,17 +531,17 @@ fn classify(status: &Status) -> FailedAttempt {
         (Code::Unavailable, _) if was_not_sent(status) || HandshakeRefused::caused(status) => {
             FailedAttempt { was_sent: false, ..FailedAttempt::nothing_done(Next::OtherNode, unavailable()) }
         }
-        // Of tonic, with no text or with that of an HTTP status.
+        // This status comes from tonic. Its message is empty or names an HTTP status, so a helpful one replaces it.
         (Code::Unimplemented, "") => {
             let message = "it doesn't serve this call: use a node's client port (listen.client), not its peer or HTTP \
                            port";
             let error = ClientError::NotAllowed { reason: String::new(), message: message.to_owned() };
             FailedAttempt::nothing_done(Next::Stop, error)
         }
-        // tonic refuses a message above the node's limit before it is decoded.
         (Code::InvalidArgument, _) => {
             FailedAttempt::nothing_done(Next::Stop, ClientError::InvalidRequest(field("request")))
         }
+        // tonic refuses a message above the node's limit before it is decoded.
         (Code::OutOfRange, "") => {
             FailedAttempt::nothing_done(Next::Stop, ClientError::InvalidRequest(field("message")))
         }
@@ -533,7 +589,7 @@ impl RetryBudget {
         *retries = (*retries + BUDGET_SHARE).min(BUDGET_MAX);
     }
 
-    /// Takes so many retries, if they are left.
+    /// Takes `count` retries from the budget if that many are left, and returns whether it did.
     fn spend(&self, count: f64) -> bool {
         let mut retries = self.lock();
         let enough = *retries >= count;

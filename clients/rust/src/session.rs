@@ -4,16 +4,17 @@ use std::{fmt, str::FromStr};
 
 use jangbu_proto::Malformed;
 
-/// The newest state that a client has seen. Passed to another client ([`Client::observe`](crate::Client::observe)), it makes that
-/// one's reads show at least as much.
+/// The newest state that a client has seen. Pass the token to [`Client::observe`](crate::Client::observe) of another
+/// client, so that its reads with bounded staleness show at least this state.
 ///
-/// Opaque: store or send it as text (`Display`, `FromStr`), and don't interpret or compare it.
+/// A token is opaque: store or send it as text (`Display`, `FromStr`), and don't interpret or compare it. Parsing fails
+/// with [`Malformed`] if the text isn't a token of this version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SessionToken {
     pub(crate) log_index: u64,
 }
 
-/// Precedes the log index in a token's text. Tokens with more in them will begin with another number.
+/// The prefix of a token's text. A later format of tokens will begin with another number.
 const VERSION: &str = "1.";
 
 impl fmt::Display for SessionToken {

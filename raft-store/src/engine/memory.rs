@@ -1,9 +1,10 @@
 //! The in-memory engine, for simulations: the flushed rows, and the changes since.
 //!
-//! A crash is a drop: the factory keeps only the flushed rows. A checkpoint is one file, written through the [`Vfs`], so that a simulated disk
-//! can lose or tear it like any other.
+//! A crash is a drop: the factory keeps only the flushed rows. A checkpoint is one file, written through the [`Vfs`],
+//! so that a simulated disk can lose or tear it like any other.
 //!
-//! Not here: speed. A flush moves rows from one tree to another, which is good enough for the thousands of rows of a simulation.
+//! Not here: speed. A flush moves rows from one tree to another, which is good enough for the thousands of rows of a
+//! simulation.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +27,7 @@ use crate::schema::Family;
 const IMAGE_FILE: &str = "state.image";
 
 type Image = BTreeMap<(Family, Vec<u8>), Bytes>;
-/// `None`: deleted since the last flush.
+/// The changes since the last flush. A value of `None` marks a deleted row.
 type Overlay = BTreeMap<(Family, Vec<u8>), Option<Bytes>>;
 
 /// Keeps the flushed rows of every directory, over any number of simulated crashes.
@@ -43,7 +44,7 @@ impl MemoryEngines {
         MemoryEngines { vfs, images: Arc::default() }
     }
 
-    /// The same flushed rows, with the disk that a crash left.
+    /// Returns a factory that shares these flushed rows, and uses the disk that a crash left.
     pub fn on(&self, vfs: Arc<dyn Vfs>) -> MemoryEngines {
         MemoryEngines { vfs, images: self.images.clone() }
     }
@@ -106,6 +107,12 @@ struct Images {
 
 const POISONED: &str = "no holder of this lock panics: it only moves rows";
 
+#[derive(Clone, Copy, PartialEq)]
+enum Direction {
+    Forward,
+    Backward,
+}
+
 impl Images {
     fn get(&self, key: &(Family, Vec<u8>)) -> Option<Bytes> {
         match self.overlay.get(key) {
@@ -114,8 +121,10 @@ impl Images {
         }
     }
 
-    /// The nearest row from `key` on, inclusive, that isn't deleted.
-    fn nearest(&self, family: Family, key: &[u8], forward: bool) -> Option<Row> {
+    /// Returns the row at `key`, or else the family's nearest row in a direction. Changes in the overlay take
+    /// precedence over flushed rows, and deleted rows are skipped.
+    fn nearest(&self, family: Family, key: &[u8], direction: Direction) -> Option<Row> {
+        let forward = direction == Direction::Forward;
         let durable = self.durable.read().expect(POISONED);
         let mut bound = Bound::Included((family, key.to_vec()));
         loop {
@@ -147,6 +156,7 @@ impl Images {
         }
     }
 
+    /// Records a change in the overlay. Deleting a range marks each of its rows as deleted.
     fn apply(&mut self, change: Change) {
         match change {
             Change::Put { family, key, value } => {
@@ -158,9 +168,9 @@ impl Images {
             Change::DeleteRange { family, from, to } => {
                 let range = (family, from.into_vec())..(family, to.into_vec());
                 let durable = self.durable.read().expect(POISONED);
-                let doomed: Vec<_> = durable.range(range.clone()).map(|(key, _)| key.clone()).collect();
-                let fresh: Vec<_> = self.overlay.range(range).map(|(key, _)| key.clone()).collect();
-                self.overlay.extend(doomed.into_iter().chain(fresh).map(|key| (key, None)));
+                let flushed: Vec<_> = durable.range(range.clone()).map(|(key, _)| key.clone()).collect();
+                let unflushed: Vec<_> = self.overlay.range(range).map(|(key, _)| key.clone()).collect();
+                self.overlay.extend(flushed.into_iter().chain(unflushed).map(|key| (key, None)));
             }
         }
     }
@@ -202,11 +212,11 @@ impl Engine for MemoryEngine {
     }
 
     fn at_or_before(&self, family: Family, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        Ok(self.images.read().expect(POISONED).nearest(family, key, false))
+        Ok(self.images.read().expect(POISONED).nearest(family, key, Direction::Backward))
     }
 
     fn at_or_after(&self, family: Family, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        Ok(self.images.read().expect(POISONED).nearest(family, key, true))
+        Ok(self.images.read().expect(POISONED).nearest(family, key, Direction::Forward))
     }
 
     fn rows<'e>(&'e self, family: Family, from: &[u8], to: &[u8], _: usize) -> Box<dyn Rows + 'e> {
@@ -273,12 +283,12 @@ impl Engine for MemoryEngine {
     fn usage(&self) -> Usage {
         let images = self.images.read().expect(POISONED);
         let flushed: usize = images.durable.read().expect(POISONED).values().map(Bytes::len).sum();
-        let fresh: usize = images.overlay.values().flatten().map(Bytes::len).sum();
-        Usage { memory_bytes: (flushed + fresh) as u64, disk_bytes: 0 }
+        let unflushed: usize = images.overlay.values().flatten().map(Bytes::len).sum();
+        Usage { memory_bytes: (flushed + unflushed) as u64, disk_bytes: 0 }
     }
 }
 
-/// family u8, key length u32, value length u32, key, value; at the end the xxh3-64 of all.
+/// Encodes each row as family u8, key length u32, value length u32, key and value, and appends an xxh3-64 checksum.
 fn encode_image(rows: &Image) -> Vec<u8> {
     let mut out = Vec::new();
     for ((family, key), value) in rows {
@@ -293,7 +303,7 @@ fn encode_image(rows: &Image) -> Vec<u8> {
     out
 }
 
-/// The image that a checkpoint left in `dir`; no rows where there is none.
+/// Reads the image that a checkpoint left in `dir`. Returns an empty image if there is none.
 fn read_image(vfs: &dyn Vfs, dir: &Path) -> Result<Image, StoreError> {
     let path = dir.join(IMAGE_FILE);
     if !vfs.exists(&path) {
@@ -312,7 +322,8 @@ fn decode_image(bytes: &[u8]) -> Option<Image> {
     let mut take = crate::codec::Take::new(covered);
     while !take.is_empty() {
         let family = Family::from_u8(take.u8()?)?;
-        let (key_bytes, value_bytes) = (take.u32()? as usize, take.u32()? as usize);
+        let key_bytes = take.u32()? as usize;
+        let value_bytes = take.u32()? as usize;
         let key = take.bytes(key_bytes)?.to_vec();
         rows.insert((family, key), Bytes::copy_from_slice(take.bytes(value_bytes)?));
     }

@@ -1,7 +1,8 @@
 //! The RocksDB engine and its options. Its write-ahead log is off: the Raft log restores what wasn't flushed.
 //!
-//! Every option here either keeps an invariant of [`super::Engine`] (atomic flush, no flush on close), bounds memory, or keeps RocksDB from
-//! work that this layout doesn't need: rows arrive rarely, large and in ascending order, from one thread.
+//! Every option here either keeps an invariant of [`super::Engine`] (atomic flush, no flush on close), bounds memory,
+//! or keeps RocksDB from work that this layout doesn't need: rows arrive rarely, large and in ascending order, from one
+//! thread.
 //!
 //! Not here: what is written (`flush.rs`), and when.
 
@@ -24,47 +25,49 @@ use rocksdb::{
 use super::{Change, Engine, EngineFactory, Row, RowRef, Rows, Staged, Usage, Visit, WriteBatch};
 use crate::schema::Family;
 
-/// Far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never flushes by itself.
+/// The size of a memtable. It is far above what one flush writes (about 30 MiB per 256 k events), so that RocksDB never
+/// flushes by itself.
 const WRITE_BUFFER_BYTES: usize = 1 << 30;
 
 /// Compaction moves whole files of the ascending families; this is how much it moves, or drops, at a time.
 const FILE_BYTES: u64 = 64 << 20;
 
-/// Small enough that reading one page of 3 KiB reads little else.
+/// The size of a table's block. It is small, so that reading one page of 3 KiB reads little else.
 const BLOCK_BYTES: usize = 4 << 10;
 
-/// Pages of accounts are only ever read one after the other, all of them.
+/// The size of a block of accounts. It is large, because their pages are only read sequentially.
 const ACCOUNTS_BLOCK_BYTES: usize = 64 << 10;
 
-/// Accounts are written again a stripe at a time, which is some five of these: what shares a file with an end of the stripe is written
-/// again with it.
+/// The size of a file of accounts, about a fifth of a compressed stripe. Files are small, because compaction also
+/// rewrites the accounts that share a file with either end of a stripe.
 const ACCOUNTS_FILE_BYTES: u64 = 1 << 20;
 
 /// The directory, in the database's, of tables that are not yet part of it.
 const STAGED_DIR: &str = "staged";
 
-/// More than all accounts take. Theirs are the only pages that are written again and again; with a single level beneath the
-/// newest files, compaction moves each version once, and not once per level.
+/// The size of the accounts' base level, which exceeds what all accounts take. Only pages of accounts are rewritten
+/// often. With a single level beneath the newest files, compaction moves each version once, not once per level.
 const ACCOUNTS_LEVEL_BYTES: u64 = 1 << 40;
 
-/// Half of the usual soft limit of a process. A table beyond it is opened again when it is read.
+/// The default limit of open tables: half of a process's usual soft limit. Other tables are reopened when read.
 const OPEN_FILES_DEFAULT: usize = 512;
 
-/// Bounds the memory of open tables, a few KiB each. More than the tables of ten billion transfers.
+/// The highest limit of open tables, which take a few KiB of memory each. Ten billion transfers need fewer tables.
 const OPEN_FILES_MAX: usize = 200_000;
 
-/// The size of RocksDB's own batches. Their blocks are pinned in memory, and still in the CPU's cache when they are visited.
+/// The number of keys in one batched read, as in RocksDB's own batches. Their blocks are pinned in memory, and are
+/// still in the CPU's cache when they are visited.
 const KEYS_PER_READ: usize = 32;
 
-/// Two threads: one may move files while the other flushes.
+/// The number of RocksDB's background threads: one may move files while the other flushes.
 const BACKGROUND_JOBS: i32 = 2;
 
-/// Keeps the kernel from gathering dirty pages for one long stall.
+/// RocksDB starts a write-back after this many bytes, so that dirty pages don't gather for one long stall.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 
 #[derive(Clone)]
 pub struct RocksEngines {
-    /// Blocks read from disk, tables' indexes included. Shared by all that this factory opens.
+    /// The cache of blocks and of tables' indexes, shared by all engines that this factory opens.
     cache: Cache,
     compacts: bool,
     open_files_max: i32,
@@ -84,7 +87,7 @@ impl RocksEngines {
         RocksEngines { open_files_max: count.min(OPEN_FILES_MAX) as i32, ..self }
     }
 
-    /// For simulations: which files there are follows from the flushes alone, and not from RocksDB's own threads.
+    /// Turns compaction off, so that in a simulation the set of files doesn't depend on RocksDB's own threads.
     pub fn without_compaction(self) -> RocksEngines {
         RocksEngines { compacts: false, ..self }
     }
@@ -140,7 +143,7 @@ fn database_options(open_files_max: i32) -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // All families become durable together: without a write-ahead log it is the only promise RocksDB makes about several of them.
+    // All families must become durable together. Without a write-ahead log, only an atomic flush ensures that.
     options.set_atomic_flush(true);
     // A dropped node must be like one that crashed: nothing becomes durable except by our own flush.
     options.set_avoid_flush_during_shutdown(true);
@@ -175,9 +178,9 @@ fn family_options(family: Family, cache: &Cache) -> Options {
         4 * FILE_BYTES
     });
     options.set_compression_type(match family {
-        // Records of 128 bytes with many zeros, rewritten whole: a third of the bytes, and writing those costs more than LZ4.
+        // Accounts have many zeros, and compress to a third. LZ4 costs less than writing the bytes that it saves.
         Family::Accounts => DBCompressionType::Lz4,
-        // Packed already.
+        // The values of these families are packed already.
         Family::Meta | Family::Journal | Family::Runs | Family::Rows => DBCompressionType::None,
     });
     options
@@ -192,7 +195,7 @@ fn clear_staged(dir: &Path) -> Result<(), StoreError> {
     cleared.map_err(|error| StoreError::io("clearing", dir, error))
 }
 
-/// The options are ours to give, and the write-ahead log is empty.
+/// Removes a checkpoint's option files, since options are set at each opening, and its empty write-ahead log.
 fn remove_unneeded_files(checkpoint: &Path) -> std::io::Result<()> {
     for entry in std::fs::read_dir(checkpoint)? {
         let path = entry?.path();
@@ -208,10 +211,10 @@ pub struct RocksEngine {
     db: DB,
     dir: PathBuf,
     cache: Cache,
-    /// Names the files that are written aside.
+    /// The number of files that were staged so far, which names the next file.
     staged_count: AtomicU64,
-    /// The rows of the batch that is being written. Kept from one to the next: tens of megabytes that would otherwise be given back to the
-    /// operating system and asked of it again, zeroed, at each flush.
+    /// The buffer of the batch that is being written. It is reused, so that a flush needn't get tens of megabytes of
+    /// zeroed memory from the operating system.
     rows: Mutex<rocksdb::WriteBatch>,
 }
 
@@ -224,7 +227,7 @@ impl RocksEngine {
         failed(doing, &self.dir, error)
     }
 
-    /// The row under the iterator, if it stands on one.
+    /// Returns a copy of the iterator's current row, or `None` if the iterator has run out of rows.
     fn row(&self, iterator: &DBRawIterator<'_>) -> Result<Option<Row>, StoreError> {
         match iterator.item() {
             Some((key, value)) => Ok(Some((key.to_vec(), Bytes::copy_from_slice(value)))),
@@ -236,20 +239,20 @@ impl RocksEngine {
 struct RocksRows<'e> {
     engine: &'e RocksEngine,
     iterator: DBRawIterator<'e>,
-    /// The row under the iterator has been handed out.
-    shown: bool,
+    /// Whether the iterator's current row has been returned.
+    must_advance: bool,
 }
 
 impl Rows for RocksRows<'_> {
     fn next(&mut self) -> Result<Option<RowRef<'_>>, StoreError> {
-        if std::mem::replace(&mut self.shown, true) {
+        if std::mem::replace(&mut self.must_advance, true) {
             self.iterator.next();
         }
         if self.iterator.valid() {
             return Ok(self.iterator.item());
         }
-        // An end that is one stays one: asking again must not move an iterator that stands nowhere.
-        self.shown = false;
+        // An exhausted iterator must not be advanced, even if this method is called again.
+        self.must_advance = false;
         self.iterator.status().map(|()| None).map_err(|error| self.engine.failed("reading", error))
     }
 }
@@ -295,7 +298,7 @@ impl Engine for RocksEngine {
         options.fill_cache(false);
         let mut iterator = self.db.raw_iterator_cf_opt(self.family(family), options);
         iterator.seek(from);
-        Box::new(RocksRows { engine: self, iterator, shown: false })
+        Box::new(RocksRows { engine: self, iterator, must_advance: false })
     }
 
     fn write(&self, batch: WriteBatch) -> Result<(), StoreError> {
@@ -345,7 +348,7 @@ impl Engine for RocksEngine {
         };
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
-        // Rows in between, which would need a flush, are against the contract.
+        // Only overlapping rows would need a flush, and the contract of `Engine::ingest` forbids them.
         options.set_allow_blocking_flush(false);
         let paths: Vec<PathBuf> = parts.into_iter().map(path).collect();
         let ingested = self.db.ingest_external_file_cf_opts(self.family(family), &options, paths);

@@ -30,12 +30,12 @@ pub struct Flusher {
 }
 
 impl Flusher {
-    /// Deletes what an interrupted merge left.
+    /// Deletes what an interrupted merge left. Returns the flusher, and the flushed state to share with readers.
     pub fn new(
         mut flushed: FlushedState,
         filter_budget_bytes: usize,
     ) -> Result<(Flusher, Arc<FlushedState>), StoreError> {
-        sweep(&mut flushed)?;
+        delete_unlisted_runs(&mut flushed)?;
         flushed.catalogue.keep_filters_within(filter_budget_bytes);
         let flushed = Arc::new(flushed);
         Ok((Flusher { flushed: flushed.clone(), merges: Merges::default(), filter_budget_bytes }, flushed))
@@ -46,9 +46,9 @@ impl Flusher {
         let before = &self.flushed;
         let engine = before.engine.clone();
         let mut batch = WriteBatch::new();
-        let tail = write_journal(before, &input.frozen, &mut batch);
+        let tail = write_journal(before, &input.sealed, &mut batch);
         let mut catalogue = before.catalogue.clone();
-        let flushed = write_runs(&input.frozen, before.hash_key, &mut catalogue, &mut batch);
+        let pairs_counts = write_runs(&input.sealed, before.hash_key, &mut catalogue, &mut batch);
         write_rows(&input, &mut batch);
         for (number, payload) in input.accounts {
             batch.put_sealed(Family::Accounts, &schema::accounts_page(number), payload);
@@ -66,7 +66,7 @@ impl Flusher {
         engine.flush()?;
 
         self.merges.delete_retired(engine.as_ref(), &catalogue)?;
-        self.merges.step(engine.as_ref(), &mut catalogue, flushed)?;
+        self.merges.step(engine.as_ref(), &mut catalogue, pairs_counts)?;
         catalogue.keep_filters_within(self.filter_budget_bytes);
         self.flushed = Arc::new(FlushedState {
             engine,
@@ -76,23 +76,25 @@ impl Flusher {
             tail: tail.events,
             tail_floor: tail.floor,
             filter_page_reads: before.filter_page_reads.clone(),
-            open_pendings: before.open_pendings.after(&input.frozen),
+            open_pendings: before.open_pendings.after(&input.sealed),
         });
         Ok(self.flushed.clone())
     }
 }
 
+/// The journal's last events, which don't fill a page yet.
 struct Tail {
     events: Vec<JournalEvent>,
+    /// The highest timestamp of a transfer before these events.
     floor: u64,
 }
 
 /// Writes full pages, and returns the tail that is left. The old tail's events come first.
-fn write_journal(before: &FlushedState, frozen: &Frozen, batch: &mut WriteBatch) -> Tail {
-    assert_eq!(before.header.head.next_event, frozen.first, "a flush goes on where the last one ended");
+fn write_journal(before: &FlushedState, sealed: &Frozen, batch: &mut WriteBatch) -> Tail {
+    assert_eq!(before.header.head.next_event, sealed.first, "a flush goes on where the last one ended");
     let mut tail = Tail { events: before.tail.clone(), floor: before.tail_floor };
-    let mut page = journal::place(frozen.first).0;
-    let mut rest = frozen.events.as_slice();
+    let mut page = journal::place(sealed.first).0;
+    let mut rest = sealed.events.as_slice();
     while tail.events.len() + rest.len() >= EVENTS_PER_PAGE {
         let (fill, left) = rest.split_at(EVENTS_PER_PAGE - tail.events.len());
         rest = left;
@@ -120,29 +122,29 @@ fn write_page(page: u64, events: &[JournalEvent], floor: &mut u64, batch: &mut W
 
 /// Writes one run of each kind that has pairs; returns the number of pairs of each.
 fn write_runs(
-    frozen: &Frozen,
+    sealed: &Frozen,
     key: HashKey,
     catalogue: &mut Catalogue,
     batch: &mut WriteBatch,
 ) -> [u64; RunKind::ALL.len()] {
-    let transfers = || frozen.events.iter().zip(frozen.first.0..).filter(|(event, _)| event.kind.records_transfer());
+    let transfers = || sealed.events.iter().zip(sealed.first.0..).filter(|(event, _)| event.kind.records_transfer());
 
-    let mut ids = Vec::with_capacity(frozen.events.len() + frozen.burnt.len());
-    ids.extend(transfers().zip(&frozen.id_hashes).map(|((_, number), hash)| pair(hash.0, number)));
-    ids.extend(frozen.burnt.iter().map(|id| pair(key.hash(id.0).0, BURNT)));
+    let mut ids = Vec::with_capacity(sealed.events.len() + sealed.burnt.len());
+    ids.extend(transfers().zip(&sealed.id_hashes).map(|((_, number), hash)| pair(hash.0, number)));
+    ids.extend(sealed.burnt.iter().map(|id| pair(key.hash(id.0).0, BURNT)));
 
-    let mut history = Vec::with_capacity(frozen.events.len() * 2);
+    let mut history = Vec::with_capacity(sealed.events.len() * 2);
     for (event, number) in transfers() {
         history.push(pair(history_key(event.debit.slot, SideKey::Debit), number));
         history.push(pair(history_key(event.credit.slot, SideKey::Credit), number));
     }
 
     let resolutions =
-        frozen.resolutions.iter().map(|(pending, state)| pair(pending.0, u64::from(state.code()))).collect();
+        sealed.resolutions.iter().map(|(pending, state)| pair(pending.0, u64::from(state.code()))).collect();
 
-    let references = frozen.indexes.references.iter().map(|(key, value)| pair(*key, *value)).collect();
+    let references = sealed.indexes.references.iter().map(|(key, value)| pair(*key, *value)).collect();
 
-    let all_ids = || transfers().map(|(event, _)| event.transfer.id).chain(frozen.burnt.iter().copied());
+    let all_ids = || transfers().map(|(event, _)| event.transfer.id).chain(sealed.burnt.iter().copied());
     let bounds = bounds(all_ids());
     [
         (RunKind::Ids, ids, bounds),
@@ -153,10 +155,13 @@ fn write_runs(
     .map(|(kind, pairs, ids)| write_run(kind, pairs, ids, catalogue, batch))
 }
 
+/// Returns the least and the greatest id.
 fn bounds(ids: impl Iterator<Item = TransferId>) -> (u128, u128) {
     ids.fold((u128::MAX, 0), |(least, greatest), id| (least.min(id.0), greatest.max(id.0)))
 }
 
+/// Sorts pairs into a new run of level 0, unless there are none, and returns their number. `ids` holds the least and
+/// the greatest transfer id in a run of ids, and zeros for other kinds.
 fn write_run(
     kind: RunKind,
     mut pairs: Vec<Pair>,
@@ -169,31 +174,34 @@ fn write_run(
     }
     sort::sort(&mut pairs);
     let mut writer = RunWriter::new(catalogue.next_run_id(), kind, 0, pairs.len() as u64, ids);
-    pairs.iter().for_each(|pair| writer.push(*pair, batch));
+    for pair in &pairs {
+        writer.push(*pair, batch);
+    }
     catalogue.of_mut(kind).push(writer.finish(batch));
     pairs.len() as u64
 }
 
+/// Adds the changed rows to the batch: overdraft limits, sums of refunds, expiries, audit records and burnt ids.
 fn write_rows(input: &FlushInput, batch: &mut WriteBatch) {
-    let frozen = &input.frozen;
-    rows::write_limits_and_refunds(frozen, batch);
-    for (at, pending) in &frozen.expiries_removed {
+    let sealed = &input.sealed;
+    rows::write_limits_and_refunds(sealed, batch);
+    for (at, pending) in &sealed.expiries_removed {
         batch.delete(Family::Rows, &schema::expiry_row(*at, *pending));
     }
-    for (at, pending) in &frozen.expiries_added {
-        let ledger = frozen.events[(pending.0 - frozen.first.0) as usize].transfer.ledger;
+    for (at, pending) in &sealed.expiries_added {
+        let ledger = sealed.events[(pending.0 - sealed.first.0) as usize].transfer.ledger;
         batch.put_sealed(Family::Rows, &schema::expiry_row(*at, *pending), ledger.to_le_bytes().to_vec());
     }
     for record in &input.audit {
         batch.put_sealed(Family::Rows, &schema::audit_row(record.number), record.encode_to_vec());
     }
-    for id in &frozen.burnt {
+    for id in &sealed.burnt {
         batch.put_sealed(Family::Rows, &schema::burnt_row(*id), input.header.applied_index().to_le_bytes().to_vec());
     }
 }
 
-/// Deletes runs that the catalogue doesn't name. Costs a read per run there is.
-fn sweep(flushed: &mut FlushedState) -> Result<(), StoreError> {
+/// Deletes the runs that the catalogue doesn't list. Costs one read for each run on disk.
+fn delete_unlisted_runs(flushed: &mut FlushedState) -> Result<(), StoreError> {
     delete_between(flushed.engine.as_ref(), flushed.catalogue.all().map(|run| run.info.id).collect())?;
     let mut batch = WriteBatch::new();
     let mut next = 0;

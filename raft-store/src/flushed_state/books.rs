@@ -6,7 +6,8 @@
 //! ```
 //!
 //! Invariants
-//! * The threads only read the engine, share nothing that changes, and end before the call does: the result doesn't depend on their timing.
+//! * The threads only read the engine, share nothing that changes, and end before the call does: the result doesn't
+//!   depend on their timing.
 //! * Up to [`ACCOUNTS_PER_STRIPE`] accounts, as in every simulation, no thread is started.
 //!
 //! Not here: which pages a flush writes (`accounts.rs`).
@@ -22,12 +23,13 @@ use crate::{
     schema::ACCOUNTS_PER_PAGE,
 };
 
-/// Smaller lists may share their pages with other allocations, and have few page faults to save.
+/// The smallest list that gets huge pages. Smaller lists may share their pages with other allocations, and have few
+/// page faults to save.
 const HUGE_PAGES_BYTES_MIN: usize = 32 << 20;
 
 impl FlushedState {
-    /// The books as of the flush: accounts brought up to date, their limits and text, open expiries, the head. Reads the accounts and at most
-    /// [`accounts::STRIPE_AGE_FLUSHES_MAX`] intervals of events.
+    /// Rebuilds the books as of the flush: the accounts with their balances, limits and text, the open expiries, and
+    /// the head. Reads all accounts, and at most [`accounts::STRIPE_AGE_FLUSHES_MAX`] flush intervals of events.
     pub fn restore_books(&self) -> Result<Books, StoreError> {
         let (mut accounts, ids) = self.stored_accounts()?;
         let (rolled, mut books) =
@@ -42,13 +44,16 @@ impl FlushedState {
         Ok(books)
     }
 
-    /// Brings consecutive accounts, as their pages hold them, up to date. `first`: the slot of the first.
+    /// Brings consecutive accounts from their stored pages up to date, by copying their balances from the journal's
+    /// newer events. `first` is the slot of the first account.
     pub(crate) fn roll_forward(&self, first: usize, accounts: &mut [AccountRecord]) -> Result<(), StoreError> {
-        // Beyond the end for a slot that isn't among them.
+        // A slot before `first` wraps around, so every slot outside `accounts` gets an index beyond its end.
         let place = |side: &Side| (side.slot.0 as usize).wrapping_sub(first);
         self.each_page(accounts::carry_from(&self.header)..self.header.head.next_event, &mut |events| {
             // Loads the accounts into the CPU's cache first, in a short loop, so that the misses overlap.
-            let load = |side: &Side| accounts.get(place(side)).map_or(0, |it| it.debits_pending.0 as u16 ^ it.flags.0);
+            let load = |side: &Side| {
+                accounts.get(place(side)).map_or(0, |account| account.debits_pending.0 as u16 ^ account.flags.0)
+            };
             black_box(events.iter().fold(0, |bits, event| bits ^ load(&event.debit) ^ load(&event.credit)));
             for event in events {
                 for side in [&event.debit, &event.credit] {
@@ -61,20 +66,23 @@ impl FlushedState {
         })
     }
 
-    /// All accounts as their pages hold them, and the hashes of their ids: taken later, each would wait for main memory.
+    /// Reads all accounts as their pages hold them, in two halves, and returns them with the hashes of their ids. The
+    /// ids are hashed here, while the accounts are in the CPU's cache.
     fn stored_accounts(&self) -> Result<(Vec<AccountRecord>, Vec<IdHash>), StoreError> {
         let count = self.header.accounts_count as usize;
         let fill = |first: usize, places: &mut [MaybeUninit<AccountRecord>]| {
             let mut ids = Vec::with_capacity(count - first);
             accounts::read(self.engine.as_ref(), &self.header, first..first + places.len(), &mut |records| {
                 let places = places[ids.len()..][..records.len()].iter_mut().zip(records);
-                ids.extend(
-                    places.map(|(place, record)| self.hash_key.hash(place.write(AccountRecord::decode(record)).id.0)),
-                );
+                ids.extend(places.map(|(place, record)| {
+                    let account = place.write(AccountRecord::decode(record));
+                    self.hash_key.hash(account.id.0)
+                }));
             })?;
             assert_eq!(ids.len(), places.len(), "all accounts are read, or it is an error");
             Ok::<_, StoreError>(ids)
         };
+
         let half = count / 2 / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
         let mut accounts = with_huge_pages(count);
         let (lower, upper) = accounts.spare_capacity_mut()[..count].split_at_mut(half);
@@ -86,13 +94,13 @@ impl FlushedState {
         Ok((accounts, ids))
     }
 
-    /// Runs both; at the same time if there are many accounts.
+    /// Runs both closures, on two threads if there are many accounts.
     fn join<A, B: Send>(&self, one: impl FnOnce() -> A, other: impl FnOnce() -> B + Send) -> (A, B) {
         if self.header.accounts_count as usize <= ACCOUNTS_PER_STRIPE {
             return (one(), other());
         }
         thread::scope(|scope| {
-            let other = scope.spawn(|| crate::panics::critical(other));
+            let other = scope.spawn(|| jangbu_raft_log::panics::critical(other));
             (one(), other.join().unwrap_or_else(|cause| panic::resume_unwind(cause)))
         })
     }
@@ -106,7 +114,8 @@ fn with_huge_pages<T>(capacity: usize) -> Vec<T> {
         let start = list.as_mut_ptr().cast::<libc::c_void>();
         // SAFETY: this advice changes no contents of memory. That it fails without huge pages costs speed alone.
         unsafe {
-            // From the start of the first page: advice for a part would split the mapping, and the list would be copied when it grows.
+            // The advice begins at the start of the first page. Advice for a part would split the mapping, and the list
+            // would then be copied when it grows.
             let before = start.addr() % libc::sysconf(libc::_SC_PAGESIZE) as usize;
             libc::madvise(start.wrapping_byte_sub(before), before + bytes, libc::MADV_HUGEPAGE);
         }

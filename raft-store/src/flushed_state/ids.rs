@@ -33,7 +33,7 @@ pub enum FoundId {
 /// The Bloom filters over transfer ids, for the metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FilterUsage {
-    /// All of them, on disk.
+    /// The size of all filters on disk.
     pub total_bytes: u64,
     pub memory_bytes: u64,
     /// Pages of 4 KiB that were read from the engine since the state was opened.
@@ -41,10 +41,11 @@ pub struct FilterUsage {
 }
 
 impl FlushedState {
-    /// Keeps those ids that memory can't rule out.
+    /// Keeps the suspects: the ids that the runs' bounds and the filters in memory can't rule out.
     pub fn retain_suspects(&self, ids: &mut Vec<(TransferId, IdHash)>) {
         let greatest = self.catalogue.of(RunKind::Ids).iter().map(|run| TransferId(run.info.ids.1)).max();
         ids.retain(|(id, _)| Some(*id) <= greatest);
+        // Unlike `any`, `fold` has no branch between two probes, so their cache misses overlap.
         ids.retain(|(id, hash)| self.probes(*id, *hash).fold(false, |any, found| any | (found != Some(false))));
     }
 
@@ -60,9 +61,10 @@ impl FlushedState {
         self.catalogue.of(RunKind::Ids).iter().map(|run| Ok(self.filtered(run, &ids)?.len())).sum()
     }
 
-    /// For each run whose bounds include the id: whether its filter has it, or `None` if that isn't in memory.
+    /// Probes the filter of each run whose bounds include the id. Yields `None` for a filter that isn't in memory.
     fn probes(&self, id: TransferId, IdHash(key): IdHash) -> impl Iterator<Item = Option<bool>> {
-        let (runs, probe) = (self.catalogue.of(RunKind::Ids).iter(), Probe::of(key));
+        let runs = self.catalogue.of(RunKind::Ids).iter();
+        let probe = Probe::of(key);
         runs.filter(move |run| run.spans(id)).map(move |run| run.filter.probe(&probe))
     }
 
@@ -70,21 +72,24 @@ impl FlushedState {
     pub fn find_ids(&self, mut ids: Vec<(TransferId, IdHash)>) -> Result<BTreeMap<TransferId, FoundId>, StoreError> {
         ids.sort_unstable_by_key(|(id, IdHash(key))| (*key, *id));
         ids.dedup_by_key(|(id, _)| *id);
-        let ids_of = |key| {
+        let ids_with_hash = |key| {
             let from = ids.partition_point(|(_, hash)| hash.0 < key);
             ids[from..].iter().take_while(move |(_, hash)| hash.0 == key).map(|(id, _)| *id)
         };
+
+        // A pair's value is an event number, or `BURNT`, which sorts last.
         let mut pairs = self.pairs_of(&ids)?;
         pairs.sort_unstable_by_key(|pair| pair.value);
         let (stored, burnt) = pairs.split_at(pairs.partition_point(|pair| pair.value != BURNT));
         let numbers: Vec<EventNumber> = stored.iter().map(|pair| EventNumber(pair.value)).collect();
+
         let mut found = BTreeMap::new();
         for (pair, event) in stored.iter().zip(self.events(&numbers)?) {
-            if ids_of(pair.key).any(|id| id == event.transfer.id) {
+            if ids_with_hash(pair.key).any(|id| id == event.transfer.id) {
                 found.insert(event.transfer.id, FoundId::Event(EventNumber(pair.value), event.transfer));
             }
         }
-        for id in burnt.iter().flat_map(|pair| ids_of(pair.key)) {
+        for id in burnt.iter().flat_map(|pair| ids_with_hash(pair.key)) {
             if get_sealed(self.engine.as_ref(), Family::Rows, &schema::burnt_row(id))?.is_some() {
                 found.entry(id).or_insert(FoundId::Burnt);
             }
@@ -92,7 +97,7 @@ impl FlushedState {
         Ok(found)
     }
 
-    /// The pairs of all runs that have the hash of one of these ids, which ascend by it.
+    /// Returns the pairs of all runs that have the hash of one of these ids. The ids must be sorted by hash.
     fn pairs_of(&self, ids: &[(TransferId, IdHash)]) -> Result<Vec<Pair>, StoreError> {
         let mut pairs = Vec::new();
         for run in self.catalogue.of(RunKind::Ids) {

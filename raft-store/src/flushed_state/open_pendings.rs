@@ -1,21 +1,21 @@
 //! Caches the newest pending transfers that were open at the last flush.
 //!
-//! Nearly every one of them is posted or voided soon. From the disk that takes a page of the ids, one of the journal and one of
-//! each run of resolutions, on every replica, while no other entry is applied.
+//! Nearly every one of them is posted or voided soon. From the disk that takes a page of the ids, one of the journal
+//! and one of each run of resolutions, on every replica, while no other entry is applied.
 //!
 //! Invariants
 //! * It answers what the disk would, or nothing. It is empty after a start.
 
 use jangbu_ledger::{EventKind, EventNumber, Frozen, Transfer, TransferId};
 
-/// 24 MiB without text, and twice that during a flush.
+/// The capacity of the cache. It takes 24 MiB without text, and twice that during a flush.
 const COUNT_MAX: usize = 128 << 10;
 
 #[derive(Default)]
 pub struct OpenPendings {
-    /// The oldest first.
+    /// The cached transfers, oldest first.
     transfers: Vec<(EventNumber, Transfer)>,
-    /// Their places, by id.
+    /// The index of each transfer in `transfers`, sorted by id.
     places: Vec<(TransferId, u32)>,
 }
 
@@ -25,14 +25,15 @@ impl OpenPendings {
         Some(self.transfers[self.places[found].1 as usize].clone())
     }
 
-    /// The cache after the next flush.
-    pub fn after(&self, frozen: &Frozen) -> OpenPendings {
-        let events = (frozen.first.0..).map(EventNumber).zip(&frozen.events);
+    /// Returns the cache for the state after a flush: adds the new pending transfers, drops the resolved transfers, and
+    /// keeps the newest that fit.
+    pub fn after(&self, sealed: &Frozen) -> OpenPendings {
+        let events = (sealed.first.0..).map(EventNumber).zip(&sealed.events);
         let new = events
             .filter(|(_, event)| event.kind == EventKind::Pending)
             .map(|(number, event)| (number, event.transfer.clone()));
-        // Both ascend.
-        let mut resolved = frozen.resolutions.iter().map(|(pending, _)| *pending).peekable();
+        // The transfers and the resolutions both ascend by event number, so one pass over both suffices.
+        let mut resolved = sealed.resolutions.iter().map(|(pending, _)| *pending).peekable();
         let is_open = |(number, _): &(EventNumber, Transfer)| {
             while resolved.next_if(|pending| pending < number).is_some() {}
             resolved.peek() != Some(number)

@@ -1,8 +1,9 @@
-//! Writes and reads the sparse tables beside the accounts and the journal: overdraft limits, accounts' text, sums of refunds.
+//! Writes and reads the sparse tables beside the accounts and the journal: overdraft limits, accounts' text, sums of
+//! refunds.
 //!
 //! Invariants
-//! * Rows of text and of refunds are written once, and a reader ignores those of later flushes. A limit's row is overwritten, as pages of
-//!   accounts are: it is read only while no flush runs.
+//! * Rows of text and of refunds are written once, and a reader ignores those of later flushes. A limit's row is
+//!   overwritten, as pages of accounts are: it is read only while no flush runs.
 //!
 //! Not here: their keys (`schema.rs`), and the same tables since the last flush (`ledger`'s Books).
 
@@ -34,9 +35,9 @@ pub fn account_text_rows(books: &Books, mut slots: Range<u32>) -> Vec<(Slot, Vec
     rows
 }
 
-/// Writes the limits that the frozen events set, of which an account's last wins, and the sums of their refunds.
-pub fn write_limits_and_refunds(frozen: &Frozen, batch: &mut WriteBatch) {
-    for event in &frozen.events {
+/// Writes the overdraft limits that the sealed events set, and the sums of their refunds. An account's last limit wins.
+pub fn write_limits_and_refunds(sealed: &Frozen, batch: &mut WriteBatch) {
+    for event in &sealed.events {
         let Some(limit) = event.transfer.limit() else { continue };
         let key = schema::limit_row(event.debit.slot);
         match limit {
@@ -44,7 +45,7 @@ pub fn write_limits_and_refunds(frozen: &Frozen, batch: &mut WriteBatch) {
             Amount(limit) => batch.put_sealed(Family::Rows, &key, limit.to_le_bytes().to_vec()),
         }
     }
-    for ((original, refund), sum) in &frozen.indexes.refunds {
+    for ((original, refund), sum) in &sealed.indexes.refunds {
         batch.put_sealed(Family::Rows, &schema::refund_row(*original, *refund), sum.0.to_le_bytes().to_vec());
     }
 }
@@ -52,7 +53,8 @@ pub fn write_limits_and_refunds(frozen: &Frozen, batch: &mut WriteBatch) {
 impl FlushedState {
     /// Visits the overdraft limits of a range of slots.
     pub fn limits(&self, slots: Range<u32>, visit: &mut dyn FnMut(Slot, Amount)) -> Result<(), StoreError> {
-        let (from, to) = (schema::limit_row(Slot(slots.start)), schema::limit_row(Slot(slots.end)));
+        let from = schema::limit_row(Slot(slots.start));
+        let to = schema::limit_row(Slot(slots.end));
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let row = schema::parse_slot_row(key).zip(Take::new(codec::unseal(Family::Rows, key, value)?).u128());
             let (slot, limit) = row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a limit"))?;
@@ -61,16 +63,18 @@ impl FlushedState {
         })
     }
 
-    /// Visits the accounts with text in a range of slots, in order. The range begins at a multiple of [`TEXTS_PER_ROW`], and ends at one or
-    /// with the last account.
+    /// Visits the accounts with text in a range of slots, in order. The range begins at a multiple of
+    /// [`TEXTS_PER_ROW`], and ends at one or with the last account.
     pub fn account_texts(&self, slots: Range<u32>, visit: &mut dyn FnMut(Slot, Text)) -> Result<(), StoreError> {
-        let (from, to) = (schema::text_row(Slot(slots.start)), schema::text_row(Slot(slots.end)));
+        let from = schema::text_row(Slot(slots.start));
+        let to = schema::text_row(Slot(slots.end));
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let damaged = || codec::corrupt(Family::Rows, key, "is not a row of accounts' text");
             let mut payload = codec::unseal(Family::Rows, key, value)?;
             let mut slots = schema::parse_slot_row(key).ok_or_else(damaged)?.0..slots.end;
             while !payload.is_empty() {
-                let (slot, text) = slots.next().zip(Text::decode(&mut payload).ok()).ok_or_else(damaged)?;
+                let slot = slots.next().ok_or_else(damaged)?;
+                let text = Text::decode(&mut payload).map_err(|_| damaged())?;
                 if !text.is_empty() {
                     visit(Slot(slot), text);
                 }
@@ -79,12 +83,14 @@ impl FlushedState {
         })
     }
 
-    /// The newest refunds of an original, at most `limit`: each one's event, and the sum up to and with it. Reads the disk.
+    /// Reads at most `limit` refunds of an original from disk, newest first. Returns each refund's event number, with
+    /// the sum of the refunds up to and including it.
     pub fn refunds(&self, original: EventNumber, limit: usize) -> Result<Vec<(EventNumber, Amount)>, StoreError> {
         let Some(newest) = self.header.head.next_event.0.checked_sub(1) else { return Ok(Vec::new()) };
-        let (from, to) =
-            (schema::refund_row(original, EventNumber(newest)), schema::refund_row(original, EventNumber(0)));
-        let (mut rows, mut refunds) = (self.engine.rows(Family::Rows, &from, &to, 0), Vec::new());
+        let from = schema::refund_row(original, EventNumber(newest));
+        let to = schema::refund_row(original, EventNumber(0));
+        let mut rows = self.engine.rows(Family::Rows, &from, &to, 0);
+        let mut refunds = Vec::new();
         while refunds.len() < limit
             && let Some((key, value)) = rows.next()?
         {

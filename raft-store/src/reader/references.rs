@@ -13,13 +13,15 @@ use tokio::task::yield_now;
 use super::{EVENTS_AT_ONCE, EXAMINED_MAX, Page, StateReader};
 
 impl StateReader {
-    /// The matching transfers among a range of events.
+    /// Returns the transfers in a range of events that match a filter with a reference. Stops early, and sets
+    /// `scanned_to`, after [`EXAMINED_MAX`] candidates.
     pub(super) async fn transfers_by_reference(
         &self,
         filter: &QueryFilter,
         mut events: Range<u64>,
     ) -> Result<Page<Transfer>, StoreError> {
-        let (mut page, limit) = (Page::whole(Vec::new()), filter.limit as usize);
+        let mut page = Page::whole(Vec::new());
+        let limit = filter.limit as usize;
         for _ in 0..EXAMINED_MAX / EVENTS_AT_ONCE {
             let numbers = self.next_indexed(RecordKind::Transfer, filter, &mut events).await?;
             let candidates = self.transfers_at(numbers.into_iter().map(EventNumber).collect()).await?;
@@ -33,13 +35,14 @@ impl StateReader {
         Ok(page)
     }
 
-    /// The slots of the matching accounts among a range.
+    /// Returns the slots in a range whose accounts match a filter with a reference.
     pub(super) async fn slots_by_reference(
         &self,
         filter: &QueryFilter,
         slots: Range<u32>,
     ) -> Result<Vec<Slot>, StoreError> {
-        let (mut found, limit) = (Vec::new(), filter.limit as usize);
+        let mut found = Vec::new();
+        let limit = filter.limit as usize;
         let mut slots = slots.start.into()..slots.end.into();
         while !slots.is_empty() && found.len() < limit {
             let candidates = self.next_indexed(RecordKind::Account, filter, &mut slots).await?;
@@ -54,14 +57,16 @@ impl StateReader {
         Ok(found)
     }
 
-    /// Returns the next event numbers or slots under the filter's reference, in its order, and shrinks `within` to what is left.
+    /// Returns the next event numbers or slots under the filter's reference, in its order, and shrinks `within` to what
+    /// is left.
     async fn next_indexed(
         &self,
         kind: RecordKind,
         filter: &QueryFilter,
         within: &mut Range<u64>,
     ) -> Result<Vec<u64>, StoreError> {
-        let (is_reversed, range) = (filter.is_reversed(), within.clone());
+        let is_reversed = filter.is_reversed();
+        let range = within.clone();
         let (key, mut values, flushed) = {
             let state = self.shared.read();
             let key = state.flushed.hash_key.reference_key(kind, filter.ledger, &filter.reference);
@@ -72,12 +77,15 @@ impl StateReader {
             };
             (key, recent, state.flushed.clone())
         };
+
         values.extend(self.on_disk(move || flushed.references(key, range, is_reversed, EVENTS_AT_ONCE)).await?);
         values.sort_unstable();
         if is_reversed {
             values.reverse();
         }
         values.truncate(EVENTS_AT_ONCE);
+
+        // A chunk that isn't full has exhausted the range.
         match values.get(EVENTS_AT_ONCE - 1) {
             None => within.start = within.end,
             Some(last) if is_reversed => within.end = *last,

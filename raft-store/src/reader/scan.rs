@@ -18,18 +18,14 @@ use crate::{
     state::ReplicaState,
 };
 
-/// Events that one query examines at most: about 0.1 s of work. A read of change events also completes its last chain.
+/// The most events that one query examines: about 0.1 s of work. A read of change events also completes its last chain.
 pub const EXAMINED_MAX: usize = 65_536;
 
-/// Events that a scan examines each time it takes the lock: some tens of microseconds.
+/// The number of events that a scan examines each time it takes the lock: some tens of microseconds of work.
 pub(super) const MEMORY_CHUNK: usize = 4_096;
 
-/// Events that a scan reads from disk in one piece of work: other queries wait in the same lane.
+/// The number of events that a scan reads from disk at a time, while other queries wait in the same lane.
 const DISK_CHUNK: usize = 4_096;
-
-/// A page of change events ends with this much text. Each event has that of its transfer and of both accounts, and a full page of the longest
-/// would take several times as long to encode as any other response.
-pub const PAGE_TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// Why a read of change events can't begin where its filter says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,26 +37,32 @@ pub enum MissingStart {
 }
 
 impl StateReader {
+    /// Returns the transfers that match a filter: by the index if it has a reference, and otherwise by a scan of its
+    /// time range. A bound of 0 leaves that end of the range open.
     pub async fn query_transfers(&self, filter: QueryFilter) -> Result<Read<Page<Transfer>>, StoreError> {
         let (at, end) = {
             let state = self.shared.read();
             (state.point(), state.books.head().next_event)
         };
-        let (min, max) = (filter.timestamp_min, filter.timestamp_max);
+        let min = filter.timestamp_min;
+        let max = filter.timestamp_max;
         // The scan begins at a transfer of the range, so it has a cursor however many expiries follow.
         let first = if min == 0 { EventNumber(0) } else { self.first_transfer_at(min, end).await? };
         let last = if max == 0 { end } else { self.first_transfer_at(max + 1, end).await? };
         if !filter.reference.is_empty() {
             return Ok(Read { at, value: self.transfers_by_reference(&filter, first.0..last.0).await? });
         }
+
         let last = self.end_of_transfers(last).await?;
-        let (is_reversed, limit) = (filter.is_reversed(), filter.limit as usize);
+        let order = if filter.is_reversed() { Order::NewestFirst } else { Order::OldestFirst };
+        let limit = filter.limit as usize;
         let matches = move |event: &JournalEvent| event.kind.records_transfer() && filter.matches(&event.transfer);
-        let page = self.scan(first, last, is_reversed, limit, matches).await?;
+        let page = self.scan(first, last, order, limit, matches).await?;
         Ok(Read { at, value: page.map(|event| event.transfer) })
     }
 
-    /// The change events that match, oldest first. A transfer of a ledger that isn't granted is no start.
+    /// Returns a page of matching change events of the granted ledgers, oldest first. If the filter starts at a
+    /// transfer of a ledger that isn't granted, that transfer is reported as missing.
     ///
     /// The time range takes or leaves a chain as a whole, by the chain's first event.
     pub async fn change_events(
@@ -84,7 +86,9 @@ impl StateReader {
         if let Some(missing) = self.check_start(filter.start, start, end).await? {
             return Ok(Read { at, value: Err(missing) });
         }
-        let (min, max) = (filter.timestamp_min, filter.timestamp_max);
+
+        let min = filter.timestamp_min;
+        let max = filter.timestamp_max;
         let first = if min == 0 { start } else { self.first_chain_at(min, end).await?.max(start) };
         let last = if max == 0 { end } else { self.first_chain_at(max + 1, end).await? };
         let matches = move |event: &JournalEvent| {
@@ -92,6 +96,7 @@ impl StateReader {
         };
         let limit = filter.limit as usize;
         let scan = self.run_scan(first, last, Order::ByChains, limit, matches).await?;
+
         let mut events = with_accounts(&self.shared.read(), &scan.items, self.page_text_bytes_max);
         events.truncate(page_length(&events, limit));
         let cut_at = scan.items.get(events.len()).map(|left_out| left_out.number);
@@ -100,7 +105,8 @@ impl StateReader {
         Ok(Read { at, value: Ok(ChangeEvents { events, cursor, has_more: next < last }) })
     }
 
-    /// Checks that all events before `number`, where `start` points, are in this history of `end` events.
+    /// Checks that a read can begin at event `number`, where `start` points, in this journal of `end` events. Returns
+    /// the reason if it can't: the start is beyond the end, or its cursor belongs to a different history.
     async fn check_start(
         &self,
         start: EventsStart,
@@ -137,17 +143,18 @@ impl StateReader {
         &self,
         first: EventNumber,
         end: EventNumber,
-        reversed: bool,
+        order: Order,
         limit: usize,
         matches: impl Fn(&JournalEvent) -> bool + Clone + Send + 'static,
     ) -> Result<Page<JournalEvent>, StoreError> {
-        let order = if reversed { Order::NewestFirst } else { Order::OldestFirst };
         let scan = self.run_scan(first, end, order, limit, matches).await?;
         let scanned_to = if scan.has_stopped_early() { scan.last_timestamp } else { 0 };
         assert_eq!(scanned_to != 0, scan.has_stopped_early(), "a scan begins at a transfer");
         Ok(Page { items: scan.items.into_iter().map(|found| found.event).collect(), scanned_to })
     }
 
+    /// Runs a scan of `first..end` until it is done, a chunk at a time, from memory or from disk. Returns the finished
+    /// scan, which holds the matches and the range that is left.
     async fn run_scan(
         &self,
         first: EventNumber,
@@ -202,8 +209,8 @@ impl StateReader {
         self.on_disk(move || flushed.first_event_at(timestamp)).await.map(|number| number.min(end))
     }
 
-    /// The first transfer whose own timestamp is not before `timestamp`; `end` if there is none below it. Log time can't find it: an imported
-    /// transfer's own timestamp may be earlier or later than that of its event.
+    /// The first transfer whose own timestamp is not before `timestamp`; `end` if there is none below it. Log time
+    /// can't find it: an imported transfer's own timestamp may be earlier or later than that of its event.
     async fn first_transfer_at(&self, timestamp: u64, end: EventNumber) -> Result<EventNumber, StoreError> {
         let flushed = {
             let state = self.shared.read();
@@ -215,7 +222,7 @@ impl StateReader {
         self.on_disk(move || flushed.first_transfer_at(timestamp)).await.map(|number| number.min(end))
     }
 
-    /// The number behind the last transfer below `end`.
+    /// Returns the number that follows the last transfer below `end`, skipping expiries.
     async fn end_of_transfers(&self, end: EventNumber) -> Result<EventNumber, StoreError> {
         let (flushed, end) = {
             let state = self.shared.read();
@@ -235,26 +242,33 @@ fn recent_transfer(state: &ReplicaState, number: u64) -> Option<&Transfer> {
     event.kind.records_transfer().then_some(&event.transfer)
 }
 
-/// Binary search among the transfers in memory, which steps over expiries.
+/// Returns the first transfer in memory whose timestamp is at least `timestamp`, or else `end`. The binary search steps
+/// over expiries.
 fn first_recent_transfer_at(state: &ReplicaState, timestamp: u64, end: EventNumber) -> EventNumber {
-    let (mut low, mut high, mut found) = (state.books.recent_first().0, end.0, end);
+    let mut low = state.books.recent_first().0;
+    let mut high = end.0;
+    let mut found = end;
     while low < high {
         let middle = low + (high - low) / 2;
         match (middle..high).find_map(|number| Some((number, recent_transfer(state, number)?))) {
             Some((number, transfer)) if transfer.timestamp < timestamp => low = number + 1,
-            Some((number, _)) => (high, found) = (middle, EventNumber(number)),
+            Some((number, _)) => {
+                high = middle;
+                found = EventNumber(number);
+            }
             None => high = middle,
         }
     }
     found
 }
 
-/// Binary search: the first number of [first, end) for which `is_it` holds, as it does for all after it.
-fn first_where(first: EventNumber, end: EventNumber, is_it: impl Fn(EventNumber) -> bool) -> EventNumber {
-    let (mut low, mut high) = (first.0, end.0);
+/// Returns the first number in `first..end` that `matches`, by binary search. All later numbers must match too.
+fn first_where(first: EventNumber, end: EventNumber, matches: impl Fn(EventNumber) -> bool) -> EventNumber {
+    let mut low = first.0;
+    let mut high = end.0;
     while low < high {
         let middle = low + (high - low) / 2;
-        if is_it(EventNumber(middle)) { high = middle } else { low = middle + 1 }
+        if matches(EventNumber(middle)) { high = middle } else { low = middle + 1 }
     }
     EventNumber(low)
 }
@@ -289,14 +303,14 @@ struct Scan {
     limit: usize,
     examined: usize,
     items: Vec<Found>,
-    /// Of the last transfer that was examined.
+    /// The timestamp of the last transfer that was examined.
     last_timestamp: u64,
     /// Where the scan entered the chain that the next event belongs to; `None` between chains.
     open_chain: Option<EventNumber>,
 }
 
 impl Scan {
-    /// Whether it has examined as much as it may, and neither found enough nor reached the end.
+    /// Returns whether a finished scan has neither found enough nor reached the end of its range.
     fn has_stopped_early(&self) -> bool {
         self.first < self.end && self.items.len() < self.limit
     }
@@ -315,7 +329,8 @@ impl Scan {
         if self.is_reversed() { EventNumber(self.end.0 - 1) } else { self.first }
     }
 
-    fn look(&mut self, event: &JournalEvent, matches: &impl Fn(&JournalEvent) -> bool) {
+    /// Examines the scan's next event: keeps it if it matches, tracks its linked chain, and moves past it.
+    fn examine(&mut self, event: &JournalEvent, matches: &impl Fn(&JournalEvent) -> bool) {
         let number = self.next();
         let chain_first = self.open_chain.unwrap_or(number);
         if matches(event) {
@@ -325,7 +340,7 @@ impl Scan {
             self.items.push(Found { number, event: event.clone(), continues: false });
         }
         if self.order == Order::ByChains {
-            self.open_chain = is_linked(event).then_some(chain_first);
+            self.open_chain = if is_linked(event) { Some(chain_first) } else { None };
         }
         // An expiry's transfer is older, and its timestamp says nothing about how far the scan got.
         if event.kind.records_transfer() {
@@ -340,7 +355,7 @@ impl Scan {
             if self.is_done() || self.next() < state.books.recent_first() {
                 return;
             }
-            self.look(event_in_memory(state, self.next()), matches);
+            self.examine(event_in_memory(state, self.next()), matches);
         }
     }
 
@@ -350,8 +365,8 @@ impl Scan {
         flushed: &FlushedState,
         matches: impl Fn(&JournalEvent) -> bool,
     ) -> Result<Scan, StoreError> {
-        let turn_ends = self.examined + DISK_CHUNK;
-        while !self.is_done() && self.examined < turn_ends && self.next() < flushed.header.head.next_event {
+        let chunk_end = self.examined + DISK_CHUNK;
+        while !self.is_done() && self.examined < chunk_end && self.next() < flushed.header.head.next_event {
             let next = self.next();
             let page_first = journal::first_of_page(journal::place(next).0);
             let from = if self.is_reversed() { page_first } else { next };
@@ -364,7 +379,7 @@ impl Scan {
                 if self.is_done() {
                     break;
                 }
-                self.look(event, &matches);
+                self.examine(event, &matches);
             }
         }
         Ok(self)
@@ -387,7 +402,8 @@ fn with_accounts(state: &ReplicaState, found: &[Found], text_bytes_max: usize) -
     events
 }
 
-/// Returns how many of these events make a page: the whole chains within `limit`, or else what there is of the first chain.
+/// Returns how many of these events make a page: the whole chains within `limit`, or else what there is of the first
+/// chain.
 fn page_length(events: &[ChangeEvent], limit: usize) -> usize {
     let ends_chain = |event: &ChangeEvent| !event.continues;
     let last_within_limit = events.iter().take(limit).rposition(ends_chain);
@@ -397,6 +413,7 @@ fn page_length(events: &[ChangeEvent], limit: usize) -> usize {
     }
 }
 
+/// Builds the change event of a journal event, with both accounts as they were right after it.
 fn change_event(state: &ReplicaState, found: &Found) -> ChangeEvent {
     let Found { number, event, continues } = found;
     let account_after = |side: &Side| {

@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, VecDeque},
     hint::black_box,
     iter,
+    ops::ControlFlow,
     sync::Arc,
 };
 
@@ -30,7 +31,7 @@ use crate::{
 const RESOLVING_EXAMINED_MAX: usize = 4_096;
 
 impl StateReader {
-    /// Those that exist, in the order of `ids`.
+    /// Returns the transfers that exist, in the order of `ids`.
     pub async fn lookup_transfers(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Transfer>>, StoreError> {
         let Read { at, value: found } = self.find_ids(&ids).await?;
         let transfer = |id| match found.get(id)? {
@@ -40,7 +41,7 @@ impl StateReader {
         Ok(Read { at, value: ids.iter().filter_map(transfer).collect() })
     }
 
-    /// Those of `ids` that are used: by a transfer, or burnt.
+    /// Returns the ids among `ids` that a transfer uses, or that are burnt.
     pub async fn used_transfer_ids(&self, ids: &[TransferId]) -> Result<BTreeMap<TransferId, IdState>, StoreError> {
         let state = |(id, found)| match found {
             FoundId::Event(number, _) => (id, IdState::Event(number)),
@@ -49,10 +50,10 @@ impl StateReader {
         Ok(self.find_ids(ids).await?.value.into_iter().map(state).collect())
     }
 
-    /// What is known of those that were refused and haven't been created since, in the order of `ids`. A single id gets
-    /// its chain too.
+    /// Returns what is known about the transfers that were refused and haven't been created since, in the order of
+    /// `ids`. If there is only one id, its refusal includes its linked chain.
     pub async fn lookup_refusals(&self, ids: Vec<TransferId>) -> Result<Read<Vec<Refusal>>, StoreError> {
-        // Before the ids are looked up, so that what is created in between is seen to be.
+        // The refusals are read before the ids, so that a transfer that is created in between isn't reported.
         let noted: Vec<_> = {
             let state = self.shared.read();
             let chain = |id| if ids.len() == 1 { state.refusals.chain(id) } else { Vec::new() };
@@ -60,7 +61,11 @@ impl StateReader {
         };
         let Read { at, value: found } = self.find_ids(&ids).await?;
         let refusal = |(id, noted): (TransferId, Option<Refusal>)| match found.get(&id) {
-            Some(FoundId::Burnt) => noted.filter(|noted| noted.status.is_transient()).or(Some(Refusal::of_burnt(id))),
+            Some(FoundId::Burnt) => match noted {
+                // Only a transient status can be the reason for which the id was burnt.
+                Some(noted) if noted.status.is_transient() => Some(noted),
+                _ => Some(Refusal::of_burnt(id)),
+            },
             Some(FoundId::Event(..)) => None,
             None => noted,
         };
@@ -69,7 +74,8 @@ impl StateReader {
 
     /// Finds the ids that are used: by a transfer, or burnt.
     pub(super) async fn find_ids(&self, ids: &[TransferId]) -> Result<Read<BTreeMap<TransferId, FoundId>>, StoreError> {
-        let (mut found, mut unknown) = (BTreeMap::new(), Vec::new());
+        let mut found = BTreeMap::new();
+        let mut unknown = Vec::new();
         let (at, flushed) = {
             let state = self.shared.read();
             for id in ids.iter().copied() {
@@ -77,7 +83,9 @@ impl StateReader {
                     Some(IdState::Event(number)) => {
                         found.insert(id, FoundId::Event(number, event_in_memory(&state, number).transfer.clone()));
                     }
-                    Some(IdState::Burnt) => drop(found.insert(id, FoundId::Burnt)),
+                    Some(IdState::Burnt) => {
+                        found.insert(id, FoundId::Burnt);
+                    }
                     None => unknown.push((id, state.flushed.hash_key.hash(id.0))),
                 }
             }
@@ -106,8 +114,10 @@ impl StateReader {
         self.account_events(filter, AccountFlags::NONE, row).await
     }
 
-    /// A transfer and what became of it: the outcome of a pending one, the refunds of a refundable one. `None`: there is no such
-    /// transfer in a ledger that `is_granted`; then nothing more is read, so that the time doesn't tell what became of it.
+    /// Returns a transfer with its outcome if it is pending, or with its refunds if it is refundable.
+    ///
+    /// Returns `None` if no granted ledger has the transfer. Nothing more is read then, so that the response time
+    /// doesn't reveal what became of another ledger's transfer.
     pub async fn transfer_details(
         &self,
         id: TransferId,
@@ -118,8 +128,11 @@ impl StateReader {
         if !is_granted(transfer.ledger) {
             return Ok(Read { at, value: None });
         }
-        let (mut outcome, mut refunded, mut refunds) = (None, Amount::ZERO, Vec::new());
-        // Both read a later state, which has the same transfer.
+
+        let mut outcome = None;
+        let mut refunded = Amount::ZERO;
+        let mut refunds = Vec::new();
+        // Either branch may read a later state, which has the same transfer, so `at` moves to that state.
         if transfer.flags.contains(TransferFlags::PENDING) {
             Read { at, value: outcome } = self.resolution_of(number, transfer.debit_account_id).await?;
         } else if transfer.is_refundable() {
@@ -144,7 +157,8 @@ impl StateReader {
         Ok(Read { at, value: (sum, transfers) })
     }
 
-    /// `debit`: the account that `pending` debits.
+    /// Returns the state of a pending transfer, with the transfer that posted or voided it. That transfer is searched
+    /// in the history of `debit`, the debited account: first in memory, then on disk.
     async fn resolution_of(
         &self,
         pending: EventNumber,
@@ -155,30 +169,34 @@ impl StateReader {
             let state = self.shared.read();
             (state.point(), state.books.recent_pending_state(pending), Walk::new(&state, debit), state.flushed.clone())
         };
-        let by_transfer = matches!(recent, Some(PendingState::Posted | PendingState::Voided));
+        let is_posted_or_voided = matches!(recent, Some(PendingState::Posted | PendingState::Voided));
         let mut by = None;
-        if by_transfer {
+        if is_posted_or_voided {
             let visit = |event: &JournalEvent| {
-                by = (event.pending == Some(pending)).then(|| event.transfer.clone());
-                by.is_none()
+                if event.pending != Some(pending) {
+                    return ControlFlow::Continue(());
+                }
+                by = Some(event.transfer.clone());
+                ControlFlow::Break(())
             };
             flushed = self.walk_history(walk, visit).await.1;
         }
         let resolution = match recent {
-            Some(state) if !by_transfer || by.is_some() => PendingOutcome { state, by },
+            Some(state) if !is_posted_or_voided || by.is_some() => PendingOutcome { state, by },
             _ => self.on_disk(move || resolution_on_disk(&flushed, pending, debit)).await?,
         };
         Ok(Read { at, value: Some(resolution) })
     }
 
-    /// Empty unless the account keeps its history.
+    /// Returns an account's balances after each matching transfer, or nothing unless the account keeps its history.
     pub async fn get_account_balances(&self, filter: AccountFilter) -> Result<Read<Page<AccountBalance>>, StoreError> {
         let balance =
             |slot, event: &JournalEvent| AccountBalance::after(event, slot).expect("the event is one of this account");
         self.account_events(filter, AccountFlags::HISTORY, balance).await
     }
 
-    /// A row for each matching transfer of an account, if it has the required flags.
+    /// Returns a row for each matching transfer of an account, from memory and from disk, in the filter's order. The
+    /// page is empty if the account doesn't exist, or lacks the `required` flags.
     async fn account_events<T>(
         &self,
         filter: AccountFilter,
@@ -198,7 +216,8 @@ impl StateReader {
             prefetch_history(&state, slot, limit.min(EVENTS_AT_ONCE));
             (state.point(), slot, Walk::new(&state, slot))
         };
-        // In the filter's order, up to its limit.
+
+        // The walk goes from newest to oldest. `recent` keeps the first `limit` rows in the filter's order.
         let mut recent = VecDeque::new();
         let visit = |event: &JournalEvent| {
             if event.kind.records_transfer() && filter.matches(&event.transfer) {
@@ -208,13 +227,14 @@ impl StateReader {
                 }
                 recent.truncate(limit);
             }
-            // Not by log time: an imported transfer's own timestamp may be later than that of its event.
+            // Log time can't end the walk: an imported transfer's own timestamp may be later than that of its event.
             let is_too_old = event.kind.records_transfer() && event.transfer.timestamp < filter.timestamp_min;
             let is_full = filter.is_reversed() && recent.len() == limit;
-            !is_too_old && !is_full
+            if is_too_old || is_full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         };
         let (before, flushed) = self.walk_history(walk, visit).await;
         let recent = Vec::from(recent);
+
         let is_all_in_memory = before == EventNumber(0) || slot.0 >= flushed.header.accounts_count;
         let value = if is_all_in_memory {
             Page::whole(recent)
@@ -231,6 +251,7 @@ impl StateReader {
         } else {
             let older = self.on_disk(move || account_events_on_disk(&flushed, before, slot, &filter, limit)).await?;
             let mut page = older.map(|event| row(slot, &event));
+            // If the scan of the disk stopped early, appending the recent rows would leave a gap.
             if page.scanned_to == 0 {
                 page.items.extend(recent);
                 page.items.truncate(limit);
@@ -240,12 +261,13 @@ impl StateReader {
         Ok(Read { at, value })
     }
 
-    /// Visits an account's events in memory, newest first, while `visit` returns true. Returns the event before which the account's older
-    /// events are on disk, and a flushed state that holds them: a flush may take them out of memory between two chunks.
+    /// Visits an account's events in memory, newest first, until `visit` breaks. Returns the event before which the
+    /// account's events are on disk, and a flushed state that holds them. Both are read at the end, because a flush may
+    /// take events out of memory between two chunks.
     async fn walk_history(
         &self,
         mut walk: Walk,
-        mut visit: impl FnMut(&JournalEvent) -> bool,
+        mut visit: impl FnMut(&JournalEvent) -> ControlFlow<()>,
     ) -> (EventNumber, Arc<FlushedState>) {
         loop {
             {
@@ -263,7 +285,7 @@ impl StateReader {
 /// A walk in progress through an account's events in memory.
 struct Walk {
     slot: Slot,
-    /// `None`: it has ended.
+    /// The next event to visit, or `None` once the walk has ended.
     next: Option<EventNumber>,
     /// The account's events from this one on were visited, or are newer than the walk.
     visited_from: EventNumber,
@@ -275,11 +297,11 @@ impl Walk {
         Walk { slot, next, visited_from: state.books.head().next_event }
     }
 
-    fn step(&mut self, state: &ReplicaState, visit: &mut impl FnMut(&JournalEvent) -> bool) {
+    fn step(&mut self, state: &ReplicaState, visit: &mut impl FnMut(&JournalEvent) -> ControlFlow<()>) {
         let mut events = state.books.history_from(self.slot, self.next.take());
         for (number, event) in events.by_ref().take(MEMORY_CHUNK) {
             self.visited_from = number;
-            if !visit(event) {
+            if visit(event).is_break() {
                 return;
             }
         }
@@ -287,14 +309,16 @@ impl Walk {
     }
 }
 
-/// What became of a pending transfer before the last flush.
+/// Returns the flushed state of a pending transfer. Includes the transfer that posted or voided it, if that is among
+/// the next [`RESOLVING_EXAMINED_MAX`] debits of its account.
 fn resolution_on_disk(flushed: &FlushedState, pending: EventNumber, debit: Slot) -> Result<PendingOutcome, StoreError> {
     let state = flushed.pending_states(&[pending])?[0];
     if !matches!(state, PendingState::Posted | PendingState::Voided) {
         return Ok(PendingOutcome { state, by: None });
     }
     let key = history_key(debit, SideKey::Debit);
-    let (first, last) = (pair(key, pending.0 + 1), pair(key, u64::MAX));
+    let first = pair(key, pending.0 + 1);
+    let last = pair(key, u64::MAX);
     let mut examined = 0;
     for run in flushed.catalogue.of(RunKind::History) {
         let mut cursor = Cursor::new(run.info.clone(), first, last);
@@ -321,7 +345,8 @@ fn prefetch_history(state: &ReplicaState, slot: Slot, count: usize) {
     );
 }
 
-/// The account's matching transfers before an event, in the filter's order, from the disk by the index runs.
+/// Reads up to `limit` matching transfers of an account that precede the event `before`, in the filter's order, through
+/// the history index. Stops early, and sets `scanned_to`, after [`EXAMINED_MAX`] events.
 fn account_events_on_disk(
     flushed: &FlushedState,
     before: EventNumber,
@@ -336,9 +361,11 @@ fn account_events_on_disk(
         max => flushed.first_transfer_at(max + 1)?.min(before),
     };
     let mut page = Page::whole(Vec::new());
-    let Some(last) = end.0.checked_sub(1).filter(|last| *last >= first.0) else {
+    if end <= first {
         return Ok(page);
-    };
+    }
+    let last = end.0 - 1;
+
     let sides = [(AccountFilterFlags::DEBITS, SideKey::Debit), (AccountFilterFlags::CREDITS, SideKey::Credit)];
     let keys: Vec<u64> = sides
         .iter()
@@ -354,12 +381,13 @@ fn account_events_on_disk(
     let mut numbers = in_order.into_iter().flat_map(|run| {
         let cursors =
             keys.iter().map(|key| Cursor::new(run.info.clone(), pair(*key, first.0), pair(*key, last))).collect();
-        let mut numbers = Numbers { cursors, heads: Vec::new(), reversed: filter.is_reversed() };
+        let mut numbers = MergedCursors { cursors, heads: Vec::new(), reversed: filter.is_reversed() };
         iter::from_fn(move || numbers.next(flushed).transpose())
     });
+
     let mut examined = 0;
     while page.items.len() < limit {
-        // No more than are returned if all match.
+        // Reads no more events than the page has room for.
         let count = (limit - page.items.len()).min(EVENTS_AT_ONCE).min(EXAMINED_MAX - examined);
         let wanted: Vec<EventNumber> = numbers.by_ref().take(count).collect::<Result<_, _>>()?;
         if wanted.is_empty() {
@@ -377,13 +405,15 @@ fn account_events_on_disk(
 }
 
 /// The event numbers of one or two keys of a run, merged.
-struct Numbers {
+struct MergedCursors {
     cursors: Vec<Cursor>,
+    /// The next event number of each cursor, or `None` for an exhausted cursor. The first call of `next` fills it.
     heads: Vec<Option<u64>>,
     reversed: bool,
 }
 
-impl Numbers {
+impl MergedCursors {
+    /// Returns the least event number that the cursors have left, or the greatest if the order is reversed.
     fn next(&mut self, flushed: &FlushedState) -> Result<Option<EventNumber>, StoreError> {
         while self.heads.len() < self.cursors.len() {
             // The keys of an account's two sides are neighbours, and most often in one page.

@@ -13,15 +13,15 @@ use crate::{
     state::AppliedPoint,
 };
 
-/// Events that are read in one piece of work: whole pages.
+/// The number of events that a recount reads at a time. It is a multiple of the events of a page.
 const RECOUNT_EVENTS: u64 = 32_768;
 
 /// The result of recomputing the digest from all data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifyReport {
-    /// With the digest that was maintained while entries were applied.
+    /// The point that was verified, with the digest that was maintained while entries were applied.
     pub at: AppliedPoint,
-    /// From all accounts, all pages of the journal and all burnt ids.
+    /// The digest that was recomputed from all accounts, all pages of the journal and all burnt ids.
     pub digest_recount: [u8; 16],
     pub totals: BTreeMap<u32, Totals>,
     pub accounts_over_limit: u64,
@@ -30,15 +30,17 @@ pub struct VerifyReport {
 }
 
 impl StateReader {
-    /// Recomputes the digest, at a log index or at the last applied one; waits for an index that is not applied yet. `None`: it is past.
+    /// Recomputes the digest at `at_index`, or else at the last applied index. Waits for an index that is not applied
+    /// yet. Returns `None` if the state is already past the index.
     ///
-    /// The accounts are read between two entries, which delays the later one by 20 to 30 ns per account. The journal is read concurrently,
-    /// by one thread for all verifications.
+    /// The accounts are read between two entries, which delays the later one by 20 to 30 ns per account. The journal is
+    /// read concurrently, by one thread for all verifications.
     pub async fn verify(&self, at_index: Option<u64>) -> Result<Option<VerifyReport>, StoreError> {
         let asked = self.shared.write().recount_input_at(at_index);
         let Ok(input) = asked.await else {
             return Ok(None);
         };
+
         let header = &input.flushed.header;
         let mut journal = input.recent_digest;
         let mut from = 0;
@@ -49,6 +51,7 @@ impl StateReader {
             journal = journal.wrapping_add(self.in_turn(&self.recounting, Lane::Read, piece).await?);
             from = to;
         }
+
         let flushed = input.flushed.clone();
         let burnt = self.in_turn(&self.recounting, Lane::Read, move || {
             let mut sum = 0u128;
@@ -59,6 +62,7 @@ impl StateReader {
         let burnt_since =
             input.head.digest.journal.wrapping_sub(header.head.digest.journal).wrapping_sub(input.recent_digest);
         journal = journal.wrapping_add(burnt.await?).wrapping_add(burnt_since);
+
         Ok(Some(VerifyReport {
             at: input.at,
             digest_recount: Digest { accounts: input.accounts_digest, journal }.to_bytes(),
@@ -69,19 +73,21 @@ impl StateReader {
         }))
     }
 
-    /// The accounts and events that [`Self::verify`] reads between two entries.
+    /// Returns the number of accounts and events that [`Self::verify`] reads between two entries.
     pub fn recount_records_count(&self) -> u64 {
         self.shared.read().recount_records_count()
     }
 
-    /// Reads everything that was flushed and verifies the checksums: the engine's own, then each value's. Unlike [`Self::verify`] it covers the
-    /// indexes and unreferenced data. Reads the whole state twice, on a thread of its own.
+    /// Reads everything that was flushed and verifies the checksums: the engine's own, then each value's. Unlike
+    /// [`Self::verify`] it covers the indexes and unreferenced data. Reads the whole state twice, on a thread of its
+    /// own.
     pub async fn scrub(&self) -> Result<Scrubbed, StoreError> {
         let flushed = self.shared.read().flushed.clone();
         self.in_turn(&self.scrubbing, Lane::Scrub, move || scrub(&*flushed.engine)).await
     }
 
-    /// Reads the disk when no other work holds `turn`. A lane does its work even if the caller is gone, so callers wait here instead.
+    /// Reads the disk when no other work holds `turn`. A lane does its work even if the caller is gone, so callers wait
+    /// here instead.
     async fn in_turn<T: Send + 'static>(
         &self,
         turn: &Arc<Mutex<()>>,
@@ -97,8 +103,10 @@ impl StateReader {
     }
 }
 
+/// Returns the sum of the digests of the events in `from..to`.
 fn recount(flushed: &FlushedState, from: u64, to: u64) -> Result<u128, StoreError> {
-    let (mut sum, mut numbers) = (0u128, (from..).map(EventNumber));
+    let mut sum = 0u128;
+    let mut numbers = (from..).map(EventNumber);
     flushed.each_page(EventNumber(from)..EventNumber(to), &mut |events| {
         let digests = events.iter().zip(&mut numbers).map(|(event, number)| Digest::of_event(number, event));
         sum = digests.fold(sum, u128::wrapping_add);

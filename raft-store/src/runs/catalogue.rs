@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Run, RunInfo, RunKind, pair};
 use crate::codec::{Put, Take};
 
-/// Marks the id of a merged run.
+/// The bit that marks the id of a merged run.
 const MERGED: u64 = 1 << 63;
 
 /// The runs that are valid, oldest first within each kind, and the next run's id.
@@ -29,8 +29,8 @@ impl Catalogue {
         self.next_run - 1
     }
 
-    /// The id of a run that others are merged into. These sort behind all that flushes write, so that no table of one kind lies between those of
-    /// the other and has to be rewritten.
+    /// Allocates the id of a merged run. Merged runs sort after all runs that flushes write, so that the tables of the
+    /// two never overlap, and compaction needn't rewrite them.
     pub fn next_merged_id(&mut self) -> u64 {
         self.next_run_id() | MERGED
     }
@@ -71,7 +71,7 @@ impl Catalogue {
         out
     }
 
-    /// Its filters have no memory yet.
+    /// Decodes a catalogue, whose filters have no memory budget yet. Returns `None` if the payload is malformed.
     pub fn decode(payload: &[u8]) -> Option<Catalogue> {
         let mut take = Take::new(payload);
         let mut catalogue = Catalogue { next_run: take.u64()?, runs: Default::default() };

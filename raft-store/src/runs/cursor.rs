@@ -34,7 +34,8 @@ impl Pages {
         engine.rows(Family::Runs, &from, &schema::run_key(self.info.id, RunPart::Filter, 0, 0), 0)
     }
 
-    /// Decodes the next page, which is the next of [`Pages::rows`], into `pairs`; leaves it empty at the end. Reads the disk.
+    /// Decodes the next page, which is the next of [`Pages::rows`], into `pairs`; leaves it empty at the end. Reads the
+    /// disk.
     pub fn next(&mut self, rows: &mut dyn Rows, pairs: &mut Vec<Pair>) -> Result<(), StoreError> {
         pairs.clear();
         while pairs.is_empty() && !self.at_end {
@@ -45,7 +46,8 @@ impl Pages {
     }
 }
 
-/// Iterates over a run's pairs within bounds, in either direction, with one page in memory. Each page is a read of the disk.
+/// Iterates over a run's pairs within bounds, in either direction, with one page in memory. Each page is a read of the
+/// disk.
 pub struct Cursor {
     info: RunInfo,
     from: Pair,
@@ -66,17 +68,21 @@ enum CursorState {
 }
 
 impl Cursor {
-    /// Both bounds are inclusive.
+    /// Creates a cursor over the pairs in `from..=to`.
     pub fn new(info: RunInfo, from: Pair, to: Pair) -> Cursor {
         assert!(!info.kind.is_hashed(), "pages of hashes are found by their number");
         let outside = to < info.first || info.last < from || to < from;
         Cursor { info, from, to, page: Vec::new(), state: if outside { CursorState::End } else { CursorState::Start } }
     }
 
-    /// Takes over the page that another cursor of the same run has read, if all its own pairs lie within it: it then reads nothing.
+    /// Copies the page that another cursor of the same run has read, if this cursor hasn't started and its whole range
+    /// lies within that page. This cursor then needn't read the disk.
     pub fn share_page(&mut self, other: &Cursor, is_descending: bool) {
         assert_eq!(self.info.id, other.info.id, "cursors share pages of the same run");
-        let (CursorState::Start, &[page_first, .., last]) = (&self.state, other.page.as_slice()) else { return };
+        if !matches!(self.state, CursorState::Start) {
+            return;
+        }
+        let &[page_first, .., last] = other.page.as_slice() else { return };
         if page_first < self.from && self.to < last {
             self.page.clone_from(&other.page);
             let next =
@@ -85,7 +91,8 @@ impl Cursor {
         }
     }
 
-    /// Ascending: continues at `from`, which lies behind the pairs returned so far. Reads nothing again if that is within the page.
+    /// Moves an ascending cursor forward to `from`, which must follow the pairs returned so far. The current page is
+    /// kept if `from` lies within it.
     pub fn skip_to(&mut self, from: Pair) {
         self.from = from;
         self.state = match self.state {
@@ -97,7 +104,7 @@ impl Cursor {
         };
     }
 
-    /// Ascending.
+    /// Returns the next pair in ascending order, and reads the next page when the current page is used up.
     pub fn next(&mut self, engine: &dyn Engine) -> Result<Option<Pair>, StoreError> {
         loop {
             match self.state {
@@ -105,9 +112,8 @@ impl Cursor {
                 CursorState::Start => {
                     // The page that begins at or before `from` holds it, unless `from` lies before the first page.
                     let from = self.from.max(self.info.first);
-                    let (from_key, wanted) = (from, self.page_key(from));
-                    let row = engine.at_or_before(Family::Runs, &wanted)?;
-                    self.enter(row, |page| page.partition_point(|pair| *pair < from_key))?;
+                    let row = engine.at_or_before(Family::Runs, &self.page_key(from))?;
+                    self.enter(row, |page| page.partition_point(|pair| *pair < from))?;
                 }
                 CursorState::Within { page_first, next } => match self.page.get(next).copied() {
                     Some(pair) if pair > self.to => self.state = CursorState::End,
@@ -127,7 +133,7 @@ impl Cursor {
         }
     }
 
-    /// Descending. A cursor goes one way only.
+    /// Returns the next pair in descending order. A cursor must be used in one direction only.
     pub fn next_back(&mut self, engine: &dyn Engine) -> Result<Option<Pair>, StoreError> {
         loop {
             match self.state {
@@ -142,6 +148,7 @@ impl Cursor {
                         self.state = CursorState::End;
                         continue;
                     }
+                    // The greatest possible pair below this page leads to the previous page.
                     let before = if page_first.value > 0 {
                         pair(page_first.key, page_first.value - 1)
                     } else {

@@ -1,12 +1,13 @@
-//! The Bloom filter of a run of ids: rules out most keys that the run doesn't have, with two bytes per key and one cache line per probe.
+//! The Bloom filter of a run of ids: rules out most keys that the run doesn't have, with two bytes per key and one
+//! cache line per probe.
 //!
 //! ```text
 //! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each for an equal range of hashes
-//! in memory       ■■■■■■■■ □□□□□□□□                         the first chunks, as far as the budget goes; each read at its first probe
+//! in memory       ■■■■■■■■ □□□□□□□□                        the chunks within the budget, each read at its first probe
 //! ```
 //!
-//! So a start reads no filter, and new ids that grow with time, which the runs' bounds rule out, load none; lookups and retries of stored
-//! ids do. Probes beyond the budget read their pages through the engine's cache, together.
+//! So a start reads no filter, and new ids that grow with time, which the runs' bounds rule out, load none; lookups and
+//! retries of stored ids do. Probes beyond the budget read their pages through the engine's cache, together.
 //!
 //! Invariants
 //! * A page is the same in memory and on disk: what is in memory changes the cost of a probe, never its result.
@@ -24,15 +25,15 @@ use crate::{
     schema::{self, Family, RunPart},
 };
 
-/// With its key and its seal a page fills one block of RocksDB, 4 KiB.
+/// The number of blocks in a page. With its key and its checksum, a page fills one 4 KiB block of RocksDB.
 const BLOCKS_PER_PAGE: usize = 63;
 
-/// 16 bits for each: about one false positive in 1,000 (measured in the tests below).
+/// The number of keys per page. With 16 bits per key, about one probe in 1,000 is a false positive (see the tests).
 const KEYS_PER_PAGE: u64 = BLOCKS_PER_PAGE as u64 * 32;
 
 const PAGE_BYTES: usize = size_of::<FilterPage>();
 
-/// Pages that are loaded into memory with one read, 126 KiB: a cold disk takes hardly longer for them than for one.
+/// The number of pages that one read loads into memory. A cold disk reads these 126 KiB almost as fast as one page.
 const PAGES_PER_CHUNK: usize = 32;
 
 /// One cache line.
@@ -66,7 +67,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// The keys of a page share their high bits, so the block follows from the low ones.
+    /// Computes a key's probe. The keys of a page share their high bits, so the low bits choose the block.
     #[inline]
     pub fn of(key: u64) -> Probe {
         let block = (u64::from(key as u32) * BLOCKS_PER_PAGE as u64) >> 32;
@@ -74,7 +75,8 @@ impl Probe {
         Probe { key, block: block as usize, bits: std::array::from_fn(|word| 1 << (mixed >> (16 + 6 * word) & 63)) }
     }
 
-    /// Without a branch, so that the CPU fetches the blocks of many filters at once.
+    /// Returns whether the block has all of the key's bits. There is no branch, so that the CPU can fetch the blocks of
+    /// many filters at once.
     #[inline]
     fn matches(&self, block: &Block) -> bool {
         self.bits.iter().zip(block).fold(0, |missing, (bit, word)| missing | bit & !word) == 0
@@ -90,20 +92,22 @@ pub fn pages_count(keys_count: u64) -> u64 {
 pub struct Filter {
     run: u64,
     pages_count: u64,
-    /// Those that may be in memory.
+    /// The chunks that fit the memory budget. Each is loaded when it is first needed.
     chunks: Box<[OnceLock<Arc<[FilterPage]>>]>,
 }
 
 impl Filter {
-    /// Without memory. Has no pages if the run's kind has no filter.
+    /// Returns a run's filter, without a memory budget. It has no pages if the run's kind has no filter.
     pub fn of(info: &RunInfo) -> Filter {
         let pages_count = if info.kind.is_hashed() { pages_count(info.pairs) } else { 0 };
         Filter { run: info.id, pages_count, chunks: Box::default() }
     }
 
-    /// The same filter, with as much memory as it can take from the budget.
+    /// Returns a copy of this filter that may keep as many chunks in memory as the budget allows, and subtracts their
+    /// size from the budget.
     pub fn within(&self, budget_bytes: &mut usize) -> Filter {
-        let (all, affordable) = (self.pages_count as usize, *budget_bytes / PAGE_BYTES);
+        let all = self.pages_count as usize;
+        let affordable = *budget_bytes / PAGE_BYTES;
         let pages = if all <= affordable { all } else { affordable - affordable % PAGES_PER_CHUNK };
         *budget_bytes -= pages * PAGE_BYTES;
         let kept = |chunk| self.chunks.get(chunk).cloned().unwrap_or_default();
@@ -126,16 +130,21 @@ impl Filter {
         Some(probe.matches(&page.0[probe.block]))
     }
 
-    /// Keeps those of the keys, which ascend, that the run may have. Reads the disk, and returns how many pages.
+    /// Keeps the keys that the run may have. The keys must ascend. Returns the number of pages that were read from
+    /// disk.
     pub fn retain(&self, engine: &dyn Engine, keys: &mut Vec<u64>) -> Result<u64, StoreError> {
         let chunk_of = |key: &u64| page_of(*key, self.pages_count) as usize / PAGES_PER_CHUNK;
         let beyond = keys.split_off(keys.partition_point(|key| chunk_of(key) < self.chunks.len()));
+
+        // Keys within the memory budget are probed in memory, after their chunks are loaded.
         let mut reads = 0;
         for chunk in keys.iter().map(chunk_of).filter(|chunk| self.chunks[*chunk].get().is_none()) {
             let pages = self.read_chunk(engine, chunk)?;
             reads += self.chunks[chunk].get_or_init(|| pages).len() as u64;
         }
         keys.retain(|key| self.probe(&Probe::of(*key)) != Some(false));
+
+        // Keys beyond the budget are probed in pages that aren't kept.
         read_pages(engine, self.run, RunPart::Filter, self.pages_count, &beyond, &mut |row, wanted| {
             let blocks = blocks(row)?;
             let probes = wanted.iter().copied().map(Probe::of);
@@ -154,7 +163,8 @@ impl Filter {
         let mut pages = Vec::with_capacity(PAGES_PER_CHUNK);
         for page in first..end {
             let row = rows.next()?.filter(|(found, _)| *found == key(page));
-            pages.push(FilterPage(std::array::from_fn(blocks(row.ok_or_else(|| super::missing_page(self.run))?)?)));
+            let row = row.ok_or_else(|| super::missing_page(self.run))?;
+            pages.push(FilterPage(std::array::from_fn(blocks(row)?)));
         }
         Ok(pages.into())
     }

@@ -4,16 +4,18 @@
 //! level 0   ■ ■ ■ ■   ->   level 1   ■■■■ …   four of those   ->   level 2 …
 //! ```
 //!
-//! Each level has at most one merge in progress. After a flush of n pairs every merge advances by n and a quarter more (`ahead_of`): it ends
-//! before the next four runs of its level exist. So a level has at most seven runs, and a flush is followed by a bounded amount of work, however
-//! long the history. Larger steps would only delay the entries that wait for the next flush. But a restart begins each merge again, and a long one
-//! may take months of traffic: so its steps double with each run that its level has beyond seven.
+//! Each level has at most one merge in progress. After a flush of n pairs every merge advances by n and a quarter more
+//! (`step_pairs`): it ends before the next four runs of its level exist. So a level has at most seven runs, and a flush
+//! is followed by a bounded amount of work, however long the history. Larger steps would only delay the entries that
+//! wait for the next flush. But a restart begins each merge again, and a long one may take months of traffic: so its
+//! steps double with each run that its level has beyond seven.
 //!
 //! A merge stages its output in files that become part of the state when it ends, and that the engine never rewrites.
 //!
 //! Invariants
 //! * A crash during a merge leaves nothing of it; a crash right after one leaves a run that the catalogue doesn't list.
-//! * The inputs of a merge are deleted only when the catalogue on disk doesn't list them any more, and no reader holds them.
+//! * The inputs of a merge are deleted only when the catalogue on disk doesn't list them any more, and no reader holds
+//!   them.
 //! * A merge neither adds nor loses a pair.
 //!
 //! Not here: when a step is taken (`flush/flusher.rs`).
@@ -28,19 +30,20 @@ use crate::{
     schema::{self, CATALOGUE, Family, RunPart},
 };
 
-/// Fewer: more merging. More: more runs to search.
+/// The number of runs that one merge combines. Fewer would mean more merging, and more would mean more runs to search.
 const RUNS_PER_MERGE: usize = 4;
 
-/// What a level has at most while its merges keep up.
+/// The most runs that a level has while its merges keep up.
 const RUNS_PER_LEVEL: usize = 2 * RUNS_PER_MERGE - 1;
 
-/// Steps that are 64 times the usual take some tenths of a second, for which a cluster at full load waits.
+/// How often the step of a lagging merge doubles at most. A step of 64 times the usual size takes some tenths of a
+/// second, for which a cluster at full load waits.
 const DOUBLINGS_MAX: usize = 6;
 
 /// Runs of this level stay as they are: each has 4^6 flushes, half a billion events.
 const LEVEL_MAX: u8 = 6;
 
-/// The least that a step moves, so that merges of small flushes end.
+/// The fewest pairs that a step moves, so that merges also end when flushes are small.
 const STEP_PAIRS_MIN: u64 = 4_096;
 
 /// The size of a staged file, which a merge gathers in memory.
@@ -54,14 +57,16 @@ pub struct Merges {
 }
 
 impl Merges {
-    /// Deletes merged runs that have no reader. Only after a flush: before it, the catalogue on disk still lists them.
+    /// Deletes the inputs of finished merges that have no reader. Call it only after a flush, because until then the
+    /// catalogue on disk still lists them.
     pub fn delete_retired(&mut self, engine: &dyn Engine, catalogue: &Catalogue) -> Result<(), StoreError> {
         self.retired.retain(|(_, readers)| readers.strong_count() > 0);
         let read = self.retired.iter().map(|(run, _)| *run);
         delete_between(engine, catalogue.all().map(|run| run.info.id).chain(read).collect())
     }
 
-    /// Begins the merges that are due and advances all of them. `flushed`: pairs of each kind in the flush before.
+    /// Begins the merges that are due, and advances all merges. `flushed` is the number of pairs of each kind that the
+    /// last flush wrote.
     pub fn step(
         &mut self,
         engine: &dyn Engine,
@@ -77,7 +82,8 @@ impl Merges {
         while index < self.active.len() {
             let Merge { kind, level, .. } = self.active[index];
             let runs = catalogue.of(kind).iter().filter(|run| run.info.level == level).count();
-            let budget = ahead_of(flushed[kind as usize]) << runs.saturating_sub(RUNS_PER_LEVEL).min(DOUBLINGS_MAX);
+            let doublings = runs.saturating_sub(RUNS_PER_LEVEL).min(DOUBLINGS_MAX);
+            let budget = step_pairs(flushed[kind as usize]) << doublings;
             if self.active[index].advance(engine, budget)? {
                 let done = self.active.swap_remove(index);
                 self.finish(engine, catalogue, done)?;
@@ -88,6 +94,7 @@ impl Merges {
         Ok(())
     }
 
+    /// Begins to merge the oldest runs of a kind and level, if there are enough and no such merge is in progress.
     fn begin_if_due(&mut self, catalogue: &mut Catalogue, kind: RunKind, level: u8) {
         if self.active.iter().any(|merge| merge.kind == kind && merge.level == level) {
             return;
@@ -106,9 +113,9 @@ impl Merges {
     }
 
     fn finish(&mut self, engine: &dyn Engine, catalogue: &mut Catalogue, done: Merge) -> Result<(), StoreError> {
-        let Merge { kind, inputs, writer, mut aside, .. } = done;
-        let merged = writer.finish(&mut aside);
-        engine.ingest(Family::Runs, aside.into_parts(engine)?)?;
+        let Merge { kind, inputs, writer, mut output, .. } = done;
+        let merged = writer.finish(&mut output);
+        engine.ingest(Family::Runs, output.into_parts(engine)?)?;
         for run in replace(catalogue.of_mut(kind), &inputs, merged) {
             self.retired.push((run.info.id, run.readers()));
         }
@@ -119,7 +126,7 @@ impl Merges {
 }
 
 /// How many pairs a merge moves after a flush of `flushed` pairs.
-fn ahead_of(flushed: u64) -> u64 {
+fn step_pairs(flushed: u64) -> u64 {
     (flushed + flushed / 4).max(STEP_PAIRS_MIN)
 }
 
@@ -151,18 +158,18 @@ struct Merge {
     /// The pairs that are being moved.
     window: Vec<Pair>,
     writer: RunWriter,
-    aside: Aside,
+    output: MergeOutput,
 }
 
-/// The output of a merge so far. Pages and filters are in separate files: each ascend by themselves.
+/// The output of a merge so far. Pages and filters go into separate files, because the keys of a file must ascend.
 #[derive(Default)]
-struct Aside {
+struct MergeOutput {
     pages: WriteBatch,
     filters: WriteBatch,
     parts: Vec<Staged>,
 }
 
-impl RunRows for Aside {
+impl RunRows for MergeOutput {
     fn put_page(&mut self, key: &[u8], payload: Vec<u8>) {
         self.pages.put_sealed(Family::Runs, key, payload);
     }
@@ -172,7 +179,7 @@ impl RunRows for Aside {
     }
 }
 
-impl Aside {
+impl MergeOutput {
     /// Stages what has reached the size of a file.
     fn spill(&mut self, engine: &dyn Engine, file_bytes: usize) -> Result<(), StoreError> {
         for rows in [&mut self.pages, &mut self.filters] {
@@ -193,7 +200,7 @@ impl Aside {
 struct InputReader {
     pages: Pages,
     page: Vec<Pair>,
-    /// How much of the page has moved.
+    /// The number of the page's pairs that were moved to the output.
     moved: usize,
 }
 
@@ -222,32 +229,40 @@ impl InputReader {
 
 impl Merge {
     fn begin(id: u64, inputs: Vec<RunInfo>) -> Merge {
-        let (kind, level) = (inputs[0].kind, inputs[0].level);
+        let kind = inputs[0].kind;
+        let level = inputs[0].level;
         let least = inputs.iter().map(|info| info.ids.0).min().expect("a merge has inputs");
         let greatest = inputs.iter().map(|info| info.ids.1).max().expect("a merge has inputs");
         let readers = inputs.iter().map(InputReader::of).collect();
         let pairs = inputs.iter().map(|info| info.pairs).sum();
         let writer = RunWriter::new(id, kind, level + 1, pairs, (least, greatest));
-        Merge { kind, level, inputs, readers, window: Vec::new(), writer, aside: Aside::default() }
+        Merge { kind, level, inputs, readers, window: Vec::new(), writer, output: MergeOutput::default() }
     }
 
-    /// Moves `budget` pairs, and up to a page of each run more; `true` when none is left.
+    /// Moves `budget` pairs to the output, and up to a page of each run more. Returns whether the merge is complete.
     fn advance(&mut self, engine: &dyn Engine, budget: u64) -> Result<bool, StoreError> {
         let mut rows: Vec<Box<dyn Rows>> = self.readers.iter().map(|reader| reader.pages.rows(engine)).collect();
         let mut moved = 0;
         while moved < budget {
-            self.readers.iter_mut().zip(&mut rows).try_for_each(|(reader, rows)| reader.fill(rows.as_mut()))?;
+            for (reader, rows) in self.readers.iter_mut().zip(&mut rows) {
+                reader.fill(rows.as_mut())?;
+            }
             // Up to the least of the pages' last pairs, all pairs are in memory.
             let Some(border) = self.readers.iter().filter_map(|reader| reader.page.last()).min().copied() else {
                 return Ok(true);
             };
+
             self.window.clear();
-            self.readers.iter_mut().for_each(|reader| reader.move_up_to(border, &mut self.window));
+            for reader in &mut self.readers {
+                reader.move_up_to(border, &mut self.window);
+            }
             // Each run's part ascends: the standard library's stable sort finds that, and only merges them.
             self.window.sort();
-            self.window.iter().for_each(|pair| self.writer.push(*pair, &mut self.aside));
+            for pair in &self.window {
+                self.writer.push(*pair, &mut self.output);
+            }
             moved += self.window.len() as u64;
-            self.aside.spill(engine, FILE_BYTES)?;
+            self.output.spill(engine, FILE_BYTES)?;
         }
         Ok(false)
     }

@@ -1,7 +1,8 @@
 //! Encodes a page of an index run: sorted key-value pairs, delta-encoded.
 //!
 //! ```text
-//! count, base value, then per pair: key minus the key before; value minus the value before (same key) or minus the base
+//! page   count | base value | pairs …
+//! pair   key minus the previous key | value minus the previous value (if the key is the same) or minus the base
 //! ```
 
 use jangbu_raft_log::error::StoreError;
@@ -13,23 +14,23 @@ use crate::{
     schema::{self, Family, RunPart},
 };
 
-/// A page of history is then about 2 KiB: unpacked in a few microseconds.
+/// The number of pairs in a full page. A page of history then has about 2 KiB, and decodes in a few microseconds.
 pub(super) const PAIRS_PER_PAGE: usize = 512;
 
-/// The same on average where keys are hashes, which pack less well.
+/// The average number of pairs in a page of hashes, which pack less well than other keys.
 const HASHED_PAIRS_PER_PAGE: u64 = 192;
 
-/// Most packed pairs are smaller: seven bytes of a hash, three of an event's number.
+/// The space that is reserved for a packed pair. Most need less: seven bytes of a hash, three of an event number.
 const PACKED_PAIR_BYTES: usize = 11;
 
-/// Count and base value.
+/// The most bytes that a page's count and base value take.
 const PAGE_HEAD_BYTES_MAX: usize = 12;
 
 pub(super) fn hashed_pages_count(pairs_count: u64) -> u64 {
     pairs_count.div_ceil(HASHED_PAIRS_PER_PAGE)
 }
 
-/// `first_key` lies in the page's own key; no pair's key is less.
+/// Encodes sorted pairs as a page. `first_key` is stored in the row's key, and no pair's key may be less.
 pub(super) fn encode_page(first_key: u64, pairs: &[Pair]) -> Vec<u8> {
     let base = pairs.iter().map(|pair| pair.value).min().unwrap_or(0);
     let mut out = Vec::with_capacity(pairs.len() * PACKED_PAIR_BYTES + PAGE_HEAD_BYTES_MAX + codec::SEAL_BYTES);
@@ -69,7 +70,8 @@ fn decode_page(first_key: u64, payload: &[u8], pairs: &mut Vec<Pair>) -> Option<
     take.is_empty().then_some(())
 }
 
-/// Decodes a row that must be a page into `pairs`, and returns the pair in its key. A missing page is damage, not the end of the run.
+/// Decodes a row that must be a page into `pairs`, and returns the pair in its key. A missing page is damage, not the
+/// end of the run.
 pub(super) fn read_page(run: u64, row: Option<RowRef<'_>>, pairs: &mut Vec<Pair>) -> Result<Pair, StoreError> {
     let Some((key, value)) = row.filter(|(key, _)| schema::is_run_part(key, run, RunPart::Page)) else {
         return Err(missing_page(run));

@@ -1,7 +1,7 @@
 //! Sorts the key-value pairs of a flush in linear time (radix sort), before they become index runs.
 //!
-//! Two stable passes sort by the highest 22 bits in which the keys differ. Pairs that share those, a few hashes or all pairs of one account, are
-//! mostly in order already, and are sorted by comparison.
+//! Two stable passes sort by the highest 22 bits in which the keys differ. Pairs that share those, a few hashes or all
+//! pairs of one account, are mostly in order already, and are sorted by comparison.
 //!
 //! Invariants
 //! * The order is that of [`Pair`]: by key, then by value.
@@ -11,19 +11,24 @@
 
 use super::{Pair, pair};
 
-/// The counts of a pass fit the CPU's first-level cache.
+/// The width of the digit that one pass sorts by. Its counters fit the CPU's first-level cache.
 const DIGIT_BITS: u32 = 11;
 const DIGITS: usize = 1 << DIGIT_BITS;
 
-/// Needs as much memory again while it sorts.
+/// Sorts pairs by key, then by value. Allocates a second buffer of the same size.
 pub fn sort(pairs: &mut [Pair]) {
-    let (all, any) = pairs.iter().fold((u64::MAX, 0), |(all, any), pair| (all & pair.key, any | pair.key));
-    let differing_bits = 64 - (all ^ any).leading_zeros();
-    // Of no pairs all bits are set in "all" and none in "any".
+    let mut set_in_all = u64::MAX;
+    let mut set_in_any = 0;
+    for pair in pairs.iter() {
+        set_in_all &= pair.key;
+        set_in_any |= pair.key;
+    }
+    let differing_bits = 64 - (set_in_all ^ set_in_any).leading_zeros();
+
     let low = differing_bits.saturating_sub(2 * DIGIT_BITS);
-    let mut aside = vec![pair(0, 0); pairs.len()];
-    scatter(pairs, &mut aside, low);
-    scatter(&aside, pairs, low + DIGIT_BITS);
+    let mut buffer = vec![pair(0, 0); pairs.len()];
+    scatter(pairs, &mut buffer, low);
+    scatter(&buffer, pairs, low + DIGIT_BITS);
     for alike in pairs.chunk_by_mut(|a, b| a.key >> low == b.key >> low) {
         alike.sort_unstable();
     }
@@ -33,10 +38,15 @@ pub fn sort(pairs: &mut [Pair]) {
 fn scatter(from: &[Pair], into: &mut [Pair], shift: u32) {
     let digit = |pair: &Pair| (pair.key >> shift) as usize % DIGITS;
     let mut places = [0; DIGITS];
-    from.iter().for_each(|pair| places[digit(pair)] += 1);
+    for pair in from {
+        places[digit(pair)] += 1;
+    }
+    // Turns each digit's count into the index at which its pairs begin.
     let mut before = 0;
     for place in &mut places {
-        before += std::mem::replace(place, before);
+        let count = *place;
+        *place = before;
+        before += count;
     }
     for pair in from {
         let place = &mut places[digit(pair)];

@@ -19,7 +19,7 @@ pub struct RunWriter {
     pushed: u64,
     page: Vec<Pair>,
     filter: Box<FilterPage>,
-    /// If keys are hashes: the numbers of `page` and of `filter`.
+    /// The number of the page that is being filled. Like `filter_number`, it is used only if the keys are hashes.
     page_number: u64,
     filter_number: u64,
 }
@@ -41,14 +41,16 @@ impl RunRows for WriteBatch {
 }
 
 impl RunWriter {
-    /// `pairs`: how many will be in it, at least one. `ids`: the least and the greatest transfer id among them.
+    /// Begins a run of exactly `pairs` pairs, at least one. `ids` holds the least and the greatest transfer id in it.
     pub fn new(id: u64, kind: RunKind, level: u8, pairs: u64, ids: (u128, u128)) -> RunWriter {
         assert!(pairs > 0, "a run is never empty");
         let info = RunInfo { id, kind, level, pairs, first: pair(0, 0), last: pair(0, 0), ids };
-        let (page, filter) = (Vec::with_capacity(PAIRS_PER_PAGE), Box::new(FilterPage::EMPTY));
+        let page = Vec::with_capacity(PAIRS_PER_PAGE);
+        let filter = Box::new(FilterPage::EMPTY);
         RunWriter { info, pushed: 0, page, filter, page_number: 0, filter_number: 0 }
     }
 
+    /// Adds the next pair, after writing the pages that are complete without it.
     pub fn push(&mut self, pair: Pair, rows: &mut impl RunRows) {
         if self.pushed == 0 {
             self.info.first = pair;
@@ -74,8 +76,8 @@ impl RunWriter {
         Run::new(self.info)
     }
 
-    /// Writes the pages of pairs and of the filter before the number that `end` returns for their count. Empty ones too: a missing
-    /// page is damage.
+    /// Writes the completed pages of pairs and of the filter. `end` maps the total number of such pages to the first
+    /// page that isn't complete. Empty pages are written too, because readers treat a missing page as damage.
     fn write_hashed_before(&mut self, end: impl Fn(u64) -> u64, rows: &mut impl RunRows) {
         while self.page_number < end(hashed_pages_count(self.info.pairs)) {
             self.write_page(pair(self.page_number, 0), rows);

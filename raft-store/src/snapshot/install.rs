@@ -2,7 +2,8 @@
 //!
 //! Invariants
 //! * The new state is opened and compared with its manifest before `CURRENT` names it.
-//! * At any crash: before the rename of `CURRENT` the old state is in use, after it the new one. The next start removes the other.
+//! * At any crash: before the rename of `CURRENT` the old state is in use, after it the new one. The next start removes
+//!   the other.
 //! * A snapshot of another cluster or group, or one that is behind what is applied, is refused.
 //!
 //! Memory: both states' accounts, while the new one is opened.
@@ -24,6 +25,15 @@ use crate::{
     engine, flush::Flusher, flushed_state::FlushedState, group_directory::GroupDirectory, state::ReplicaState,
 };
 
+/// A state that was created from a snapshot, and that `CURRENT` now names.
+pub(crate) struct Installed {
+    /// The number of the state's directory.
+    pub(crate) number: u64,
+    pub(crate) state: ReplicaState,
+    pub(crate) flusher: Flusher,
+}
+
+/// Refuses a snapshot that isn't the one that `meta` announced, or that ends before the last applied entry.
 pub(crate) fn check(snapshot: &SnapshotData, meta: &SnapshotMeta, applied: Option<LogId>) -> Result<(), StoreError> {
     let manifest = snapshot.description();
     let refuse = |reason: String| Err(StoreError::Refused { path: snapshot.dir().to_owned(), reason });
@@ -43,42 +53,44 @@ pub(crate) fn check(snapshot: &SnapshotData, meta: &SnapshotMeta, applied: Optio
 }
 
 impl Snapshots {
-    /// Why a snapshot can't be installed here, if it is of another cluster or group.
+    /// Returns the reason to refuse a snapshot, if it belongs to another cluster or group.
     pub(crate) fn foreign(&self, group: u32, cluster_id: &str) -> Option<String> {
         let shared = self.shared();
         if group != shared.group {
             return Some(format!("it belongs to group {group}, and this is group {}", shared.group));
         }
         let own = hex(&shared.identity.identity().cluster_id?);
-        (cluster_id != own).then(|| format!("it belongs to cluster {cluster_id:?}, and this is cluster {own}"))
+        if cluster_id != own {
+            return Some(format!("it belongs to cluster {cluster_id:?}, and this is cluster {own}"));
+        }
+        None
     }
 
     /// Creates a state from a snapshot and switches to it. Blocks on the disk.
-    pub(crate) fn install(
-        &self,
-        snapshot: &SnapshotData,
-        filter_bytes: usize,
-    ) -> Result<(u64, ReplicaState, Flusher), StoreError> {
+    pub(crate) fn install(&self, snapshot: &SnapshotData, filter_bytes: usize) -> Result<Installed, StoreError> {
         let manifest = snapshot.description();
         if let Some(reason) = self.foreign(manifest.group, &manifest.cluster_id) {
             return Err(StoreError::Refused { path: snapshot.dir().to_owned(), reason });
         }
+
         let directory = &self.shared().directory;
         let number = self.state_number() + 1;
         let dir = directory.make_state(number)?;
         self.link_files(snapshot, &dir)?;
         let (state, flusher) = open_state(directory, number, filter_bytes, None)?;
         check_is_described(&state, snapshot.description(), &dir)?;
-        // Kept before the switch: then the log is purged up to the state, and a follower that lacks that part needs the snapshot. If a crash comes
-        // between the two, the kept one is ahead of the state and the next start removes it.
+
+        // The snapshot is kept before the switch, because the log is purged afterwards, and a follower that lacks those
+        // entries needs the snapshot. After a crash between the two steps, the snapshot is ahead of the state, and the
+        // next start removes it.
         self.keep_installed(snapshot)?;
         directory.switch(number)?;
-        // Readers of the received one have the same files under their new names.
+        // The received directory can go: the kept snapshot has the same files.
         if snapshot.dir().starts_with(directory.incoming()) {
             directory.remove(snapshot.dir())?;
         }
         tracing::info!(state = %dir.display(), index = snapshot.description().last_index(), "installed a snapshot");
-        Ok((number, state, flusher))
+        Ok(Installed { number, state, flusher })
     }
 
     /// Keeps the snapshot as this node's newest, to be sent to others.
@@ -96,22 +108,26 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Links or copies a snapshot's files into another directory: tables are linked, files that the engine may change are copied. Durable when it returns.
+    /// Links or copies a snapshot's files into another directory: tables are linked, files that the engine may change
+    /// are copied. Durable when it returns.
     fn link_files(&self, snapshot: &SnapshotData, to: &Path) -> Result<(), StoreError> {
         let directory = &self.shared().directory;
         for file in &snapshot.description().files {
-            let (from, to) = (snapshot.dir().join(&file.name), to.join(&file.name));
-            directory.io("linking", &to, link(&*directory.vfs, &from, &to))?;
+            let from = snapshot.dir().join(&file.name);
+            let to = to.join(&file.name);
+            directory.io("linking", &to, link_or_copy(&*directory.vfs, &from, &to))?;
         }
         directory.io("syncing", to, directory.vfs.sync_dir(to))
     }
 }
 
-fn link(vfs: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {
+/// Hard-links an immutable file. Copies and syncs any other file.
+fn link_or_copy(vfs: &dyn Vfs, from: &Path, to: &Path) -> io::Result<()> {
     if is_immutable(&file_name(from)) {
         return vfs.hard_link(from, to);
     }
-    let (from, to) = (vfs.open(from, OpenMode::Read)?, vfs.open(to, OpenMode::Create)?);
+    let from = vfs.open(from, OpenMode::Read)?;
+    let to = vfs.open(to, OpenMode::Create)?;
     let mut bytes = vec![0; CHUNK_BYTES];
     let mut offset = 0;
     loop {
@@ -131,8 +147,9 @@ fn check_is_described(state: &ReplicaState, manifest: &Manifest, dir: &Path) -> 
     Err(StoreError::damaged(dir, 0, "the state that was received isn't the one its manifest describes"))
 }
 
-/// Verifies that a received directory holds the state that its manifest describes; reads all of it and changes nothing. Checksums alone don't prove
-/// that: the sender's files may have been damaged before they were taken. Blocks on the disk.
+/// Verifies that a received directory holds the state that its manifest describes; reads all of it and changes nothing.
+/// Checksums alone don't prove that: the sender's files may have been damaged before they were taken. Blocks on the
+/// disk.
 pub(crate) fn try_open(directory: &GroupDirectory, dir: &Path, manifest: &Manifest) -> Result<(), StoreError> {
     let engine = directory.engines.open_read_only(dir)?;
     engine::scrub(&*engine)?;

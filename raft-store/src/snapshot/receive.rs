@@ -7,8 +7,8 @@
 //! ```
 //!
 //! Invariants
-//! * A received snapshot is opened, read and compared with its manifest before it is acknowledged: an invalid one is refused, and the replica
-//!   keeps its state.
+//! * A received snapshot is opened, read and compared with its manifest before it is acknowledged: an invalid one is
+//!   refused, and the replica keeps its state.
 //! * A file loses its `.part` only once it matched its checksum and was synced.
 //! * A snapshot that is already covered by the durable log or state is not received: the sender is told so.
 //! * A snapshot of a version that this binary doesn't know stops the replica: it can't follow the cluster any more.
@@ -42,7 +42,7 @@ pub enum ReceiveError {
     /// Every file matches its checksum, and together they are not a valid state.
     #[error("the snapshot is not the state that its manifest describes: {0}")]
     Unusable(String),
-    /// Everything in it is applied here, and about to become durable.
+    /// All entries of the snapshot are applied here, but aren't durable yet.
     #[error("everything in it is applied here and about to become durable; offer it again")]
     TooSoon,
     /// An error of this node's disk.
@@ -53,7 +53,7 @@ pub enum ReceiveError {
 /// The response to an offer.
 #[allow(clippy::large_enum_variant, reason = "one for each snapshot that is offered")]
 pub enum Offered {
-    /// This replica has everything in it, durably.
+    /// This replica durably has everything that the snapshot holds.
     Here,
     Wanted(Box<Incoming>),
 }
@@ -80,13 +80,15 @@ impl SnapshotReceiver {
         SnapshotReceiver { snapshots, shared, log, version_max, fatal }
     }
 
-    /// Compares the offered manifest with what is here already. Blocks on the disk.
+    /// Handles the offer of a snapshot: validates its manifest, and begins or resumes receiving it, unless this replica
+    /// has applied its entries already. Blocks on the disk.
     pub async fn begin(&self, offered: Bytes) -> Result<Offered, ReceiveError> {
         let outline = Manifest::outline(&offered)?;
         if let Some(reason) = self.snapshots.foreign(outline.group, &outline.cluster_id) {
             return Err(Malformed::new("manifest", reason).into());
         }
-        self.must_know(outline.format)?;
+        self.check_version(outline.format)?;
+
         let manifest = Manifest::parse(&offered)?;
         if manifest.last_index() <= self.shared.read().applied.map_or(0, |id| id.index) {
             return if manifest.last_index() <= self.durable_index() {
@@ -95,6 +97,7 @@ impl SnapshotReceiver {
                 Err(ReceiveError::TooSoon)
             };
         }
+
         let snapshots = self.snapshots.clone();
         let begun = run_blocking(&*self.snapshots.shared().blocking, Lane::Snapshot, move || {
             Reception::begin(&snapshots, manifest, &offered)
@@ -105,8 +108,8 @@ impl SnapshotReceiver {
 }
 
 impl SnapshotReceiver {
-    /// The snapshot contains the entry that raised the version: only a newer binary can continue.
-    fn must_know(&self, version: u32) -> Result<(), StoreError> {
+    /// Stops the replica if a snapshot's cluster version is too new: only a newer binary can follow the cluster then.
+    fn check_version(&self, version: u32) -> Result<(), StoreError> {
         if version <= self.version_max {
             return Ok(());
         }
@@ -115,7 +118,8 @@ impl SnapshotReceiver {
         Err(too_new())
     }
 
-    /// The last applied index that is durable: in the log, in the state, or in a snapshot behind which the log was purged.
+    /// The last applied index that is durable: in the log, in the state, or in a snapshot behind which the log was
+    /// purged.
     fn durable_index(&self) -> u64 {
         let flushed = self.shared.read().flushed.header.applied_index();
         let logged = self.log.last_durable_index().max(self.log.purged_index());
@@ -125,7 +129,7 @@ impl SnapshotReceiver {
 
 /// A snapshot that is being received.
 pub struct Incoming {
-    /// `None` while a chunk is being written.
+    /// The state of the files. It is `None` while the snapshot lane works on it, or if that work was cancelled.
     reception: Option<Reception>,
     wants: Vec<(String, u64)>,
     snapshots: Snapshots,
@@ -143,7 +147,8 @@ impl Incoming {
         self.with_reception(move |reception| reception.write(&file, offset, &data)).await
     }
 
-    /// Verifies the complete snapshot; removes an invalid one, which may be offered again. Blocks on the disk, for two reads of everything.
+    /// Verifies the complete snapshot; removes an invalid one, which may be offered again. Blocks on the disk, for two
+    /// reads of everything.
     pub async fn finish(mut self) -> Result<Snapshot, ReceiveError> {
         self.with_reception(|reception| reception.finish()).await?;
         let reception = self.reception.take().expect("it comes back from every piece of work");
@@ -153,6 +158,7 @@ impl Incoming {
         Ok(Snapshot { meta: snapshot.meta(), snapshot })
     }
 
+    /// Lends the reception to `work` in the snapshot lane. If this future is dropped meanwhile, all later calls fail.
     async fn with_reception<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Reception) -> Result<T, ReceiveError> + Send + 'static,
@@ -185,6 +191,8 @@ struct Partial {
 }
 
 impl Reception {
+    /// Prepares the snapshot's directory, and reuses what an earlier attempt left. Also returns the missing files, each
+    /// with the offset at which the sender should continue.
     fn begin(
         snapshots: &Snapshots,
         manifest: Manifest,
@@ -196,17 +204,17 @@ impl Reception {
         reception.clear_others(offered)?;
         let mut wants = Vec::new();
         for info in reception.manifest.files.clone() {
-            if let Some(bytes) = reception.lacking(&info)? {
+            if let Some(bytes) = reception.missing_from(&info)? {
                 wants.push((info.name.clone(), bytes));
                 reception.partial.insert(info.name, Partial { bytes, file: None });
             }
         }
-        reception.complete_empty_files()?;
+        reception.complete_full_length_files()?;
         wants.retain(|(name, _)| reception.partial.contains_key(name));
         Ok((reception, wants))
     }
 
-    /// Removes what doesn't belong to the same manifest.
+    /// Removes the incoming snapshots with another manifest, and creates this snapshot's directory if it is missing.
     fn clear_others(&self, offered: &[u8]) -> Result<(), StoreError> {
         let directory = &self.directory;
         let manifest = self.dir.join(manifest::FILE_NAME);
@@ -225,9 +233,11 @@ impl Reception {
         Ok(())
     }
 
-    /// The offset from which on a file is missing; `None` if it is complete.
-    fn lacking(&self, info: &FileInfo) -> Result<Option<u64>, StoreError> {
-        let (whole, part) = (self.dir.join(&info.name), self.part(&info.name));
+    /// Returns the offset from which a file is missing, or `None` if it is complete. Removes a damaged or overlong
+    /// copy.
+    fn missing_from(&self, info: &FileInfo) -> Result<Option<u64>, StoreError> {
+        let whole = self.dir.join(&info.name);
+        let part = self.part(&info.name);
         let directory = &self.directory;
         if directory.vfs.exists(&whole) {
             if self.matches(&whole, info)? {
@@ -245,7 +255,7 @@ impl Reception {
         Ok(Some(0))
     }
 
-    fn complete_empty_files(&mut self) -> Result<(), ReceiveError> {
+    fn complete_full_length_files(&mut self) -> Result<(), ReceiveError> {
         // A part that is as long as its file, or an empty file, gets no further chunk that would complete it.
         let whole = self
             .partial
@@ -262,6 +272,7 @@ impl Reception {
         Ok(())
     }
 
+    /// Appends a chunk to an incomplete file. After the file's last chunk, syncs, verifies and renames the file.
     fn write(&mut self, name: &str, offset: u64, data: &[u8]) -> Result<(), ReceiveError> {
         let Some(info) = self.manifest.file(name).cloned() else {
             return Err(Malformed::new("chunk.file", "is not in the manifest").into());
@@ -278,6 +289,7 @@ impl Reception {
         if offset + data.len() as u64 > info.bytes {
             return Err(Malformed::new("chunk.data", "goes beyond the end of its file").into());
         }
+
         let directory = &self.directory;
         if partial.file.is_none() {
             let mode = if directory.vfs.exists(&part) { OpenMode::Write } else { OpenMode::Create };
@@ -294,9 +306,10 @@ impl Reception {
         Ok(())
     }
 
-    /// Verifies a complete file against its checksum.
+    /// Verifies a fully received file against its checksum, and gives it its final name. Removes it if it differs.
     fn complete(&mut self, info: &FileInfo) -> Result<(), ReceiveError> {
-        let (part, whole) = (self.part(&info.name), self.dir.join(&info.name));
+        let part = self.part(&info.name);
+        let whole = self.dir.join(&info.name);
         let directory = &self.directory;
         if !self.matches(&part, info)? {
             directory.io("removing", &part, directory.vfs.remove_file(&part))?;

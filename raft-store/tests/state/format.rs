@@ -1,6 +1,7 @@
 //! Data of format 6 opens: an unintended change of the format shows here.
 //!
-//! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state its digest below.
+//! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state
+//! its digest below.
 
 use std::path::{Path, PathBuf};
 

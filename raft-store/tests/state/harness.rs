@@ -154,7 +154,8 @@ pub(crate) fn store_config(dir: &Path, state: StateConfig) -> StoreConfig {
     }
 }
 
-/// Other keys for each replica and each restart: so every test shows that no result depends on them, and that stored keys are kept.
+/// Other keys for each replica and each restart: so every test shows that no result depends on them, and that stored
+/// keys are kept.
 fn other_keys() -> Keys {
     thread_local!(static COUNT: Cell<u128> = const { Cell::new(0) });
     let count = COUNT.replace(COUNT.get() + 1);

@@ -1,4 +1,5 @@
-//! Requests that stop every replica: they are found in the log of a stopped node, marked there, and not executed by any replica.
+//! Requests that stop every replica: they are found in the log of a stopped node, marked there, and not executed by any
+//! replica.
 
 use std::path::Path;
 
@@ -22,7 +23,8 @@ use crate::{harness::*, snapshots::raise_version};
 
 type Payload = EntryPayload<Command, openraft::Membership<u64, NodeInfo>>;
 
-/// These transfers would be later than log time can be: an assertion of the rules fails. The last one is a retry of what was done.
+/// These transfers would be later than log time can be: an assertion of the rules fails. The last one is a retry of
+/// what was done.
 fn poison() -> Payload {
     EntryPayload::Normal(Command(transfers_body(
         TIME_MAX,

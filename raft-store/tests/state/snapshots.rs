@@ -273,7 +273,8 @@ fn an_incomplete_snapshot_is_not_finished() {
     assert!(malformed(now(incoming.finish())));
 }
 
-/// A leader that has lost the first response offers the snapshot again: a follower that refused it would be offered it for ever.
+/// A leader that has lost the first response offers the snapshot again: a follower that refused it would be offered it
+/// for ever.
 #[test]
 fn a_snapshot_of_what_is_applied_need_not_be_sent_once_that_is_durable() {
     let mut replica = Replica::new(Kind::Memory, tiny());
@@ -405,7 +406,8 @@ fn tables(snapshot: &Snapshot) -> Vec<FileInfo> {
 
 // --- invalid snapshots
 
-/// Damages a file of a snapshot as if before it was checksummed: the manifest matches it. `None`: there is no such file.
+/// Damages a file of a snapshot as if before it was checksummed: the manifest matches it. `None`: there is no such
+/// file.
 fn damage_before_checksum(snapshot: &Snapshot, file: &str) -> Option<Manifest> {
     let mut manifest = snapshot.snapshot.description().clone();
     let info = manifest.files.iter_mut().find(|info| info.name.contains(file))?;

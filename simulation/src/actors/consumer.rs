@@ -1,22 +1,22 @@
 //! A consumer of change events, which reads them with the library's `Follower` during all faults.
 //!
-//! It stores each page with its cursor. About once a second it restarts from that cursor, with another order of the nodes, another
-//! consistency and another page size, so it also reads from replicas that are behind it. After the load it catches up once more.
+//! It stores each page with its cursor. About once a second it restarts from that cursor, with another order of the
+//! nodes, another consistency and another page size, so it also reads from replicas that are behind it. After the load
+//! it catches up once more.
 //!
 //! Not here: the check of what it has stored (`invariants/each_event_arrives_once.rs`).
 
 use std::time::Duration;
 
-use jangbu_client::{ChangeEvents, ChangeEventsFilter, Client, ClientError, Consistency, Cursor, Follower};
+use jangbu_client::{ChangeEvents, ChangeEventsFilter, Client, ClientError, Consistency, Follower};
 use tokio::time::{sleep, timeout};
 
 use super::{CallerConfig, HEALING_MAX, PAGE};
 use crate::{
-    auditor::records::ChangeEvent,
     client_adapter,
     invariants::each_event_arrives_once,
     random::Rng,
-    recorder::{Phase, Recorder},
+    recorder::{Consumed, Phase, Recorder},
 };
 
 /// The consumer's number among the clients.
@@ -27,15 +27,6 @@ const PAUSE_MS_MAX: u64 = 100;
 
 const CONSISTENCIES: [Consistency; 3] =
     [Consistency::Linearizable, Consistency::BoundedStaleness(Duration::from_millis(500)), Consistency::Local];
-
-/// What the consumer has stored.
-#[derive(Default)]
-pub struct Consumed {
-    /// Its filter; 0 is all ledgers.
-    pub ledger: u32,
-    pub events: Vec<ChangeEvent>,
-    cursor: Cursor,
-}
 
 /// Follows the change events until the load ends.
 pub async fn consumer(recorder: Recorder, mut config: CallerConfig) {

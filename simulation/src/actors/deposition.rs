@@ -5,9 +5,10 @@
 //!     ├──────────────────────── the old leader's lease: 550 ms ────────────────────────┤
 //! ```
 //!
-//! After a silent partition the old leader's lease ends before the majority elects, and openraft then refuses reads whatever the
-//! node's own confirmation does. Only an election within the lease tests that confirmation. It follows when connections are reset and
-//! new ones refused: the majority takes the leader's process for dead (`node/src/group/fast_failover.rs`).
+//! After a silent partition the old leader's lease ends before the majority elects, and openraft then refuses reads
+//! whatever the node's own confirmation does. Only an election within the lease tests that confirmation. It follows
+//! when connections are reset and new ones refused: the majority takes the leader's process for dead
+//! (`node/src/group/fast_failover.rs`).
 //!
 //! Not here: the cut (`cluster/network.rs`), and the check of the reads (`auditor/real_time.rs`).
 
@@ -21,24 +22,12 @@ use tokio::{sync::mpsc, time::sleep};
 use super::{MERCHANT, Nodes, Stub, ask, client_address, client_config, peer_address, small_payment};
 use crate::{
     auditor::records::*,
-    marks::{self, Mark},
+    marks,
     plan::GrowthStage,
     random::Rng,
-    recorder::{Phase, Recorder},
+    recorder::{Deposition, Phase, Recorder},
     time::now_ns,
 };
-
-/// A leader to be cut off from the majority.
-pub struct Deposition {
-    pub leader: usize,
-    /// The nodes that it still reaches.
-    pub companions: Vec<usize>,
-    /// For so long the majority receives entries and syncs none. It then acknowledges these, and the cut follows.
-    pub stall_ms: u64,
-    pub for_ms: u64,
-    /// Reached if it is read from within its lease, after another leader has acknowledged a write.
-    pub mark: &'static Mark,
-}
 
 /// A deposition that has begun.
 pub struct Split {
@@ -82,7 +71,8 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
     let writer = connect(&majority[0]).with_deadline(DEADLINE / 3);
     let read = |client, level| ask(recorder, client, CLIENT, Op::LookupAccounts(vec![MERCHANT]), level, false);
     let write = |client, op| ask(recorder, client, CLIENT, op, Level::Linearizable, false);
-    // turmoil refuses new connections over a cut link and resets no open one, so another connection ends in their place.
+    // turmoil refuses new connections over a cut link and resets no open one, so another connection ends in their
+    // place.
     let resets =
         majority.iter().map(|node| async { drop(turmoil::net::TcpStream::connect(peer_address(*node)).await) });
     // Only local reads before the election: a round that fails dismisses the leader's read confirmer.
@@ -105,7 +95,8 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
     }
 }
 
-/// Adds two nodes as learners, and has the leader deposed at a stage of their promotion. Leaves the rest of it to the caller.
+/// Adds two nodes as learners, and has the leader deposed at a stage of their promotion. Leaves the rest of it to the
+/// caller.
 pub(super) async fn interrupt_growth(
     recorder: &Recorder,
     seed: u64,

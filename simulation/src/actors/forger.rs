@@ -1,14 +1,16 @@
-//! A hostile client whose transfers have the bytes of log record headers (docs/internals/decisions/0029-keyed-hashes.md).
+//! A hostile client whose transfers have the bytes of log record headers
+//! (docs/internals/decisions/0029-keyed-hashes.md).
 //!
-//! The log reuses the files of purged segments, with their old contents. If the power fails right after such a file has become the
-//! newest segment, recovery searches all of it for records of that segment. So the forger sends a header for each of the next
-//! segments, and each header claims that much more of the log was durable. A node that believed one would refuse to start, which
-//! violates `a_node_stops_only_for_a_reason`.
+//! The log reuses the files of purged segments, with their old contents. If the power fails right after such a file has
+//! become the newest segment, recovery searches all of it for records of that segment. So the forger sends a header for
+//! each of the next segments, and each header claims that much more of the log was durable. A node that believed one
+//! would refuse to start, which violates `a_node_stops_only_for_a_reason`.
 //!
-//! The forger knows everything but the log's key: it reads the numbers of the segments from the nodes' disks. The rules refuse its
-//! transfers, but only after they are in the log.
+//! The forger knows everything but the log's key: it reads the numbers of the segments from the nodes' disks. The rules
+//! refuse its transfers, but only after they are in the log.
 //!
-//! Not here: forged headers behind the end of a segment that has its own header (`raft-store/log/src/testing/hostile_bodies.rs`).
+//! Not here: forged headers behind the end of a segment that has its own header
+//! (`raft-store/log/src/testing/hostile_bodies.rs`).
 
 use std::{
     path::{Path, PathBuf},
@@ -82,7 +84,8 @@ fn forged_header(segment: u64) -> [u8; HEADER_BYTES] {
     header.encode(GUESSED_KEY)
 }
 
-/// Returns a transfer whose first six fields are a forged header. In the first request of an entry, it is aligned as a record is.
+/// Returns a transfer whose first six fields are a forged header. In the first request of an entry, it is aligned as a
+/// record is.
 fn forged_transfer(segment: u64) -> Transfer {
     let header = forged_header(segment);
     let (fields, _) = header.as_chunks::<16>();

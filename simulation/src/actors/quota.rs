@@ -1,13 +1,13 @@
 //! A client that fills a ledger to its quota of accounts during all faults, and the invariant `quotas_refuse_rightly`.
 //!
-//! The client sets the quota once. In each round it reads the ledger's accounts from one node. Then it sends a new account, an
-//! existing one, or both, to the same node or to another.
+//! The client sets the quota once. In each round it reads the ledger's accounts from one node. Then it sends a new
+//! account, an existing one, or both, to the same node or to another.
 //!
 //! Invariants
 //! * An account that exists is never refused.
 //! * A new account is refused only if the ledger is full.
-//! * A node that has shown a full ledger creates no further account, unless it has restarted. Other nodes may be stale, and then
-//!   they may exceed the quota (docs/internals/decisions/0030-quotas.md).
+//! * A node that has shown a full ledger creates no further account, unless it has restarted. Other nodes may be stale,
+//!   and then they may exceed the quota (docs/internals/decisions/0030-quotas.md).
 //!
 //! Not here: that a refused account isn't created, and that the rest of its request is applied (`auditor.rs`).
 
@@ -26,13 +26,13 @@ use super::{
 };
 use crate::{
     auditor::{QUOTA_LEDGER, codes, records::*},
-    client_adapter, marks,
+    client_adapter,
+    invariants::QUOTAS_REFUSE_RIGHTLY,
+    marks,
     random::Rng,
     recorder::{Phase, Recorder},
     time::now_ns,
 };
-
-pub const INVARIANT: &str = "quotas_refuse_rightly";
 
 /// The client's number. The ids of its accounts derive from it.
 pub const NUMBER: u32 = 8_600;
@@ -89,7 +89,8 @@ pub async fn fill_ledger(recorder: Recorder, config: CallerConfig, lives: Rc<Ref
     recorder.data().callers_running -= 1;
 }
 
-/// Returns whether the quota was set. A cluster of the older version has no quotas, and refuses until its version is raised.
+/// Returns whether the quota was set. A cluster of the older version has no quotas, and refuses until its version is
+/// raised.
 async fn set_quota(operator: &Nodes) -> bool {
     let quota =
         Quota { resource: Resource::Accounts.into(), ledger: Some(QUOTA_LEDGER), max: Some(ACCOUNTS_MAX as u64) };
@@ -127,7 +128,8 @@ impl QuotaClient {
         self.rng.below(self.clients.len() as u64) as usize
     }
 
-    /// Draws the ids of a request. At most one is new: the auditor explains a lost response by a request that was admitted whole.
+    /// Draws the ids of a request. At most one is new: the auditor explains a lost response by a request that was
+    /// admitted whole.
     fn draw_ids(&mut self, existing_ids: &[u128]) -> Vec<u128> {
         let mut ids = Vec::new();
         if !existing_ids.is_empty() && self.rng.percent(60) {
@@ -172,7 +174,8 @@ impl QuotaClient {
         ids.into_iter().zip(statuses).collect()
     }
 
-    /// Records a write for the auditor. If its outcome is unknown, it isn't repeated after healing: the quota could refuse it for ever.
+    /// Records a write for the auditor. If its outcome is unknown, it isn't repeated after healing: the quota could
+    /// refuse it for ever.
     fn record(&self, op: Op, invoked_ns: u64, answer: Answer) {
         let unknown_count = self.recorder.data().unknown.len();
         let level = Level::Linearizable;
@@ -182,6 +185,6 @@ impl QuotaClient {
     }
 
     fn violate(&self, text: String) {
-        self.recorder.violation(INVARIANT, text);
+        self.recorder.violation(QUOTAS_REFUSE_RIGHTLY, text);
     }
 }

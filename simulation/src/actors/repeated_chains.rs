@@ -1,7 +1,8 @@
 //! Callers that send linked chains again, with the same body and with another.
 //!
-//! The ledger answers `linked_event_failed` to most events of a repeated chain, and the node corrects that on every protocol
-//! (`node/src/service/repeated_chain.rs`). One caller uses HTTP and one the library. Their ids are known to no other client.
+//! The ledger answers `linked_event_failed` to most events of a repeated chain, and the node corrects that on every
+//! protocol (`node/src/service/repeated_chain.rs`). One caller uses HTTP and one the library. Their ids are known to no
+//! other client.
 //!
 //! Not here: the check of the responses (`auditor.rs`).
 
@@ -150,8 +151,8 @@ impl Caller<'_> {
         Op::CreateAccounts(events)
     }
 
-    /// One chain or two. They may post or void a pending transfer of their own, or one that is sent here first, and refund
-    /// a transfer of their own.
+    /// One chain or two. They may post or void a pending transfer of their own, or one that is sent here first, and
+    /// refund a transfer of their own.
     async fn transfers(&mut self) -> Op {
         let mut pending = None;
         if self.rng.percent(40) {

@@ -1,7 +1,8 @@
 //! Callers that share one client, so that it batches their calls (`clients/rust/src/client/batching.rs`).
 //!
-//! They call at nearly the same moments, with different deadlines and consistencies, and cancel some calls. Each call is recorded by
-//! itself, so the auditor checks its results as if it had been sent alone. What the auditor can't see is checked here.
+//! They call at nearly the same moments, with different deadlines and consistencies, and cancel some calls. Each call
+//! is recorded by itself, so the auditor checks its results as if it had been sent alone. What the auditor can't see is
+//! checked here.
 //!
 //! Invariants
 //! * A call ends by its own deadline, and isn't timed out by a much shorter one of another call.

@@ -1,7 +1,8 @@
-//! The reference model of the ledger, in the plainest form that is fast enough: a vector of accounts, a vector of events.
+//! The reference model of the ledger, in the plainest form that is fast enough: a vector of accounts, a vector of
+//! events.
 //!
-//! Written from the text of the data model, not from `ledger/`. It knows no storage, no batches and no Raft; the caller gives
-//! the time of each request.
+//! Written from the text of the data model, not from `ledger/`. It knows no storage, no batches and no Raft; the caller
+//! gives the time of each request.
 //!
 //! Not here: which requests were applied, and in which order (`auditor.rs`).
 
@@ -12,8 +13,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use super::{
     codes::{account as ac, transfer as tc},
     records::{account_flags as af, transfer_flags as tf, *},
+    text::text_bytes,
 };
-use crate::client_adapter::text_bytes;
 
 const SECOND_NS: u64 = 1_000_000_000;
 const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
@@ -748,7 +749,8 @@ impl Model {
         Some(balance)
     }
 
-    /// If the id of event `index` of a write exists: `exists` or the field that differs, and the existing record's timestamp.
+    /// If the id of event `index` of a write exists: `exists` or the field that differs, and the existing record's
+    /// timestamp.
     pub fn repetition(&self, op: &Op, index: usize) -> Option<Outcome> {
         match op {
             Op::CreateTransfers(events) => {
@@ -837,7 +839,8 @@ impl Model {
         }
     }
 
-    /// Returns where a page of the events from `first` to `end` ends: at `end`, or behind the event with which it has enough text.
+    /// Returns where a page of the events from `first` to `end` ends: at `end`, or behind the event with which it has
+    /// enough text.
     fn end_by_text(&self, first: usize, end: usize) -> usize {
         let Some(bytes_max) = self.page_text_bytes_max else { return end };
         let mut bytes = 0;
@@ -913,7 +916,8 @@ fn refuse_if(condition: bool, status: u32) -> Result<(), u32> {
     if condition { Err(status) } else { Ok(()) }
 }
 
-/// Whether the limited side, pending amounts included, exceeds the other side's posted sum by more than the overdraft limit.
+/// Whether the limited side, pending amounts included, exceeds the other side's posted sum by more than the overdraft
+/// limit.
 pub fn is_over_limit(account: &Account) -> bool {
     let debits_drawn = (account.debits_pending + account.debits_posted).saturating_sub(account.credits_posted);
     let credits_drawn = (account.credits_pending + account.credits_posted).saturating_sub(account.debits_posted);
@@ -929,7 +933,8 @@ fn check_pending_id(event: &Transfer) -> Result<(), u32> {
     refuse_if(event.timeout != 0, tc::TIMEOUT_RESERVED_FOR_PENDING_TRANSFER)
 }
 
-/// `event` with the accounts and the ledger of the transfer that it names, and with the other fields that it leaves out. Not its text.
+/// `event` with the accounts and the ledger of the transfer that it names, and with the other fields that it leaves
+/// out. Not its text.
 fn inherit(event: &Transfer, named: &Transfer) -> Transfer {
     Transfer {
         debit_account_id: named.debit_account_id,

@@ -1,13 +1,15 @@
-//! Finds the calls behind effects that no response explains: attempts that were applied, though their response was lost.
+//! Finds the calls behind effects that no response explains: attempts that were applied, though their response was
+//! lost.
 //!
 //! ```text
-//!     an effect without a response ──> the calls with its id ──> each replayed on trial ──> the one with exactly these effects
+//!     an effect without a response ──> the calls with its id ──> each replayed on trial
+//!                                  ──> the one with exactly these effects
 //! ```
 //!
-//! The same id may have been sent in several requests, so each is tried at the time that the timestamp implies. It must create
-//! every transfer that the state has there, and no other. Where only a burnt id would explain a missing transfer, an earlier
-//! attempt may have burnt it. Of the calls that fit and leave room for those behind later effects, those that real time allows
-//! come first, then those that need the fewest such assumptions.
+//! The same id may have been sent in several requests, so each is tried at the time that the timestamp implies. It must
+//! create every transfer that the state has there, and no other. Where only a burnt id would explain a missing
+//! transfer, an earlier attempt may have burnt it. Of the calls that fit and leave room for those behind later effects,
+//! those that real time allows come first, then those that need the fewest such assumptions.
 //!
 //! Invariants
 //! * An id isn't assumed to be burnt before a time at which a response or the state shows that it wasn't.
@@ -22,8 +24,8 @@ use super::{Books, Judge, Step, codes, describe, records::*};
 pub(super) struct Effect {
     happened_at: u64,
     id: u128,
-    /// Calls that can have had this effect, by start time: if several fit, the first is the one that real time restricts least.
-    /// Each with the log time of its last event.
+    /// Calls that can have had this effect, by start time: if several fit, the first is the one that real time
+    /// restricts least. Each with the log time of its last event.
     candidates: Vec<(u64, usize)>,
 }
 
@@ -92,7 +94,8 @@ impl Judge<'_> {
         steps
     }
 
-    /// Requests occupy disjoint ranges of log time: a call isn't behind an effect if all calls for the next one would overlap it.
+    /// Requests occupy disjoint ranges of log time: a call isn't behind an effect if all calls for the next one would
+    /// overlap it.
     fn drop_overlapping_candidates(&mut self) {
         let mut effects: Vec<&mut Effect> = self.effects.iter_mut().collect();
         effects.sort_by_key(|effect| effect.happened_at);
@@ -128,8 +131,8 @@ impl Judge<'_> {
         }
     }
 
-    /// Whether an attempt of this call can have been applied so that event `place` happened at this time, whatever the rules
-    /// would have answered.
+    /// Whether an attempt of this call can have been applied so that event `place` happened at this time, whatever the
+    /// rules would have answered.
     fn can_have(&self, writes: &[(u64, usize)], call: usize, place: usize, happened_at: u64) -> bool {
         let Call { op, answer, retried, .. } = &self.history[call];
         let last_at = happened_at + (op.events_count() - 1 - place) as u64;
@@ -179,8 +182,8 @@ impl Judge<'_> {
         self.silent.push((last_at, call));
     }
 
-    /// The ids that must have been burnt before for this call to have had exactly the effects that the state shows; `None` if
-    /// it can't have.
+    /// The ids that must have been burnt before for this call to have had exactly the effects that the state shows;
+    /// `None` if it can't have.
     fn beliefs_needed(&mut self, last_at: u64, call: usize) -> Option<Vec<u128>> {
         let history = self.history;
         let mut beliefs = Vec::new();

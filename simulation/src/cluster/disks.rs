@@ -1,13 +1,11 @@
 //! Disk faults: slow, hanging, full, failing, corrupted, restored and lost disks.
 
-use jangbu_raft_store::engine::memory::SavedRows;
-
 use super::{
     Cluster,
-    revert::{FollowUp, Revert},
+    revert::{FollowUp, Revert, VolumeSnapshot},
 };
 use crate::{
-    disk::{DiskFaults, SavedDisk},
+    disk::DiskFaults,
     marks,
     plan::{Step, Survival, Target},
 };
@@ -17,13 +15,6 @@ const DOWN_BEFORE_FLIPS_MS: u64 = 50;
 
 /// How long a node is down while its disk is restored.
 const DOWN_FOR_RESTORE_MS: u64 = 100;
-
-/// A snapshot of a node's volume.
-pub(super) struct VolumeSnapshot {
-    place: usize,
-    disk: SavedDisk,
-    rows: SavedRows,
-}
 
 impl Cluster<'_> {
     pub(super) fn slow_disk(&mut self, node: Target, ms: u64) -> Revert {
@@ -119,7 +110,8 @@ impl Cluster<'_> {
         up
     }
 
-    /// Takes a snapshot of a node's volume, which is restored when the fault's time is over. RocksDB's real files are left alone.
+    /// Takes a snapshot of a node's volume, which is restored when the fault's time is over. RocksDB's real files are
+    /// left alone.
     pub(super) fn save_volume(&mut self, node: Target) -> Revert {
         let place = self.resolve(node);
         let node = &self.nodes[place];
@@ -128,7 +120,8 @@ impl Cluster<'_> {
         Revert::Then(Box::new(FollowUp::RestoreVolume(snapshot)))
     }
 
-    /// Restores a follower's volume and starts it again. Nothing can protect a cluster whose leader, or whose second node, loses entries.
+    /// Restores a follower's volume and starts it again. Nothing can protect a cluster whose leader, or whose second
+    /// node, loses entries.
     pub(super) fn restore_volume(&mut self, VolumeSnapshot { place, disk, rows }: VolumeSnapshot, now_ms: u64) {
         let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != place);
         if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {

@@ -1,8 +1,8 @@
 //! Notes which majorities of the nodes are healthy and connected, by the cluster's own records of its faults.
 //!
-//! A node is healthy while it runs and is not about to stop, its CPU and disk work as usual, and its clock is right. Two nodes are
-//! connected while messages pass between them both ways, at the usual pace and of any size. During a change of the members there is no
-//! such majority.
+//! A node is healthy while it runs and is not about to stop, its CPU and disk work as usual, and its clock is right.
+//! Two nodes are connected while messages pass between them both ways, at the usual pace and of any size. During a
+//! change of the members there is no such majority.
 //!
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 

@@ -23,8 +23,8 @@ impl Cluster<'_> {
         Revert::Nothing
     }
 
-    /// Takes a follower down until the log that it needs is purged, so that it needs a snapshot when it comes back. `next`
-    /// happens just before that.
+    /// Takes a follower down until the log that it needs is purged, so that it needs a snapshot when it comes back.
+    /// `next` happens just before that.
     pub(super) fn starve(&mut self, for_ms: u64, now_ms: u64, next: FollowUp) -> Revert {
         let place = self.resolve(Target::Follower(0));
         let up_at_ms = now_ms + for_ms.max(STARVE_MIN_MS);

@@ -6,11 +6,7 @@ use super::{
     Cluster,
     revert::{FollowUp, Revert},
 };
-use crate::{
-    actors::deposition::{Deposition, Split},
-    marks,
-    plan::Target,
-};
+use crate::{actors::deposition::Split, marks, plan::Target, recorder::Deposition};
 
 /// The time in which the majority's last responses reach a muted leader.
 const ACKNOWLEDGED_MS: u64 = 20;
@@ -98,8 +94,8 @@ impl Cluster<'_> {
             let leader = self.nodes[deposition.leader].name.as_str();
             self.sim.set_link_latency(leader, self.nodes[place].name.as_str(), Duration::from_millis(HOP_MS));
         }
-        // Four hops follow the sync: its acknowledgement, the heartbeat that asks which voters answer, their response, and
-        // the joint configuration. The last one must not arrive.
+        // Four hops follow the sync: its acknowledgement, the heartbeat that asks which voters answer, their response,
+        // and the joint configuration. The last one must not arrive.
         self.later(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
     }
 

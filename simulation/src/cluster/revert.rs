@@ -2,10 +2,16 @@
 
 use std::time::Duration;
 
-use super::{Cluster, disks::VolumeSnapshot, hosts::NodeState};
+use jangbu_raft_store::engine::memory::SavedRows;
+
+use super::{Cluster, hosts::NodeState};
 use crate::{
-    actors::deposition::Deposition, coverage::Lasted, disk::DiskFaults, marks, message_faults::SnapshotFault,
-    plan::Survival, recorder::Phase,
+    coverage::Lasted,
+    disk::{DiskFaults, SavedDisk},
+    marks,
+    message_faults::SnapshotFault,
+    plan::Survival,
+    recorder::{Deposition, Phase},
 };
 
 /// A part of a fault that lasts, and how to revert it.
@@ -14,6 +20,13 @@ pub(super) struct ActiveFault {
     pub(super) revert: Revert,
     /// The index of the fault in `RunData::faults`.
     fault: usize,
+}
+
+/// A snapshot of a node's volume.
+pub(super) struct VolumeSnapshot {
+    pub(super) place: usize,
+    pub(super) disk: SavedDisk,
+    pub(super) rows: SavedRows,
 }
 
 pub(super) enum Revert {

@@ -11,7 +11,8 @@
 //! needs one have it.
 //!
 //! Invariants
-//! * When the connection on one side ends, so does the other: a relay keeps nothing alive that would be dead without it.
+//! * When the connection on one side ends, so does the other: a relay keeps nothing alive that would be dead without
+//!   it.
 //! * A client receives one response for each message that it sent, duplicates or not.
 //!
 //! Not here: which faults there are (`message_faults.rs`).
@@ -107,7 +108,8 @@ struct Call {
     /// Until it is handed over for replays.
     recorded: Option<RecordedCall>,
     messages: u64,
-    /// For each message that is unanswered, in order: whether it is a duplicate, whose response the client must not see.
+    /// For each message that is unanswered, in order: whether it is a duplicate, whose response the client must not
+    /// see.
     duplicates: Arc<Mutex<VecDeque<bool>>>,
     next_duplicate: Option<Bytes>,
     /// A stream of entries or heartbeats, in which each message has its response.

@@ -1,9 +1,9 @@
-//! Committed entries are in the durable logs of a quorum of voters, logs that share an entry share its content, and no log
-//! loses an entry that it held durably. Source: Raft, "Log Matching", "Leader Completeness"; checked on what would survive if
-//! all machines lost power now.
+//! Committed entries are in the durable logs of a quorum of voters, logs that share an entry share its content, and no
+//! log loses an entry that it held durably. Source: Raft, "Log Matching", "Leader Completeness"; checked on what would
+//! survive if all machines lost power now.
 //!
-//! A node whose synced data the plan destroyed counts as if it still held it. But a log with a flipped bit must be refused, or
-//! hold what it held before, except for its last write: that looks like a torn tail (decision 0004).
+//! A node whose synced data the plan destroyed counts as if it still held it. But a log with a flipped bit must be
+//! refused, or hold what it held before, except for its last write: that looks like a torn tail (decision 0004).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,8 @@ use openraft::EntryPayload;
 
 use super::{Disks, DurableNode, Invariant, Loss, Observation, voters::Voters};
 
-/// Nothing proves that the newest entries of a damaged log were synced, so recovery may cut them: as many as one write holds.
+/// Nothing proves that the newest entries of a damaged log were synced, so recovery may cut them: as many as one write
+/// holds.
 const CUT_ENTRIES_MAX: u64 = 64;
 
 /// Leader id and content of an entry, by its index. The term wouldn't do: one term can have several leaders.
@@ -127,7 +128,8 @@ impl CommittedIsDurable {
                 None => {}
             }
         }
-        // Nodes that were away may still hold an entry of an old leader, and with learners they may be more than the quorum.
+        // Nodes that were away may still hold an entry of an old leader, and with learners they may be more than the
+        // quorum.
         let may_be_committed = |nodes: &BTreeSet<u64>| self.voters.could_commit(index, &(nodes | &holders));
         let most = copies.into_iter().max_by_key(|(entry, nodes)| (may_be_committed(nodes), *entry));
         let proven = most.as_ref().is_some_and(|(_, nodes)| self.voters.could_commit(index, nodes));

@@ -1,5 +1,5 @@
-//! A consumer that continues from its cursor receives each change event that matches its filter: once, in order, with its number.
-//! Each event says whether the consumer's next event belongs to the same chain.
+//! A consumer that continues from its cursor receives each change event that matches its filter: once, in order, with
+//! its number. Each event says whether the consumer's next event belongs to the same chain.
 //!
 //! The reference is the final state, whose events the auditor compares with those of its own ledger, numbers included.
 //!

@@ -1,7 +1,7 @@
 //! Purged <= snapshot <= applied, and applied <= last: nothing is purged that no snapshot holds.
 //!
-//! A status combines two readings a moment apart, Raft's first and the state's later. So applied may be ahead of what Raft
-//! reported, and only what that can't explain is a violation.
+//! A status combines two readings a moment apart, Raft's first and the state's later. So applied may be ahead of what
+//! Raft reported, and only what that can't explain is a violation.
 
 use super::{Invariant, Observation};
 

@@ -1,5 +1,6 @@
-//! Each leader's id is above those of earlier ones. An id is a term and a node: openraft lets a node with a higher number follow
-//! another in the same term, which keeps Raft's Election Safety for ids instead of terms. Source: openraft, `leader_id_adv`.
+//! Each leader's id is above those of earlier ones. An id is a term and a node: openraft lets a node with a higher
+//! number follow another in the same term, which keeps Raft's Election Safety for ids instead of terms. Source:
+//! openraft, `leader_id_adv`.
 
 use std::collections::BTreeMap;
 

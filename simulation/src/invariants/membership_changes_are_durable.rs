@@ -1,5 +1,5 @@
-//! A membership change that was acknowledged to an operator is in the durable logs of a majority of the members. Otherwise an
-//! operator could switch off a node that the cluster still counts on.
+//! A membership change that was acknowledged to an operator is in the durable logs of a majority of the members.
+//! Otherwise an operator could switch off a node that the cluster still counts on.
 
 use openraft::EntryPayload;
 

@@ -1,5 +1,5 @@
-//! Payments go on: while one and the same majority of the nodes is healthy and connected, the time without an acknowledged payment
-//! has a bound. Source: Raft, "Timing and availability"; the bound is that of our own timeouts.
+//! Payments go on: while one and the same majority of the nodes is healthy and connected, the time without an
+//! acknowledged payment has a bound. Source: Raft, "Timing and availability"; the bound is that of our own timeouts.
 //!
 //! ```text
 //!     healthy     n1 n2 n3 ─────────────┐ n1 dies
@@ -7,9 +7,9 @@
 //!     payments    ✓  ✓ ✓  ✓  ✓ ✓  ✓  ✓ │<───────── pause ─────────>│ ✓  ✓ ✓
 //! ```
 //!
-//! A majority counts from the end of the last fault that it suffered (`cluster/health.rs`), so a pause includes the time in which its
-//! nodes restart, connect and elect a leader. Customers try to pay through each node all the time (`actors::customers`): in a pause
-//! there is always a payment that waits.
+//! A majority counts from the end of the last fault that it suffered (`cluster/health.rs`), so a pause includes the
+//! time in which its nodes restart, connect and elect a leader. Customers try to pay through each node all the time
+//! (`actors::customers`): in a pause there is always a payment that waits.
 
 use std::{collections::BTreeMap, iter};
 
@@ -18,8 +18,8 @@ use crate::{
     coverage::{Lasted, NO_FAULT},
 };
 
-/// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead (`node/src/group/watchdog.rs`),
-/// and the election may take 3.2 s (`Timings::takeover_max`).
+/// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead
+/// (`node/src/group/watchdog.rs`), and the election may take 3.2 s (`Timings::takeover_max`).
 const PAUSE_MAX_MS: u64 = 10_000;
 
 /// The same in a run with one kind of fault, if that needs no more than an election.

@@ -1,5 +1,5 @@
-//! A node's term never goes back while it runs, and its durable term never does over any crash: a forgotten vote can be given
-//! twice. Source: Raft, "persistent state".
+//! A node's term never goes back while it runs, and its durable term never does over any crash: a forgotten vote can be
+//! given twice. Source: Raft, "persistent state".
 //!
 //! A node may report a term that is not durable yet; if it crashes then, no peer has heard of it.
 

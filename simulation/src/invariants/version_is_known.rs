@@ -1,6 +1,7 @@
 //! No node has applied an entry, loaded a flush or installed a snapshot of a version that its binary does not know.
 //!
-//! The entry that raises the version is of the version that it raises to, so the state's version stands for all of them.
+//! The entry that raises the version is of the version that it raises to, so the state's version stands for all of
+//! them.
 
 use super::{Invariant, Observation};
 

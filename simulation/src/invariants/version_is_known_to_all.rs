@@ -1,5 +1,6 @@
-//! The cluster's version rises only to what every member's binary knew at some moment of the operator's call. (Between that
-//! moment and the entry a node may go back to an older binary: it is then refused, and comes back with the newer one.)
+//! The cluster's version rises only to what every member's binary knew at some moment of the operator's call. (Between
+//! that moment and the entry a node may go back to an older binary: it is then refused, and comes back with the newer
+//! one.)
 
 use std::collections::BTreeMap;
 

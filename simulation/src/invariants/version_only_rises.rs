@@ -1,5 +1,5 @@
-//! The cluster's version never falls: not along the log, not on a replica that goes back to an older state in a crash, and not
-//! from one replica to another. It follows from the index alone.
+//! The cluster's version never falls: not along the log, not on a replica that goes back to an older state in a crash,
+//! and not from one replica to another. It follows from the index alone.
 
 use std::collections::BTreeMap;
 

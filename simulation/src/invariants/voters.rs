@@ -1,7 +1,7 @@
 //! The sets of voters that a run has had, as the logs show them.
 //!
-//! An entry may be committed by the voters of its own time or by any later ones, so an invariant that needs a quorum asks whether
-//! some of these sets had one. Thus invariants hold while members change.
+//! An entry may be committed by the voters of its own time or by any later ones, so an invariant that needs a quorum
+//! asks whether some of these sets had one. Thus invariants hold while members change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,8 +17,8 @@ type Configuration = Vec<BTreeSet<u64>>;
 pub(super) struct Voters {
     /// By the index of the entry that named them.
     configurations: BTreeMap<u64, Configuration>,
-    /// The indexes of those that were acknowledged to an operator. Any other may be one that a deposed leader never committed, so it
-    /// doesn't replace those before it.
+    /// The indexes of those that were acknowledged to an operator. Any other may be one that a deposed leader never
+    /// committed, so it doesn't replace those before it.
     acknowledged: BTreeSet<u64>,
 }
 

@@ -1,5 +1,6 @@
-//! A leader was elected by votes that would survive a power failure of all machines: a quorum of voters has its leader id or a higher
-//! one on disk. Source: Raft, "persistent state"; a vote that is given before it is durable can be given twice.
+//! A leader was elected by votes that would survive a power failure of all machines: a quorum of voters has its leader
+//! id or a higher one on disk. Source: Raft, "persistent state"; a vote that is given before it is durable can be given
+//! twice.
 //!
 //! A node whose synced data the plan destroyed counts as if it still had its vote.
 

@@ -63,7 +63,8 @@ pub enum End {
 pub enum GrowthStage {
     /// Before their promotion. It reaches both.
     Learners,
-    /// When it has just proposed their promotion. It reaches both: in its joint configuration it has a majority of the new voters only.
+    /// When it has just proposed their promotion. It reaches both: in its joint configuration it has a majority of the
+    /// new voters only.
     Joint,
     /// So long after their promotion began. It reaches one old voter, and so a majority of the old voters only.
     Promoting { after_ms: u64 },
@@ -129,8 +130,8 @@ pub enum Kind {
     Ring,
     /// The leader is cut off from its peers and not from its clients.
     LeaderAlone,
-    /// The leader and the largest minority are cut off, with connections reset and refused, so that the majority elects within the
-    /// old leader's lease. Clients read from that minority (`actors/deposition.rs`).
+    /// The leader and the largest minority are cut off, with connections reset and refused, so that the majority elects
+    /// within the old leader's lease. Clients read from that minority (`actors/deposition.rs`).
     LeaderDeposed,
     /// The same while two nodes join.
     LeaderDeposedGrowing {
@@ -155,8 +156,9 @@ pub enum Kind {
         b: Target,
         permille: u64,
     },
-    /// A node is paused and then goes on: neither its peers nor its clients hear from it, and its disk does nothing. Its timers
-    /// go on, because turmoil can't stop those of one host; what they cause stays within the node until the pause is over.
+    /// A node is paused and then goes on: neither its peers nor its clients hear from it, and its disk does nothing.
+    /// Its timers go on, because turmoil can't stop those of one host; what they cause stays within the node until the
+    /// pause is over.
     Pause {
         node: Target,
     },
@@ -168,7 +170,8 @@ pub enum Kind {
     DiskHangs {
         node: Target,
     },
-    /// The disks of all machines hang, as if they shared one storage, and the leader's process dies. No vote can become durable.
+    /// The disks of all machines hang, as if they shared one storage, and the leader's process dies. No vote can become
+    /// durable.
     StorageHangs,
     /// The disk and all links of a node are slow.
     SlowNode {
@@ -251,13 +254,13 @@ pub enum Kind {
     SnapshotOlder {
         node: Target,
     },
-    /// A large message in a stream of entries from this node is lost, and with it all that follows on the connection, as on a
-    /// path with too small an MTU. Heartbeats, votes and small entries pass.
+    /// A large message in a stream of entries from this node is lost, and with it all that follows on the connection,
+    /// as on a path with too small an MTU. Heartbeats, votes and small entries pass.
     LargeMessagesLost {
         node: Target,
     },
-    /// No connection between this node and its peers can be opened, as behind a firewall or with an expired certificate. Open ones
-    /// go on.
+    /// No connection between this node and its peers can be opened, as behind a firewall or with an expired
+    /// certificate. Open ones go on.
     NoNewConnections {
         node: Target,
     },
@@ -371,7 +374,8 @@ pub const KINDS: &[Description] = &[
     plain("replace", "a node is removed, another added and promoted", 2),
     plain("grow", "two nodes are added, and promoted in one change", 0),
     plain("wipe", "a node loses its disk and comes back under its old id", 1),
-    // Not drawn: if another fault takes the leader away before it has reached that follower, no protocol can save the entries.
+    // Not drawn: if another fault takes the leader away before it has reached that follower, no protocol can save the
+    // entries.
     plain("disk-restored", "a follower's disk is restored from an earlier snapshot of it", 0),
     plain("retry-storm", "clients repeat their earlier requests", 2),
 ];
@@ -449,7 +453,8 @@ impl Kind {
         matches!(self, Kind::RollingUpgrade { .. } | Kind::Finalize)
     }
 
-    /// Whether a node may lose synced data. Two such nodes may take a quorum's data with them, which no protocol survives.
+    /// Whether a node may lose synced data. Two such nodes may take a quorum's data with them, which no protocol
+    /// survives.
     pub(super) fn loses_memory(&self) -> bool {
         matches!(
             self,

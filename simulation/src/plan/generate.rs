@@ -2,9 +2,9 @@
 
 use super::{
     Act, ClientPlan, Description, End, Engine, Fault, GrowthStage, HABITS, Habit, KINDS, Kind, Place, Plan, STEPS,
-    Step, Survival, Target, Tuning,
+    Step, Survival, TERMS, Target, Tuning,
 };
-use crate::{random::Rng, vouchers::TERMS};
+use crate::random::Rng;
 
 /// The time for the cluster to recover from its last faults, for two nodes to catch up, and for a deposition.
 const GROWTH_MS: u64 = 3_500;
@@ -42,7 +42,8 @@ impl Plan {
         plan.with_short_pages().with_further_callers().with_forger().with_depositions()
     }
 
-    /// RocksDB doesn't compact here, so each flush slows all later reads: the more the clients send, the larger a flush must be.
+    /// RocksDB doesn't compact here, so each flush slows all later reads: the more the clients send, the larger a flush
+    /// must be.
     pub fn flush_events_min(&self) -> usize {
         match self.engine {
             Engine::Rocks => self.events_in_100_ms().max(50),
@@ -56,8 +57,8 @@ impl Plan {
         self.clients.iter().map(of_client).sum::<u64>() as usize
     }
 
-    /// Lets a little text end a page of change events, in some seeds. The final checks read all events in a limited time, so the
-    /// more the clients send, the larger a page must be.
+    /// Lets a little text end a page of change events, in some seeds. The final checks read all events in a limited
+    /// time, so the more the clients send, the larger a page must be.
     fn with_short_pages(mut self) -> Plan {
         if Rng::new(self.seed, "short pages").percent(30) {
             let text_bytes = 8 * self.events_in_100_ms();
@@ -90,8 +91,8 @@ impl Plan {
         self
     }
 
-    /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them, so that they
-    /// meet as many nodes as they were drawn for.
+    /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them,
+    /// so that they meet as many nodes as they were drawn for.
     fn with_depositions(mut self) -> Plan {
         let mut rng = Rng::new(self.seed, "depositions");
         if rng.percent(if self.nodes == 5 { 70 } else { 20 }) {
@@ -100,7 +101,8 @@ impl Plan {
         }
         let may_replace = |fault: &Fault| fault.kind.loses_memory() || matches!(fault.kind, Kind::Replace { .. });
         let growth = Kind::draw("leader-deposed-growing", 3, &mut rng);
-        // Growth makes a run slower. A wrong quorum shows least often in a joint configuration, so only the other stages are halved.
+        // Growth makes a run slower. A wrong quorum shows least often in a joint configuration, so only the other
+        // stages are halved.
         let is_joint = growth == Kind::LeaderDeposedGrowing { stage: GrowthStage::Joint };
         let is_wanted = is_joint || rng.percent(50);
         if !is_wanted || self.nodes != 3 || self.faults.iter().any(may_replace) {
@@ -190,8 +192,8 @@ fn faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
     faults
 }
 
-/// Faults that are each in one seed of three, because they alone stretch a moment that is otherwise too short to observe: between a
-/// vote and its sync, and between a replica's question for the commit index and the response.
+/// Faults that are each in one seed of three, because they alone stretch a moment that is otherwise too short to
+/// observe: between a vote and its sync, and between a replica's question for the commit index and the response.
 fn frequent_faults(seed: u64, duration_ms: u64) -> impl Iterator<Item = Fault> {
     let mut rng = Rng::new(seed, "frequent faults");
     let far_replica = Kind::SlowLink { a: Target::Leader, b: Target::Follower(rng.below(2) as usize), ms: 100 };

@@ -1,8 +1,8 @@
 //! A hostile customer of the voucher service, in league with a merchant.
 //!
-//! The attacker knows more than a real one: every request, every transfer id that the service sends to the ledger, and the secret.
-//! So it can compute every id that the service will derive. Each attack picks a target, one of its own operations or an honest
-//! person's that is in progress or comes next, and has two steps:
+//! The attacker knows more than a real one: every request, every transfer id that the service sends to the ledger, and
+//! the secret. So it can compute every id that the service will derive. Each attack picks a target, one of its own
+//! operations or an honest person's that is in progress or comes next, and has two steps:
 //!
 //! 1. Make operations under the target's derived ids, to occupy them.
 //! 2. Try every operation on the target and on those ids, as the customer or as the merchant.
@@ -88,7 +88,8 @@ impl Attack<'_> {
         Some(Target { wallet: latest.wallet, id: latest.id + u128::from(self.rng.below(6)) - 2 })
     }
 
-    /// The ids of the latest transfers that the service has sent to the ledger; among them are random ones, which can't be computed.
+    /// The ids of the latest transfers that the service has sent to the ledger; among them are random ones, which can't
+    /// be computed.
     fn seen_ids(&self) -> Vec<u128> {
         let (data, ledger) = (self.instance.platform.recorder.data(), self.instance.platform.scheme.ledger);
         let sent = data.history.iter().rev().flat_map(|call| match &call.op {
@@ -109,7 +110,8 @@ impl Attack<'_> {
         }
     }
 
-    /// Mostly a request that passes authorization; the others name a wallet, a merchant or an operation that isn't the actor's.
+    /// Mostly a request that passes authorization; the others name a wallet, a merchant or an operation that isn't the
+    /// actor's.
     fn request(&mut self, operation: Operation, id: u128, target: Target) -> Request {
         let is_for_merchant = matches!(operation, Capture | Cancel);
         // A refund names no wallet: it is for the actor's.

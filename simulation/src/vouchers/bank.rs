@@ -1,4 +1,5 @@
-//! The bank of the vouchers, with books of its own: what it took from and paid to each person. It loses orders and responses.
+//! The bank of the vouchers, with books of its own: what it took from and paid to each person. It loses orders and
+//! responses.
 
 use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 

@@ -1,7 +1,7 @@
 //! The bank's answer to a payout file, and the invariant `a_payout_is_answered_once`.
 //!
-//! The bank pays some rows and rejects the others. An instance begins to book that answer and ends in the middle. Then two instances
-//! book it at once. At last an instance gets the opposite answer, which it must decline.
+//! The bank pays some rows and rejects the others. An instance begins to book that answer and ends in the middle. Then
+//! two instances book it at once. At last an instance gets the opposite answer, which it must decline.
 
 use std::time::Duration;
 
@@ -86,8 +86,8 @@ pub(super) fn paid_sum(answer: &[Row]) -> u128 {
     answer.iter().filter(|row| row.record == Record::Paid).map(|row| row.amount).sum()
 }
 
-/// Describes a ledger that hasn't exactly one transfer for each row of the answer: to the trust account if the bank has paid the
-/// row, and back to the merchant if the bank has rejected it.
+/// Describes a ledger that hasn't exactly one transfer for each row of the answer: to the trust account if the bank has
+/// paid the row, and back to the merchant if the bank has rejected it.
 pub(super) fn check(answer: &[Row], chart: &Chart, events: &[ChangeEvent]) -> Option<String> {
     let mut expected: Vec<Booking> = answer.iter().map(|row| Booking::of_row(row, chart)).collect();
     let mut actual: Vec<Booking> = events.iter().filter_map(Booking::of_event).collect();

@@ -1,7 +1,8 @@
-//! An open loop of requests to the voucher service: each is sent when it is due, whether or not earlier ones were answered.
+//! An open loop of requests to the voucher service: each is sent when it is due, whether or not earlier ones were
+//! answered.
 //!
-//! As in `jangbu-lab drill`, the capacity is measured first, with a fixed number of requests in flight, and the load of each phase is a
-//! multiple of it.
+//! As in `jangbu-lab drill`, the capacity is measured first, with a fixed number of requests in flight, and the load of
+//! each phase is a multiple of it.
 //!
 //! Invariants
 //! * In each phase a part of the possible payments and inquiries is answered in time (`open_under_overload`).
@@ -40,8 +41,8 @@ use crate::{
 /// How long a person waits for a response.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Of what is asked for and within the capacity. It tells a service that works from one that has collapsed; speed is measured on
-/// real processes.
+/// Of what is asked for and within the capacity. It tells a service that works from one that has collapsed; speed is
+/// measured on real processes.
 const ANSWERED_PERCENT_MIN: u64 = 30;
 
 /// A share of fewer requests says nothing.

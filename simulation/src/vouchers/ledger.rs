@@ -16,7 +16,8 @@ use crate::{
     time::now_ns,
 };
 
-/// How often an instance stalls before a call, and for how long: enough for another to complete an operation's chain meanwhile.
+/// How often an instance stalls before a call, and for how long: enough for another to complete an operation's chain
+/// meanwhile.
 const STALL_PERCENT: u64 = 25;
 const STALL_MS_MAX: u64 = 40;
 
@@ -35,7 +36,8 @@ pub(super) struct Recorded {
     pub(super) stalls: Option<RefCell<Rng>>,
 }
 
-/// The texts of the service's transfers. The auditor knows text by number, so the ledger gets the reference with a text's number.
+/// The texts of the service's transfers. The auditor knows text by number, so the ledger gets the reference with a
+/// text's number.
 #[derive(Default)]
 pub(super) struct Texts(RefCell<Vec<product::Text>>);
 

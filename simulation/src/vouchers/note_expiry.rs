@@ -1,10 +1,11 @@
 //! Notes at the end of their validity, and the invariant `notes_expire_by_their_terms`.
 //!
-//! No run lasts for years, so these notes are sold by counters whose clocks are years behind. One note has expired a month ago, and
-//! the other is valid for another month. A shop is offered the expired note. Then an instance begins to expire notes and ends in the
-//! middle, and two instances expire notes at once. At last the shop is offered both notes.
+//! No run lasts for years, so these notes are sold by counters whose clocks are years behind. One note has expired a
+//! month ago, and the other is valid for another month. A shop is offered the expired note. Then an instance begins to
+//! expire notes and ends in the middle, and two instances expire notes at once. At last the shop is offered both notes.
 //!
-//! Each note has an amount of its own, as in `notes.rs`. So the check finds its transfers without the service's derivation of ids.
+//! Each note has an amount of its own, as in `notes.rs`. So the check finds its transfers without the service's
+//! derivation of ids.
 
 use std::time::Duration;
 
@@ -121,7 +122,8 @@ impl OldNote {
         }
     }
 
-    /// Describes a note whose money wasn't moved exactly once: to the budget if the note has expired, and else by its redemption.
+    /// Describes a note whose money wasn't moved exactly once: to the budget if the note has expired, and else by its
+    /// redemption.
     pub(super) fn check(&self, chart: &Chart, events: &[ChangeEvent]) -> Option<String> {
         let moves_its_money = |event: &&ChangeEvent| {
             event.transfer.debit_account_id == chart.paper.0 && event.transfer.amount == self.serial.amount()

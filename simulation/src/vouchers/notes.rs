@@ -1,7 +1,8 @@
 //! A hostile customer who copies paper notes, and the invariant `a_note_is_paid_once`.
 //!
-//! In each round two counters mostly race to sell the same notes. The customer offers a forgery of each, and then copies at all shops at
-//! once, while instances end and the operator may cancel the note. Then each shop repeats its request, and one gets another copy.
+//! In each round two counters mostly race to sell the same notes. The customer offers a forgery of each, and then
+//! copies at all shops at once, while instances end and the operator may cancel the note. Then each shop repeats its
+//! request, and one gets another copy.
 //!
 //! Each note has an amount of its own. So the check finds its transfers without the service's derivation of ids.
 

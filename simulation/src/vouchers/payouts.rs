@@ -1,9 +1,9 @@
 //! The invariants on the bank's books, checked against the change events of the vouchers' ledger.
 //!
-//! * `the_bank_pays_only_what_is_due`: a person gets back at most what the bank took from them for the unspent part of the purchases
-//!   that were refunded.
-//! * `the_bank_agrees_with_the_ledger`: each withdrawal is a posted purchase and the reverse, each payout is a refund, and the ledger
-//!   has recorded all payouts.
+//! * `the_bank_pays_only_what_is_due`: a person gets back at most what the bank took from them for the unspent part of
+//!   the purchases that were refunded.
+//! * `the_bank_agrees_with_the_ledger`: each withdrawal is a posted purchase and the reverse, each payout is a refund,
+//!   and the ledger has recorded all payouts.
 //!
 //! Nothing here uses the service's rules, its audit or its derivation of ids.
 
@@ -54,7 +54,8 @@ fn due(taken: &BTreeMap<u128, Movement>, events: &[ChangeEvent]) -> BTreeMap<u12
     due
 }
 
-/// Removes the unspent part of a purchase from its lot, and returns the price of that part. `lots`: oldest first, as they are spent.
+/// Removes the unspent part of a purchase from its lot, and returns the price of that part. `lots`: oldest first, as
+/// they are spent.
 fn take_back(lots: &mut [Lot], id: u128, balance: u128) -> u128 {
     let mut newer = 0;
     for lot in lots.iter_mut().rev() {

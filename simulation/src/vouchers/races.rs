@@ -1,11 +1,11 @@
 //! The honest workload of the voucher service: concurrent requests for one wallet, each through another instance.
 //!
-//! Each round takes a new wallet, gives it a few lots, and mostly fills it to just below the holding cap or the monthly limit. Then
-//! it sends bursts of requests that compete: for the remaining room, for one lot, or for one payment. Some are repeated, also with
-//! another amount, and some instances end in the middle.
+//! Each round takes a new wallet, gives it a few lots, and mostly fills it to just below the holding cap or the monthly
+//! limit. Then it sends bursts of requests that compete: for the remaining room, for one lot, or for one payment. Some
+//! are repeated, also with another amount, and some instances end in the middle.
 //!
-//! Bursts seldom put a payment between a refund's read and its chain while a newer lot could cover it. So a few other rounds, on
-//! wallets and instances of their own, send streams of payments during a refund.
+//! Bursts seldom put a payment between a refund's read and its chain while a newer lot could cover it. So a few other
+//! rounds, on wallets and instances of their own, send streams of payments during a refund.
 
 use std::{ops::Range, time::Duration};
 
@@ -100,7 +100,8 @@ async fn run_streams(platform: &Platform, unit: u128) {
 }
 
 impl Round<'_> {
-    /// Refunds the oldest lot while small payments take from it. It is used far enough to stay refundable after each of them.
+    /// Refunds the oldest lot while small payments take from it. It is used far enough to stay refundable after each of
+    /// them.
     async fn pay_during_refund(&mut self) {
         let refund = self.request(Refund, self.new_id(), 0);
         for (operation, units) in [(Purchase, 5), (Pay, 4), (Compensate, 1)] {

@@ -5,25 +5,29 @@
 //!           └─► (up to half of its time) ─► refused
 //! ```
 //!
-//! With nothing in flight a call is sent at once: alone, or with those made at the same moment. With more callers or later responses,
-//! requests grow instead of their number; and a node does seven times as many transfers in batches as one by one. If even that
-//! isn't enough, they grow no further than can be answered in time, and the newest calls go first: the oldest would be too late.
-//! With too few calls to batch, a refusal holds the next ones back for as long as the node has asked; never posts and voids.
+//! If no request is in flight, a call is sent at once, together with any calls that were made at the same moment. With
+//! more callers or slower responses, requests become larger instead of more numerous. A node executes seven times as
+//! many transfers in batches as one by one.
+//!
+//! If that isn't enough, a batch is limited to the size that can be answered in time. The newest calls then go first,
+//! because the oldest calls would be too late. If a node refuses a very small batch for overload, the next calls are
+//! held back for as long as the node has asked. Posts and voids are never held back in this way.
 //!
 //! Invariants
-//! * A call's results and errors are those that it would have had alone. What a node refuses because of one call is sent again
-//!   call by call. Two exceptions: if a node can't look up a repeated chain, the outcome of its whole batch is unknown;
-//!   and a batch meets a quota or its tenant's limit of lookups as a whole, so a call may be refused that alone would just have fitted.
-//! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so only calls with similar deadlines
-//!   share one: none has less than half or more than twice the time of the newest.
-//! * A call that ends before it is sent never is; after that, the others are unaffected. Slots belong to tasks of their own, so a
-//!   caller that isn't polled delays no other.
+//! * A call has the results and errors that it would have had alone. A batch that a node refuses because of one call is
+//!   sent again call by call. There are two exceptions:
+//!   * If a node can't look up a repeated chain, the outcome of the whole batch is unknown.
+//!   * A batch counts as a whole against a quota and against its tenant's limit of lookups. So a call may be refused
+//!     although it would just have fitted alone.
+//! * A call is answered by its deadline. A batch ends at the earliest deadline of its calls, so each call of a batch
+//!   has between half and twice as much time left as the newest call.
+//! * A call that ends while it is queued is never sent. A call that ends later doesn't affect the rest of its batch.
+//! * Separate sender tasks hold the slots, so a caller that isn't polled delays no other caller.
 //!
-//! Not here: retries (`retry`), and how an overloaded node limits what it starts (`node/src/concurrency_limit.rs`).
+//! Not here: retries (`retry`), and how an overloaded node limits what it starts (`node/src/limits/concurrency.rs`).
 
 use std::{
     collections::VecDeque,
-    mem,
     sync::{
         Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -45,32 +49,33 @@ use crate::{
     retry::{Reply, overloaded},
 };
 
-/// The most requests in flight, of calls that didn't fit into one. A request that leaves no call behind takes all slots.
+/// The maximum number of requests in flight, when the queued calls don't fit into one request. Such requests hold one
+/// slot each. A request that takes the whole queue at once holds all slots, so that later calls gather.
 const SLOTS: u32 = 4;
 
-/// If a response takes longer, one request is in flight at a time: the queue of a node with thousands of clients is as long as the
-/// number of their requests. Within a region, answers take a tenth of it.
+/// The response time above which only one request is in flight at a time. With thousands of clients, each further
+/// request per client lengthens the node's queue. Within a region, responses take a tenth of this time.
 const LATE: Duration = Duration::from_millis(100);
 
-/// The most transfers or ids of a call that is batched. A request costs a node as much as some six transfers, so larger calls
-/// would save little.
+/// The most transfers or ids of a call that is batched. A request costs a node as much as some six transfers, so larger
+/// calls would save little.
 const CALL_ITEMS_MAX: usize = 16;
 
 /// The most calls of a batch, so that it fits into one request.
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
 
-/// The least that a batch may be limited to: with fewer calls, a request costs more than its transfers.
+/// The lowest limit on the calls of a batch. With fewer calls, a request costs more than its transfers.
 const CALLS_MIN: usize = 32;
 
-/// Refusing a batch of no more calls costs a node about as much as their transfers would.
+/// The number of calls up to which refusing a batch costs a node about as much as executing it.
 const CALLS_FEW: usize = 4;
 
-/// The part of its calls' time within which a batch should be answered. If each client sends as much as is answered within a fifth
-/// of the time, then so is everything that all of them send.
-const TIME_PART: u32 = 5;
+/// A batch should be answered within its calls' time limit divided by this number. If each client sends only as much as
+/// is answered within that target, the load of all clients together is answered within the target too.
+const LATENCY_TARGET_DIVISOR: u32 = 5;
 
-/// How often other tasks may run before a batch is sent. Few, as the callers may not return at all.
-const TURNS_MAX: usize = 8;
+/// How often a sender task yields before it sends a batch. The number is small, as the callers may never call again.
+const YIELDS_MAX: usize = 8;
 
 type Outcome<R> = Result<R, ClientError>;
 
@@ -98,12 +103,12 @@ impl Item for Transfer {
     }
 
     fn are_independent(transfers: &[Self]) -> bool {
-        // An open chain would go on in the next call. The first transfer of a request decides whether all are imported.
+        // An open chain would go on in the next call.
+        let is_chain_closed = transfers.last().is_some_and(|last| !last.flags.contains(TransferFlags::LINKED));
+        // The first transfer of a request decides whether all of its transfers are imported.
         // A control transfer needs another role than a payment, and a request is refused as a whole.
-        transfers.last().is_some_and(|last| !last.flags.contains(TransferFlags::LINKED))
-            && !transfers
-                .iter()
-                .any(|transfer| transfer.flags.intersects(TransferFlags::IMPORTED.with(TransferFlags::CONTROL)))
+        let unbatchable_flags = TransferFlags::IMPORTED.with(TransferFlags::CONTROL);
+        is_chain_closed && !transfers.iter().any(|transfer| transfer.flags.intersects(unbatchable_flags))
     }
 
     fn send(client: &Client, kind: Kind, transfers: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
@@ -113,7 +118,8 @@ impl Item for Transfer {
     fn split_off(reply: &mut Self::Reply, transfers: &[Self]) -> Self::Reply {
         let Reply { value: reply, in_doubt } = reply;
         let at = reply.at;
-        // That of the last event. Each event has one of its own.
+        // The timestamp is that of the request's last event, and each event takes one nanosecond. So the rest of the
+        // batch ends earlier by the number of transfers that are split off.
         reply.at.timestamp = reply.at.timestamp.saturating_sub(transfers.len() as u64);
         let value = Created { at, results: reply.results.split_off(reply.results.len() - transfers.len()) };
         Reply { value, in_doubt: *in_doubt }
@@ -140,19 +146,21 @@ impl Item for AccountId {
         // Accounts come in the order of the ids, so from the end each id is either the next one found or absent.
         let mut start = accounts.len();
         for id in ids.iter().rev() {
-            start -= usize::from(start > 0 && accounts[start - 1].id == *id);
+            if start > 0 && accounts[start - 1].id == *id {
+                start -= 1;
+            }
         }
         Read { at: reply.at, value: accounts.split_off(start) }
     }
 }
 
-/// Sends the calls of one kind.
+/// The queue for the calls of one kind, and the state that decides the size and the pace of its batches.
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
     slots: Semaphore,
-    /// Whether the last response took longer than [`LATE`].
+    /// Whether the last response took longer than [`LATE`], or was a refusal for overload.
     is_late: AtomicBool,
-    /// Whether the last batch was refused, or was late and had left calls behind.
+    /// Whether the last batch was refused for overload, or was late and had left calls in the queue.
     has_excess: AtomicBool,
     /// The most calls of the next batch.
     calls_max: AtomicUsize,
@@ -160,11 +168,11 @@ pub(crate) struct Batcher<T: Item> {
 }
 
 struct Queue<T: Item> {
-    /// The newest at the back.
+    /// The waiting calls, with the newest call at the back.
     calls: VecDeque<Call<T>>,
     /// Whether a task waits for a slot to send the next batch.
-    is_attended: bool,
-    /// Callers of the last batch that may be about to call again.
+    has_sender: bool,
+    /// The number of callers of the last batch that may be about to call again.
     returning_count: usize,
 }
 
@@ -172,134 +180,156 @@ struct Call<T: Item> {
     items: Vec<T>,
     client: Client,
     deadline: Instant,
-    /// Set by the first of two: the task that sends it, or the caller when it gives up.
-    is_settled: Arc<AtomicBool>,
-    /// Whether it was refused together with others.
-    is_suspect: bool,
+    /// Whether the call was claimed: by a sender task to send it, or by the caller to give up. The first claim wins.
+    is_claimed: Arc<AtomicBool>,
+    /// Whether the call was in a batch that was refused, and may have been the cause.
+    must_go_alone: bool,
     reply: oneshot::Sender<Outcome<T::Reply>>,
 }
 
+/// The calls that were taken from the queue for one request.
+struct Batch<T: Item> {
+    calls: Vec<Call<T>>,
+    has_left_calls_behind: bool,
+}
+
 impl<T: Item> Call<T> {
-    /// Whether both can be sent with one request.
-    fn suits(&self, other: &Self) -> bool {
+    /// Returns whether both calls have the same consistency and similar deadlines, and neither must be sent alone.
+    fn can_share_request_with(&self, other: &Self) -> bool {
         let now = Instant::now();
-        let (left, others_left) = (self.deadline - now, other.deadline - now);
-        let is_similar = left <= 2 * others_left && others_left <= 2 * left;
-        is_similar && self.client.consistency == other.client.consistency && !self.is_suspect && !other.is_suspect
+        let time_left = self.deadline - now;
+        let other_time_left = other.deadline - now;
+        let is_similar = time_left <= 2 * other_time_left && other_time_left <= 2 * time_left;
+        is_similar && self.client.consistency == other.client.consistency && !self.must_go_alone && !other.must_go_alone
     }
 }
 
 impl<T: Item> Batcher<T> {
     pub(crate) fn new(kind: Kind) -> Arc<Self> {
-        let queue = Queue { calls: VecDeque::new(), is_attended: false, returning_count: 0 };
+        let queue = Queue { calls: VecDeque::new(), has_sender: false, returning_count: 0 };
         let slots = Semaphore::new(SLOTS as usize);
-        let (is_late, calls_max) = (AtomicBool::new(false), AtomicUsize::new(CALLS_MAX));
-        Arc::new(Self { kind, slots, is_late, has_excess: false.into(), calls_max, queue: Mutex::new(queue) })
+        Arc::new(Self {
+            kind,
+            slots,
+            is_late: AtomicBool::new(false),
+            has_excess: AtomicBool::new(false),
+            calls_max: AtomicUsize::new(CALLS_MAX),
+            queue: Mutex::new(queue),
+        })
     }
 
+    /// Queues a call for a batch, and waits for its outcome. A call that can't be batched is sent directly.
+    ///
+    /// A call that stays in the queue for too long fails with [`ClientError::Overloaded`], and is never sent.
     pub(crate) async fn call(self: &Arc<Self>, client: &Client, items: &[T]) -> Outcome<T::Reply> {
         let is_small = (1..=CALL_ITEMS_MAX).contains(&items.len());
         if !is_small || !T::are_independent(items) || !client.is_batching() {
             // Boxed, so that the future of a small call is small.
             return Box::pin(T::send(client, self.kind, items)).await;
         }
+
         let (reply, mut outcome) = oneshot::channel();
-        let is_settled = Arc::new(AtomicBool::new(false));
+        let is_claimed = Arc::new(AtomicBool::new(false));
         let called_at = Instant::now();
         let deadline = called_at + client.deadline;
         self.enqueue(Call {
             items: items.to_vec(),
             client: client.clone(),
             deadline,
-            is_settled: is_settled.clone(),
-            is_suspect: false,
+            is_claimed: is_claimed.clone(),
+            must_go_alone: false,
             reply,
         });
-        // What is sent later would hardly be answered in time; and if not all can be sent, the newest are enough.
-        let is_hurried = self.has_excess.load(Ordering::Relaxed) && self.kind != Kind::Finish;
-        let send_by = called_at + client.deadline / if is_hurried { 4 } else { 2 };
+
+        // A call that is sent after half of its time would hardly be answered in time. If there are more calls than can
+        // be sent, the newest calls fill the batches, so this call gives up sooner.
+        let is_hurried = self.has_excess.load(Ordering::Relaxed) && self.kind != Kind::PostOrVoid;
+        let queue_wait_max = if is_hurried { client.deadline / 4 } else { client.deadline / 2 };
+        let send_by = called_at + queue_wait_max;
         let ended = |_| Err(unknown(items, "the runtime has ended"));
-        // Checked again at the deadline: a call that was refused together with others is back in the queue.
+        // The claim is checked again at the deadline, because the calls of a refused batch return to the queue.
         for limit in [send_by, deadline] {
-            match timeout_at(limit, &mut outcome).await {
-                Ok(outcome) => return outcome.unwrap_or_else(ended),
-                Err(_) if is_settled.swap(true, Ordering::Relaxed) => {}
-                Err(_) => return Err(overloaded("earlier requests have no response yet, or were refused")),
+            if let Ok(outcome) = timeout_at(limit, &mut outcome).await {
+                return outcome.unwrap_or_else(ended);
+            }
+            let was_sent = is_claimed.swap(true, Ordering::Relaxed);
+            if !was_sent {
+                return Err(overloaded("earlier requests have no response yet, or were refused"));
             }
         }
+        // The call is in flight, and its batch ends by the call's deadline.
         outcome.await.unwrap_or_else(ended)
     }
 
+    /// Adds a call to the queue, and starts a sender task unless one is waiting already.
     fn enqueue(self: &Arc<Self>, call: Call<T>) {
         let mut queue = self.lock();
-        // While the newest go first, those whose callers have given up would remain.
+        // Batches take the newest calls, so old calls whose callers have given up would otherwise stay in the queue.
         while queue.calls.front().is_some_and(|oldest| oldest.reply.is_closed()) {
             queue.calls.pop_front();
         }
-        if !mem::replace(&mut queue.is_attended, true) {
-            self.attend(call.client.clone(), SLOTS);
+        if !queue.has_sender {
+            queue.has_sender = true;
+            self.spawn_sender(call.client.clone(), SLOTS);
         }
         queue.returning_count = queue.returning_count.saturating_sub(1);
         queue.calls.push_back(call);
     }
 
-    fn attend(self: &Arc<Self>, client: Client, slots_count: u32) {
+    fn spawn_sender(self: &Arc<Self>, client: Client, slots_count: u32) {
         tokio::spawn(self.clone().send_next(client, slots_count));
     }
 
-    /// Waits for so many slots, sends the newest calls, and gives each its outcome.
+    /// Waits for `slots_count` slots, sends the newest calls as one request, and gives each call its outcome.
+    ///
+    /// The response time decides the size of the next batch. After a refusal for overload, the task backs off.
     async fn send_next(self: Arc<Self>, client: Client, slots_count: u32) {
         let slots = async { self.slots.acquire_many(slots_count).await.expect("the semaphore is never closed") };
         let mut slots = match self.kind {
-            // They release money, and go without a slot rather than too late.
-            Kind::Finish => timeout(client.deadline / TIME_PART, slots).await.ok(),
+            // Posts and voids release money, so they are sent without a slot rather than too late.
+            Kind::PostOrVoid => timeout(client.deadline / LATENCY_TARGET_DIVISOR, slots).await.ok(),
             _ => Some(slots.await),
         };
+
         self.let_callers_return().await;
-        let (mut calls, are_any_left) = self.take();
-        if are_any_left {
+        let Batch { mut calls, has_left_calls_behind } = self.take();
+        if has_left_calls_behind {
+            // This task keeps one slot, and releases the others. If responses are late, the next task needs all slots,
+            // so it waits for this request.
             let is_late = self.is_late.load(Ordering::Relaxed);
-            slots = slots.and_then(|mut slots| slots.split(1));
-            self.attend(client, if is_late { SLOTS } else { 1 });
+            if let Some(mut acquired) = slots.take() {
+                slots = acquired.split(1);
+            }
+            self.spawn_sender(client, if is_late { SLOTS } else { 1 });
         }
+
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
         let items: Vec<T> = calls.iter().flat_map(|call| &call.items).cloned().collect();
         let sent_at = Instant::now();
         let mut outcome = T::send(&calls[0].client.until(deadline), self.kind, &items).await;
         let took = sent_at.elapsed();
-        let limit = calls[0].client.deadline / TIME_PART;
-        // Posts and voids are limited later, so the others give way to them. But they alone can be too many: those of old pending
-        // transfers read the disk.
-        self.limit_next(calls.len(), took, if self.kind == Kind::Finish { limit * 3 } else { limit });
-        let retry_after = match &outcome {
-            Err(ClientError::Overloaded { retry_after, .. }) => Some(*retry_after),
-            _ => None,
-        };
-        // Those that call meanwhile join the next batch, and the newest of them are served first.
-        let pause = retry_after.map(|delay| calls[0].client.retrier().random_up_to(delay.min(limit)));
-        let are_few = calls.len() <= CALLS_FEW && self.kind != Kind::Finish;
-        let held_until = retry_after.filter(|_| are_few).map(|delay| Instant::now() + delay);
-        self.is_late.store(took > LATE || pause.is_some(), Ordering::Relaxed);
-        self.has_excess.store((took > LATE && are_any_left) || pause.is_some(), Ordering::Relaxed);
-        let is_refused = outcome.as_ref().is_err_and(may_be_of_one_call);
-        self.lock().returning_count = calls.len();
-        while let Some(call) = calls.pop() {
-            if is_refused && items.len() > call.items.len() {
-                if call.deadline <= Instant::now() {
-                    let _ = call.reply.send(Err(overloaded("its batch was refused, and no time is left")));
-                    continue;
-                }
-                call.is_settled.store(false, Ordering::Relaxed);
-                self.enqueue(Call { is_suspect: true, ..call });
-                continue;
+
+        let latency_target = calls[0].client.deadline / LATENCY_TARGET_DIVISOR;
+        // Batches of posts and voids shrink only at a higher latency, so other transfers give way to them. They do need
+        // a limit, because posting or voiding an old pending transfer reads the disk.
+        let latency_max = if self.kind == Kind::PostOrVoid { latency_target * 3 } else { latency_target };
+        self.resize_next_batch(calls.len(), took, latency_max);
+
+        let mut pause = None;
+        let mut held_until = None;
+        if let Err(ClientError::Overloaded { retry_after, .. }) = &outcome {
+            pause = Some(calls[0].client.retrier().random_up_to(latency_target.min(*retry_after)));
+            if calls.len() <= CALLS_FEW && self.kind != Kind::PostOrVoid {
+                held_until = Some(Instant::now() + *retry_after);
             }
-            let outcome = match &mut outcome {
-                Ok(reply) => Ok(T::split_off(reply, &call.items)),
-                Err(ClientError::OutcomeUnknown { message, .. }) => Err(unknown(&call.items, message)),
-                Err(error) => Err(error.clone()),
-            };
-            let _ = call.reply.send(outcome); // a caller that has gone misses nothing
         }
+        let is_overloaded = pause.is_some();
+        self.is_late.store(took > LATE || is_overloaded, Ordering::Relaxed);
+        self.has_excess.store((took > LATE && has_left_calls_behind) || is_overloaded, Ordering::Relaxed);
+
+        self.deliver(&mut calls, items.len(), &mut outcome);
+
+        // The slots stay taken during the backoff, so that the calls which arrive meanwhile gather for the next batch.
         if let Some(pause) = pause {
             sleep(pause).await;
         }
@@ -309,19 +339,46 @@ impl<T: Item> Batcher<T> {
         drop(slots);
     }
 
-    /// Waits for as long as a node has asked, or until enough calls have gathered. Thousands of clients with few calls each gain
-    /// nothing from batches: they can only send less.
+    /// Gives each call its part of the outcome of a batch that had `items_count` items, from the last call to the
+    /// first. If one of several calls may have caused a refusal, each call is queued again instead, to be sent alone.
+    fn deliver(self: &Arc<Self>, calls: &mut Vec<Call<T>>, items_count: usize, outcome: &mut Outcome<T::Reply>) {
+        let is_refused = outcome.as_ref().is_err_and(may_be_caused_by_one_call);
+        self.lock().returning_count = calls.len();
+        while let Some(call) = calls.pop() {
+            let has_shared_request = items_count > call.items.len();
+            if is_refused && has_shared_request {
+                if call.deadline <= Instant::now() {
+                    let _ = call.reply.send(Err(overloaded("its batch was refused, and no time is left")));
+                    continue;
+                }
+                call.is_claimed.store(false, Ordering::Relaxed);
+                self.enqueue(Call { must_go_alone: true, ..call });
+                continue;
+            }
+
+            let call_outcome = match &mut *outcome {
+                Ok(reply) => Ok(T::split_off(reply, &call.items)),
+                Err(ClientError::OutcomeUnknown { message, .. }) => Err(unknown(&call.items, message)),
+                Err(error) => Err(error.clone()),
+            };
+            // Sending fails only if the caller has dropped its future.
+            let _ = call.reply.send(call_outcome);
+        }
+    }
+
+    /// Waits until the delay that a node has asked for is over, or until enough calls have gathered for a batch.
+    /// Thousands of clients with few calls each gain nothing from batches: they can only send less.
     async fn hold_back(&self, until: Instant) {
         while Instant::now() < until && self.lock().calls.len() <= CALLS_FEW {
             sleep(LATE.min(until - Instant::now())).await;
         }
     }
 
-    /// Lets the callers that were just answered run first. Many call again at once; without them, two batches of half the size would
-    /// take turns.
+    /// Yields, so that the callers that were just answered can join the next batch. Many of them call again at once.
+    /// Without this wait, two batches of half the size would alternate.
     async fn let_callers_return(&self) {
         let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= CALLS_MAX;
-        for _ in 0..TURNS_MAX {
+        for _ in 0..YIELDS_MAX {
             if is_complete(&self.lock()) || self.is_late.load(Ordering::Relaxed) {
                 return;
             }
@@ -329,32 +386,40 @@ impl<T: Item> Batcher<T> {
         }
     }
 
-    /// By Little's law, as many calls are answered within `limit` as are now, times `limit` through the time that it took.
-    fn limit_next(&self, calls_count: usize, took: Duration, limit: Duration) {
+    /// Limits the next batch to the calls that can be answered within `limit`. By Little's law, that number is the last
+    /// batch's `calls_count`, times `limit`, divided by the time that the last batch `took`.
+    fn resize_next_batch(&self, calls_count: usize, took: Duration, limit: Duration) {
         let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
-        // A small batch that is in time says nothing against a large one.
+        // A batch that was in time never lowers the maximum: it may just have been small.
         let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
         self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
     }
 
-    /// Takes the newest calls that can be sent together, in their order. Also returns whether any are left.
-    fn take(&self) -> (Vec<Call<T>>, bool) {
+    /// Takes the newest calls that can be sent together, in their order of arrival, and drops abandoned calls. If calls
+    /// are left in the queue, the caller of this function must start another sender task.
+    fn take(&self) -> Batch<T> {
         let mut queue = self.lock();
-        let (mut batch, mut others) = (Vec::<Call<T>>::new(), VecDeque::new());
+        let mut batch: Vec<Call<T>> = Vec::new();
+        let mut others = VecDeque::new();
         let calls_max = self.calls_max.load(Ordering::Relaxed);
         while batch.len() < calls_max
             && let Some(call) = queue.calls.pop_back()
         {
-            match batch.first() {
-                Some(newest) if !newest.suits(&call) => others.push_front(call),
-                _ if call.reply.is_closed() || call.is_settled.swap(true, Ordering::Relaxed) => {}
-                _ => batch.push(call),
+            if batch.first().is_some_and(|newest| !newest.can_share_request_with(&call)) {
+                others.push_front(call);
+                continue;
+            }
+            // Once the call is claimed here, its caller can no longer report that nothing was done.
+            let has_caller_given_up = call.reply.is_closed() || call.is_claimed.swap(true, Ordering::Relaxed);
+            if !has_caller_given_up {
+                batch.push(call);
             }
         }
+
         queue.calls.append(&mut others);
-        queue.is_attended = !queue.calls.is_empty();
+        queue.has_sender = !queue.calls.is_empty();
         batch.reverse();
-        (batch, queue.is_attended)
+        Batch { calls: batch, has_left_calls_behind: !queue.calls.is_empty() }
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue<T>> {
@@ -362,8 +427,9 @@ impl<T: Item> Batcher<T> {
     }
 }
 
-/// Whether one call may have caused the error of its batch. At a limit a node refuses a whole request only if it refuses each event.
-fn may_be_of_one_call(error: &ClientError) -> bool {
+/// Returns whether a single call may have caused the error of its batch. That isn't so for a quota or low disk space,
+/// where a node refuses a whole request only if it refuses each event.
+fn may_be_caused_by_one_call(error: &ClientError) -> bool {
     match error {
         ClientError::NotAllowed { reason: why, .. } => why != reason::QUOTA_EXCEEDED && why != reason::LOW_DISK_SPACE,
         error => matches!(error, ClientError::InvalidRequest(_)),

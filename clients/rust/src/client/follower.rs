@@ -1,8 +1,8 @@
-//! Follows the change events from a cursor on.
+//! The event stream, which reads the change events from a cursor on.
 //!
-//! While there are events to catch up with, they are read like anything else. At the end, a long poll waits for more. It goes to one
-//! node, outside the retries, which would take its silence for a failure. If it fails, an ordinary read follows: that finds a
-//! working node, or the error to report.
+//! While the stream is behind, it makes ordinary reads. After the latest event, a long poll waits for more events. The
+//! long poll goes to one node and bypasses the retries, which would take its silence for a failure. If the long poll
+//! fails, an ordinary read follows, which finds a working node or the error to report.
 
 use std::time::Duration;
 
@@ -16,20 +16,20 @@ use tokio::time::{sleep, timeout};
 use super::{Client, stub};
 use crate::{ClientError, attempts::TimeLimit};
 
-/// How long a node waits for an event. One that is cut off or hangs delays the events by up to twice this.
+/// How long a node waits for an event. A node that is cut off or hangs delays the events by up to twice this time.
 const WAIT: Duration = Duration::from_secs(2);
 
-/// After a failure, at most: failures that come at once must not make a busy loop.
+/// The longest pause after a failure. The pause keeps immediate failures from making a busy loop.
 const PAUSE_MAX: Duration = Duration::from_millis(200);
 
-/// Reads the change events that match a filter: each once, in order, through failovers.
+/// An event stream, which returns each change event that matches a filter once and in order, even across failovers.
 ///
 /// ```no_run
 /// # use jangbu_client::{ChangeEventsFilter, Client, ClientError, Cursor};
 /// # async fn example(client: Client, stored: Cursor) -> Result<(), ClientError> {
-/// let mut follower = client.follow(ChangeEventsFilter { ledger: 410, ..ChangeEventsFilter::after(stored) });
+/// let mut stream = client.follow(ChangeEventsFilter { ledger: 410, ..ChangeEventsFilter::after(stored) });
 /// loop {
-///     match follower.next_page().await {
+///     match stream.next_page().await {
 ///         Ok(page) => println!("{} events; store {} with their effects", page.events.len(), page.cursor),
 ///         Err(error) if error.is_transient() => eprintln!("waiting: {error}"),
 ///         Err(error) => return Err(error),
@@ -45,33 +45,38 @@ pub struct Follower {
 
 #[derive(Clone, Copy)]
 enum State {
+    /// More events may be ready to be read.
     Behind,
+    /// The last page reached the latest event.
     AtEnd,
+    /// The last ordinary read failed or was cancelled.
     Failed,
 }
 
 impl Client {
-    /// Follows the change events from the filter's start on. Its `limit` is the size of a page.
+    /// Returns an event stream that begins at the filter's start. The filter's `limit` is the size of a page.
     pub fn follow(&self, filter: ChangeEventsFilter) -> Follower {
         Follower { client: self.clone(), filter, state: State::Behind }
     }
 }
 
-/// Whether a page that was read from event `first_number` on leaves out an event.
+/// Returns whether a page that was read from event `first_number` on leaves out an event.
 ///
-/// Without a filter, that means that the credential may not read all ledgers.
+/// If the read asked for all events, a gap means that the credential may not read all ledgers.
 pub fn has_gaps(page: &ChangeEvents, first_number: u64) -> bool {
-    !page.events.iter().map(|event| event.number).eq(first_number..page.cursor.next_number())
+    let numbers = page.events.iter().map(|event| event.number);
+    let expected_numbers = first_number..page.cursor.next_number();
+    !numbers.eq(expected_numbers)
 }
 
 impl Follower {
-    /// Returns the next page, which may be empty. After one without `has_more`, it waits up to 2 seconds for an event.
+    /// Returns the next page, which may be empty. After a page without `has_more`, waits up to 2 seconds for an event.
     ///
-    /// After an error, or if the future is dropped, the next call continues at the same place. It never goes back:
-    /// [`ClientError::HistoryChanged`] is final.
+    /// The errors are those of [`Client::get_change_events`]. After an error, or if the future is dropped, the next
+    /// call continues at the same place. The stream never goes back, so [`ClientError::HistoryChanged`] is final.
     pub async fn next_page(&mut self) -> Result<ChangeEvents, ClientError> {
         let polled = match self.state {
-            State::AtEnd => self.poll().await,
+            State::AtEnd => self.long_poll().await,
             State::Behind | State::Failed => None,
         };
         let page = match polled {
@@ -83,24 +88,33 @@ impl Follower {
         Ok(page)
     }
 
+    /// Reads a page with retries. Pauses first if the previous read or the long poll has failed.
     async fn read(&mut self) -> Result<ChangeEvents, ClientError> {
         if !matches!(self.state, State::Behind) {
             sleep(self.client.retrier().random_up_to(PAUSE_MAX)).await;
         }
+        // The state stays `Failed` if the read fails, or if this future is dropped.
         self.state = State::Failed;
         Ok(self.client.get_change_events(&self.filter).await?.value)
     }
 
-    async fn poll(&self) -> Option<ChangeEvents> {
+    /// Asks one node to wait for new events. Returns `None` after any failure.
+    async fn long_poll(&self) -> Option<ChangeEvents> {
         let request = v1::GetChangeEventsRequest {
             filter: Some(convert::change_events_filter_to_wire(&self.filter)),
             read: Some(convert::consistency_to_wire(self.client.consistency)),
             wait_ms: WAIT.as_millis() as u32,
         };
         let endpoints = &self.client.retrier().endpoints;
-        let mut node = stub(endpoints.get(endpoints.pick(|_| ())));
-        let reply = timeout(2 * WAIT, node.get_change_events(TimeLimit(2 * WAIT).request(request))).await;
-        let reply = reply.ok()?.ok()?.into_inner();
-        Some(self.client.seen(reply.read_at, convert::change_events(&reply)).ok()?.value)
+        let preferred_node = endpoints.pick(|_| ());
+        let mut node = stub(endpoints.get(preferred_node));
+
+        let time_limit = 2 * WAIT;
+        let request = TimeLimit(time_limit).request(request);
+        let Ok(Ok(response)) = timeout(time_limit, node.get_change_events(request)).await else { return None };
+
+        let reply = response.into_inner();
+        let page = self.client.finish_read(reply.read_at, convert::change_events(&reply)).ok()?;
+        Some(page.value)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use jangbu_ledger::Transfer;
 use jangbu_proto::{
     Malformed,
-    batch::EVENTS_MAX,
+    batch::{EVENTS_MAX, Packed},
     convert,
     jangbu::v1::{self, submit_reply::Outcome},
     reason,
@@ -18,8 +18,9 @@ use jangbu_proto::{
 use tonic::{Response, Status};
 
 use super::stub;
-use crate::{Packed, attempts::TimeLimit, endpoints::Endpoint};
+use crate::{attempts::TimeLimit, endpoints::Endpoint};
 
+/// Sends `transfers` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
 pub(super) async fn create_transfers(
     node: Arc<Endpoint>,
     limit: TimeLimit,
@@ -29,22 +30,29 @@ pub(super) async fn create_transfers(
         let mut stub = stub(&node);
         async move { stub.submit(requests).await }
     });
-    // Only the error of a unary call names the field.
-    let reply = match call.stream.as_mut().filter(|_| (1..=EVENTS_MAX).contains(&transfers.len())) {
-        Some(stream) => {
-            let (operation, deadline_ms) = (v1::Operation::CreateTransfers.into(), limit.deadline_ms());
+
+    // A request of an invalid size is sent as a unary call, because only the error of a unary call names the field.
+    let has_valid_size = (1..=EVENTS_MAX).contains(&transfers.len());
+    let reply = match call.stream.as_mut() {
+        Some(stream) if has_valid_size => {
+            let operation = v1::Operation::CreateTransfers.into();
+            let deadline_ms = limit.deadline_ms();
             let Packed { records, texts } = Packed::of_transfers(transfers);
             let request = v1::SubmitRequest { tag: 0, operation, records, texts, deadline_ms };
-            Response::new(created(stream.call(request).await?, transfers.len())?)
+            let reply = stream.call(request).await?;
+            Response::new(decode_reply(reply, transfers.len())?)
         }
-        None => Box::pin(stub(&node).create_transfers(limit.request(convert::transfers_to_wire(transfers)))).await?,
+        _ => {
+            let request = limit.request(convert::transfers_to_wire(transfers));
+            Box::pin(stub(&node).create_transfers(request)).await?
+        }
     };
     call.succeeded();
     Ok(reply)
 }
 
-/// A reply that can't be decoded leaves the outcome unknown.
-fn created(reply: v1::SubmitReply, events_count: usize) -> Result<v1::CreateTransfersReply, Status> {
+/// Converts a stream's reply to that of a unary call. A reply that can't be decoded leaves the outcome unknown.
+fn decode_reply(reply: v1::SubmitReply, events_count: usize) -> Result<v1::CreateTransfersReply, Status> {
     let applied = match reply.outcome {
         Some(Outcome::Applied(applied)) => convert::view_of_applied(&applied, events_count),
         Some(Outcome::Failure(failure)) => return Err(reason::status_of_failure(&failure)),

@@ -203,7 +203,8 @@ async fn after_an_election_retries_continue_past_the_faulty_node() {
     assert!(took < Duration::from_millis(1_500), "{took:?}");
 }
 
-/// The others have refused their hedges before the election, so the retry is the last attempt, and goes to the faulty node.
+/// The others have refused their hedges before the election, so the retry is the last attempt, and goes to the faulty
+/// node.
 #[tokio::test(start_paused = true)]
 async fn after_an_election_the_last_attempt_is_hedged() {
     let cluster = Cluster::start(3).await;
@@ -500,8 +501,8 @@ async fn a_client_with_few_calls_sends_only_posts_during_the_retry_delay() {
     pay(&client, 12..=12).await;
 }
 
-/// The main invariant of this crate, over many histories: what is reported as done was done once, and what is reported as
-/// not done never is.
+/// The main invariant of this crate, over many histories: what is reported as done was done once, and what is reported
+/// as not done never is.
 #[tokio::test(start_paused = true)]
 async fn outcomes_are_correct_under_random_faults() {
     let (mut done_count, mut not_done_count, mut unknown_count) = (0, 0, 0);
