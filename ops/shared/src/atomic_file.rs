@@ -1,17 +1,20 @@
-//! Writes files atomically: under a temporary name in the same directory, synced, then linked or renamed to their own.
+//! Writes files atomically. A file is written under a temporary name in the same directory, synced, and then linked or
+//! renamed to its final name.
 //!
 //! [`FileSet`] does the same for files that are useless without each other:
 //!
-//! ```text
-//!     NAME.making/  all of them, synced ──► each linked to its place ──► NAME.made/ ──► removed
-//!                                 interrupted before that: the next attempt removes the links, which it tells by their inodes
-//! ```
+//! 1. All files are written and synced in the directory `NAME.making`.
+//! 2. Each file is hard-linked to its final name.
+//! 3. `NAME.making` is renamed to `NAME.made`, which completes the set, and is then removed.
+//!
+//! After an interruption before step 3, the next attempt removes the links. It recognizes them by their inodes.
 //!
 //! Invariants
-//! * A link under a file's own name isn't followed, nor a named pipe waited for: another user who can write to the directory may have
-//!   planted it. The exception is [`write_output`]. The directories of a path are trusted.
+//! * A link under a file's own name isn't followed, nor a named pipe waited for: another user who can write to the
+//!   directory may have planted it. The exception is [`write_output`]. The directories of a path are trusted.
 //!
-//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup (`storage.rs`).
+//! Not here: files too long for memory (exports write into a directory that is renamed), objects of a backup
+//! (`storage.rs`).
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -20,9 +23,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use crate::Failure;
+use crate::failure::Failure;
 
-/// Creates a file; fails if there is one. Durable when it returns.
+/// Creates a file; fails if there is one. The result is durable when this returns.
 pub fn create(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     // A link never replaces a file, as renaming would.
     write_aside(path, bytes, mode, |new| fs::hard_link(new, path))
@@ -34,15 +37,16 @@ pub fn create_line(path: &Path, mode: u32, line: &str) -> Result<(), Failure> {
     written.map_err(|error| Failure::usage(format!("{} can't be created: {error}", path.display())))
 }
 
-/// Creates a file, or replaces whatever has its name, also a link or a pipe. Durable when it returns.
+/// Creates a file, or replaces whatever has its name, also a link or a pipe. The result is durable when this returns.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     write_aside(path, bytes, mode, |new| fs::rename(new, path))
 }
 
-/// Like [`replace`], but follows links, and writes to a pipe or a device directly. Only for a path that the user has typed in full.
+/// Writes a file as [`replace`] does, but follows links, and writes to a pipe or a device directly. Use it only for a
+/// path that the user has typed in full.
 pub fn write_output(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
     match fs::metadata(path) {
-        Ok(there) if !there.is_file() => File::options().write(true).open(path)?.write_all(bytes),
+        Ok(existing) if !existing.is_file() => File::options().write(true).open(path)?.write_all(bytes),
         Ok(_) => replace(&fs::canonicalize(path)?, bytes, mode),
         Err(_) => replace(path, bytes, mode),
     }
@@ -52,7 +56,7 @@ pub fn write_output(path: &Path, bytes: &[u8], mode: u32) -> io::Result<()> {
 pub fn open(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
     match options.custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_NOCTTY).open(path) {
         Ok(file) if file.metadata()?.is_file() => Ok(file),
-        // ELOOP: a link. ENXIO: a socket, or a named pipe without a reader.
+        // ELOOP means a symbolic link. ENXIO means a socket, or a named pipe without a reader.
         Err(error) if !matches!(error.raw_os_error(), Some(libc::ELOOP | libc::ENXIO)) => Err(error),
         _ => Err(io::Error::other("it is a symbolic link, or not a regular file")),
     }
@@ -70,14 +74,16 @@ pub struct FileSet {
     directory: PathBuf,
     making: PathBuf,
     made: PathBuf,
-    /// Held until this is dropped.
+    /// The lock on `directory`, which is held until the set is dropped.
     _lock: File,
 }
 
 impl FileSet {
-    /// Removes what an interrupted attempt under the same name has left. Fails while another is running.
+    /// Locks the directory, and removes what an interrupted attempt under the same name has left. Fails while another
+    /// attempt is running.
     pub fn begin(directory: &Path, name: &str) -> io::Result<FileSet> {
-        let [making, made] = ["making", "made"].map(|state| directory.join(format!("{name}.{state}")));
+        let making = directory.join(format!("{name}.making"));
+        let made = directory.join(format!("{name}.made"));
         let lock = File::open(directory)?;
         lock.try_lock().map_err(|_| io::Error::other("another command is creating files there"))?;
         let set = FileSet { directory: directory.to_owned(), making, made, _lock: lock };
@@ -85,21 +91,32 @@ impl FileSet {
         Ok(set)
     }
 
-    /// Creates all files, or none if one of them exists. Durable when it returns.
+    /// Creates all files durably, or none if one of them exists. Each file is given by its path, its content and its
+    /// mode.
     pub fn create(&self, files: &[(&Path, &[u8], u32)]) -> io::Result<()> {
-        let created = self.write(files).and_then(|()| files.iter().try_for_each(|(path, ..)| self.link(path)));
-        if created.is_err() {
+        if let Err(error) = self.write_and_link(files) {
             self.roll_back()?;
-            return created;
+            return Err(error);
         }
         fs::rename(&self.making, &self.made)?;
         File::open(&self.directory)?.sync_all()?;
         fs::remove_dir_all(&self.made)
     }
 
+    fn write_and_link(&self, files: &[(&Path, &[u8], u32)]) -> io::Result<()> {
+        self.write(files)?;
+        for (path, ..) in files {
+            self.link(path)?;
+        }
+        Ok(())
+    }
+
     fn write(&self, files: &[(&Path, &[u8], u32)]) -> io::Result<()> {
         fs::create_dir(&self.making)?;
-        files.iter().try_for_each(|(path, bytes, mode)| write(&self.temporary(path), bytes, *mode))
+        for (path, bytes, mode) in files {
+            write(&self.temporary(path), bytes, *mode)?;
+        }
+        Ok(())
     }
 
     fn link(&self, path: &Path) -> io::Result<()> {
@@ -110,17 +127,22 @@ impl FileSet {
         self.making.join(path.file_name().unwrap_or_default())
     }
 
+    /// Removes both temporary directories, and the files that an unfinished attempt has linked to their final names.
+    /// The files of a completed set stay.
     fn roll_back(&self) -> io::Result<()> {
         remove_directory(&self.made)?;
-        // Through a link to the directory itself, every file there would pass for ours.
-        if !fs::symlink_metadata(&self.making).is_ok_and(|there| there.is_dir()) {
+        // `making` is read only if it is a real directory. If it were a symbolic link to the destination, every file
+        // there would pass for a file of this set, and be removed.
+        if !fs::symlink_metadata(&self.making).is_ok_and(|metadata| metadata.is_dir()) {
             return remove_directory(&self.making);
         }
+
         for file in fs::read_dir(&self.making)? {
             let file = file?;
-            let (ours, path) = (file.metadata()?, self.directory.join(file.file_name()));
-            let is_ours = |there: fs::Metadata| (there.dev(), there.ino()) == (ours.dev(), ours.ino());
-            if fs::symlink_metadata(&path).is_ok_and(is_ours) {
+            let temporary = file.metadata()?;
+            let path = self.directory.join(file.file_name());
+            let is_same_file = |other: fs::Metadata| other.dev() == temporary.dev() && other.ino() == temporary.ino();
+            if fs::symlink_metadata(&path).is_ok_and(is_same_file) {
                 fs::remove_file(path)?;
             }
         }
@@ -135,18 +157,18 @@ fn remove_directory(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// A hidden file in the same directory.
+/// Returns the path of a hidden file in the same directory as `path`.
 fn beside(path: &Path, extension: impl std::fmt::Display) -> io::Result<PathBuf> {
     let name = path.file_name().ok_or_else(|| io::Error::other("the path has no file name"))?;
     Ok(path.with_file_name(format!(".{}.{extension}", name.display())))
 }
 
-/// `name`: gives the synced file its name.
-fn write_aside(path: &Path, bytes: &[u8], mode: u32, name: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-    // Not the process id: writers in two containers have the same.
+/// Writes and syncs a temporary file, calls `install` to link or rename it to `path`, and syncs the directory.
+fn write_aside(path: &Path, bytes: &[u8], mode: u32, install: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+    // The name is random, because writers in two containers can have the same process id.
     let new = beside(&std::path::absolute(path)?, rand::random::<u64>())?;
-    let written = write(&new, bytes, mode).and_then(|()| name(&new));
-    let _ = fs::remove_file(&new); // it may not even be there
+    let written = write(&new, bytes, mode).and_then(|()| install(&new));
+    let _ = fs::remove_file(&new); // The file may have been renamed, or never created.
     written?;
     File::open(new.parent().expect("it has a name"))?.sync_all()
 }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use prometheus_client::metrics::counter::Counter;
 use tracing::{info, warn};
 
-/// The pause after a failure doubles, from the first to the second.
+/// The pause after the first failure. It doubles with each further failure, up to `PAUSE_MAX`.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -29,16 +29,19 @@ impl Backoff {
         Backoff { dependency, failures, pause: PAUSE_MIN, failure_logged_at: None, recovery_logged_at: None }
     }
 
+    /// Counts a failure, logs it unless a failure was logged recently, and pauses.
     pub async fn failed(&mut self, cause: &str) {
         self.failures.inc();
         if is_due(self.failure_logged_at) {
             warn!(cause, "the {} failed; retrying", self.dependency);
             self.failure_logged_at = Some(Instant::now());
         }
-        tokio::time::sleep(self.pause.mul_f64(0.5 + rand::random::<f64>() / 2.0)).await;
+        let jitter = 0.5 + rand::random::<f64>() / 2.0;
+        tokio::time::sleep(self.pause.mul_f64(jitter)).await;
         self.pause = (self.pause * 2).min(PAUSE_MAX);
     }
 
+    /// Resets the pause. Logs the end of an outage, unless a recovery was logged recently.
     pub fn succeeded(&mut self) {
         self.pause = PAUSE_MIN;
         if self.failure_logged_at.is_some() && is_due(self.recovery_logged_at) {

@@ -33,7 +33,7 @@ impl Cluster {
         Client::connect(&self.endpoints, self.config()?).map_err(failure)
     }
 
-    /// Uses TLS with these credentials; without any, plain text.
+    /// Returns the client's configuration. It uses TLS if any credentials are given, and plain text otherwise.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
         // clap can't require a global option.
         if self.endpoints.is_empty() {
@@ -44,8 +44,8 @@ impl Cluster {
     }
 }
 
-/// Prefers the first of `endpoints`, and falls back to the others. Without `cluster_id`, the client keeps to the
-/// cluster that responds first.
+/// Returns a client that prefers the first of `endpoints`, and falls back to the others. Without `cluster_id`, the
+/// client keeps to the cluster that responds first.
 pub fn client(
     endpoints: &[String],
     cluster_id: Option<ClusterId>,
@@ -57,7 +57,7 @@ pub fn client(
     Client::connect(endpoints, config).map_err(failure)
 }
 
-/// A client's error with advice and exit code.
+/// Converts a client's error to a failure with advice and an exit code.
 pub fn failure(error: ClientError) -> Failure {
     let message = error.to_string();
     match error {
@@ -95,7 +95,7 @@ impl From<ClientError> for Failure {
     }
 }
 
-/// Whether this reason of a refusal concerns the caller's credentials or roles.
+/// Returns whether this reason of a refusal concerns the caller's credentials or roles.
 pub fn is_denial(reason: &str) -> bool {
     [
         reason::NO_IDENTITY,

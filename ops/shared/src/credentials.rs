@@ -13,7 +13,7 @@ use crate::{
     small_file,
 };
 
-/// TLS or plain text.
+/// A transport that opens either TLS or plain-text connections.
 pub type SharedTransport = Arc<dyn Transport>;
 
 pub fn plain_text() -> SharedTransport {
@@ -60,7 +60,7 @@ impl FromArgMatches for Precedence {
     }
 }
 
-/// It has no options of its own.
+/// `Precedence` has no options of its own.
 impl Args for Precedence {
     fn augment_args(command: Command) -> Command {
         command
@@ -77,7 +77,7 @@ impl Credentials {
         [ca, cert, key, token_file].iter().all(|file| file.is_none()) && token.is_none()
     }
 
-    /// TLS with these credentials; `None` if there are none.
+    /// Returns a TLS transport that presents these credentials, or `None` if no credentials are given.
     pub fn transport(&self) -> Result<Option<SharedTransport>, Failure> {
         let own = match (&self.cert, &self.key) {
             (Some(certificate), Some(key)) => {
@@ -95,6 +95,7 @@ impl Credentials {
                 )),
             };
         };
+
         let credentials =
             TlsCredentials::open(TlsFiles { authority, own }, ClientAuth::Optional, None).map_err(|error| {
                 Failure::new(Kind::Denied, error.to_string())
@@ -107,27 +108,36 @@ impl Credentials {
         })))
     }
 
-    /// Read from a file only: command lines are visible to every user of a machine, and the environment is inherited.
+    /// Returns the bearer token, if one is given and `--cert` doesn't override it.
+    ///
+    /// The options take only the name of a token's file, because every user of a machine can read command lines, and
+    /// child processes inherit the environment.
     fn token(&self) -> Result<Option<Secret>, Failure> {
         if self.token.is_some() {
             return Ok(self.token.clone());
         }
-        let path = self.token_file.as_ref().filter(|_| !self.precedence.is_token_file_overridden);
-        path.map(|path| small_file::read_secret(path, |text| BearerToken::parse(text).map(|token| token.to_secret())))
-            .transpose()
+        if self.precedence.is_token_file_overridden {
+            return Ok(None);
+        }
+        let Some(path) = &self.token_file else { return Ok(None) };
+        let token = small_file::read_secret(path, BearerToken::parse)?;
+        Ok(Some(token.to_secret()))
     }
 }
 
-/// No node was reached. `advice` is replaced if the message blames TLS: any other command would fail in the same way.
+/// Returns the failure for a call that has reached no node.
+///
+/// If the message blames TLS, `advice` is replaced, because any command that it suggests would fail in the same way.
 pub fn unavailable(message: String, advice: &str) -> Failure {
-    let advice = match message.contains("certificate") || message.contains("TLS") {
-        true => "nothing was done; check --ca, --cert and --key: they must be those of this cluster",
-        false => advice,
+    let advice = if message.contains("certificate") || message.contains("TLS") {
+        "nothing was done; check --ca, --cert and --key: they must be those of this cluster"
+    } else {
+        advice
     };
     Failure::new(Kind::Unavailable, message).advise(advice)
 }
 
-/// The node doesn't accept these credentials, or they don't allow the call.
+/// Returns the failure for credentials that the node doesn't accept, or that don't allow the call.
 pub fn denied(message: String) -> Failure {
     Failure::new(Kind::Denied, message).advise(
         "use another certificate with --cert and --key (jangbu cert show FILE shows its roles), or a token with --token-file; \

@@ -31,7 +31,8 @@ use tokio_rustls::{
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
-/// TLS 1.3, trusting the system's certificate authorities, or those that SSL_CERT_FILE names.
+/// Returns a configuration for TLS 1.3 that trusts the system's certificate authorities, or those that SSL_CERT_FILE
+/// names.
 pub fn tls() -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     // A certificate that can't be parsed is not trusted.
@@ -46,6 +47,7 @@ pub fn tls() -> io::Result<ClientConfig> {
 #[derive(Clone)]
 pub struct Dialer {
     tls: TlsConnector,
+    /// If this is set, `http` is refused, and this text tells the user how to allow it.
     plain_text_advice: Option<&'static str>,
     proxy: Option<Proxy>,
 }
@@ -78,7 +80,8 @@ impl tower::Service<Uri> for Dialer {
 }
 
 impl Dialer {
-    /// With `plain_text_advice`, `http` is refused, and the error says how to allow it.
+    /// Returns a dialer without a proxy. If `plain_text_advice` is given, `http` is refused with that advice on how to
+    /// allow it.
     pub fn new(plain_text_advice: Option<&'static str>) -> io::Result<Dialer> {
         Ok(Dialer { tls: Arc::new(tls()?).into(), plain_text_advice, proxy: None })
     }
@@ -88,19 +91,21 @@ impl Dialer {
         Dialer { proxy, ..self }
     }
 
-    /// An HTTP/1.1 client that keeps its connections, and follows no redirects.
+    /// Returns an HTTP/1.1 client that keeps its connections, and follows no redirects.
     pub fn client<B: Body<Data: Send> + Send>(self) -> Client<Dialer, B> {
         Client::builder(TokioExecutor::new()).build(self)
     }
 
+    /// Connects to a URI's host, directly or through the proxy. For `https`, also completes the TLS handshake.
     async fn dial(&self, uri: &Uri) -> io::Result<Stream> {
         let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
         let is_tls = uri.scheme_str() == Some("https");
-        if let Some(advice) = self.plain_text_advice.filter(|_| !is_tls) {
+        if !is_tls && let Some(advice) = self.plain_text_advice {
             return Err(io::Error::other(format!(
                 "{host} would be reached in plain text (http): {advice} to allow that"
             )));
         }
+
         let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let stream: Stream = match &self.proxy {
             Some(proxy) => self.open_tunnel(proxy, uri).await?,
@@ -129,7 +134,7 @@ impl Dialer {
     }
 }
 
-/// The root cause: the outermost error says only "client error".
+/// Returns the message of an error's innermost source. The HTTP client's outermost error says only "client error".
 pub fn root_cause(error: &dyn std::error::Error) -> String {
     let mut root = error;
     while let Some(source) = root.source() {

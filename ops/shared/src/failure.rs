@@ -23,9 +23,10 @@ pub enum Kind {
     Denied = 5,
     /// The change may or may not have been made. Repeating it with the same ids is safe.
     OutcomeUnknown = 6,
-    /// Refused by the ledger's rules or by the cluster's state. Nothing was changed.
+    /// The change was refused by the ledger's rules or by the cluster's state. Nothing was changed.
     Conflict = 7,
-    /// Ended by a signal: 128 plus its number, as shells report it. The message says what was done by then.
+    /// A signal has ended the command. The exit code for each signal is 128 plus its number, as shells report it. The
+    /// message says what was done by then.
     HungUp = 129,
     Interrupted = 130,
     Terminated = 143,
@@ -41,7 +42,7 @@ impl Kind {
     }
 }
 
-/// The list for `--help`.
+/// The list of exit codes for `--help`.
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  success
@@ -79,7 +80,7 @@ impl Failure {
         Failure::new(Kind::Usage, message)
     }
 
-    /// A file that the command line names.
+    /// Returns the failure for a file that the command line names, and that can't be read.
     pub fn unreadable(path: &Path, error: &std::io::Error) -> Failure {
         Failure::usage(format!("{} can't be read: {error}", path.display()))
     }
@@ -96,7 +97,8 @@ impl Failure {
             note(serde_json::json!({"error": message, "advice": advice, "exit_code": *kind as u8}).to_string());
         } else {
             let advice = advice.as_ref().map(|advice| format!("\n  -> {advice}")).unwrap_or_default();
-            note(format!("{}{message}{advice}", if kind.is_signal() { "" } else { "error: " }));
+            let prefix = if kind.is_signal() { "" } else { "error: " };
+            note(format!("{prefix}{message}{advice}"));
         }
         self.kind.exit_code()
     }

@@ -1,22 +1,24 @@
-//! Handles SIGINT, SIGTERM and SIGHUP: an interrupted command reports what is done, what may be done, and what to type next.
+//! Handles SIGINT, SIGTERM and SIGHUP: an interrupted command reports what is done, what may be done, and what to type
+//! next.
 //!
 //! ```text
 //!     a change is requested    ──►  pending         if the command ends now, the outcome is unknown
 //!     its reply arrives        ──►  completed
-//!     a signal arrives         ──►  the command's future is dropped, which removes its temporary files ──► report, exit
+//!     a signal arrives         ──►  the command is dropped, with its temporary files ──► report, exit
 //! ```
 //!
-//! Commands record their steps here and don't listen to signals themselves. A command that must clean up asynchronously (stop
-//! its nodes, store what it has read) asks for a [`graceful_shutdown`] instead of being dropped.
+//! Commands record their steps here and don't listen to signals themselves. A command that must clean up asynchronously
+//! (stop its nodes, store what it has read) asks for a [`graceful_shutdown`] instead of being dropped.
 //!
 //! Invariants
 //! * A change that was requested and not answered is never reported as undone.
 //! * Input that a signal has cut off isn't taken for complete, if its reader calls [`check`] at its end.
-//! * A second signal ends the process immediately; so does the first after half a second if the command doesn't yield
-//!   (`YIELD_MAX`), or after ten more if it still has to clean up (`CLEANUP_MAX`).
+//! * A second signal ends the process immediately. The first signal does so if the command blocks its thread for half a
+//!   second (`YIELD_MAX`). A command that still has to clean up gets ten more seconds (`CLEANUP_MAX`).
 //! * A signal that the parent process had ignored (`nohup`, a script's background job) stays ignored.
 //!
-//! Not here: what a killed process leaves behind. Files and directories get their final names by linking or renaming (`atomic_file`).
+//! Not here: what a killed process leaves behind. Files and directories get their final names by linking or renaming
+//! (`atomic_file`).
 
 use std::{
     io,
@@ -46,7 +48,7 @@ const CLEANUP_MAX: Duration = Duration::from_secs(10);
 
 const SIGNALS: [Kind; 3] = [Kind::HungUp, Kind::Interrupted, Kind::Terminated];
 
-/// One per process, like the signals: a process runs one command.
+/// The steps of the running command. They are global, like signals, because a process runs one command.
 static STEPS: Mutex<Steps> = Mutex::new(Steps::NEW);
 
 /// The first signal that arrived.
@@ -59,11 +61,12 @@ static CAUGHT: AtomicI32 = AtomicI32::new(0);
 #[derive(Debug)]
 struct Steps {
     completed: Vec<String>,
-    /// For work without distinct steps: how much of it is done.
+    /// How much is done of work that has no distinct steps.
     progress: Option<String>,
+    /// The change that was requested, and whose reply hasn't arrived.
     pending: Option<String>,
     advice: Option<String>,
-    /// Set while a graceful shutdown is wanted: what the command finishes first.
+    /// What the command finishes after a signal. This is set only while a graceful shutdown is wanted.
     graceful: Option<&'static str>,
     /// The command has ended, or its future was dropped, or it is shutting down gracefully.
     has_yielded: bool,
@@ -80,9 +83,16 @@ impl Steps {
     };
 
     fn text(&self) -> String {
-        let completed = (!self.completed.is_empty()).then(|| format!("done: {}", self.completed.join(", ")));
-        let pending = self.pending.as_ref().map(|what| format!("outcome unknown, perhaps done: {what}"));
-        let parts: Vec<String> = [completed, self.progress.clone(), pending].into_iter().flatten().collect();
+        let mut parts = Vec::new();
+        if !self.completed.is_empty() {
+            parts.push(format!("done: {}", self.completed.join(", ")));
+        }
+        if let Some(progress) = &self.progress {
+            parts.push(progress.clone());
+        }
+        if let Some(pending) = &self.pending {
+            parts.push(format!("outcome unknown, perhaps done: {pending}"));
+        }
         if parts.is_empty() { "nothing was changed".into() } else { parts.join("; ") }
     }
 
@@ -104,7 +114,8 @@ fn name(signal: Kind) -> &'static str {
     }
 }
 
-/// Awaits the reply to a change that was requested elsewhere: pending until then, completed if it is `Ok`.
+/// Awaits the reply to a change. The step `what` is pending until the reply arrives, and completed if the reply is
+/// `Ok`.
 pub async fn track<T>(what: impl Into<String>, reply: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let what = what.into();
     steps().pending = Some(what.clone());
@@ -137,12 +148,13 @@ pub fn rolled_back() {
     *steps = Steps { graceful: steps.graceful, has_yielded: steps.has_yielded, ..Steps::NEW };
 }
 
-/// `Err` with the failure to end with if a signal has arrived, unless a graceful shutdown is wanted.
+/// Fails with the report of the interruption if a signal has arrived, unless a graceful shutdown is wanted.
 ///
-/// Call it after reading a file that may be a pipe, before acting on it: Ctrl-C also ends the pipe's writer, and a blocking read
-/// then returns the end of the file.
+/// Call it after reading a file that may be a pipe, before acting on it: Ctrl-C also ends the pipe's writer, and a
+/// blocking read then returns the end of the file.
 pub fn check() -> Result<(), Failure> {
-    let (caught, steps) = (CAUGHT.load(Ordering::SeqCst), steps());
+    let caught = CAUGHT.load(Ordering::SeqCst);
+    let steps = steps();
     match SIGNALS.into_iter().find(|kind| number(*kind) == caught) {
         Some(signal) if steps.graceful.is_none() => Err(steps.failure(signal)),
         _ => Ok(()),
@@ -152,7 +164,9 @@ pub fn check() -> Result<(), Failure> {
 /// While this exists, a signal doesn't drop the command's future: the command has to notice the signal and end.
 pub struct Shutdown(());
 
-/// `finishing`: what the command still does after a signal, for the person who waits; empty if that is nothing.
+/// Asks for a graceful shutdown, for as long as the returned guard exists.
+///
+/// After a signal, `finishing` tells the user what the command still does. If it is empty, nothing is printed.
 pub fn graceful_shutdown(finishing: &'static str) -> Shutdown {
     steps().graceful = Some(finishing);
     Shutdown(())
@@ -164,21 +178,22 @@ impl Shutdown {
         signalled().await;
     }
 
+    /// Waits for a signal for at most `limit`, and returns whether one has arrived.
     pub async fn requested_within(&mut self, limit: Duration) -> bool {
         tokio::time::timeout(limit, self.requested()).await.is_ok()
     }
 
-    /// The result of `work`, or the failure to end with if a signal arrives first.
+    /// Returns the result of `work`. Fails with the report of the interruption if a signal arrives first.
     pub async fn or<T>(&mut self, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         interruptible(work).await?
     }
 
-    /// `Err` with the failure to end with if a signal has arrived.
+    /// Fails with the report of the interruption if a signal has arrived.
     pub fn check(&self) -> Result<(), Failure> {
         if RECEIVED.borrow().is_some() { Err(self.failure()) } else { Ok(()) }
     }
 
-    /// The failure to end with after a signal.
+    /// Returns the report of the interruption, with which the command should end after a signal.
     pub fn failure(&self) -> Failure {
         steps().failure(RECEIVED.borrow().unwrap_or(Kind::Interrupted))
     }
@@ -190,13 +205,16 @@ impl Drop for Shutdown {
     }
 }
 
-/// Returns the first signal, when one has arrived.
+/// Waits until a signal has arrived, and returns the first signal.
 pub async fn signalled() -> Kind {
     let mut received = RECEIVED.subscribe();
     received.wait_for(Option::is_some).await.ok().and_then(|signal| *signal).unwrap_or(Kind::Interrupted)
 }
 
-/// During a graceful shutdown: the output of `work`, or the failure to end with if a signal arrives first.
+/// Returns the output of `work`. Fails with the report of the interruption if a signal arrives first, or has already
+/// arrived.
+///
+/// This is for commands that have asked for a graceful shutdown. Any other command is dropped at a signal.
 pub async fn interruptible<T>(work: impl Future<Output = T>) -> Result<T, Failure> {
     tokio::select! {
         biased;
@@ -211,11 +229,15 @@ pub async fn until_signal(work: impl Future<Output = Result<(), Failure>>) -> Re
     interruptible(work).await.unwrap_or(Ok(()))
 }
 
-/// Runs a command until it ends or a signal ends it.
+/// Runs a command until it ends or a signal arrives.
+///
+/// After a signal, a command that has asked for a graceful shutdown runs on to its end. Any other command is dropped,
+/// and the failure reports its steps.
 pub(crate) async fn run(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     tokio::spawn(enforce_exit(listen()?));
     // Tokio misses a signal that arrives between the installation of `catch` and that of its own handler.
     check()?;
+
     let mut command = Box::pin(command);
     let signal = tokio::select! {
         biased;
@@ -225,6 +247,7 @@ pub(crate) async fn run(command: impl Future<Output = Result<(), Failure>>) -> R
         }
         signal = signalled() => signal,
     };
+
     let graceful = {
         let mut steps = steps();
         steps.has_yielded = true;
@@ -245,17 +268,18 @@ async fn enforce_exit(mut signals: mpsc::UnboundedReceiver<Kind>) {
     let Some(first) = signals.recv().await else { return };
     RECEIVED.send_replace(Some(first));
     tokio::select! {
-        // None: the command has ended, and the runtime with it.
+        // A closed channel is no signal: it means that the command has ended, and the runtime with it.
         Some(_) = signals.recv() => {}
         () = command_blocks(first) => {}
     }
     let failure = steps().failure(first);
     failure.report();
-    // SAFETY: it takes a number and doesn't return. The usual exit would run destructors that other threads still depend on.
+    // SAFETY: `_exit` takes a number and doesn't return. The usual exit would run destructors that other threads still
+    // depend on.
     unsafe { libc::_exit(failure.kind as libc::c_int) }
 }
 
-/// Returns when the time to yield is over; never if the command has yielded.
+/// Returns if the command hasn't reacted to a signal in the time that it is allowed. Otherwise this never returns.
 async fn command_blocks(signal: Kind) {
     sleep(YIELD_MAX).await;
     let must_clean_up = {
@@ -271,6 +295,7 @@ async fn command_blocks(signal: Kind) {
     }
 }
 
+/// Installs a handler for each signal that isn't ignored, and returns a channel of the signals that arrive.
 fn listen() -> io::Result<mpsc::UnboundedReceiver<Kind>> {
     let (sender, signals) = mpsc::unbounded_channel();
     for kind in SIGNALS {
@@ -281,7 +306,8 @@ fn listen() -> io::Result<mpsc::UnboundedReceiver<Kind>> {
         // Tokio's handler, which replaces this one, calls it first.
         // SAFETY: `catch` has the signature of a handler, and an atomic store is async-signal-safe.
         unsafe { libc::signal(number, catch as *const () as libc::sighandler_t) };
-        let (mut stream, sender) = (signal(SignalKind::from_raw(number))?, sender.clone());
+        let mut stream = signal(SignalKind::from_raw(number))?;
+        let sender = sender.clone();
         tokio::spawn(async move {
             while stream.recv().await.is_some() {
                 let _ = sender.send(kind); // fails only while the process ends
@@ -295,13 +321,14 @@ extern "C" fn catch(number: libc::c_int) {
     CAUGHT.store(number, Ordering::SeqCst);
 }
 
-/// By convention, the exit code is 128 plus the signal's number.
+/// Returns a signal's number. By convention, its exit code is 128 plus that number.
 fn number(signal: Kind) -> libc::c_int {
     signal as libc::c_int - 128
 }
 
 fn is_ignored(number: libc::c_int) -> bool {
-    // SAFETY: all zeros is a valid `sigaction`; the call writes the current one into it and, given no new one, changes nothing.
+    // SAFETY: all zeros is a valid `sigaction`; the call writes the current one into it and, given no new one, changes
+    // nothing.
     unsafe {
         let mut current: libc::sigaction = std::mem::zeroed();
         libc::sigaction(number, std::ptr::null(), &raw mut current) == 0 && current.sa_sigaction == libc::SIG_IGN

@@ -1,15 +1,23 @@
 //! What the programs beside the node have in common: `jangbu` and the services.
 //!
-//! ```text
-//!     program      their `main`;  interruption: signals;  temporary_directory: removed also at a signal
-//!     connection   a client of the cluster that the options name;  credentials: certificate or token
-//!     storage      objects in a directory or a bucket;  s3: the HTTP client of a bucket
-//!     atomic_file  files that are complete or absent;  small_file: reads secrets and keys
-//!     dialer       connections to other systems, by TCP and TLS 1.3;  backoff: pauses between retries
-//!     metrics      the listener for Prometheus;  output: table or JSON
-//!     failure      errors with advice and exit code;  text: numbers, times and flags as people write them
-//!     clock        this machine's time;  progress: progress bars
-//! ```
+//! | module | provides |
+//! |---|---|
+//! | [`program`] | the `main` of each program |
+//! | [`interruption`] | the handling of signals |
+//! | [`temporary_directory`] | directories that are removed, also after a signal |
+//! | [`connection`] | a client of the cluster that the options name |
+//! | [`credentials`] | the client's certificate or token |
+//! | [`storage`] | objects in a directory or a bucket |
+//! | [`atomic_file`] | files that are either complete or absent |
+//! | [`small_file`] | the reading of secrets and keys |
+//! | [`dialer`] | connections to other systems, by TCP and TLS 1.3 |
+//! | [`backoff`] | pauses between retries |
+//! | [`metrics`] | the listener for Prometheus |
+//! | [`output`] | standard output, as a table or as JSON |
+//! | [`failure`] | errors with advice and an exit code |
+//! | [`text`] | numbers, times and flags as people write them |
+//! | [`clock`] | this machine's time |
+//! | [`progress`] | progress bars |
 
 pub mod atomic_file;
 pub mod backoff;
@@ -23,7 +31,6 @@ pub mod metrics;
 pub mod output;
 pub mod program;
 pub mod progress;
-mod s3;
 pub mod small_file;
 pub mod storage;
 pub mod temporary_directory;

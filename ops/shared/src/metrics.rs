@@ -1,8 +1,8 @@
 //! Serves a program's Prometheus metrics.
 //!
 //! Invariants
-//! * Callers aren't authenticated, so connections are few, idle ones are closed, and a new one replaces an old one. Their memory
-//!   is limited if the program's allocator is [`MeteredAllocator`].
+//! * Callers aren't authenticated, so connections are few, idle ones are closed, and a new one replaces an old one.
+//!   Their memory is limited if the program's allocator is [`MeteredAllocator`].
 
 use std::{
     future::{pending, ready},
@@ -21,7 +21,8 @@ use crate::failure::{During as _, Failure};
 
 const MEDIA_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Enough for all scrapers, and a small part of the 1,024 file descriptors that a process usually has.
+/// The most connections that are served. They are enough for all scrapers, and a small part of the 1,024 file
+/// descriptors that a process usually has.
 const CONNECTIONS_MAX: usize = 32;
 
 #[derive(clap::Args)]
@@ -32,7 +33,8 @@ pub struct MetricsListener {
 }
 
 impl MetricsListener {
-    /// With an address, serves `/metrics` until the process ends, from a registry that is made for each request.
+    /// Starts a task that serves `/metrics` until the process ends, and that calls `registry` for each request. Does
+    /// nothing without `--metrics-listen`.
     pub async fn serve(&self, registry: impl Fn() -> Registry + Send + Sync + 'static) -> Result<(), Failure> {
         let Some(address) = self.metrics_listen.as_deref() else { return Ok(()) };
         let listener =
@@ -41,7 +43,7 @@ impl MetricsListener {
         let page = Arc::new(Page(Box::new(registry)));
         let settings = Http2Settings {
             anonymous_connections_max: Some(CONNECTIONS_MAX),
-            // With room for those that are being closed.
+            // This limit leaves room for the connections that are being closed.
             connections_max: 2 * CONNECTIONS_MAX,
             connections_bytes_max: 16 << 20,
             streams_max: 4,

@@ -21,7 +21,8 @@ pub enum Output {
 }
 
 impl Output {
-    /// The format that this process was asked for. Found without clap, as it also applies to a command line that clap refuses.
+    /// Returns the format that the command line asks for. The option is found without clap, because it also applies to
+    /// a command line that clap refuses.
     pub(crate) fn requested() -> Output {
         static IS_JSON: LazyLock<bool> = LazyLock::new(|| {
             let words: Vec<_> = env::args_os().take_while(|word| word != "--").collect();
@@ -32,7 +33,8 @@ impl Output {
     }
 }
 
-/// Standard output, for all results. If its reader has gone (`| head`), the process ends silently with exit code 141, as by SIGPIPE.
+/// Standard output, for all results. If its reader has gone (`| head`), the process ends silently with exit code 141,
+/// as by SIGPIPE.
 ///
 /// The signal itself stays ignored: it would also end the process when a connection breaks.
 pub struct Stdout;
@@ -49,7 +51,8 @@ impl Write for Stdout {
 
 fn exit_if_closed(error: &io::Error) {
     if error.kind() == io::ErrorKind::BrokenPipe {
-        // SAFETY: it takes a number and doesn't return. The usual exit would run destructors that other threads still depend on.
+        // SAFETY: `_exit` takes a number and doesn't return. The usual exit would run destructors that other threads
+        // still depend on.
         unsafe { libc::_exit(128 + libc::SIGPIPE) }
     }
 }

@@ -1,4 +1,5 @@
-//! The `main` of every program: command line, runtime, signals and exit code, as docs/reference/programs.md describes them.
+//! The `main` of every program: command line, runtime, signals and exit code, as docs/reference/programs.md describes
+//! them.
 
 use std::{io::Write as _, process::ExitCode};
 
@@ -10,10 +11,9 @@ use tracing_subscriber::{
 };
 
 use crate::{
-    Failure, Output,
-    failure::{During as _, EXIT_CODES, Kind},
+    failure::{During as _, EXIT_CODES, Failure, Kind},
     interruption,
-    output::Stdout,
+    output::{Output, Stdout},
     text::printable,
 };
 
@@ -22,7 +22,8 @@ pub fn main<C: Parser, F: Future<Output = Result<(), Failure>>>(run: impl FnOnce
     execute(C::command(), &mut Builder::new_multi_thread(), run)
 }
 
-/// The same for a service. It gets a log on standard error, the option `--output`, and the exit codes in its help.
+/// Runs a service as [`main`] runs a command. A service also gets a log on standard error, the option `--output`, and
+/// the exit codes in its help.
 ///
 /// The command runs on the main thread. `runtime` needs a worker, which receives the signals while that thread blocks.
 pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
@@ -32,9 +33,11 @@ pub fn service<C: Parser, F: Future<Output = Result<(), Failure>>>(
     // The NATS client would log each attempt to connect. Its errors are logged where they are retried.
     let targets = Targets::new().with_default(LevelFilter::INFO).with_target("async_nats", LevelFilter::OFF);
     tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).finish().with(targets).init();
-    // Services record no steps, so the report would claim that nothing was changed.
+
+    // Services record no steps, so without this the report of an interruption would claim that nothing was changed.
     interruption::progress("the command is unfinished");
     interruption::advise("run it again to continue");
+
     let output = Arg::new("output").short('o').long("output").value_name("OUTPUT").help("Output format").global(true);
     let definition = C::command().next_help_heading(None::<&str>);
     let definition = definition.arg(output.value_parser(value_parser!(Output)).default_value("table"));
@@ -48,6 +51,7 @@ pub fn print(json: &serde_json::Value, text: &str) -> Result<(), Failure> {
     writeln!(Stdout, "{line}").during(|| "writing to standard output".to_owned())
 }
 
+/// Parses the command line, runs the command on a new runtime, reports any failure, and returns the exit code.
 fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
     definition: Command,
     runtime: &mut Builder,
@@ -64,11 +68,16 @@ fn execute<C: Parser, F: Future<Output = Result<(), Failure>>>(
             return if error.use_stderr() { Kind::Usage.exit_code() } else { ExitCode::SUCCESS };
         }
     };
-    let outcome = runtime.enable_all().build().map_err(Failure::from).and_then(|runtime| {
-        let outcome = runtime.block_on(interruption::run(run(command)));
-        // Abandoned calls must not keep the command from ending.
-        runtime.shutdown_background();
-        outcome
-    });
-    outcome.map_or_else(|failure| failure.report(), |()| ExitCode::SUCCESS)
+
+    let runtime = match runtime.enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return Failure::from(error).report(),
+    };
+    let outcome = runtime.block_on(interruption::run(run(command)));
+    // Abandoned calls must not keep the command from ending.
+    runtime.shutdown_background();
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => failure.report(),
+    }
 }

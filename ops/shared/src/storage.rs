@@ -1,13 +1,16 @@
 //! Stores objects in a directory, or in a bucket of an S3-compatible service.
 //!
 //! Invariants
-//! * An object is complete or absent, and durable when `put` returns: in a directory it is written aside, synced and renamed.
-//! * Of concurrent calls of `put_if` that expect the same, at most one succeeds: by a link or a lock, or by S3's conditional writes.
+//! * An object is complete or absent, and durable when `put` returns: in a directory it is written aside, synced and
+//!   renamed.
+//! * If concurrent calls of `put_if` expect the same content, at most one succeeds. A directory ensures that with a
+//!   hard link or a lock, and a bucket with S3's conditional writes.
 //! * In a directory, no name leads out of it, whatever links it has (`storage/directory.rs`).
 //!
-//! Not here: what the objects contain, the HTTP client of a bucket (`s3.rs`).
+//! Not here: what the objects contain, the HTTP client of a bucket (`storage/s3.rs`).
 
 mod directory;
+mod s3;
 
 use std::{
     io,
@@ -19,7 +22,7 @@ use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use object_store::{ObjectStore, ObjectStoreExt as _, PutMode, UpdateVersion, path};
 
-use crate::{Failure, s3};
+use crate::failure::Failure;
 
 pub enum Storage {
     Directory(PathBuf),
@@ -42,7 +45,7 @@ pub enum StorageError {
 impl From<io::Error> for StorageError {
     fn from(error: io::Error) -> StorageError {
         match error.raw_os_error() {
-            // A link; a socket, or a named pipe without a reader.
+            // ELOOP means a symbolic link. ENXIO means a socket, or a named pipe without a reader.
             Some(libc::ELOOP | libc::ENXIO) => StorageError::NotAFile,
             _ => StorageError::Directory(error),
         }
@@ -61,7 +64,8 @@ impl StorageError {
 }
 
 impl Storage {
-    /// `place`: a directory, or s3://BUCKET/PREFIX with the usual AWS_ variables in the environment.
+    /// Returns the storage at `place`: a directory, or s3://BUCKET/PREFIX with the usual AWS_ variables in the
+    /// environment.
     pub fn at(place: &str) -> Result<Storage, Failure> {
         match place.split_once("://") {
             None if Path::new(place).is_file() => Err(unusable(place, "it is a file")),
@@ -71,8 +75,10 @@ impl Storage {
         }
     }
 
-    /// Creates the directory, durably; a bucket must exist. No other call does: objects must not go on into a directory that has
-    /// lost the earlier ones.
+    /// Creates the directory durably. A bucket must already exist.
+    ///
+    /// No other method creates the directory: if it has vanished with the earlier objects, writing further objects must
+    /// fail.
     pub async fn create(&self) -> Result<(), StorageError> {
         match self {
             Storage::Directory(root) => {
@@ -83,26 +89,36 @@ impl Storage {
         }
     }
 
+    /// Stores an object durably, in place of any object with the same name.
     pub async fn put(&self, name: &str, object: Bytes) -> Result<(), StorageError> {
         match self {
             Storage::Directory(root) => {
-                let (root, name) = (root.clone(), name.to_owned());
+                let root = root.clone();
+                let name = name.to_owned();
                 blocking(move || directory::put(&root, &name, &object)).await
             }
-            Storage::Bucket { store, prefix } => Ok(store.put(&key(prefix, name), object.into()).await.map(drop)?),
+            Storage::Bucket { store, prefix } => {
+                store.put(&key(prefix, name), object.into()).await?;
+                Ok(())
+            }
         }
     }
 
-    /// Stores an object only if the present one is `expected` (`None`: there is none), and returns whether it was.
+    /// Stores an object only if the present object has the `expected` content, and returns whether it has stored it. If
+    /// `expected` is `None`, no object may have the name yet.
     pub async fn put_if(&self, name: &str, expected: Option<Bytes>, object: Bytes) -> Result<bool, StorageError> {
         use object_store::Error::{AlreadyExists, Precondition};
         let (store, key) = match self {
             Storage::Directory(root) => {
-                let (root, name) = (root.clone(), name.to_owned());
+                let root = root.clone();
+                let name = name.to_owned();
                 return blocking(move || directory::put_if(&root, &name, expected.as_deref(), &object)).await;
             }
             Storage::Bucket { store, prefix } => (store, key(prefix, name)),
         };
+
+        // S3 can't compare contents. So the content is compared here, and the write is conditional on the version that
+        // was read.
         let mut mode = PutMode::Create;
         if let Some(expected) = expected {
             let present = store.get(&key).await?;
@@ -114,33 +130,40 @@ impl Storage {
         }
         match store.put_opts(&key, object.into(), mode.into()).await {
             Err(AlreadyExists { .. } | Precondition { .. }) => Ok(false),
-            stored => Ok(stored.map(|_| true)?),
+            Err(error) => Err(error.into()),
+            Ok(_) => Ok(true),
         }
     }
 
-    /// `None`: there is no such object.
+    /// Returns an object's size in bytes, or `None` if there is no such object.
     pub async fn size(&self, name: &str) -> Result<Option<u64>, StorageError> {
         match self {
             Storage::Directory(root) => {
-                let (root, name) = (root.clone(), name.to_owned());
+                let root = root.clone();
+                let name = name.to_owned();
                 blocking(move || directory::size(&root, &name)).await
             }
             Storage::Bucket { store, prefix } => match store.head(&key(prefix, name)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(None),
-                met => Ok(Some(met?.size)),
+                Err(error) => Err(error.into()),
+                Ok(metadata) => Ok(Some(metadata.size)),
             },
         }
     }
 
-    /// `None`: there is no such object. An object of more than `bytes_max` is an error, and isn't read.
+    /// Reads an object, or returns `None` if there is no such object. An object of more than `bytes_max` is an error,
+    /// and isn't read.
     pub async fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Bytes>, StorageError> {
         let (store, key) = match self {
             Storage::Directory(root) => {
-                let (root, name) = (root.clone(), name.to_owned());
+                let root = root.clone();
+                let name = name.to_owned();
                 return blocking(move || directory::get(&root, &name, bytes_max)).await;
             }
             Storage::Bucket { store, prefix } => (store, key(prefix, name)),
         };
+
+        // The HTTP client buffers a whole response, so the size is asked for first.
         match self.size(name).await? {
             None => return Ok(None),
             Some(bytes) if bytes > bytes_max => return Err(StorageError::TooLarge(bytes)),
@@ -148,47 +171,56 @@ impl Storage {
         }
         match store.get(&key).await {
             Err(object_store::Error::NotFound { .. }) => Ok(None),
-            met if met.as_ref().is_ok_and(|object| object.meta.size > bytes_max) => {
-                Err(StorageError::TooLarge(met?.meta.size))
-            }
-            met => Ok(Some(met?.bytes().await?)),
+            Err(error) => Err(error.into()),
+            // The object may have been replaced since its size was read.
+            Ok(object) if object.meta.size > bytes_max => Err(StorageError::TooLarge(object.meta.size)),
+            Ok(object) => Ok(Some(object.bytes().await?)),
         }
     }
 
-    /// Succeeds if there is no such object.
+    /// Removes an object. Also succeeds if there is no such object.
     pub async fn remove(&self, name: &str) -> Result<(), StorageError> {
         match self {
             Storage::Directory(root) => {
-                let (root, name) = (root.clone(), name.to_owned());
+                let root = root.clone();
+                let name = name.to_owned();
                 blocking(move || directory::remove(&root, &name)).await
             }
             Storage::Bucket { store, prefix } => match store.delete(&key(prefix, name)).await {
                 Err(object_store::Error::NotFound { .. }) => Ok(()),
-                met => Ok(met?),
+                deleted => Ok(deleted?),
             },
         }
     }
 
-    /// Names and sizes of all objects under a prefix.
+    /// Returns the name and the size in bytes of each object beneath `directory`, at any depth.
     pub async fn list(&self, directory: &str) -> Result<Vec<(String, u64)>, StorageError> {
         match self {
             Storage::Directory(root) => {
-                let (root, name) = (root.clone(), directory.to_owned());
+                let root = root.clone();
+                let name = directory.to_owned();
                 blocking(move || directory::list(&root, &name)).await
             }
             Storage::Bucket { store, prefix } => {
                 let below = key(prefix, directory);
                 let listed: Vec<_> = store.list(Some(&below)).try_collect().await?;
-                let name = |location: &path::Path| {
-                    let rest = location.prefix_match(&below)?;
-                    Some(rest.fold(directory.to_owned(), |name, part| format!("{name}/{}", part.as_ref())))
-                };
-                Ok(listed.iter().filter_map(|meta| Some((name(&meta.location)?, meta.size))).collect())
+                let mut objects = Vec::new();
+                for metadata in &listed {
+                    let Some(parts) = metadata.location.prefix_match(&below) else { continue };
+                    let mut name = directory.to_owned();
+                    for part in parts {
+                        name.push('/');
+                        name.push_str(part.as_ref());
+                    }
+                    objects.push((name, metadata.size));
+                }
+                Ok(objects)
             }
         }
     }
 }
 
+/// Returns the failure for a place that can't serve as a storage.
 pub fn unusable(place: &str, error: impl std::fmt::Display) -> Failure {
     Failure::usage(format!("{place}: {error}")).advise("name a directory, or s3://BUCKET/PREFIX")
 }

@@ -12,20 +12,21 @@ use crate::output;
 /// A directory that is removed with its content on drop, unless it was renamed.
 pub struct TemporaryDirectory(PathBuf);
 
+/// The number of temporary directories that haven't been dropped yet.
 static COUNT: AtomicUsize = AtomicUsize::new(0);
 
-/// Whether something would be left behind if the process ended now.
+/// Returns whether a directory would be left behind if the process ended now.
 pub(crate) fn any_exists() -> bool {
     COUNT.load(Ordering::Relaxed) > 0
 }
 
-/// Threads of a dropped command may still create files in it: the directory counts as removed when it stays away for so long.
+/// The pause between two attempts to remove a directory.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 const ATTEMPTS_MAX: u32 = 20;
 
 impl TemporaryDirectory {
-    /// Of a directory that exists.
+    /// Takes ownership of a directory that exists.
     pub fn new(directory: PathBuf) -> TemporaryDirectory {
         COUNT.fetch_add(1, Ordering::Relaxed);
         TemporaryDirectory(directory)
@@ -35,6 +36,8 @@ impl TemporaryDirectory {
         &self.0
     }
 
+    /// Removes the directory, and repeats that until an attempt finds it absent. Threads of a dropped command may still
+    /// create files in it.
     fn remove(&self) {
         let mut last_error = None;
         for _ in 0..ATTEMPTS_MAX {

@@ -9,8 +9,8 @@ use std::fmt::Write as _;
 use jangbu_ledger::{AccountFlags, TransferFlags};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// An exact decimal such as `-12.50`, in units of 10^-scale: at scale 2 that is -1250. More digits than the scale has are
-/// refused unless they are zeros: money is not rounded.
+/// Parses an exact decimal such as `-12.50`, in units of 10^-scale: at scale 2 that is -1250. More digits than the
+/// scale has are refused unless they are zeros: money is not rounded.
 pub fn decimal(text: &str, scale: u32) -> Result<i128, String> {
     let (negative, digits) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
@@ -21,13 +21,16 @@ pub fn decimal(text: &str, scale: u32) -> Result<i128, String> {
     if (whole.is_empty() && fraction.is_empty()) || !is_digits(whole) || !is_digits(fraction) {
         return Err(format!("`{text}` is no decimal number"));
     }
+
     let places = scale as usize;
     let kept = &fraction[..fraction.len().min(places)];
     if fraction[kept.len()..].bytes().any(|digit| digit != b'0') {
         return Err(format!("`{text}` has more than {scale} decimal places"));
     }
+
+    let padding = std::iter::repeat_n(b'0', places - kept.len());
     let mut value: i128 = 0;
-    for digit in whole.bytes().chain(kept.bytes()).chain(std::iter::repeat_n(b'0', places - kept.len())) {
+    for digit in whole.bytes().chain(kept.bytes()).chain(padding) {
         value = value
             .checked_mul(10)
             .and_then(|value| value.checked_add(i128::from(digit - b'0')))
@@ -36,7 +39,7 @@ pub fn decimal(text: &str, scale: u32) -> Result<i128, String> {
     Ok(if negative { -value } else { value })
 }
 
-/// The inverse of `decimal`: -1250 at scale 2 is `-12.50`.
+/// Formats a value as [`decimal`] parses it: -1250 at scale 2 is `-12.50`.
 pub fn decimal_text(value: i128, scale: u32) -> String {
     let digits = format!("{:0>width$}", value.unsigned_abs(), width = scale as usize + 1);
     let (whole, fraction) = digits.split_at(digits.len() - scale as usize);
@@ -44,7 +47,7 @@ pub fn decimal_text(value: i128, scale: u32) -> String {
     if scale == 0 { format!("{sign}{whole}") } else { format!("{sign}{whole}.{fraction}") }
 }
 
-/// A u128 in decimal, or in hexadecimal after `0x`. `_` may group digits.
+/// Parses a u128 in decimal, or in hexadecimal after `0x`. `_` may group digits.
 pub fn number(text: &str) -> Result<u128, String> {
     let plain = text.replace('_', "");
     let parsed = match plain.strip_prefix("0x") {
@@ -54,7 +57,7 @@ pub fn number(text: &str) -> Result<u128, String> {
     parsed.map_err(|_| format!("`{text}` is no number from 0 to 2^128 - 1"))
 }
 
-/// An id: a number, or a UUID with hyphens, whose 128 bits are the number.
+/// Parses an id: a number, or a UUID with hyphens, whose 128 bits are the number.
 pub fn id(text: &str) -> Result<u128, String> {
     let is_uuid = text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
         && text.bytes().all(|byte| byte == b'-' || byte.is_ascii_hexdigit());
@@ -62,8 +65,9 @@ pub fn id(text: &str) -> Result<u128, String> {
     parsed.map_err(|_| format!("`{text}` is no id: write a number, 0x and hexadecimal digits, or a UUID with hyphens"))
 }
 
-/// A duration such as `500ms`, `5s`, `2m`, `1h` or `2d`; a bare number is seconds. At most 36500d, so that its nanoseconds can
-/// be added to a timestamp.
+/// Parses a duration such as `500ms`, `5s`, `2m`, `1h` or `2d`. A bare number is seconds.
+///
+/// The limit is 36500d, so that a duration's nanoseconds can be added to a timestamp.
 pub fn duration(text: &str) -> Result<std::time::Duration, String> {
     let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (digits, unit) = text.split_at(split);
@@ -75,14 +79,17 @@ pub fn duration(text: &str) -> Result<std::time::Duration, String> {
         "d" => 86_400_000,
         _ => return Err(format!("`{text}`: write a duration as 500ms, 5s, 2m, 1h or 2d")),
     };
+
     let thousandths =
         decimal(digits, 3).map_err(|_| format!("`{text}`: write a duration as 500ms, 5s, 2m, 1h or 2d"))?;
     let ms = thousandths.saturating_mul(scale_ms) / 1_000;
-    let ms = u64::try_from(ms).ok().filter(|ms| *ms <= 36_500 * 86_400_000);
-    ms.map(std::time::Duration::from_millis).ok_or_else(|| format!("`{text}` is too long: at most 36500d"))
+    match u64::try_from(ms) {
+        Ok(ms) if ms <= 36_500 * 86_400_000 => Ok(std::time::Duration::from_millis(ms)),
+        _ => Err(format!("`{text}` is too long: at most 36500d")),
+    }
 }
 
-/// A share such as `10%` or `0.1`, in millionths.
+/// Parses a share such as `10%` or `0.1`, in millionths.
 pub fn share(text: &str) -> Result<u32, String> {
     let millionths = match text.strip_suffix('%') {
         Some(percent) => decimal(percent, 4),
@@ -94,12 +101,12 @@ pub fn share(text: &str) -> Result<u32, String> {
     Ok(millionths as u32)
 }
 
-/// A timestamp: nanoseconds since the Unix epoch, or RFC 3339 such as `2026-11-22T19:00:00Z`.
+/// Parses a timestamp: nanoseconds since the Unix epoch, or RFC 3339 such as `2026-11-22T19:00:00Z`.
 pub fn timestamp(text: &str) -> Result<u64, String> {
     jangbu_proto::json::parse_time(text).map_err(|reason| format!("`{text}` {reason}"))
 }
 
-/// A ledger's timestamp for people: UTC with nanoseconds, because they tell events apart.
+/// Formats a ledger's timestamp in UTC, with nanoseconds, because they tell events apart. The timestamp 0 becomes `-`.
 pub fn timestamp_text(nanoseconds: u64) -> String {
     if nanoseconds == 0 {
         return "-".into();
@@ -110,8 +117,8 @@ pub fn timestamp_text(nanoseconds: u64) -> String {
         .unwrap_or_else(|| nanoseconds.to_string())
 }
 
-/// Escapes the characters that control a terminal or the direction of text, except line feed and tab. The escapes are those of JSON,
-/// so JSON keeps its meaning.
+/// Escapes the characters that control a terminal or the direction of text, except line feed and tab. The escapes are
+/// those of JSON, so JSON keeps its meaning.
 pub fn printable(text: &str) -> String {
     let mut printable = String::with_capacity(text.len());
     for character in text.chars() {
@@ -125,12 +132,14 @@ pub fn printable(text: &str) -> String {
     printable
 }
 
-/// Returns text as a CSV cell that no spreadsheet evaluates. After the quotes are removed, [`from_csv_cell`] is its inverse.
+/// Returns text as a CSV cell that no spreadsheet evaluates. After the quotes are removed, [`from_csv_cell`] is its
+/// inverse.
 ///
-/// An apostrophe is put before each `=`, `+`, `-`, `@` or apostrophe that could begin a cell: at the start, or after a comma or a
-/// semicolon (a spreadsheet splits at the separator of its locale), with only spaces and quotes between.
+/// An apostrophe is put before each `=`, `+`, `-`, `@` or apostrophe that could begin a cell: at the start, or after a
+/// comma or a semicolon (a spreadsheet splits at the separator of its locale), with only spaces and quotes between.
 pub fn csv_cell(text: &str) -> String {
-    let (mut cell, mut at_start) = (String::with_capacity(text.len()), true);
+    let mut cell = String::with_capacity(text.len());
+    let mut at_start = true;
     for character in text.chars() {
         if at_start && matches!(character, '=' | '+' | '-' | '@' | '\'' | '＝' | '＋' | '－' | '＠') {
             cell.push('\'');
@@ -144,26 +153,31 @@ pub fn csv_cell(text: &str) -> String {
 /// Removes the apostrophes that [`csv_cell`] added from a cell, as a CSV reader returns it.
 pub fn from_csv_cell(cell: &str) -> String {
     let mut at_start = true;
-    let is_text = |character: &char| {
-        let is_escape = at_start && *character == '\'';
-        at_start = is_cell_start_after(*character, at_start);
-        !is_escape
-    };
-    cell.chars().filter(is_text).collect()
+    let mut text = String::with_capacity(cell.len());
+    for character in cell.chars() {
+        let is_escape = at_start && character == '\'';
+        if !is_escape {
+            text.push(character);
+        }
+        at_start = is_cell_start_after(character, at_start);
+    }
+    text
 }
 
+/// Returns whether the next character could begin a spreadsheet's cell. `at_start` says whether `character` could.
 fn is_cell_start_after(character: char, at_start: bool) -> bool {
     matches!(character, ',' | ';') || (at_start && (character.is_whitespace() || character == '"'))
 }
 
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
+    let mut text = String::with_capacity(bytes.len() * 2);
+    for byte in bytes {
         let _ = write!(text, "{byte:02x}"); // writing to a String cannot fail
-        text
-    })
+    }
+    text
 }
 
-/// 1234567 as `1,234,567`.
+/// Formats a number with thousands separators: 1234567 becomes `1,234,567`.
 pub fn grouped(number: impl Into<u128>) -> String {
     let digits = number.into().to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
@@ -176,15 +190,18 @@ pub fn grouped(number: impl Into<u128>) -> String {
     text
 }
 
-/// Flags by name, separated by commas, `|` or spaces; or the number of the bits.
+/// Parses an account's flags: names that are separated by commas, `|` or spaces, or the bits as one number.
 pub fn account_flags(text: &str) -> Result<AccountFlags, String> {
     flags(text, AccountFlags, AccountFlags::named, &AccountFlags::NAMES)
 }
 
+/// Parses a transfer's flags: names that are separated by commas, `|` or spaces, or the bits as one number.
 pub fn transfer_flags(text: &str) -> Result<TransferFlags, String> {
     flags(text, TransferFlags, TransferFlags::named, &TransferFlags::NAMES)
 }
 
+/// Parses a number as the bits of flags, or a list of names as their union. The error for an unknown name lists all
+/// `known` names.
 fn flags<F: FromIterator<F>>(
     text: &str,
     of_bits: fn(u16) -> F,
@@ -202,7 +219,7 @@ fn flags<F: FromIterator<F>>(
     words.map(|word| named(word).ok_or_else(|| unknown(word))).collect()
 }
 
-/// The flags whose switches were given.
+/// Returns the union of the flags whose command-line switches were given.
 pub fn chosen<F: FromIterator<F>>(switches: impl IntoIterator<Item = (bool, F)>) -> F {
     switches.into_iter().filter_map(|(given, flag)| given.then_some(flag)).collect()
 }

@@ -1,13 +1,15 @@
 //! Hands out new connections: a few at a time, and the newest first.
 //!
-//! A TLS handshake takes as long as many calls. When more clients connect than a server can serve, all handshakes at once would take
-//! so long that each client has given up when its own is complete. So most of them wait, which costs nothing, and some are closed.
+//! A TLS handshake takes as long as many calls. If a server began the handshakes of more clients than it can serve,
+//! each would take so long that its client had given up before the end. So most new connections wait in this queue,
+//! which costs no CPU, and those that wait too long are closed.
 //!
-//! A port may also have a [`ConnectionGate`], which limits the rate of handshakes. A connection that the gate doesn't admit goes on
-//! waiting, unread: if it were closed at once, its client would only connect again.
+//! A port may also have a [`ConnectionGate`], which limits the rate of handshakes. A connection that the gate doesn't
+//! admit goes on waiting, unread: if it were closed at once, its client would only connect again.
 //!
 //! Invariants
-//! * Nothing is read from a connection that waits, or written to it. So when it is closed, its client knows that no request was sent.
+//! * Nothing is read from a connection that waits, or written to it. So when it is closed, its client knows that no
+//!   request was sent.
 //!
 //! Not here: how many connections may be open (`connection_limit.rs`).
 
@@ -28,17 +30,17 @@ use tokio_util::sync::PollSemaphore;
 
 use crate::{ConnectionInfo, Incoming};
 
-/// Connections that may begin their handshakes at once: enough to keep some CPUs busy.
+/// The number of connections that may begin their handshakes at once. It is enough to keep several CPUs busy.
 const STARTING_MAX: usize = 8;
 
-/// Connections that may wait. They take file descriptors.
+/// The most connections that may wait. Each takes a file descriptor.
 const WAITING_MAX: usize = 1_024;
 
-/// Most clients wait for a connection for a second.
+/// How long a connection may wait at a port without a gate. Most clients give up connecting after a second.
 const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// The same at a port with a gate. The HTTP libraries wait for a connection for this long, and each one that is closed earlier
-/// makes them open another.
+/// How long a connection may wait at a port with a gate. The HTTP libraries wait this long for a connection, so closing
+/// it earlier would only make them open another.
 const GATED_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The length of a round. In each round, a gate is asked once for each waiting connection.
@@ -46,8 +48,8 @@ const ROUND: Duration = Duration::from_millis(20);
 
 /// Decides whether a new connection may begin its handshake now.
 pub trait ConnectionGate: Send + Sync + 'static {
-    /// If this returns false, the connection waits, and the gate is asked again in the next round. If it returns
-    /// true, the handshake begins.
+    /// Returns whether the client's handshake may begin now. If not, the connection waits, and the gate is asked again
+    /// in the next round.
     fn admits(&self, client: &ConnectionInfo) -> bool;
 
     /// Ends a round. A round begins when the gate is asked, and is meant to last 20 ms. `scheduling_delay` is how much
@@ -58,7 +60,7 @@ pub trait ConnectionGate: Send + Sync + 'static {
     fn note_closed(&self);
 }
 
-/// The most file descriptors that the connections of a server with this limit take, waiting ones included.
+/// Returns the most file descriptors that a server with this connection limit takes, waiting connections included.
 pub fn descriptors_max(connections_max: usize) -> usize {
     // One more is open while it is accepted, and one until the connection that it replaces has closed.
     connections_max + waiting_max(connections_max) + 2
@@ -68,11 +70,19 @@ fn waiting_max(connections_max: usize) -> usize {
     (connections_max / 2).clamp(1, WAITING_MAX)
 }
 
+/// An accepted connection whose handshake hasn't begun.
+struct WaitingConnection {
+    accepted_at: Instant,
+    connection: Incoming,
+}
+
+/// A stream of the connections that may begin their handshakes.
 pub(crate) struct AcceptQueue {
     incoming: BoxStream<'static, Incoming>,
-    /// The newest at the back.
-    waiting: VecDeque<(Instant, Incoming)>,
+    /// The waiting connections, with the newest at the back.
+    waiting: VecDeque<WaitingConnection>,
     waiting_max: usize,
+    /// The permits to begin a handshake, [`STARTING_MAX`] in all.
     starting: PollSemaphore,
     gate: Option<Arc<dyn ConnectionGate>>,
     /// How many of `waiting`, from its front, the gate has refused in this round.
@@ -108,46 +118,61 @@ impl AcceptQueue {
 
     fn close_overdue(&mut self) {
         let wait_max = if self.gate.is_some() { GATED_WAIT_MAX } else { WAIT_MAX };
-        while self.waiting.front().is_some_and(|(since, _)| since.elapsed() > wait_max) {
+        while self.waiting.front().is_some_and(|oldest| oldest.accepted_at.elapsed() > wait_max) {
             self.close_oldest();
         }
     }
 
-    /// Takes the newest connection that the gate admits, of those that it hasn't just refused.
+    /// Takes the newest connection that the gate admits. Connections that the gate has refused in this round are
+    /// skipped.
     fn take_newest_admitted(&mut self) -> Option<Incoming> {
-        let is_admitted = |connection: &Incoming| self.gate.as_ref().is_none_or(|gate| gate.admits(&connection.info));
-        let mut candidates = (self.refused_count..self.waiting.len()).rev();
-        let place = candidates.find(|place| is_admitted(&self.waiting[*place].1))?;
-        self.waiting.remove(place).map(|(_, connection)| connection)
+        for index in (self.refused_count..self.waiting.len()).rev() {
+            let client = &self.waiting[index].connection.info;
+            if self.gate.as_ref().is_none_or(|gate| gate.admits(client)) {
+                return self.waiting.remove(index).map(|waiting| waiting.connection);
+            }
+        }
+        None
     }
 
+    /// Ends the current round if its time is over, so that the gate is asked again for the connections that it has
+    /// refused.
     fn end_round_if_due(&mut self, cx: &mut Context<'_>) {
         let Some(gate) = &self.gate else { return };
-        let Some(round) = self.round.take_if(|round| round.as_mut().poll(cx).is_ready()) else { return };
-        gate.end_round(round.deadline().elapsed());
-        self.refused_count = 0;
+        let Some(round) = &mut self.round else { return };
+        if round.as_mut().poll(cx).is_ready() {
+            gate.end_round(round.deadline().elapsed());
+            self.refused_count = 0;
+            self.round = None;
+        }
     }
 }
 
 impl Stream for AcceptQueue {
-    /// The permit is dropped when the connection's handshake has begun.
+    /// A connection with its permit, which must be dropped when the connection's handshake has begun.
     type Item = (Incoming, OwnedSemaphorePermit);
 
+    /// Queues all connections that have arrived. Then yields the newest one that the gate admits, as soon as a permit
+    /// is free.
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let queue = self.get_mut();
         while let Poll::Ready(accepted) = queue.incoming.poll_next_unpin(cx) {
             let Some(accepted) = accepted else { return Poll::Ready(None) };
-            queue.waiting.push_back((Instant::now(), accepted));
+            queue.waiting.push_back(WaitingConnection { accepted_at: Instant::now(), connection: accepted });
             if queue.waiting.len() > queue.waiting_max {
                 queue.close_oldest();
             }
         }
+
         loop {
             queue.close_overdue();
             queue.end_round_if_due(cx);
             if queue.waiting.len() == queue.refused_count {
+                // No connection waits, or the gate has refused them all. A new connection or the end of the round wakes
+                // the task.
                 return Poll::Pending;
             }
+
             let permit = ready!(queue.starting.poll_acquire(cx)).expect("it is never closed");
             if queue.gate.is_some() && queue.round.is_none() {
                 queue.round = Some(Box::pin(sleep(ROUND)));

@@ -1,8 +1,8 @@
 //! Measures the heap memory that each connection holds.
 //!
-//! hyper, h2 and rustls don't report what they keep for a client, and it isn't proportional to what the client has sent: a frame
-//! of one byte keeps the whole buffer that it was read into. So each allocation records the [`Owner`] for which its thread was
-//! working, and counts for that owner until it is freed, by whichever thread.
+//! hyper, h2 and rustls don't report what they keep for a client, and it isn't proportional to what the client has
+//! sent: a frame of one byte keeps the whole buffer that it was read into. So each allocation records the [`Owner`] for
+//! which its thread was working, and counts for that owner until it is freed, by whichever thread.
 //!
 //! ```text
 //! ┌─ what the program asked for ─┬─ *const Owner, or null ─┐
@@ -23,18 +23,19 @@ use std::{
     },
 };
 
+/// The size of the tag: the pointer to the owner that follows each allocation.
 const TAG_BYTES: usize = size_of::<*const Owner>();
 
 thread_local! {
-    /// Not null only during [`with_owner`], which borrows the `Arc`.
+    /// The owner for which this thread works. It is null except during [`with_owner`], which borrows the owner's `Arc`.
     static CURRENT: Cell<*const Owner> = const { Cell::new(ptr::null()) };
 }
 
-/// The system's allocator, which also measures the memory of each connection. A program that serves untrusted clients must make
-/// it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] has no effect.
+/// The system's allocator, which also measures the memory of each connection. A program that serves untrusted clients
+/// must make it the `#[global_allocator]`; otherwise [`crate::Http2Settings::connections_bytes_max`] has no effect.
 pub struct MeteredAllocator;
 
-/// The sum of the live allocations that were made for it.
+/// A counter of the bytes that were allocated for one connection and aren't freed yet.
 #[derive(Debug, Default)]
 pub(crate) struct Owner(AtomicUsize);
 
@@ -44,7 +45,7 @@ impl Owner {
     }
 }
 
-/// What `work` allocates on this thread counts for `owner`.
+/// Runs `work`, and counts what it allocates on this thread for `owner`.
 pub(crate) fn with_owner<T>(owner: &Arc<Owner>, work: impl FnOnce() -> T) -> T {
     struct Restore(*const Owner);
     impl Drop for Restore {
@@ -56,18 +57,21 @@ pub(crate) fn with_owner<T>(owner: &Arc<Owner>, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// `None`: too large for any allocator.
+/// Returns the layout of a block of `size` bytes with its tag, or `None` if that is too large for any allocator.
 #[inline]
 fn tagged(size: usize, align: usize) -> Option<Layout> {
     Layout::from_size_align(size.checked_add(TAG_BYTES)?, align).ok()
 }
 
-/// Where the tag of a block of `size` bytes is. It may be unaligned.
+/// Returns the address of the tag of a block of `size` bytes. The address may be unaligned.
 #[inline]
 fn tag_of(block: *mut u8, size: usize) -> *mut *const Owner {
     block.wrapping_add(size).cast()
 }
 
+/// Allocates a block with `system`, tags it with the current owner, and counts it for that owner. Returns null on
+/// failure.
+///
 /// # Safety
 /// `system` returns null, or a new block of the layout that it is given.
 #[inline]
@@ -88,7 +92,8 @@ unsafe fn allocate(layout: Layout, system: impl FnOnce(Layout) -> *mut u8) -> *m
     block
 }
 
-// SAFETY: every block is the system's, with the alignment that was asked for. It is longer by its tag, which the program can't reach.
+// SAFETY: every block is the system's, with the alignment that was asked for. It is longer by its tag, which the
+// program can't reach.
 unsafe impl GlobalAlloc for MeteredAllocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
@@ -102,6 +107,7 @@ unsafe impl GlobalAlloc for MeteredAllocator {
         unsafe { allocate(layout, |tagged| System.alloc_zeroed(tagged)) }
     }
 
+    /// Resizes a block, moves its tag to the new end, and counts the difference for the block's original owner.
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let Some(resized) = tagged(size, layout.align()) else { return ptr::null_mut() };
@@ -113,6 +119,7 @@ unsafe impl GlobalAlloc for MeteredAllocator {
             if !block.is_null() {
                 tag_of(block, size).write_unaligned(owner);
                 if !owner.is_null() {
+                    // If the block has shrunk, the difference wraps around, and adding it subtracts.
                     (*owner).0.fetch_add(size.wrapping_sub(layout.size()), Ordering::Relaxed);
                 }
             }
@@ -122,7 +129,8 @@ unsafe impl GlobalAlloc for MeteredAllocator {
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
-        // SAFETY: as in `realloc`. The tag's reference is given up last; that may free the owner, through this function.
+        // SAFETY: as in `realloc`. The tag's reference is given up last; that may free the owner, through this
+        // function.
         unsafe {
             let owner = tag_of(block, layout.size()).read_unaligned();
             System.dealloc(block, Layout::from_size_align_unchecked(layout.size() + TAG_BYTES, layout.align()));

@@ -1,7 +1,7 @@
 //! Sends calls that follow each other closely as messages of one open gRPC stream.
 //!
-//! A unary call opens an HTTP/2 stream: headers, routing, authorization and tasks at both ends, which cost more than a small
-//! request itself. So a busy caller keeps a stream open, with one request on it at a time.
+//! A unary call opens an HTTP/2 stream: headers, routing, authorization and tasks at both ends, which cost more than a
+//! small request itself. So a busy caller keeps a stream open, with one request on it at a time.
 //!
 //! ```text
 //! call ─┬─► an idle stream is open ─► a message on it ─┬─► answered promptly ─► the stream is idle again
@@ -10,9 +10,9 @@
 //! ```
 //!
 //! Invariants
-//! * No call waits for a stream to open, or fails because none does.
-//! * A reply is that to the request which was just sent, never a late one to an earlier request.
-//! * A server that is slow or refuses calls gets unary ones, which it can refuse by their frames (`early_refusal`).
+//! * No call waits for a stream to open, or fails because no stream opens.
+//! * A reply belongs to the request that was just sent. It is never a late reply to an earlier request.
+//! * A server that is slow or refuses calls gets unary calls, which it can refuse by their frames (`early_refusal`).
 //!
 //! Not here: deadlines, which the messages carry.
 
@@ -30,21 +30,25 @@ use tokio::{
 };
 use tonic::{Response, Status, Streaming};
 
-/// For how long a stream gets new requests: address, certificate and membership are checked when it begins.
+/// How long a stream gets new requests. The time is short, because address, certificate and membership are checked only
+/// when a stream begins.
 const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// A caller whose next call comes within this time is busy: its calls repay the opening of a stream many times.
 const BUSY: Duration = Duration::from_millis(20);
 
-/// A later response shows an overload, or a distance beside which the cost of a call doesn't matter.
+/// A response that takes this long is late. Either the server is overloaded, or it is so far away that the cost of a
+/// unary call doesn't matter.
 const LATE: Duration = Duration::from_millis(100);
 
-/// The calls of one kind to one server: requests `Q`, replies `A`.
+/// Keeps a stream open for the calls of one kind to one server. `Q` is the type of the requests, and `A` that of the
+/// replies.
 pub struct CallStream<Q, A>(Arc<Mutex<Slot<Q, A>>>);
 
 struct Slot<Q, A> {
+    /// The open stream, while no call uses it.
     idle: Option<OpenStream<Q, A>>,
-    /// When the last prompt response arrived.
+    /// When the last response arrived, unless that response was late.
     answered_at: Option<Instant>,
     /// When the last attempt to open a stream began.
     opened_at: Option<Instant>,
@@ -52,7 +56,7 @@ struct Slot<Q, A> {
 
 /// One call in progress.
 pub struct Call<'a, Q, A> {
-    /// `None`: it is to be made as a unary call.
+    /// The stream on which to send the request. If there is none, the caller makes a unary call.
     pub stream: Option<OpenStream<Q, A>>,
     owner: &'a CallStream<Q, A>,
     began: Instant,
@@ -65,23 +69,33 @@ impl<Q, A> Default for CallStream<Q, A> {
 }
 
 impl<Q: Send + 'static, A: Send + 'static> CallStream<Q, A> {
-    /// Begins a call. `open` makes the streaming RPC, if one is due. Needs a runtime.
+    /// Begins a call, and gives it the idle stream if that can be reused. Must be called within a tokio runtime.
+    ///
+    /// If there is no such stream and the caller is busy, `open` makes a streaming RPC in the background, for later
+    /// calls. That happens at most once a second.
     pub fn begin<F>(&self, open: impl FnOnce(Requests<Q>) -> F) -> Call<'_, Q, A>
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>> + Send + 'static,
     {
-        let (mut slot, now) = (self.lock(), Instant::now());
+        let mut slot = self.lock();
+        let now = Instant::now();
         let stream = slot.idle.take().and_then(OpenStream::reusable);
+
         let is_busy = slot.answered_at.is_some_and(|at| now - at < BUSY);
-        if stream.is_none() && is_busy && slot.opened_at.is_none_or(|at| now - at >= AGE_MAX) {
+        let may_open = slot.opened_at.is_none_or(|at| now - at >= AGE_MAX);
+        if stream.is_none() && is_busy && may_open {
             slot.opened_at = Some(now);
-            let (owner, opening) = (Self(self.0.clone()), OpenStream::open(None, open, AGE_MAX));
-            tokio::spawn(opening.map(move |opened| owner.lock().idle = opened.ok()));
+            let owner = Self(self.0.clone());
+            let opening = OpenStream::open(None, open, AGE_MAX);
+            tokio::spawn(async move {
+                let opened = opening.await;
+                owner.lock().idle = opened.ok();
+            });
         }
         Call { stream, owner: self, began: now }
     }
 
-    /// Closes the idle stream, whose connection is given up.
+    /// Closes the idle stream. The caller does this when it gives up the stream's connection.
     pub fn close(&self) {
         self.lock().idle = None;
     }
@@ -92,9 +106,11 @@ impl<Q: Send + 'static, A: Send + 'static> CallStream<Q, A> {
 }
 
 impl<Q: Send + 'static, A: Send + 'static> Call<'_, Q, A> {
-    /// Ends a call that has succeeded. Any other is dropped, and its stream with it.
+    /// Ends a call that has succeeded, and keeps its stream for the next call if the response was prompt. A call that
+    /// has failed is dropped instead, which closes its stream.
     pub fn succeeded(self) {
-        let (mut slot, now) = (self.owner.lock(), Instant::now());
+        let mut slot = self.owner.lock();
+        let now = Instant::now();
         let is_prompt = now - self.began < LATE;
         slot.answered_at = is_prompt.then_some(now);
         match self.stream {
@@ -113,7 +129,8 @@ pub struct OpenStream<Q, A> {
 }
 
 impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
-    /// Makes the RPC, with its first request if the server wants one. Waits for the server to accept it, at most for `limit`.
+    /// Makes the RPC, with its first request if the server wants one. Waits for the server to accept it, at most for
+    /// `limit`.
     pub fn open<F>(
         first: Option<Q>,
         open: impl FnOnce(Requests<Q>) -> F,
@@ -126,15 +143,18 @@ impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
         let opened_at = Instant::now();
         // An idle stream ends by itself, well after it could have been given a request.
         let rest = stream::poll_fn(move |cx| queue.poll_recv(cx)).take_until(sleep(2 * AGE_MAX));
-        let opening = timeout(limit, open(Requests(stream::iter(first).chain(rest).boxed())));
+        let all_requests = Requests(stream::iter(first).chain(rest).boxed());
+        let opening = timeout(limit, open(all_requests));
         Box::pin(async move {
-            let replies =
-                opening.await.map_err(|_| Status::deadline_exceeded("the server accepts no stream"))??.into_inner();
-            Ok(Self { requests, replies, opened_at })
+            let Ok(response) = opening.await else {
+                return Err(Status::deadline_exceeded("the server accepts no stream"));
+            };
+            Ok(Self { requests, replies: response?.into_inner(), opened_at })
         })
     }
 
-    /// Sends a request and waits for its reply. After an error, or if the future is dropped, the stream must not be used again.
+    /// Sends a request and waits for its reply. After an error, or if the future is dropped, the stream must not be
+    /// used again.
     pub async fn call(&mut self, request: Q) -> Result<A, Status> {
         let _ = self.requests.send(request); // if the stream has ended, the replies say why
         self.reply().await
@@ -145,8 +165,10 @@ impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
         self.replies.message().await?.ok_or_else(|| Status::unavailable("the stream has ended without a reply"))
     }
 
-    /// Returns this stream, whose requests were all answered, unless it is old or has ended.
+    /// Returns this stream for another request, unless it is too old or has ended. All its requests must have been
+    /// answered.
     pub fn reusable(mut self) -> Option<Self> {
+        // No reply is due, so anything that can be read now means that the stream is over.
         if self.opened_at.elapsed() < AGE_MAX && self.replies.message().now_or_never().is_none() {
             return Some(self);
         }
@@ -154,14 +176,16 @@ impl<Q: Send + 'static, A: Send + 'static> OpenStream<Q, A> {
         None
     }
 
-    /// Lets the server end it, too: HTTP/2 closes a connection on which many streams were reset.
+    /// Ends the requests, and waits in the background for the server to end the replies. Dropping the stream would
+    /// reset it, and HTTP/2 closes a connection on which many streams were reset.
     pub fn end(self) {
         let mut replies = self.replies;
         tokio::spawn(timeout(4 * AGE_MAX, async move { while let Ok(Some(_)) = replies.message().await {} }));
     }
 }
 
-/// The requests of an [`OpenStream`]. A type of its own, because the compiler can't prove a future `Send` that holds the box.
+/// The requests of an [`OpenStream`]. The box is wrapped, because the compiler can't prove that a future which holds
+/// the bare box is `Send`.
 pub struct Requests<Q>(BoxStream<'static, Q>);
 
 impl<Q> Stream for Requests<Q> {

@@ -1,8 +1,8 @@
 //! A lazily connected client channel to one node, with backoff between connection attempts.
 //!
-//! tonic reconnects for each call that finds the connection gone, and a refused connection fails within microseconds: a caller
-//! that retries would use up a core and all ephemeral ports. So attempts are spaced out here, once for all callers. The first
-//! attempt after a quiet second is made at once; each further one in quick succession waits longer.
+//! tonic reconnects for each call that finds the connection gone, and a refused connection fails within microseconds: a
+//! caller that retries would use up a core and all ephemeral ports. So attempts are spaced out here, once for all
+//! callers. The first attempt after a quiet second is made at once; each further one in quick succession waits longer.
 
 use std::{
     io,
@@ -31,7 +31,8 @@ use crate::{
     handshake_error::HandshakeError,
 };
 
-/// After this long without an attempt the next one is made at once. Longer than the longest backoff, else nothing would double.
+/// After this long without a connection attempt, the backoff starts again from its minimum. The time is longer than the
+/// longest backoff.
 const QUIET: Duration = Duration::from_secs(1);
 
 /// A channel to one node, for the generated clients. Cheap to clone; clones share the connection.
@@ -60,6 +61,7 @@ impl Service<Request<Body>> for Channel {
     }
 }
 
+/// The response to a call on a [`Channel`]. If the connection was refused, its error says why.
 pub struct ResponseFuture {
     inner: transport::channel::ResponseFuture,
     handshake_error: HandshakeError,
@@ -73,27 +75,33 @@ impl Future for ResponseFuture {
     }
 }
 
-/// A channel to `address` (host:port) that connects on its first call. Fails if that is no address.
+/// Returns a channel to `address` that connects on its first call. Fails if the address isn't host:port, or if the
+/// transport's token is malformed.
 pub fn channel(transport: Arc<dyn Transport>, address: &str, settings: &Http2Settings) -> Result<Channel, Malformed> {
     let backoff = Backoff::new(settings);
     let connect_timeout = settings.connect_timeout;
     let host = address.to_owned();
-    let authorization = transport.token().map(header).transpose()?;
+    let authorization = transport.token().map(authorization_header).transpose()?;
+
     let handshake_error = HandshakeError::default();
     let recorder = handshake_error.clone();
     let connector = tower::service_fn(move |_: http::Uri| {
-        let (transport, backoff, host, recorder) = (transport.clone(), backoff.clone(), host.clone(), recorder.clone());
+        let transport = transport.clone();
+        let backoff = backoff.clone();
+        let host = host.clone();
+        let recorder = recorder.clone();
         async move {
             let connected = backoff.run(connect(&*transport, host, connect_timeout)).await;
             recorder.observe(connected).map(TokioIo::new)
         }
     });
+
     let inner = endpoint(address, settings)?.connect_with_connector_lazy(connector);
     Ok(Channel { inner, authorization, handshake_error })
 }
 
-/// Marked as sensitive, so that printed headers don't show it.
-fn header(token: &Secret) -> Result<HeaderValue, Malformed> {
+/// Returns the `authorization` header for a token. It is marked as sensitive, so that printed headers don't show it.
+fn authorization_header(token: &Secret) -> Result<HeaderValue, Malformed> {
     let token = BearerToken::parse(token.reveal())?;
     let mut value = HeaderValue::try_from(format!("{}{}", token::SCHEME, token.to_secret().reveal()))
         .expect("a token has only characters that a header allows");
@@ -101,6 +109,7 @@ fn header(token: &Secret) -> Result<HeaderValue, Malformed> {
     Ok(value)
 }
 
+/// Returns tonic's endpoint for `address`, with our HTTP/2 settings. Fails unless the address is exactly host:port.
 fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malformed> {
     let no_address = || Malformed::new("address", format!("`{address}` is not host:port"));
     let uri: http::Uri = format!("http://{address}").parse().map_err(|_| no_address())?;
@@ -110,6 +119,7 @@ fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malform
     if !is_host_and_port || address.contains('@') {
         return Err(no_address());
     }
+
     let mut endpoint = Endpoint::from(uri)
         .http2_keep_alive_interval(settings.keepalive_interval)
         .keep_alive_timeout(settings.keepalive_timeout)
@@ -119,7 +129,7 @@ fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malform
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADERS_BYTES_MAX);
     if let Some(duration) = settings.reset_stream_duration {
-        // The memory is limited by their number instead.
+        // Reset streams may now be remembered for a long time, so their number limits their memory instead.
         endpoint = endpoint.http2_reset_stream_duration(duration).http2_max_concurrent_reset_streams(1 << 20);
     }
     Ok(endpoint)
@@ -142,14 +152,16 @@ struct Backoff {
 
 #[derive(Clone, Copy)]
 struct BackoffState {
-    /// `None`: there was no attempt yet.
+    /// The earliest time of the next attempt, or `None` before the first attempt.
     next_at: Option<Instant>,
+    /// The pause between the last attempt and `next_at`.
     pause: Duration,
 }
 
 impl Backoff {
     fn new(settings: &Http2Settings) -> Self {
-        let (min, max) = (settings.connect_backoff_min, settings.connect_backoff_max);
+        let min = settings.connect_backoff_min;
+        let max = settings.connect_backoff_max;
         Self { min, max, state: Arc::new(Mutex::new(BackoffState { next_at: None, pause: min })) }
     }
 
@@ -164,7 +176,8 @@ impl Backoff {
             _ => self.min,
         };
         let output = attempt.await;
-        // Also after a success: a node that accepts connections and drops them is no better than one that refuses them.
+        // A success is followed by a pause too: a node that accepts connections and drops them is no better than one
+        // that refuses them.
         *self.lock() = BackoffState { next_at: Some(Instant::now() + pause), pause };
         output
     }

@@ -1,4 +1,5 @@
-//! One accepted connection, as hyper reads and writes it: it fails when its client stalls, and enforces the port's memory limit.
+//! One accepted connection, as hyper reads and writes it: it fails when its client stalls, and enforces the port's
+//! memory limit.
 
 use std::{
     io,
@@ -19,27 +20,30 @@ use crate::{ConnectionInfo, Incoming, Io, connection_limit::ConnectionPermit};
 /// The length of HTTP/2's connection preface, which a client sends first.
 pub(crate) const PREFACE_BYTES: usize = 24;
 
-/// How long a client may take to send the preface: longer than any useful connection takes to be set up, short enough that
-/// silent ones can't use up the connection limit.
+/// How long a client may take to send the preface: longer than any useful connection takes to be set up, short enough
+/// that silent ones can't use up the connection limit.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many times within `stall_timeout` a connection is checked: it is closed at most a quarter later than it could be.
+/// How many times within `stall_timeout` a connection is checked: it is closed at most a quarter later than it could
+/// be.
 const STALL_CHECKS: u32 = 4;
 
 /// A connection that counts against the server's limit.
 pub(crate) struct Connection {
     io: Io,
     info: ConnectionInfo,
-    /// Until the preface has arrived: when it times out.
+    /// The deadline for the client's preface, or `None` once the preface has arrived.
     preface_timeout: Option<Pin<Box<Sleep>>>,
     read_bytes: usize,
+    /// The signal that is notified when this connection is dropped.
     disconnected: Arc<Notify>,
     /// The next check for unread responses.
     stall_check: Pin<Box<Sleep>>,
     stall_timeout: Duration,
-    /// Since when nothing could be written.
+    /// The time since which writes are blocked, or `None` if the last write went through.
     blocked_since: Option<Instant>,
-    /// Until its first read or write, and no longer: a client that stays silent must keep no other waiting.
+    /// The accept queue's permit to begin a handshake. It is released at the first attempt to read or write, so that a
+    /// silent client keeps no other client waiting.
     starting: Option<OwnedSemaphorePermit>,
     permit: ConnectionPermit,
 }
@@ -55,20 +59,26 @@ impl Connection {
         &self.info
     }
 
-    /// While the client reads nothing, HTTP/1.1 may only write.
+    /// Passes on the result of a write, and checks for a stalled client if the write is blocked. The checks in
+    /// `poll_read` aren't enough: HTTP/1.1 may not read while its write is blocked.
     fn check_unread_if_blocked<T>(
         &mut self,
         cx: &mut Context<'_>,
         written: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        self.blocked_since = written.is_pending().then(|| self.blocked_since.unwrap_or_else(Instant::now));
-        if written.is_pending() {
-            self.check_open()?;
-            self.check_unread(cx)?;
+        if written.is_ready() {
+            self.blocked_since = None;
+            return written;
         }
+        if self.blocked_since.is_none() {
+            self.blocked_since = Some(Instant::now());
+        }
+        self.check_open()?;
+        self.check_unread(cx)?;
         written
     }
 
+    /// Wraps an accepted connection, and starts the timers for its preface and for its stall checks.
     pub(crate) fn new(
         Incoming { io, info }: Incoming,
         starting: OwnedSemaphorePermit,
@@ -96,35 +106,45 @@ impl Connection {
         self.check_not_closed()
     }
 
-    /// Writes check it too: a call whose body was cut off by the server would answer that its client is at fault.
+    /// Fails if the server has closed the connection. Writes check this too: otherwise a call whose body the server has
+    /// cut off would respond that its client is at fault.
     fn check_not_closed(&self) -> io::Result<()> {
-        match self.permit.close.is_cancelled() {
-            true => Err(io::ErrorKind::ConnectionAborted.into()),
-            false => Ok(()),
+        if self.permit.close.is_cancelled() {
+            return Err(io::ErrorKind::ConnectionAborted.into());
         }
+        Ok(())
     }
 
-    /// Fails if the client has left a response unread for too long, or the connection is to be closed.
+    /// Runs the periodic stall check if it is due, and schedules the next one. Fails if the connection is to be closed,
+    /// or if a response has been unread or a write blocked for `stall_timeout`.
     fn check_unread(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         while self.stall_check.as_mut().poll(cx).is_ready() {
             if self.info.is_closing() {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
+
             let unread = self.info.unread_responses();
-            let waited = unread.oldest().max(self.blocked_since.map(|since| since.elapsed()));
-            if let Some(waited) = waited.filter(|waited| *waited >= self.stall_timeout) {
-                let (from, bytes) = (self.info.address(), unread.bytes());
+            let blocked_for = self.blocked_since.map(|since| since.elapsed());
+            let longest_wait = unread.oldest().max(blocked_for);
+            if let Some(waited) = longest_wait
+                && waited >= self.stall_timeout
+            {
+                let from = self.info.address();
+                let bytes = unread.bytes();
                 tracing::warn!(?from, ?waited, bytes, "connection closed: responses are left unread");
                 return Err(io::ErrorKind::TimedOut.into());
             }
+
             let next = Instant::now() + self.stall_timeout / STALL_CHECKS;
             self.stall_check.as_mut().reset(next);
         }
         Ok(())
     }
 
-    /// Fails if the preface is late. HTTP/2 writes before it reads, and during a TLS handshake that never ends no write ever
-    /// completes: so reads and writes both check.
+    /// Releases the permit to begin a handshake, and fails if the preface is late.
+    ///
+    /// Both reads and writes call this: HTTP/2 writes before it reads, and no write completes during a TLS handshake
+    /// that never ends.
     fn check_preface(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let Some(timeout) = &mut self.preface_timeout else { return Ok(()) };
         self.starting = None;
@@ -143,12 +163,14 @@ impl Connection {
 }
 
 impl AsyncRead for Connection {
-    /// HTTP/2 always has a read pending, so this is where a connection notices that it must close.
+    /// Reads after checking all limits. HTTP/2 always has a read pending, so this is where a connection notices that it
+    /// must close.
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.check_open()?;
         self.check_unread(cx)?;
         self.check_preface(cx)?;
         if self.permit.limit.is_freeing_memory() {
+            // Yield, so that the tasks of closed connections can end and free their memory.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
@@ -173,8 +195,8 @@ impl AsyncWrite for Connection {
         self.check_unread_if_blocked(cx, flushed)
     }
 
-    /// Never waits. All responses are flushed by now, and HTTP/2 polls nothing else: a client that leaves no room for TLS's
-    /// close_notify would hold its connection for ever.
+    /// Shuts the connection down without waiting. All responses are flushed by now, and HTTP/2 polls nothing else, so a
+    /// client that leaves no room for TLS's close_notify would otherwise hold its connection for ever.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match Pin::new(&mut self.io).poll_shutdown(cx) {
             Poll::Pending => Poll::Ready(Ok(())),

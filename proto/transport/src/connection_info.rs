@@ -12,20 +12,7 @@ use std::{
 
 use jangbu_proto::{Malformed, identity::Identity};
 
-use crate::{Io, request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage};
-
-/// A connection that has just been accepted.
-pub struct Incoming {
-    pub io: Io,
-    pub info: ConnectionInfo,
-}
-
-/// From a transport that knows nothing of its clients: memory, or a simulated network.
-impl From<Io> for Incoming {
-    fn from(io: Io) -> Self {
-        Self { io, info: ConnectionInfo::default() }
-    }
-}
+use crate::{request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage};
 
 /// The client's end of a connection, as far as the transport knows it. Clones describe the same connection.
 #[derive(Debug, Clone, Default)]
@@ -41,26 +28,28 @@ struct Inner {
     tenant: AtomicU32,
     is_closing: AtomicBool,
     is_expected: AtomicBool,
-    /// Set when the TLS handshake is over, before any byte of a request is read. Never set: the connection is in plain text.
+    /// The client's certificate, if it sent one. The cell is set when the TLS handshake is over, before any byte of a
+    /// request is read. On a connection in plain text it is never set.
     certificate: OnceLock<Option<CertificateInfo>>,
 }
 
 /// A certificate that an accepted authority has signed and whose key the other end has proved to hold.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// An error if the certificate names no identity: it is reported to each call, not at the handshake, so that the client
-    /// learns the reason.
+    /// The identity that the certificate names. If it names none, the error is reported to each call, not at the
+    /// handshake, so that the client learns the reason.
     pub identity: Result<Identity, Malformed>,
-    /// Seconds since the Unix epoch.
+    /// When the certificate expires, in seconds since the Unix epoch.
     pub expires_at_s: i64,
 }
 
 impl ConnectionInfo {
+    /// Describes a new connection from `address`.
     pub fn from(address: IpAddr) -> Self {
         Self(Arc::new(Inner { address: Some(address), ..Inner::default() }))
     }
 
-    /// `None`: the transport doesn't know.
+    /// Returns the client's address, or `None` if the transport doesn't know it.
     pub fn address(&self) -> Option<IpAddr> {
         self.0.address
     }
@@ -71,12 +60,12 @@ impl ConnectionInfo {
         self.0.is_expected.store(true, Ordering::Relaxed);
     }
 
-    /// Whether [`Self::set_expected`] was called.
+    /// Returns whether [`Self::set_expected`] was called.
     pub fn is_expected(&self) -> bool {
         self.0.is_expected.load(Ordering::Relaxed)
     }
 
-    /// `None`: the client sent no certificate.
+    /// Returns the client's certificate, or `None` if the client sent none.
     pub fn certificate(&self) -> Option<&CertificateInfo> {
         self.0.certificate.get()?.as_ref()
     }
@@ -86,22 +75,24 @@ impl ConnectionInfo {
         self.0.identity.get_or_init(|| name.to_owned());
     }
 
-    /// `None`: the connection is anonymous.
+    /// Returns the name of the client's identity, or `None` while the connection is anonymous.
     pub fn identity(&self) -> Option<&str> {
         self.0.identity.get().map(String::as_str)
     }
 
-    /// For a task that a service spawns for a call: what it allocates counts as this connection's memory, like that of the call.
+    /// Wraps a task so that its allocations count as this connection's memory. A service uses this for the tasks that
+    /// it spawns for a call.
     pub fn metered<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
         self.0.usage.clone().metered(task)
     }
 
-    /// Whose share of the server the latest authenticated call has used; 0 before the first. For decisions that are made before a
-    /// call's credentials are read.
+    /// Returns the tenant of the latest authenticated call, for decisions that are made before a call's credentials are
+    /// read. Returns 0 before the first such call, and if its caller is no tenant.
     pub fn tenant(&self) -> u32 {
         self.0.tenant.load(Ordering::Relaxed)
     }
 
+    /// Records the tenant of an authenticated call, or 0 if its caller is no tenant.
     pub fn set_tenant(&self, tenant: u32) {
         self.0.tenant.store(tenant, Ordering::Relaxed);
     }
@@ -115,7 +106,7 @@ impl ConnectionInfo {
         self.0.is_closing.load(Ordering::Relaxed)
     }
 
-    /// Whether the client leaves so many responses unread that it must get no further ones.
+    /// Returns whether the client leaves so many responses unread that its further calls must be refused.
     pub fn has_too_many_unread_responses(&self) -> bool {
         self.unread_responses().are_too_many()
     }

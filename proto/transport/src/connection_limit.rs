@@ -6,10 +6,13 @@
 //! | connections that aren't authenticated  | one is closed: of a crowded address, else of a stranger, else any     |
 //! | memory                                 | an idle one is closed, or the largest of the identity that holds most |
 //!
-//! The last two close an existing connection because refusing new work would let one client lock out all others. For the same reason,
-//! at the limit in total, a new connection from an address with few replaces one of the identity that has the most.
+//! The last two limits close an existing connection, because refusing new work would let one client lock out all
+//! others. For the same reason, a full port lets a new connection from an address with few connections replace one from
+//! an address with many.
 //!
-//! The identities of one tenant count together first, because its admin can make many.
+//! A connection is *anonymous* until one of its calls is authenticated. A *stranger* is an address from which no
+//! connection has authenticated or was expected. The identities of one tenant count together first, because a tenant's
+//! admin can create many.
 //!
 //! Not here: what counts as a connection's memory (`usage.rs`).
 
@@ -26,11 +29,13 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::{ConnectionInfo, Http2Settings, log_rate_limit::LogRateLimit};
+use crate::{ConnectionInfo, Http2Settings, log_rate_limit::LogRateLimit, usage::MemoryLimit};
 
-/// A connection without a call for so long is unlikely to be closed in the middle of its next one, …
+/// A connection is idle after this long without a call. Closing it then is unlikely to interrupt its next call.
 const IDLE: Duration = Duration::from_secs(5);
-/// … and closing it frees a read buffer if it holds this much.
+
+/// The least memory that an idle connection must hold to be worth closing. With this much, closing it frees a read
+/// buffer.
 const IDLE_BYTES_MIN: usize = 64 * 1024;
 
 /// The longest that a port waits for closed connections to free their memory. They take milliseconds.
@@ -39,9 +44,13 @@ const FREEING_MAX: Duration = Duration::from_secs(1);
 /// An address is crowded if it has more than this part of the places for anonymous connections: a sixteenth.
 const CROWDED_DIVISOR: usize = 16;
 
+/// The value of [`ConnectionInfo::tenant`] for a connection that belongs to no tenant.
+const NO_TENANT: u32 = 0;
+
 /// How many addresses a port remembers as having authenticated.
 const KNOWN_ADDRESSES_MAX: usize = 4_096;
 
+/// The open connections of one port, and their limits.
 pub(crate) struct ConnectionLimit {
     settings: Http2Settings,
     /// The memory of all connections in `Open::all`.
@@ -52,15 +61,18 @@ pub(crate) struct ConnectionLimit {
     log_rate_limit: LogRateLimit,
 }
 
+/// The open connections of a port. Each is identified by a number, which is given in the order of arrival.
 #[derive(Default)]
 struct Open {
-    /// Including those that are being closed: they still have their descriptors. At most one more than the limit.
+    /// The number of connections, at most one more than the limit. It includes those that are being closed, because
+    /// they still have their descriptors.
     count: usize,
+    /// The number of connections from each address.
     by_address: BTreeMap<IpAddr, usize>,
     next_number: u64,
-    /// By number, which is the order of arrival; without those that are being closed.
+    /// All connections that aren't being closed, by their numbers.
     all: BTreeMap<u64, Entry>,
-    /// Those that weren't authenticated when they were last looked at.
+    /// The connections that were anonymous when they were last checked, by their numbers.
     anonymous: BTreeMap<u64, ConnectionInfo>,
     /// Addresses from which a connection has authenticated, or was expected. Any other address is a stranger's.
     known_addresses: BTreeSet<IpAddr>,
@@ -82,29 +94,36 @@ enum LimitReached {
 
 impl ConnectionLimit {
     pub(crate) fn new(settings: &Http2Settings) -> Arc<Self> {
-        let (bytes, unfreed_bytes, open, log_rate_limit) = Default::default();
-        Arc::new(Self { settings: settings.clone(), bytes, unfreed_bytes, open, log_rate_limit })
+        Arc::new(Self {
+            settings: settings.clone(),
+            bytes: Arc::default(),
+            unfreed_bytes: Arc::default(),
+            open: Mutex::default(),
+            log_rate_limit: LogRateLimit::default(),
+        })
     }
 
-    /// Counts one more connection until the permit is dropped. Where the address isn't known, only the total is limited.
+    /// Admits a new connection, and counts it until the permit is dropped. May close other connections to make room.
+    /// Returns `None` if the new connection is refused.
     pub(crate) fn acquire(self: &Arc<Self>, info: &ConnectionInfo) -> Option<ConnectionPermit> {
-        let (mut open, from) = (self.lock(), info.address());
-        if let Some(reached) = self.reached(&open, from) {
-            let replaced = if reached == LimitReached::Total { open.replaced_by(from) } else { None };
-            let Some(closed) = replaced.and_then(|number| open.close(number)) else {
-                self.warn(from, reached, "connection refused: the connection limit is reached");
-                return None;
-            };
-            self.warn(closed.address(), reached, "connection closed: the connection limit is reached");
+        let mut open = self.lock();
+        let from = info.address();
+        if !self.make_room(&mut open, from) {
+            return None;
         }
-        let (number, close) = (open.next_number, CancellationToken::new());
+
+        let number = open.next_number;
         open.next_number += 1;
         open.count += 1;
         if let Some(from) = from {
             *open.by_address.entry(from).or_default() += 1;
         }
+
+        // Every connection begins as an anonymous one.
         if let Some(max) = self.settings.anonymous_connections_max {
-            if let Some(closed) = open.anonymous_to_close(max).and_then(|number| open.close(number)) {
+            if let Some(replaced) = open.anonymous_to_close(max)
+                && let Some(closed) = open.close(replaced)
+            {
                 self.warn(
                     closed.address(),
                     LimitReached::Anonymous,
@@ -114,54 +133,50 @@ impl ConnectionLimit {
             open.anonymous.insert(number, info.clone());
             open.remember_address(info);
         }
+
         info.usage().attach(self.bytes.clone());
-        info.usage().limit.get_or_init(|| self.clone());
+        info.usage().set_limit(self.clone());
+        let close = CancellationToken::new();
         open.all.insert(number, Entry { info: info.clone(), close: close.clone() });
         Some(ConnectionPermit { limit: self.clone(), number, from, close })
     }
 
+    /// Returns whether there is room for a connection from this address. At a full port, tries to make room by closing
+    /// another connection.
+    fn make_room(&self, open: &mut Open, from: Option<IpAddr>) -> bool {
+        let Some(reached) = self.reached(open, from) else { return true };
+        if reached == LimitReached::Total
+            && let Some(replaced) = open.replaced_by(from)
+            && let Some(closed) = open.close(replaced)
+        {
+            self.warn(closed.address(), reached, "connection closed: the connection limit is reached");
+            return true;
+        }
+        self.warn(from, reached, "connection refused: the connection limit is reached");
+        false
+    }
+
+    /// Returns the limit that one more connection from this address would exceed. If the address is unknown, only the
+    /// total is limited.
     fn reached(&self, open: &Open, from: Option<IpAddr>) -> Option<LimitReached> {
         if open.count >= self.settings.connections_max {
-            return Some(LimitReached::Total);
-        }
-        (open.count_from(from) >= self.settings.connections_per_address_max).then_some(LimitReached::PerAddress)
-    }
-
-    /// Closes connections until the others are within the limit on memory.
-    pub(crate) fn enforce_memory(&self) {
-        let is_exceeded = || self.bytes.load(Ordering::Relaxed) > self.settings.connections_bytes_max;
-        if !is_exceeded() {
-            return;
-        }
-        let mut open = self.lock();
-        // Other threads may have freed much of a connection's memory since it was measured.
-        open.all.values().for_each(|entry| entry.info.usage().measure());
-        while is_exceeded()
-            && let Some(closed) = open.largest_idle().or_else(|| open.heaviest()).and_then(|number| open.close(number))
-        {
-            closed.usage().attach(self.unfreed_bytes.clone());
-            open.closed_for_memory_at = Some(Instant::now());
-            if let Some(suppressed) = self.log_rate_limit.acquire() {
-                let (from, identity, bytes) = (closed.address(), closed.identity(), closed.usage().bytes());
-                tracing::warn!(
-                    ?from,
-                    identity,
-                    bytes,
-                    suppressed,
-                    "connection closed: the port's memory limit is reached"
-                );
-            }
+            Some(LimitReached::Total)
+        } else if open.count_from(from) >= self.settings.connections_per_address_max {
+            Some(LimitReached::PerAddress)
+        } else {
+            None
         }
     }
 
-    /// Whether reads must wait for closed connections to free their memory. Otherwise hundreds of connections could each read
-    /// megabytes, and be closed, before the tasks of the first one have run.
+    /// Returns whether reads must wait for closed connections to free their memory. Otherwise hundreds of connections
+    /// could each read megabytes, and be closed, before the tasks of the first one have run.
     pub(crate) fn is_freeing_memory(&self) -> bool {
-        self.unfreed_bytes.load(Ordering::Relaxed) > self.settings.connections_bytes_max / 8
-            && self.lock().closed_for_memory_at.is_some_and(|at| at.elapsed() < FREEING_MAX)
+        let is_much_unfreed = self.unfreed_bytes.load(Ordering::Relaxed) > self.settings.connections_bytes_max / 8;
+        is_much_unfreed && self.lock().closed_for_memory_at.is_some_and(|at| at.elapsed() < FREEING_MAX)
     }
 
-    /// Closes the connections that a stopping server needn't wait for: those without a call for `time`, and anonymous ones.
+    /// Closes the connections that a stopping server needn't wait for: those without a call for `time`, and anonymous
+    /// ones.
     pub(crate) fn close_idle(&self, time: Duration) {
         let open = self.lock();
         for (number, Entry { info, close }) in &open.all {
@@ -183,35 +198,81 @@ impl ConnectionLimit {
     }
 }
 
+impl MemoryLimit for ConnectionLimit {
+    /// Closes connections until the others are within the limit on memory. Large idle connections are closed first, and
+    /// then those of the identity that holds the most memory.
+    fn enforce_memory(&self) {
+        let is_exceeded = || self.bytes.load(Ordering::Relaxed) > self.settings.connections_bytes_max;
+        if !is_exceeded() {
+            return;
+        }
+
+        // Other threads may have freed much of a connection's memory since it was measured.
+        let mut open = self.lock();
+        for entry in open.all.values() {
+            entry.info.usage().measure();
+        }
+
+        while is_exceeded() {
+            let Some(number) = open.largest_idle().or_else(|| open.heaviest()) else { break };
+            let Some(closed) = open.close(number) else { break };
+            closed.usage().attach(self.unfreed_bytes.clone());
+            open.closed_for_memory_at = Some(Instant::now());
+            if let Some(suppressed) = self.log_rate_limit.acquire() {
+                let from = closed.address();
+                let identity = closed.identity();
+                let bytes = closed.usage().bytes();
+                tracing::warn!(
+                    ?from,
+                    identity,
+                    bytes,
+                    suppressed,
+                    "connection closed: the port's memory limit is reached"
+                );
+            }
+        }
+    }
+}
+
 impl Open {
     fn count_from(&self, address: Option<IpAddr>) -> usize {
         address.and_then(|address| self.by_address.get(&address)).copied().unwrap_or(0)
     }
 
-    /// The connection that makes room for a new one at a full port. The new one has no identity yet, so addresses are compared: only
-    /// those from crowded addresses are replaced, or clients that reconnect would replace each other for ever. Of these an anonymous
-    /// one goes first, or else one of the identity that has the most.
+    /// Returns the number of the connection that a new one from this address replaces at a full port, if any.
+    ///
+    /// The new connection has no identity yet, so addresses are compared. The candidates are from addresses with more
+    /// than twice as many connections as `from` would have; without that margin, clients that reconnect would replace
+    /// each other for ever. The newest anonymous candidate is chosen, or else the newest candidate of the identity that
+    /// has the most.
     fn replaced_by(&self, from: Option<IpAddr>) -> Option<u64> {
-        let is_crowded = |count: usize| count > 2 * (self.count_from(from) + 1);
-        // One at a time: a connection that is being closed still has its descriptor.
-        if self.count > self.all.len() || !is_crowded(*self.by_address.values().max()?) {
+        // Replace one at a time: a connection that is being closed still has its descriptor.
+        let is_closing_one = self.count > self.all.len();
+        let crowded_above = 2 * (self.count_from(from) + 1);
+        if is_closing_one || self.by_address.values().all(|count| *count <= crowded_above) {
             return None;
         }
-        let crowded = self.all.iter().filter(|(_, entry)| is_crowded(self.count_from(entry.info.address())));
-        let mut crowded = crowded.map(|(number, entry)| (&entry.info, *number));
-        let identity = match crowded.clone().any(|(info, _)| info.identity().is_none()) {
-            true => None,
-            false => heaviest_identity(crowded.clone().map(|(info, _)| (info, 1)))?,
+
+        let mut candidates = self.all.iter().filter(|(_, entry)| self.count_from(entry.info.address()) > crowded_above);
+        let has_anonymous = candidates.clone().any(|(_, entry)| entry.info.identity().is_none());
+        let holder = if has_anonymous {
+            Holder::Anonymous
+        } else {
+            heaviest_holder(candidates.clone().map(|(_, entry)| (&entry.info, 1)))?
         };
-        crowded.rfind(|(info, _)| info.identity() == identity).map(|(_, number)| number)
+        let (number, _) = candidates.rfind(|(_, entry)| Holder::of(&entry.info) == holder)?;
+        Some(*number)
     }
 
-    /// The connection that must go before another anonymous one is added, if there are `max` of them.
+    /// Returns the number of the anonymous connection to close before another is added, or `None` if there are fewer
+    /// than `max`. It is the oldest of a crowded address, or else the oldest of a stranger, or else the oldest of all.
     ///
-    /// A member's or a client's connection is anonymous only during its handshake, so it is among the newest, and has few others
-    /// from its address beside it. The choice spares such connections, however many addresses a stranger has.
+    /// A member's or a client's connection is anonymous only during its handshake, so it is among the newest, and has
+    /// few others from its address beside it. The choice spares such connections, however many addresses a stranger
+    /// has.
     fn anonymous_to_close(&mut self, max: usize) -> Option<u64> {
         if self.anonymous.len() >= max {
+            // Some of the connections may have authenticated since they were last checked.
             let is_authenticated = |_: &u64, info: &mut ConnectionInfo| info.identity().is_some();
             let authenticated: Vec<_> = self.anonymous.extract_if(.., is_authenticated).collect();
             for (_, info) in &authenticated {
@@ -221,11 +282,13 @@ impl Open {
         if self.anonymous.len() < max {
             return None;
         }
+
         let busiest = largest_group(self.anonymous.values().map(|info| (info.address(), 1)))?;
         let busiest_count = self.anonymous.values().filter(|info| info.address() == busiest).count();
         if busiest_count > (max / CROWDED_DIVISOR).max(1) {
             return self.oldest_anonymous(|address| address == busiest);
         }
+
         let is_of_stranger =
             |address: Option<IpAddr>| address.is_none_or(|address| !self.known_addresses.contains(&address));
         self.oldest_anonymous(is_of_stranger).or_else(|| self.oldest_anonymous(|_| true))
@@ -246,28 +309,35 @@ impl Open {
         }
     }
 
+    /// Returns the number of the largest connection that is authenticated and idle, if it is worth closing.
     fn largest_idle(&self) -> Option<u64> {
-        let idle = self.largest(|info| is_idle_for(info, IDLE) && info.identity().is_some());
-        idle.filter(|(bytes, _)| *bytes >= IDLE_BYTES_MIN).map(|(_, number)| number)
+        let largest = self.largest(|info| is_idle_for(info, IDLE) && info.identity().is_some())?;
+        if largest.bytes >= IDLE_BYTES_MIN { Some(largest.number) } else { None }
     }
 
-    /// The largest connection of the identity that holds the most memory. All anonymous ones are one identity, and the oldest of
-    /// them goes first: the largest may be a client whose first call is being read.
+    /// Returns the number of the largest connection of the identity that holds the most memory.
+    ///
+    /// If the anonymous connections together hold the most, their oldest is chosen instead: their largest may belong to
+    /// a client whose first call is being read.
     fn heaviest(&self) -> Option<u64> {
-        let identity = heaviest_identity(self.all.values().map(|Entry { info, .. }| (info, info.usage().bytes())))?;
-        if identity.is_none() {
+        let holder = heaviest_holder(self.all.values().map(|Entry { info, .. }| (info, info.usage().bytes())))?;
+        if holder == Holder::Anonymous {
             let holds_memory = |info: &ConnectionInfo| info.identity().is_none() && info.usage().bytes() > 0;
             return self.all.iter().find(|(_, entry)| holds_memory(&entry.info)).map(|(number, _)| *number);
         }
-        self.largest(|info| info.identity() == identity).map(|(_, number)| number)
+        self.largest(|info| Holder::of(info) == holder).map(|largest| largest.number)
     }
 
-    /// Returns its bytes and its number.
-    fn largest(&self, is_candidate: impl Fn(&ConnectionInfo) -> bool) -> Option<(usize, u64)> {
+    /// Returns the candidate that holds the most memory, and among equals the newest.
+    fn largest(&self, is_candidate: impl Fn(&ConnectionInfo) -> bool) -> Option<MeasuredConnection> {
         let candidates = self.all.iter().filter(|(_, entry)| is_candidate(&entry.info));
-        candidates.map(|(number, entry)| (entry.info.usage().bytes(), *number)).max()
+        let measured =
+            candidates.map(|(&number, entry)| MeasuredConnection { number, bytes: entry.info.usage().bytes() });
+        measured.max_by_key(|connection| connection.bytes)
     }
 
+    /// Tells a connection to close, and takes its memory out of the port's total. Returns `None` if it is being closed
+    /// already.
     fn close(&mut self, number: u64) -> Option<ConnectionInfo> {
         if let Some(info) = self.anonymous.remove(&number) {
             self.remember_address(&info);
@@ -283,17 +353,58 @@ fn is_idle_for(info: &ConnectionInfo, time: Duration) -> bool {
     info.usage().is_idle_for(time) && info.unread_responses().bytes() == 0
 }
 
-/// The identity with the highest sum of weights, within the tenant that has the highest. One of no tenant stands alone.
-fn heaviest_identity<'a>(weights: impl Iterator<Item = (&'a ConnectionInfo, usize)>) -> Option<Option<&'a str>> {
-    // Read once: calls change them meanwhile.
-    let weights: Vec<_> = weights.map(|(info, weight)| (info.tenant(), info.identity(), weight)).collect();
-    let group_of = |tenant: u32, identity: Option<&'a str>| (tenant, identity.filter(|_| tenant == 0));
-    let group = largest_group(weights.iter().map(|&(tenant, identity, weight)| (group_of(tenant, identity), weight)))?;
-    let members = weights.into_iter().filter(|&(tenant, identity, _)| group_of(tenant, identity) == group);
-    largest_group(members.map(|(_, identity, weight)| (identity, weight)))
+/// A connection's number, and the memory that the connection holds.
+struct MeasuredConnection {
+    number: u64,
+    bytes: usize,
 }
 
-/// The key with the highest sum of weights.
+/// The client that a connection counts against.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Holder<'a> {
+    /// All anonymous connections count together.
+    Anonymous,
+    Identity(&'a str),
+}
+
+impl<'a> Holder<'a> {
+    fn of(info: &'a ConnectionInfo) -> Self {
+        info.identity().map_or(Self::Anonymous, Self::Identity)
+    }
+}
+
+/// The holders whose connections are added up before single holders are compared.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum HolderGroup<'a> {
+    /// A holder that belongs to no tenant is a group by itself.
+    Single(Holder<'a>),
+    Tenant(u32),
+}
+
+/// Finds the group whose connections have the highest sum of weights, and returns the holder with the highest sum
+/// within that group. Returns `None` if there are no connections.
+fn heaviest_holder<'a>(weights: impl Iterator<Item = (&'a ConnectionInfo, usize)>) -> Option<Holder<'a>> {
+    struct Weighted<'a> {
+        group: HolderGroup<'a>,
+        holder: Holder<'a>,
+        weight: usize,
+    }
+
+    // Each connection's tenant and identity are read only once, because calls may change them meanwhile.
+    let mut connections = Vec::new();
+    for (info, weight) in weights {
+        let tenant = info.tenant();
+        let holder = Holder::of(info);
+        let group = if tenant == NO_TENANT { HolderGroup::Single(holder) } else { HolderGroup::Tenant(tenant) };
+        connections.push(Weighted { group, holder, weight });
+    }
+
+    let group = largest_group(connections.iter().map(|connection| (connection.group, connection.weight)))?;
+    let members = connections.iter().filter(|connection| connection.group == group);
+    largest_group(members.map(|connection| (connection.holder, connection.weight)))
+}
+
+/// Returns the key with the highest sum of weights.
 fn largest_group<K: Ord>(weights: impl Iterator<Item = (K, usize)>) -> Option<K> {
     let mut sums = BTreeMap::<K, usize>::new();
     for (key, weight) in weights {
@@ -302,11 +413,12 @@ fn largest_group<K: Ord>(weights: impl Iterator<Item = (K, usize)>) -> Option<K>
     sums.into_iter().max_by_key(|(_, sum)| *sum).map(|(key, _)| key)
 }
 
+/// Counts a connection against its port's limits until it is dropped.
 pub(crate) struct ConnectionPermit {
     pub(crate) limit: Arc<ConnectionLimit>,
     number: u64,
     from: Option<IpAddr>,
-    /// Cancelled when the connection must close.
+    /// The token that is cancelled when the connection must close.
     pub(crate) close: CancellationToken,
 }
 

@@ -1,7 +1,8 @@
 //! Refuses calls by their HTTP/2 frames, at about a thirtieth of the cost of a refusal by hyper and tonic.
 //!
-//! Stands between the connection and hyper. While no call is refused, it only follows the borders of frames. Under overload, it
-//! reads the path of each call, and its message if that is small. hyper sees nothing of a refused call; the client gets a prepared response.
+//! The filter sits between the connection and hyper. While no call is refused, it only follows the boundaries of
+//! frames. Under overload, it reads the path of each call, and the call's message if that is small. hyper sees nothing
+//! of a refused call, and the client gets a prepared response.
 //!
 //! ```text
 //! client ─► inbox ─┬─────────────► hyper    admitted calls, pings, settings, and what isn't understood here
@@ -10,20 +11,23 @@
 //! client ◄─ outbox ◄────┘                   written between two frames of hyper's
 //! ```
 //!
-//! System calls cost more than refusals. So a connection rests if it is refused again before it was asked to return, and then
-//! all that it has sent is read and answered at once. Meanwhile the client may open more streams than hyper would serve, as calls
-//! that wait for one grow stale unseen. A client that retries without waiting gets its refusals late (`tarpit`). New connections
-//! can be refused, too: they are closed before their handshakes.
+//! System calls cost more than refusals. So if a call is refused before the retry time of an earlier refusal, reading
+//! from its connection *pauses*. After the pause, all that the client has sent is read and answered at once.
 //!
-//! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while calls are
-//! refused, the client is asked to do without it (SETTINGS_HEADER_TABLE_SIZE). Until it does, hyper answers.
+//! Under overload the client may open more streams than hyper would serve, because calls that wait for a stream grow
+//! stale where the server can't see them. A client that retries without waiting gets its refusals late (`tarpit`). New
+//! connections can be refused, too: they are closed before their handshakes.
+//!
+//! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while
+//! calls are refused, the table is *withheld*: the client is asked not to use it (SETTINGS_HEADER_TABLE_SIZE). Until
+//! the client complies, hyper gets its calls.
 //!
 //! Invariants
 //! * hyper sees each frame from its first byte to its last, or not at all, and all frames that aren't of refused calls.
 //! * hyper sees each block of headers that changes the table.
 //! * The client gets back the flow-control window that dropped data has used.
-//! * Calls that arrive together wait for their messages together, for one read. A client cancels queued calls without sending
-//!   their messages; if each waited in turn, the inbox would never shrink.
+//! * Calls that arrive together wait for their messages together, for one read. A client cancels queued calls without
+//!   sending their messages; if each waited in turn, the inbox would never shrink.
 //! * What is stored for a client has a limit. Beyond it, hyper gets the calls.
 //!
 //! Not here: which calls are refused (`node/src/api/early_refusal.rs`), malformed frames (hyper answers them).
@@ -61,32 +65,35 @@ pub use self::tarpit::RETRY_AFTER_MIN;
 use self::tarpit::Tarpit;
 use crate::{ConnectionInfo, Incoming, Io, Listener, connection::PREFACE_BYTES};
 
-/// Bytes read at once. The headers of a call that are longer are left to hyper.
+/// The most bytes of one read. A call whose headers are longer is left to hyper.
 const INBOX_BYTES: usize = 16 * 1024;
 
-/// Enough for a few calls. With thousands of connections most reads bring no more, and a small block is much cheaper to allocate.
+/// The size of a new inbox, which is enough for a few calls. With thousands of connections most reads bring no more,
+/// and a small block is much cheaper to allocate.
 const FIRST_READ_BYTES: usize = 1_000;
 
-/// Bytes read before any of them are decided: a client may send the headers of hundreds of calls before the first message.
+/// How many bytes are read, if they have arrived, before any call among them is decided. A client may send the headers
+/// of hundreds of calls before the first message.
 const BACKLOG_BYTES: usize = 6 * INBOX_BYTES;
 
-/// The headers or the message of a single payment are shorter.
+/// The size up to which a frame counts as small. The headers of a single payment are shorter, and so is its message.
 const SMALL_FRAME_BYTES: usize = 400;
 
-/// After a longer pause, the calls that have arrived meanwhile are late.
+/// If a pause is longer than this, the calls that have arrived during it count as late.
 const LATE: Duration = Duration::from_millis(200);
 
-/// As long as a client leaves more than this unread, its calls are left to hyper, which limits unread responses. The refusals of
-/// one read must fit, and are several times as long as their calls' headers.
+/// The limit of the outbox. While a client leaves this much unread, its calls are left to hyper, which limits unread
+/// responses. The refusals of one read must fit, and are several times as long as their calls' headers.
 const OUTBOX_BYTES_MAX: usize = 8 * BACKLOG_BYTES;
 
-/// Calls that a client may have open while calls are refused. Refused ones take a few bytes each.
+/// The number of calls that a client may have open while calls are refused. A refused call takes only a few bytes.
 const STREAMS_UNDER_OVERLOAD: u32 = 4_096;
 
-/// Refused calls of a connection whose requests haven't ended.
+/// The most refused calls of one connection whose requests haven't ended.
 const UNFINISHED_MAX: usize = STREAMS_UNDER_OVERLOAD as usize;
 
-/// A window is given back in parts of this size, which is half of the smallest.
+/// The flow-control window of dropped data is given back in parts of this size, which is half of HTTP/2's default
+/// window.
 const WINDOW_PART_BYTES: u32 = 32 * 1024;
 
 /// The largest frame that every client accepts.
@@ -97,47 +104,53 @@ const TABLE_BYTES: u32 = 4_096;
 
 /// Decides which calls are refused early.
 pub trait EarlyRefusal: Send + Sync + 'static {
-    /// The calls that may be refused (`/package.Service/Method`).
+    /// Returns the paths of the calls that may be refused (`/package.Service/Method`).
     fn paths(&self) -> &'static [&'static str];
 
-    /// Whether a client sends the same message to this path twice only when it retries.
+    /// Returns whether only a retry sends the same message twice to the path with this index.
     fn has_unique_messages(&self, path: usize) -> bool;
 
-    /// Whether calls are refused at the moment. Asked at each read of each connection. Should last for seconds: a change costs
-    /// every busy connection a SETTINGS frame and what it has in its table for headers.
+    /// Returns whether calls are refused at the moment. It is called at each read of each connection.
+    ///
+    /// The result should last for seconds: a change costs every busy connection a SETTINGS frame and the contents of
+    /// its table for headers.
     fn is_active(&self) -> bool;
 
-    /// For how long a connection isn't read after calls of it were refused. Its pings wait, too.
+    /// Returns how long a connection isn't read after its calls were refused. The connection's pings wait, too.
     fn pause(&self) -> Duration;
 
-    /// Whether a new connection gets its handshake. If not, it is closed.
+    /// Returns whether a new connection gets its handshake. If not, the connection is closed.
     fn admits_connection(&self, client: &ConnectionInfo) -> bool;
 
-    /// Not every call is asked about: the service must be able to refuse by itself.
+    /// Decides whether to refuse a call. Some calls bypass this method, so the service must also be able to refuse by
+    /// itself.
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict;
 }
 
-/// What the frames of a call show.
+/// A call, as far as its frames show it.
 pub struct EarlyCall<'a> {
     pub client: &'a ConnectionInfo,
-    /// Its index in [`EarlyRefusal::paths`].
+    /// The index of the call's path in [`EarlyRefusal::paths`].
     pub path: usize,
-    /// Unless it is long, compressed or missing.
+    /// The call's message, unless it is long, compressed or missing.
     pub message: Option<&'a [u8]>,
-    /// The message hasn't followed its headers, or is part of a backlog.
+    /// Whether the message hasn't followed its headers, or wasn't searched for because of a backlog.
     pub is_message_missing: bool,
-    /// It may have waited through a long pause. If it is refused, no further pause follows, so the next calls are fresh.
+    /// Whether the call may have waited through a long pause. Refusing such a call causes no further pause, so that the
+    /// next calls are fresh.
     pub is_late: bool,
-    /// The connection has nearly as many calls in progress as the server allows, beyond which HTTP/2 resets them; or a
-    /// backlog of newer ones.
+    /// Whether the connection has a backlog of newer calls, or nearly as many calls in progress as the server allows.
+    /// Beyond that number, HTTP/2 resets calls.
     pub is_connection_full: bool,
 }
 
+/// The decision on a call.
 pub enum Verdict {
-    /// The service decides.
+    /// The call goes to the service, which decides.
     Pass,
-    /// The same, with a reservation that is dropped once the service has had its turn.
+    /// The call goes to the service, and the reservation is held until the service has had its turn.
     Admit(Reservation),
+    /// The call is dropped, and the client gets this response.
     Refuse(Arc<RefusalFrame>),
 }
 
@@ -151,6 +164,7 @@ pub struct RefusalFrame {
 }
 
 impl RefusalFrame {
+    /// Encodes `status` as a HEADERS frame that ends its stream. Panics if the status doesn't fit into one frame.
     pub fn new(status: Status) -> Self {
         let retry_after = reason::details(&status).retry_after.unwrap_or(RETRY_AFTER_MIN);
         let block = hpack::response(status.into_http::<()>().headers());
@@ -160,6 +174,7 @@ impl RefusalFrame {
         Self { bytes: frame.freeze(), retry_after }
     }
 
+    /// Appends the frame to `out`, with `stream` as its stream id.
     fn write(&self, out: &mut BytesMut, stream: u32) {
         let start = out.len();
         out.extend_from_slice(&self.bytes);
@@ -168,7 +183,8 @@ impl RefusalFrame {
 }
 
 impl Listener {
-    /// Refuses calls on the listener's connections before the server reads them. `streams_max`: that of the server.
+    /// Refuses calls on the listener's connections before the server reads them. `streams_max` is the server's limit of
+    /// concurrent calls on one connection.
     pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>, streams_max: u32) -> Self {
         let calls = Arc::new(hpack::Calls::new(refusal.paths()));
         let incoming = self.incoming.filter_map(move |Incoming { io, info }| {
@@ -184,16 +200,17 @@ impl Listener {
 /// The message of a unary call.
 enum Message<'a> {
     Complete(&'a [u8]),
-    /// It has begun.
+    /// The message's frame has arrived only in part.
     Incomplete,
+    /// No frame of the message has arrived.
     Absent,
-    /// It is too long to wait for, compressed, or in several frames.
+    /// The message is too long to wait for, compressed, or in several frames.
     Unknown,
 }
 
 impl<'a> Message<'a> {
-    /// Finds it among the frames that follow the call's headers, with which `inbox` begins. Clients send the headers of several calls
-    /// before their messages.
+    /// Finds a call's message in `inbox`, which begins with the call's HEADERS frame. Other frames are skipped, because
+    /// clients send the headers of several calls before their messages.
     fn find(call: Head, inbox: &'a [u8]) -> Self {
         let mut rest = &inbox[HEAD_BYTES + call.length..];
         for _ in 0..UNFINISHED_MAX {
@@ -212,7 +229,7 @@ impl<'a> Message<'a> {
         Self::Absent
     }
 
-    /// gRPC writes whether the message is compressed, and its length.
+    /// Decodes the payload of a DATA frame. gRPC's prefix says whether the message is compressed, and how long it is.
     fn decode(data: &'a [u8]) -> Self {
         match data {
             [0, a, b, c, d, message @ ..] if u32::from_be_bytes([*a, *b, *c, *d]) as usize == message.len() => {
@@ -229,31 +246,34 @@ struct RefusingIo {
     client: ConnectionInfo,
     refusal: Arc<dyn EarlyRefusal>,
     calls: Arc<hpack::Calls>,
+    /// The position in the client's frames, up to which they were passed to hyper or dropped.
     inbound: Position,
+    /// The position in hyper's frames, up to which they were written.
     outbound: Position,
     session: Session,
     filter: Filter,
-    /// Of the calls that hyper gets with this read.
+    /// The reservations of the calls that hyper gets with the current read.
     reservations: Vec<Reservation>,
 }
 
-/// What hyper and the client have sent each other.
+/// The state of the HTTP/2 session, as it follows from the frames that hyper and the client have exchanged.
 #[derive(Debug, Default)]
 struct Session {
     /// The most calls that hyper serves at once.
     streams_max: u32,
     /// The latest stream that hyper knows.
     latest: u32,
-    /// hyper's SETTINGS frames that the client has yet to acknowledge.
+    /// The number of hyper's SETTINGS frames that the client has yet to acknowledge.
     unacknowledged: u32,
-    /// hyper has begun a block of headers, which no other frame may interrupt.
+    /// Whether hyper has begun a block of headers, which no other frame may interrupt.
     is_in_headers: bool,
-    /// hyper has sent headers since the client's latest settings. If these change the table for responses, then the next headers
-    /// must confirm it, and only hyper can do that.
+    /// Whether hyper has sent headers since it acknowledged the client's latest settings. If those settings change the
+    /// table for responses, the next headers must confirm the change, and only hyper can do that.
     is_settled: bool,
 }
 
 impl Session {
+    /// Notes a frame that hyper gets from the client.
     fn received(&mut self, head: Head) {
         match head.kind {
             HEADERS => self.latest = self.latest.max(head.stream),
@@ -262,9 +282,13 @@ impl Session {
         }
     }
 
+    /// Notes a frame that hyper has sent to the client.
     fn sent(&mut self, head: Head) {
         match head.kind {
-            HEADERS | CONTINUATION => (self.is_in_headers, self.is_settled) = (!head.has(END_HEADERS), true),
+            HEADERS | CONTINUATION => {
+                self.is_in_headers = !head.has(END_HEADERS);
+                self.is_settled = true;
+            }
             SETTINGS if head.has(ACK) => self.is_settled = false,
             SETTINGS => self.unacknowledged += 1,
             _ => {}
@@ -272,54 +296,58 @@ impl Session {
     }
 }
 
-/// In use from the start of an overload until no frame of a refused call can arrive any more. Empty in between.
+/// The state of filtering one connection. It is in use from the start of an overload until no frame of a refused call
+/// can arrive any more, and is empty otherwise.
 #[derive(Debug, Default)]
 struct Filter {
     is_on: bool,
-    /// Read, and not yet seen by hyper.
+    /// The bytes that were read from the client, and are neither passed to hyper nor dropped yet.
     inbox: BytesMut,
+    /// The position of the inbox's end in the client's frames.
     inbox_end: Position,
-    /// The latest call that has arrived, …
+    /// The stream of the latest call that has arrived.
     arrived: u32,
-    /// … and the latest before the last read: up to it, calls have waited for their messages.
+    /// The stream of the latest call that had arrived before the last read. The calls up to this one have waited one
+    /// read for their messages.
     waited: u32,
-    /// Reads in a row that have filled the inbox with small frames.
+    /// The number of reads in a row that have filled the inbox with small frames.
     full_reads_count: u32,
-    /// Before the next read.
+    /// The pause that must end before the next read.
     pause: Option<Pin<Box<Sleep>>>,
-    /// When the client was asked to return, by path.
+    /// The time from which the client may retry, by the index of the refused path.
     retry_at: BTreeMap<usize, Instant>,
-    /// Whether a call that came before then was refused since the last pause.
+    /// Whether, since the last pause, a call was refused that came before its time in `retry_at`.
     is_pause_due: bool,
-    /// From the start of a long pause until its calls are decided.
+    /// Whether calls count as late. They do from the start of a long pause until the calls of that pause are decided.
     is_late: bool,
     /// The streams whose cancellation is in the inbox.
     cancelled: BTreeSet<u32>,
     /// Whether the current frame is dropped.
     is_dropping: bool,
-    /// Frames for the client.
+    /// The filter's own frames that have yet to be written to the client.
     outbox: BytesMut,
-    /// The latest refused call.
+    /// The stream of the latest refused call.
     latest: u32,
-    /// Refused calls whose requests haven't ended, by stream.
+    /// The refused calls whose requests haven't ended, sorted by stream.
     unfinished: VecDeque<Unfinished>,
-    /// Calls that hyper has got through the filter and hasn't answered, by stream.
+    /// The streams of the calls that hyper has got through the filter and hasn't answered.
     passed: BTreeSet<u32>,
     tarpit: Tarpit,
-    /// Dropped data of all calls whose window the client has yet to get back.
+    /// The bytes of dropped data that have yet to be given back to the connection's flow-control window.
     dropped_bytes: u32,
-    /// The client was asked to do without the table for headers.
+    /// Whether the client was asked not to use the table for headers.
     is_table_withheld: bool,
-    /// The client has yet to acknowledge what it was asked.
+    /// Whether the client has yet to acknowledge the filter's last SETTINGS frame.
     is_acknowledgement_due: bool,
-    /// The client does without the table, and hyper knows.
+    /// Whether the client has set the size of the table for headers to 0, and hyper knows that.
     is_table_off: bool,
 }
 
+/// A refused call whose request hasn't ended.
 #[derive(Debug)]
 struct Unfinished {
     stream: u32,
-    /// As above, of this call.
+    /// The bytes of dropped data that have yet to be given back to this stream's flow-control window.
     dropped_bytes: u32,
 }
 
@@ -329,14 +357,16 @@ impl Filter {
         // hyper's own settings come first, so the next acknowledgement is ours.
         let may_ask = session.is_settled && session.unacknowledged == 0 && !self.is_acknowledgement_due;
         if may_ask && is_withheld != self.is_table_withheld {
-            let (table_bytes, streams_max) =
-                if is_withheld { (0, STREAMS_UNDER_OVERLOAD) } else { (TABLE_BYTES, session.streams_max) };
+            let table_bytes = if is_withheld { 0 } else { TABLE_BYTES };
+            let streams_max = if is_withheld { STREAMS_UNDER_OVERLOAD } else { session.streams_max };
             frame::write(&mut self.outbox, SETTINGS, 0, 0, &frame::settings(table_bytes, streams_max));
-            (self.is_table_withheld, self.is_acknowledgement_due) = (is_withheld, true);
+            self.is_table_withheld = is_withheld;
+            self.is_acknowledgement_due = true;
         }
     }
 
-    /// Notes the calls and cancellations among the bytes that were just read into the inbox.
+    /// Notes the calls and cancellations among the last `read_bytes` of the inbox, which were just read. Also counts
+    /// the reads that indicate a backlog.
     fn note_arrivals(&mut self, read_bytes: usize) {
         self.waited = self.arrived;
         let mut frames_count = 0;
@@ -348,16 +378,18 @@ impl Filter {
                 _ => {}
             }
         });
+
         if self.inbox.len() >= BACKLOG_BYTES && read_bytes <= frames_count * SMALL_FRAME_BYTES {
             self.full_reads_count = self.full_reads_count.saturating_add(1);
         } else if has_budget_remaining() {
-            // Otherwise the runtime has cut the read short, and more may be waiting.
+            // A read that tokio's task budget has cut short doesn't reset the count, because more may be waiting.
             self.full_reads_count = 0;
         }
     }
 
-    /// Whether calls arrive faster than they are read. The oldest then make way, unseen: in order of arrival, each would be served
-    /// after its caller has given up, also long after the overload.
+    /// Returns whether calls arrive faster than they are read. The oldest calls are then decided without a look at
+    /// their messages. If all were served in the order of arrival, each would be served after its caller had given up,
+    /// even long after the overload.
     fn has_backlog(&self) -> bool {
         self.full_reads_count > 1
     }
@@ -370,16 +402,18 @@ impl Filter {
         }
     }
 
-    /// Drops a frame if it belongs to a refused call.
+    /// Returns whether a frame belongs to a refused call, and so must be dropped. If it does, counts its data for flow
+    /// control, and forgets the call if the frame ends its request.
     fn drop_rest_of_call(&mut self, head: Head, session: &Session) -> bool {
         let unfinished = self.unfinished.binary_search_by_key(&head.stream, |call| call.stream);
-        // After its end, a request may still be cancelled. hyper ignores that on streams older than the latest that it knows; on
-        // newer ones it would close the connection.
+        // After its end, a request may still be cancelled. hyper ignores that on streams older than the latest that it
+        // knows; on newer ones it would close the connection.
         let is_unknown_to_hyper = session.latest < head.stream && head.stream <= self.latest;
         let was_delayed = head.kind == RST_STREAM && self.tarpit.cancel(head.stream);
         if unfinished.is_err() && !is_unknown_to_hyper && !was_delayed {
             return false;
         }
+
         let data_bytes = if head.kind == DATA { head.length as u32 } else { 0 };
         self.dropped_bytes = self.dropped_bytes.saturating_add(data_bytes);
         if let Ok(index) = unfinished {
@@ -394,7 +428,8 @@ impl Filter {
         true
     }
 
-    /// Whether hyper can get the client's bytes directly again.
+    /// Returns whether hyper can get the client's bytes directly again. `frame_left` is the number of bytes that remain
+    /// of the current frame.
     fn is_over(&self, frame_left: usize, session: &Session) -> bool {
         let is_table_back = !self.is_table_withheld && !self.is_acknowledgement_due;
         let is_empty =
@@ -403,6 +438,8 @@ impl Filter {
     }
 }
 
+/// Gives `dropped_bytes` back to the flow-control window of `stream`, if they have reached `part_bytes` and the outbox
+/// has room. Stream 0 means the whole connection.
 fn return_window(outbox: &mut BytesMut, stream: u32, dropped_bytes: &mut u32, part_bytes: u32) {
     if *dropped_bytes >= part_bytes && outbox.len() < OUTBOX_BYTES_MAX {
         frame::write(outbox, WINDOW_UPDATE, 0, stream, &dropped_bytes.to_be_bytes());
@@ -418,11 +455,14 @@ impl RefusingIo {
         calls: Arc<hpack::Calls>,
         streams_max: u32,
     ) -> Self {
-        let (inbound, outbound) = (Position::new(PREFACE_BYTES), Position::new(0));
-        let (session, filter) = (Session { streams_max, ..Session::default() }, Filter::default());
+        let inbound = Position::new(PREFACE_BYTES);
+        let outbound = Position::new(0);
+        let session = Session { streams_max, ..Session::default() };
+        let filter = Filter::default();
         Self { io, client, refusal, calls, inbound, outbound, session, filter, reservations: Vec::new() }
     }
 
+    /// Reads straight into hyper's buffer, and only follows the boundaries of the frames.
     fn poll_read_directly(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let filled_before = buf.filled().len();
         ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
@@ -430,6 +470,8 @@ impl RefusingIo {
         Poll::Ready(Ok(()))
     }
 
+    /// Reads through the inbox until there are bytes for hyper, and sends the filter's own frames meanwhile. Turns the
+    /// filter off once the overload is over and nothing of a refused call remains.
     fn poll_read_filtered(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let filled_before = buf.filled().len();
         loop {
@@ -438,6 +480,7 @@ impl RefusingIo {
                 self.hold_reservations();
                 return Poll::Ready(Ok(()));
             }
+
             let is_active = self.refusal.is_active();
             self.filter.withhold_table(is_active, &self.session);
             let part_bytes = if is_active { WINDOW_PART_BYTES } else { 1 };
@@ -447,8 +490,9 @@ impl RefusingIo {
                 self.filter = Filter::default();
                 return self.poll_read_directly(cx, buf);
             }
+
             let Poll::Ready(read_bytes) = self.poll_fill_inbox(cx)? else {
-                // There may be thousands of connections, and most of them idle.
+                // Free the empty buffers: there may be thousands of connections, and most of them are idle.
                 let Filter { inbox, outbox, .. } = &mut self.filter;
                 for idle in [inbox, outbox].into_iter().filter(|buffer| buffer.is_empty()) {
                     *idle = BytesMut::new();
@@ -461,7 +505,8 @@ impl RefusingIo {
         }
     }
 
-    /// hyper is about to spawn a task for each call that it gets. This one runs after them.
+    /// Holds the reservations until their calls have reached the service. hyper is about to spawn a task for each call
+    /// that it gets, and the task that is spawned here yields so that it ends after those have run.
     fn hold_reservations(&mut self) {
         let reservations = mem::take(&mut self.reservations);
         if !reservations.is_empty() {
@@ -472,10 +517,11 @@ impl RefusingIo {
         }
     }
 
-    /// Reads what has arrived, after the pause that is due. Returns the number of bytes; 0: the client has closed the connection.
+    /// Reads what has arrived into the inbox, after the pause that is due. Returns the number of bytes read, which is 0
+    /// if the client has closed the connection.
     fn poll_fill_inbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let filter = &mut self.filter;
-        // A call that has begun to arrive doesn't wait.
+        // A pause begins only with an empty inbox, so that a call which has begun to arrive doesn't wait.
         if filter.pause.is_none() && filter.inbox.is_empty() {
             let pause = if mem::take(&mut filter.is_pause_due) { self.refusal.pause() } else { Duration::ZERO };
             filter.pause = (!pause.is_zero()).then(|| Box::pin(sleep(pause)));
@@ -489,6 +535,7 @@ impl RefusingIo {
                 cx.waker().wake_by_ref();
             }
         }
+
         let mut read_bytes = 0;
         while read_bytes == 0 || filter.inbox.len() < BACKLOG_BYTES {
             if filter.inbox.len() == filter.inbox.capacity() {
@@ -504,19 +551,23 @@ impl RefusingIo {
         Poll::Ready(Ok(read_bytes))
     }
 
-    /// Moves what hyper must see to `buf`, until that is full or more of a frame is needed.
+    /// Takes frames out of the inbox: moves those that hyper must see to `buf`, and drops the others. Stops when `buf`
+    /// is full, or when more bytes must arrive first.
     fn empty_inbox(&mut self, buf: &mut ReadBuf<'_>) {
         loop {
-            let mut here = self.inbound.left.min(self.filter.inbox.len());
+            // Pass on or drop the rest of the current frame.
+            let mut taken_bytes = self.inbound.left.min(self.filter.inbox.len());
             if !self.filter.is_dropping {
-                here = here.min(buf.remaining());
-                buf.put_slice(&self.filter.inbox[..here]);
+                taken_bytes = taken_bytes.min(buf.remaining());
+                buf.put_slice(&self.filter.inbox[..taken_bytes]);
             }
-            self.filter.inbox.advance(here);
-            self.inbound.left -= here;
+            self.filter.inbox.advance(taken_bytes);
+            self.inbound.left -= taken_bytes;
             if self.inbound.left > 0 {
                 return;
             }
+
+            // Decide on the next frame. A call's headers must be complete first, unless they are too long to wait for.
             let Some(head) = Head::parse(&self.filter.inbox) else { return };
             let frame_bytes = HEAD_BYTES + head.length;
             let is_complete = self.filter.inbox.len() >= frame_bytes;
@@ -529,8 +580,9 @@ impl RefusingIo {
         }
     }
 
-    /// Whether the frame at the start of the inbox is dropped. If it is a call, that is answered. `None`: that depends on
-    /// frames that have yet to arrive.
+    /// Decides whether the frame at the start of the inbox is dropped, and notes a frame that hyper gets. If the frame
+    /// begins a refused call, the refusal is queued. Returns `None` if the decision depends on frames that have yet to
+    /// arrive.
     fn drops(&mut self, head: Head) -> Option<bool> {
         if head.kind == RST_STREAM {
             self.filter.cancelled.remove(&head.stream);
@@ -538,6 +590,7 @@ impl RefusingIo {
         let drops = match head.kind {
             HEADERS => self.refuses(head)?,
             CONTINUATION => false,
+            // hyper must not see the acknowledgement of settings that the filter has sent.
             SETTINGS if head.has(ACK) => mem::take(&mut self.filter.is_acknowledgement_due),
             _ => self.filter.drop_rest_of_call(head, &self.session),
         };
@@ -554,22 +607,31 @@ impl RefusingIo {
         Some(drops)
     }
 
+    /// Returns whether the filter may put a response of its own between hyper's frames now.
     fn may_answer(&self) -> bool {
         let is_between_frames = !self.session.is_in_headers && self.outbound.is_between_frames();
         self.session.is_settled && is_between_frames && self.filter.outbox.len() < OUTBOX_BYTES_MAX
     }
 
+    /// Decides on the call whose HEADERS frame begins the inbox.
+    ///
+    /// Returns `Some(true)` if the call is dropped: either the client has cancelled it, or it is refused and its
+    /// response is queued. Returns `Some(false)` if hyper gets the call, and `None` if the decision must wait for the
+    /// call's message.
     fn refuses(&mut self, head: Head) -> Option<bool> {
         let may_answer = self.may_answer();
-        let (session, filter) = (&self.session, &mut self.filter);
+        let session = &self.session;
+        let filter = &mut self.filter;
+
         // Older versions of grpc-java send a priority. Padding, and blocks in several frames, are left to hyper.
         let start = HEAD_BYTES + if head.has(PRIORITY) { PRIORITY_BYTES } else { 0 };
         let is_plain = head.flags & !(END_STREAM | PRIORITY) == END_HEADERS;
         let Some(block) = filter.inbox.get(start..HEAD_BYTES + head.length).filter(|_| is_plain) else {
+            // The block isn't parsed here, and may turn the table on again.
             filter.is_table_off = false;
             return Some(false);
         };
-        // Also for calls that are admitted in any case: the block may change the table.
+        // The block is parsed even if hyper gets the call in any case, because the block may resize the table.
         let path = self.calls.find(block, &mut filter.is_table_off);
         let is_new = head.stream > session.latest.max(filter.latest);
         let has_space = filter.unfinished.len() < UNFINISHED_MAX;
@@ -581,6 +643,8 @@ impl RefusingIo {
         if !may_answer {
             return Some(false);
         }
+
+        // Look for the call's message, except during a backlog.
         let may_wait = !head.has(END_STREAM) && head.stream > filter.waited;
         let (message, is_message_missing) = match (!filter.has_backlog()).then(|| Message::find(head, &filter.inbox)) {
             Some(Message::Complete(message)) => (Some(message), false),
@@ -589,6 +653,7 @@ impl RefusingIo {
             Some(Message::Absent) if may_wait => return None,
             Some(Message::Absent) | None => (None, true),
         };
+
         let is_connection_full = filter.has_backlog() || filter.passed.len() > session.streams_max as usize * 3 / 4;
         let call = EarlyCall {
             client: &self.client,
@@ -606,6 +671,8 @@ impl RefusingIo {
             }
             Verdict::Refuse(response) => response,
         };
+
+        // The call is refused. If the client has returned too early, reading pauses, and the refusal may be delayed.
         let now = Instant::now();
         let is_early = filter.retry_at.insert(path, now + response.retry_after).is_some_and(|at| now < at);
         filter.is_pause_due |= is_early && !filter.is_late && !filter.has_backlog();
@@ -619,7 +686,8 @@ impl RefusingIo {
         Some(true)
     }
 
-    /// If the client doesn't read now, its next frames are read all the same: it may wait for that.
+    /// Writes as much of the outbox as is possible without waiting. Reading must go on even if the client doesn't read
+    /// now, because the client may be waiting for its own writes.
     fn try_empty_outbox(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match self.poll_empty_outbox(cx) {
             Poll::Ready(written) => written,
@@ -627,9 +695,10 @@ impl RefusingIo {
         }
     }
 
-    /// Writes the frames for the client, unless hyper is amid a frame of its own.
+    /// Moves the delayed refusals that are due to the outbox. Then writes and flushes the outbox, unless hyper is in
+    /// the middle of a frame or of a block of headers.
     fn poll_empty_outbox(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // Not during a pause: cancellations may be waiting to be read.
+        // Delayed refusals aren't sent during a pause, because their calls' cancellations may be waiting to be read.
         while self.filter.pause.is_none()
             && self.may_answer()
             && let Poll::Ready(due) = self.filter.tarpit.poll_due(cx)
@@ -669,6 +738,8 @@ impl AsyncWrite for RefusingIo {
         self.poll_write_vectored(cx, &[IoSlice::new(buf)])
     }
 
+    /// Writes the outbox, and then hyper's bytes. Follows the frames among the written bytes, to know the session's
+    /// state and which calls hyper has ended.
     fn poll_write_vectored(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -677,16 +748,17 @@ impl AsyncWrite for RefusingIo {
         let this = &mut *self;
         ready!(this.poll_empty_outbox(cx))?;
         let written = ready!(Pin::new(&mut this.io).poll_write_vectored(cx, bufs))?;
-        let mut left = written;
+
+        let mut unscanned_bytes = written;
         for buf in bufs {
-            let here = left.min(buf.len());
-            this.outbound.advance(&buf[..here], |head| {
+            let buf_bytes = unscanned_bytes.min(buf.len());
+            this.outbound.advance(&buf[..buf_bytes], |head| {
                 this.session.sent(head);
                 if head.kind == RST_STREAM || (matches!(head.kind, HEADERS | DATA) && head.has(END_STREAM)) {
                     this.filter.passed.remove(&head.stream);
                 }
             });
-            left -= here;
+            unscanned_bytes -= buf_bytes;
         }
         Poll::Ready(Ok(written))
     }

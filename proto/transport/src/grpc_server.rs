@@ -4,8 +4,8 @@
 //! * A connection with too many unread responses gets no further calls until some are read (`unread_responses`).
 //! * A request is limited in time and memory until it has ended (`request_memory`).
 //!
-//! Not here: who may make which call (`node/src/authorization.rs`), `grpc-timeout` (each service keeps the deadline itself, as only
-//! it can tell the caller whether anything was done).
+//! Not here: who may make which call (`node/src/authorization.rs`), `grpc-timeout` (each service keeps the deadline
+//! itself, as only it can tell the caller whether anything was done).
 
 use std::{future::ready, sync::Arc, time::Duration};
 
@@ -19,17 +19,17 @@ use tower::Service as _;
 
 use crate::{
     CONNECTION_WINDOW_BYTES, ConnectionInfo, FRAME_BYTES_MAX, Http2Settings, Listener, STREAM_WINDOW_BYTES,
-    request_memory::{LimitedBody, Messages},
+    request_memory::{CallKind, LimitedBody, Messages},
     server::{Builder, Protocol, serve_port},
 };
 
-/// When a client with too many unread responses may try again.
+/// How long a client with too many unread responses is asked to wait before it retries.
 const UNREAD_RETRY: Duration = Duration::from_millis(500);
 
 /// Decides which calls a server accepts.
 pub trait Authorizer: Send + Sync + 'static {
-    /// Accepts or refuses a call of `path` (`/package.Service/Method`). What it adds to `extensions`, the service finds in
-    /// its request.
+    /// Accepts or refuses a call of `path` (`/package.Service/Method`). The service finds the values that this method
+    /// adds to `extensions` in its request.
     fn authorize(
         &self,
         client: &ConnectionInfo,
@@ -38,29 +38,19 @@ pub trait Authorizer: Send + Sync + 'static {
         extensions: &mut Extensions,
     ) -> Result<(), Status>;
 
-    /// Whether authorised clients are trusted to complete their messages; all others are held to `request_memory`.
+    /// Returns whether authorised clients are trusted to complete their messages. If not, their requests are limited in
+    /// time and memory (`request_memory`).
     fn trusts_clients(&self) -> bool {
         false
     }
 
-    /// The limits that apply to a call of `path`.
+    /// Returns the limits that apply to a call of `path`.
     fn call_kind(&self, _path: &str) -> CallKind {
         CallKind { messages: Messages::UntimedStream, is_auxiliary: false, unmetered_bytes: 0 }
     }
 }
 
-/// What a server must know of a call to limit it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CallKind {
-    pub messages: Messages,
-    /// Health and reflection: a stopping server doesn't wait for them.
-    pub is_auxiliary: bool,
-    /// The most that its service keeps in a task that can't be [metered](ConnectionInfo::metered), because a library spawns it.
-    /// It counts as the connection's memory until the request is dropped.
-    pub unmetered_bytes: usize,
-}
-
-/// Accepts every call.
+/// An authorizer that accepts every call.
 struct NoAuth;
 
 impl Authorizer for NoAuth {
@@ -76,20 +66,20 @@ pub struct Server {
 }
 
 impl Server {
-    /// Accepts every call.
+    /// Returns a server that accepts every call.
     pub fn new(routes: Routes) -> Self {
         Self::with_auth(routes, Arc::new(NoAuth))
     }
 
-    /// Accepts the calls which `authorizer` authorises.
+    /// Returns a server that accepts the calls which `authorizer` authorises.
     pub fn with_auth(routes: Routes, authorizer: Arc<dyn Authorizer>) -> Self {
         Self { routes: routes.prepare(), authorizer }
     }
 }
 
-/// Serves the listener's connections until `stop`, or until the listener ends. Then no new connection is accepted, those without
-/// calls are closed, and calls in progress have `grace` to finish. Dropping the future closes all connections at once.
-/// `disconnected` is notified whenever a connection has ended.
+/// Serves the listener's connections until `stop`, or until the listener ends. Then no new connection is accepted,
+/// those without calls are closed, and calls in progress have `grace` to finish. Dropping the future closes all
+/// connections at once. `disconnected` is notified whenever a connection has ended.
 pub async fn serve(
     server: Server,
     listener: Listener,
@@ -115,7 +105,8 @@ impl Protocol for Grpc {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_frame_size(FRAME_BYTES_MAX)
-            // It is counted over a connection's life, and includes the streams that are refused under overload.
+            // This limit is off, because it counts over a connection's whole life, and includes the streams that are
+            // refused under overload.
             .max_local_error_reset_streams(None);
         builder.http2_only()
     }
@@ -124,23 +115,24 @@ impl Protocol for Grpc {
         self.server.authorizer.call_kind(path).is_auxiliary
     }
 
+    /// Refuses a call if its client has too many unread responses or isn't authorised. Otherwise routes the call to its
+    /// service, with limits on its body unless clients are trusted.
     fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>> {
         let Server { routes, authorizer } = &self.server;
         let (mut head, body) = request.into_parts();
-        let authorized = match client.has_too_many_unread_responses() {
-            false => authorizer.authorize(client, head.uri.path(), &head.headers, &mut head.extensions),
-            true => Err(reason::overloaded(
-                "too many responses on this connection are unread: read them first",
-                UNREAD_RETRY,
-            )),
+        let authorized = if client.has_too_many_unread_responses() {
+            Err(reason::overloaded("too many responses on this connection are unread: read them first", UNREAD_RETRY))
+        } else {
+            authorizer.authorize(client, head.uri.path(), &head.headers, &mut head.extensions)
         };
         if let Err(status) = authorized {
             return ready(status.into_http()).boxed();
         }
+
         let mut body = Body::new(body);
         if !authorizer.trusts_clients() {
             let kind = authorizer.call_kind(head.uri.path());
-            body = Body::new(LimitedBody::new(body, client, kind, self.message_timeout));
+            body = Body::new(LimitedBody::new(body, client.request_memory(), kind, self.message_timeout));
         }
         // Routes are always ready.
         routes.clone().call(Request::from_parts(head, body)).map(|Ok(response)| response).boxed()

@@ -1,8 +1,8 @@
 //! Explains to a client why its connection failed, in words that say what to do.
 //!
-//! In TLS 1.3 the client believes that it is connected before the node has checked its certificate. The node's refusal arrives as
-//! an alert in the middle of the first call, and HTTP/2 turns it into "transport error". So the connection records the alert for
-//! its channel, and the channel puts it into the error of the call.
+//! In TLS 1.3 the client believes that it is connected before the node has checked its certificate. The node's refusal
+//! arrives as an alert in the middle of the first call, and HTTP/2 turns it into "transport error". So the connection
+//! records the alert for its channel, and the channel puts it into the error of the call.
 //!
 //! The same holds for a node that is called in plain text and speaks TLS: its alert is no HTTP/2.
 //!
@@ -11,11 +11,11 @@
 //!   refused before the node's first byte. Otherwise only the message changes, never the code: the call may have
 //!   reached the node by an earlier connection.
 //!
-//! Not here: calls that an authorizer refuses, which are answered with a status (`auth`).
+//! Not here: calls that an authorizer refuses, which are answered with a status (`grpc_server.rs`).
 
 use std::{
     error::Error,
-    io, iter, mem,
+    io, iter,
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll, ready},
@@ -32,27 +32,28 @@ const TLS_ALERT: u8 = 0x15;
 /// The first byte of an HTTP/1 response.
 const HTTP_1: u8 = b'H';
 
-/// The node, or this end, refused the connection: no call was sent. A source of the call's [`Status`].
+/// The error that the node, or this end, refused the connection, so that no call was sent. It is among the sources of
+/// the call's [`Status`].
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct HandshakeRefused(String);
 
 impl HandshakeRefused {
-    /// Whether a call failed for that reason.
+    /// Returns whether a refused handshake is the cause of `status`.
     pub fn caused(status: &Status) -> bool {
         iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<Self>())
     }
 }
 
-/// Why the last connection of a channel failed, if TLS gave a reason.
+/// Remembers why the last connection of a channel failed, if the reason is known. Clones share their state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct HandshakeError(Arc<Mutex<Connections>>);
 
 #[derive(Debug, Default)]
 struct Connections {
-    /// Of the last one.
+    /// The explanation of why the last connection failed.
     explanation: Option<String>,
-    /// Those that were opened and not refused, in the channel's whole life.
+    /// The number of connections that were opened and not refused, in the channel's whole life.
     accepted_count: u64,
 }
 
@@ -61,18 +62,25 @@ impl HandshakeError {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A new connection of the channel, or the error instead of it, with its explanation recorded from now on.
+    /// Records the result of an attempt to connect. A new connection is wrapped, so that a later refusal is recorded
+    /// too.
     pub(crate) fn observe(&self, connected: io::Result<Io>) -> io::Result<ObservedIo> {
         let mut connections = self.lock();
-        // A channel connects again before the call that failed has its error: the reason stays until a connection is accepted.
-        if let Err(error) = &connected {
-            connections.explanation = explanation(error);
+        match connected {
+            Ok(io) => {
+                // A channel connects again before the call that failed has its error. So the old explanation stays
+                // until the node has responded on a new connection.
+                connections.accepted_count += 1;
+                Ok(ObservedIo { io, handshake_error: self.clone(), is_new: true })
+            }
+            Err(error) => {
+                connections.explanation = explanation(&error);
+                Err(error)
+            }
         }
-        connections.accepted_count += u64::from(connected.is_ok());
-        connected.map(|io| ObservedIo { io, handshake_error: self.clone(), is_new: true })
     }
 
-    /// The status of a call that failed with `error`, with the explanation as message if there is one.
+    /// Returns the status of a call that failed with `error`. Its message is the recorded explanation, if there is one.
     pub(crate) fn to_status(&self, error: transport::Error) -> Status {
         let source: Arc<dyn Error + Send + Sync> = Arc::new(error);
         let status = Status::from_error(Box::new(source.clone()));
@@ -87,10 +95,12 @@ impl HandshakeError {
     }
 }
 
+/// Explains an I/O error, if it wraps a TLS error with a known cause.
 fn explanation(error: &io::Error) -> Option<String> {
     error.get_ref().and_then(|inner| inner.downcast_ref::<TlsError>()).and_then(tls_explanation)
 }
 
+/// Returns what a TLS error means and what the user should do, or `None` if there is no advice for it.
 fn tls_explanation(error: &TlsError) -> Option<String> {
     Some(match error {
         TlsError::AlertReceived(Alert::CertificateRequired) => {
@@ -133,7 +143,8 @@ fn tls_explanation(error: &TlsError) -> Option<String> {
     })
 }
 
-/// What answers instead of HTTP/2, by its first byte.
+/// Explains the first byte from a server that speaks TLS or HTTP/1 instead of HTTP/2. Returns `None` for any other
+/// byte.
 fn other_protocol(first_byte: u8) -> Option<&'static str> {
     match first_byte {
         TLS_ALERT => Some(
@@ -149,24 +160,48 @@ fn other_protocol(first_byte: u8) -> Option<&'static str> {
 pub(crate) struct ObservedIo {
     io: Io,
     handshake_error: HandshakeError,
-    /// Nothing was read yet, and it wasn't refused.
+    /// Whether the connection has neither received a byte, nor failed a read, nor been refused.
     is_new: bool,
 }
 
 impl ObservedIo {
-    fn record(&mut self, explained: Option<String>) {
-        let Some(explained) = explained else { return };
+    /// Records why the connection has failed. If it is still new, it no longer counts as accepted.
+    fn record(&mut self, explanation: String) {
         let mut connections = self.handshake_error.lock();
-        connections.explanation = Some(explained);
-        connections.accepted_count -= u64::from(mem::take(&mut self.is_new));
+        connections.explanation = Some(explanation);
+        if self.is_new {
+            self.is_new = false;
+            connections.accepted_count -= 1;
+        }
     }
 
-    /// A node that refuses a connection closes it, and a write may fail before the refusal was read: the write's error waits for it.
+    fn record_error(&mut self, error: &io::Error) {
+        if let Some(explanation) = explanation(error) {
+            self.record(explanation);
+        }
+    }
+
+    /// Records a refusal if the server speaks another protocol. Otherwise the connection is accepted, and the last
+    /// failure is forgotten.
+    fn record_first_byte(&mut self, first_byte: u8) {
+        match other_protocol(first_byte) {
+            Some(explanation) => self.record(explanation.to_owned()),
+            None => self.handshake_error.lock().explanation = None,
+        }
+    }
+
+    /// Passes on the result of a write, and records why the write has failed.
+    ///
+    /// A node that refuses a connection closes it, so a write may fail before the refusal was read. On a new
+    /// connection, the write's error therefore waits for one read.
     fn written<T>(&mut self, cx: &mut Context<'_>, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
         if let Poll::Ready(Err(error)) = &polled {
-            self.record(explanation(error));
-            if self.is_new && Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0])).is_pending() {
-                return Poll::Pending;
+            self.record_error(error);
+            if self.is_new {
+                let read = Pin::new(&mut *self).poll_read(cx, &mut ReadBuf::new(&mut [0]));
+                if read.is_pending() {
+                    return Poll::Pending;
+                }
             }
         }
         polled
@@ -177,16 +212,15 @@ impl AsyncRead for ObservedIo {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let filled_before = buf.filled().len();
         let read = ready!(Pin::new(&mut self.io).poll_read(cx, buf));
-        let first_byte = buf.filled().get(filled_before).copied();
-        match &read {
-            Ok(()) if !self.is_new => {}
-            Ok(()) => match first_byte.map(other_protocol) {
-                Some(None) => self.handshake_error.lock().explanation = None,
-                refused => self.record(refused.flatten().map(str::to_owned)),
-            },
-            Err(error) => self.record(explanation(error)),
+        if let Err(error) = &read {
+            self.record_error(error);
+            self.is_new = false;
+        } else if self.is_new
+            && let Some(&first_byte) = buf.filled().get(filled_before)
+        {
+            self.record_first_byte(first_byte);
+            self.is_new = false;
         }
-        self.is_new &= read.is_ok() && first_byte.is_none();
         Poll::Ready(read)
     }
 }

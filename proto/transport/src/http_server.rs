@@ -1,5 +1,5 @@
-//! A server for HTTP/1.1 and HTTP/2 whose requests and responses are whole messages, with limits on what each client can
-//! cost.
+//! A server for HTTP/1.1 and HTTP/2 whose requests and responses are whole messages, with limits on what each client
+//! can cost.
 //!
 //! ```text
 //! connection ─► hyper ─► Request<RequestBody> ─► Handler ─► Response<Bytes> ─► hyper ─► connection
@@ -33,21 +33,25 @@ use crate::{
     server::{Builder, Protocol, serve_port},
 };
 
-/// The flow-control windows of HTTP/2: a body that the handler doesn't read yet takes no more than this.
+/// The flow-control window of one HTTP/2 request. A body that the handler doesn't read yet takes no more memory than
+/// this.
 const STREAM_WINDOW_BYTES: u32 = 256 * 1024;
+/// The flow-control window of one HTTP/2 connection.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
-/// The most of a refused body that is read and dropped: twice the default limit of a request, so that 413 arrives too.
+/// The most bytes of a refused body that are read and dropped. It is twice the default limit of a request, so that a
+/// client which exceeds that limit still gets its status 413.
 const DISCARD_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
-/// How long a refusal waits for that: the libraries give up an attempt after this time.
+/// How long a refusal waits while its request's body is discarded. The libraries give up an attempt after this time.
 const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Answers requests. The connection that a request came by is among its extensions ([`crate::ConnectionInfo`]).
 pub trait Handler: Send + Sync + 'static {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>>;
 
-    /// What limits the rate of the port's new connections, if anything does. Asked once, when the server starts.
+    /// Returns the gate that limits the rate of the port's new connections, if there is one. It is called once, when
+    /// the server starts.
     fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
         None
     }
@@ -58,7 +62,7 @@ pub struct RequestBody {
     incoming: Incoming,
     client: ConnectionInfo,
     timeout: Duration,
-    /// Whether the client sends all of it whatever the response is: HTTP/1.1 without `expect: 100-continue`.
+    /// Whether the client sends the whole body whatever the response is, as in HTTP/1.1 without `expect: 100-continue`.
     is_unstoppable: bool,
 }
 
@@ -74,19 +78,21 @@ pub enum BodyError {
 }
 
 impl RequestBody {
-    /// Reads the whole body, and waits while the connection's other bodies take its memory.
+    /// Reads the whole body. First reserves its length from the connection's request memory, and waits while other
+    /// bodies hold that memory. Fails if the body exceeds `bytes_max`, ends early, or isn't complete in time.
     pub async fn read(self, bytes_max: usize) -> Result<Bytes, BodyError> {
-        // Without a length (`transfer-encoding: chunked`) it may become the largest.
+        // A body without a length (`transfer-encoding: chunked`) may become as large as is allowed.
         let announced = self.incoming.size_hint().upper().unwrap_or(bytes_max as u64);
         if announced > bytes_max as u64 {
             self.discard().await;
             return Err(BodyError::TooLarge { bytes_max });
         }
+
         let Self { incoming, client, timeout: limit, .. } = self;
         let reading = async {
-            let reserved = (announced as usize).min(request_memory::BYTES_MAX) as u32;
+            let reserved_bytes = (announced as usize).min(request_memory::BYTES_MAX) as u32;
             let memory = client.request_memory().semaphore();
-            let _reserved = memory.acquire_many_owned(reserved).await.expect("it is never closed");
+            let _reservation = memory.acquire_many_owned(reserved_bytes).await.expect("it is never closed");
             collect(incoming, bytes_max).await
         };
         timeout(limit, reading).await.unwrap_or(Err(BodyError::TimedOut(limit)))
@@ -110,6 +116,7 @@ impl RequestBody {
     }
 }
 
+/// Reads a body of at most `bytes_max` into one buffer, and ignores its trailers.
 async fn collect(mut incoming: Incoming, bytes_max: usize) -> Result<Bytes, BodyError> {
     let mut body = BytesMut::new();
     while let Some(frame) = incoming.frame().await {
@@ -147,7 +154,7 @@ impl Protocol for Http {
         builder
             .http1()
             .timer(TokioTimer::new())
-            // It also closes connections that are idle for so long.
+            // This timeout also closes connections that are idle for so long.
             .header_read_timeout(self.stall_timeout)
             .max_buf_size(HEADERS_BYTES_MAX as usize);
         builder
@@ -165,10 +172,13 @@ impl Protocol for Http {
         false
     }
 
+    /// Passes a request to the handler, with its body still unread. The response to HEAD keeps only its body's length.
     fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>> {
         let is_head = request.method() == Method::HEAD;
         let is_unstoppable = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
-        let (handler, client, timeout) = (self.handler.clone(), client.clone(), self.stall_timeout);
+        let handler = self.handler.clone();
+        let client = client.clone();
+        let timeout = self.stall_timeout;
         let request = request.map(|incoming| RequestBody { incoming, client, timeout, is_unstoppable });
         Box::pin(async move {
             let mut response = handler.answer(request).await;

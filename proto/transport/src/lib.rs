@@ -9,15 +9,15 @@
 //!               CallStream                   its calls as messages of an open stream, while it is busy
 //! ```
 //!
-//! One set of settings holds for both ends. Both send pings, because a connection whose other end was unplugged looks like
-//! an idle one. Windows and frames are sized for batches of a mebibyte.
+//! One set of settings holds for both ends. Both send pings, because a connection whose other end was unplugged looks
+//! like an idle one. Windows and frames are sized for batches of a mebibyte.
 //!
 //! Invariants
 //! * A refused connection never makes a caller spin: reconnecting backs off (`channel`).
 //! * A listener survives any error of a single connection, and closes only on request (`tcp`, `server`).
 //! * When many clients connect at once, most are served, and none waits for long (`accept_queue`).
-//! * Each client is limited in connections, concurrent calls, headers, time to start, incomplete requests and unread responses
-//!   (`server`, `connection`).
+//! * Each client is limited in connections, concurrent calls, headers, time to start, incomplete requests and unread
+//!   responses (`server`, `connection`).
 //! * All connections of a port together are limited in memory (`connection_limit`, `usage`, `allocator`).
 //! * When a server has stopped, none of its connections is left (`server`).
 //!
@@ -53,26 +53,26 @@ pub use accept_queue::{ConnectionGate, descriptors_max};
 pub use allocator::MeteredAllocator;
 pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};
-pub use connection_info::{CertificateInfo, ConnectionInfo, Incoming};
+pub use connection_info::{CertificateInfo, ConnectionInfo};
 pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict};
-pub use grpc_server::{Authorizer, CallKind, Server, serve};
+pub use grpc_server::{Authorizer, Server, serve};
 pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
 pub use rate_limiter::RateLimiter;
-pub use request_memory::Messages;
+pub use request_memory::{CallKind, Messages};
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
 
 /// The network, real or simulated.
 pub trait Transport: Send + Sync + 'static {
-    /// Listens on `address` (host:port; port 0: any free one).
+    /// Listens on `address` (host:port). Port 0 means any free port.
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>>;
 
     /// Makes one connection to `address` (host:port). Neither retries nor times out: both are the caller's task.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>>;
 
-    /// The bearer token that calls send, beside the connection's certificate. A transport in plain text must have none:
-    /// anyone who listens would learn it.
+    /// Returns the bearer token that calls send, beside the connection's certificate. A transport in plain text must
+    /// have no token, because an eavesdropper would learn it.
     fn token(&self) -> Option<&Secret> {
         None
     }
@@ -81,16 +81,30 @@ pub trait Transport: Send + Sync + 'static {
 /// One end of a connection.
 pub type Io = Box<dyn ByteStream>;
 
-/// What a connection must support.
+/// The traits that a connection must implement.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 
 /// A listening socket.
 pub struct Listener {
-    /// host:port, with the port that was really bound.
+    /// The listener's address (host:port), with the port that was really bound.
     pub address: String,
-    /// Accepted connections. The transport itself retries after accept errors; the stream ends only if the address is lost.
+    /// Accepted connections. The transport itself retries after accept errors; the stream ends only if the address is
+    /// lost.
     pub incoming: BoxStream<'static, Incoming>,
+}
+
+/// A connection that has just been accepted.
+pub struct Incoming {
+    pub io: Io,
+    pub info: ConnectionInfo,
+}
+
+/// Wraps a connection of a transport that knows nothing of its clients, such as a simulated network.
+impl From<Io> for Incoming {
+    fn from(io: Io) -> Self {
+        Self { io, info: ConnectionInfo::default() }
+    }
 }
 
 /// HTTP/2 settings of both ends.
@@ -100,31 +114,33 @@ pub struct Http2Settings {
     pub keepalive_interval: Duration,
     /// How long a ping may stay unanswered before the connection counts as dead.
     pub keepalive_timeout: Duration,
-    /// Whether a channel also pings while no call is in progress; servers always do. Thousands of clients that do would keep a
-    /// node busy.
+    /// Whether a channel also pings while no call is in progress; servers always do. Thousands of clients that do would
+    /// keep a node busy.
     pub keepalive_while_idle: bool,
     /// The time limit of one attempt to connect.
     pub connect_timeout: Duration,
     /// The pause before the second of several connection attempts in quick succession; it doubles with each.
     pub connect_backoff_min: Duration,
-    /// The longest such pause. It bounds how late a restarted node is noticed.
+    /// The longest pause between two connection attempts. It bounds how late a restarted node is noticed.
     pub connect_backoff_max: Duration,
-    /// How long a reset stream is remembered. h2 measures this with the real clock, whatever the runtime's clock says, so a
-    /// simulation sets it too high ever to expire. `None`: h2's default, a second.
+    /// How long a reset stream is remembered, or `None` for h2's default of a second. h2 measures this with the real
+    /// clock, whatever the runtime's clock says, so a simulation sets it too high ever to expire.
     pub reset_stream_duration: Option<Duration>,
-    /// Whether all responses carry the same `date`, for which hyper would otherwise read the real clock. For simulations.
+    /// Whether all responses carry the same `date`. Simulations set this, because hyper would otherwise read the real
+    /// clock.
     pub fixed_date: bool,
-    /// The most open connections of a server; those beyond are closed at once, or replace one from an address with many more.
+    /// The most open connections of a server; those beyond are closed at once, or replace one from an address with many
+    /// more.
     pub connections_max: usize,
     /// The most open connections from one address; those beyond are closed at once.
     pub connections_per_address_max: usize,
-    /// The most open connections without an identity ([`ConnectionInfo::set_identity`]); a new one replaces an old one. `None`:
-    /// the server doesn't authenticate its clients.
+    /// The most open connections without an identity ([`ConnectionInfo::set_identity`]). Beyond it, a new connection
+    /// replaces an old one. It is `None` for a server that doesn't authenticate its clients.
     pub anonymous_connections_max: Option<usize>,
     /// The most memory that all connections of a server and their calls hold together; beyond it some are closed.
     pub connections_bytes_max: usize,
-    /// How long a client may leave a response unread before its connection is closed, and a request incomplete or a stream idle
-    /// before its call fails.
+    /// How long a client may leave a response unread before its connection is closed, and a request incomplete or a
+    /// stream idle before its call fails.
     pub stall_timeout: Duration,
     /// The most concurrent calls on one connection. tonic's default is no limit.
     pub streams_max: u32,
@@ -156,9 +172,10 @@ impl Default for Http2Settings {
 const STREAM_WINDOW_BYTES: u32 = 8 * 1024 * 1024;
 /// The flow-control window of a connection.
 const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
-/// A full batch takes one or two frames instead of sixty-four.
+/// The size of the largest frame. With it, a full batch takes one or two frames instead of sixty-four.
 const FRAME_BYTES_MAX: u32 = 1024 * 1024;
-/// Enough for the ids of an unknown outcome, and for tokens; h2's own default is 16 MiB.
+/// The limit on the headers of one call. It is enough for tokens, and for the ids of an unknown outcome. h2's own
+/// default is 16 MiB.
 const HEADERS_BYTES_MAX: u32 = 64 * 1024;
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::rate_limiter::RateLimiter;
 
-/// Often enough to see that it goes on, and what it is.
+/// The shortest time between two log lines. It is short enough to show that a problem goes on.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Lets one log line pass per second, and counts the others.

@@ -1,9 +1,9 @@
 //! Limits the time and the memory of a gRPC request, from its headers until it has ended.
 //!
-//! A message is held in memory until its last byte has arrived. Without a limit, a client could start one of the largest on
-//! each of its calls, finish none, and have them all held forever. So each message reserves its length from its connection's
-//! memory before more of it is read. While there is none left, HTTP/2 flow control holds the sender back. A request that stalls
-//! fails its call.
+//! A message is held in memory until its last byte has arrived. Without a limit, a client could start one of the
+//! largest on each of its calls, finish none, and have them all held forever. So each message reserves its length from
+//! its connection's memory before more of it is read. While there is none left, HTTP/2 flow control holds the sender
+//! back. A request that stalls fails its call.
 //!
 //! ```text
 //! frame ─► complete messages       ─► passed on
@@ -15,7 +15,8 @@
 //! * A connection waits for its own messages only.
 //! * The message of a unary call is decoded only once its request has ended: decoded, it may be many times as large.
 //!
-//! Not here: how large one message may be (tonic's own limit, set with each service), how long its lists (`proto::codec`).
+//! Not here: how large one message may be (tonic's own limit, set with each service), how long its lists
+//! (`proto::codec`).
 
 use std::{
     pin::Pin,
@@ -34,16 +35,14 @@ use tokio::{
 };
 use tonic::{Code, Status};
 
-use crate::{CallKind, ConnectionInfo};
-
-/// The incomplete messages of one connection: four of the largest, or sixteen full batches. They arrive faster than they are
-/// processed.
+/// The most memory for the incomplete messages of one connection: four of the largest messages, or sixteen full
+/// batches. More wouldn't help, because messages arrive faster than they are processed.
 pub(crate) const BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// gRPC's prefix of each message: whether it is compressed, and four bytes of length.
+/// The length of gRPC's prefix of each message: one byte that says whether it is compressed, and four bytes of length.
 const PREFIX_BYTES: usize = 5;
 
-/// The memory of one connection, in bytes.
+/// The memory for the incomplete requests of one connection. Each permit of the semaphore is one byte.
 #[derive(Debug)]
 pub(crate) struct RequestMemory(Arc<Semaphore>);
 
@@ -59,14 +58,27 @@ impl RequestMemory {
     }
 }
 
-/// The messages of a request.
+/// The properties of a call that a server must know to limit it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CallKind {
+    pub messages: Messages,
+    /// Whether a stopping server needn't wait for the call, as with health checks and reflection.
+    pub is_auxiliary: bool,
+    /// The most bytes that the call's service keeps in a task that can't be [metered](crate::ConnectionInfo::metered),
+    /// because a library spawns it. They count as the connection's memory until the request is dropped.
+    pub unmetered_bytes: usize,
+}
+
+/// How many messages a request may have, and how they are limited in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Messages {
-    /// Exactly one, and the request must end within the timeout.
+    /// The request has exactly one message, and must end within the timeout.
     Unary,
-    /// Any number. Each must begin within the timeout after the one before, and be complete within another.
+    /// The request has any number of messages. Each must begin within the timeout after the one before, and be complete
+    /// within another timeout.
     Stream,
-    /// The same, but the service limits the time between two messages.
+    /// The request has any number of messages. Each must be complete within the timeout, but the time between two
+    /// messages is for the service to limit.
     UntimedStream,
 }
 
@@ -74,28 +86,35 @@ pub enum Messages {
 pub(crate) struct LimitedBody<B> {
     body: B,
     meter: Meter,
-    /// Is measured in the place of [`CallKind::unmetered_bytes`], and never written.
+    /// An allocation of [`CallKind::unmetered_bytes`], which makes them count as the connection's memory. It is never
+    /// written.
     _placeholder: Vec<u8>,
 }
 
+/// Follows the messages of one request, reserves their memory, and times them out.
 struct Meter {
     messages: Messages,
     memory: Arc<Semaphore>,
     prefix: Prefix,
     /// The bytes that the current message lacks.
     missing: usize,
+    /// The number of messages that have arrived completely.
     completed_count: u64,
+    /// The reservation that the current message waits for.
     reserving: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
+    /// The reservation that the current message holds.
     reserved: Option<OwnedSemaphorePermit>,
     /// A frame that waits for its message's reservation, or for the end of a unary request.
     held: Option<Bytes>,
     has_ended: bool,
     timeout: Duration,
+    /// The start of the current wait, from which the timeout runs.
     waiting_since: Option<Instant>,
-    /// Reset when it fires, not with each message.
+    /// The timer of the timeout. It isn't reset with each message, but only when it fires too early.
     timer: Option<Pin<Box<Sleep>>>,
 }
 
+/// The prefix of the next message, of which `count` bytes have arrived.
 #[derive(Default)]
 struct Prefix {
     bytes: [u8; PREFIX_BYTES],
@@ -105,10 +124,11 @@ struct Prefix {
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
 impl<B> LimitedBody<B> {
-    pub(crate) fn new(body: B, client: &ConnectionInfo, kind: CallKind, timeout: Duration) -> Self {
+    /// Limits `body`, whose messages reserve from `memory`, the request memory of their connection.
+    pub(crate) fn new(body: B, memory: &RequestMemory, kind: CallKind, timeout: Duration) -> Self {
         let meter = Meter {
             messages: kind.messages,
-            memory: client.request_memory().semaphore(),
+            memory: memory.semaphore(),
             prefix: Prefix::default(),
             missing: 0,
             completed_count: 0,
@@ -125,6 +145,8 @@ impl<B> LimitedBody<B> {
 }
 
 impl Meter {
+    /// Returns the next data frame of `body`, once the message that the frame leaves incomplete has reserved its
+    /// memory. The frame that completes a unary call's message is held back until the request has ended.
     fn poll_frame<B>(&mut self, body: &mut B, cx: &mut Context<'_>) -> Poll<NextFrame>
     where
         B: Body<Data = Bytes, Error = Status> + Unpin,
@@ -134,36 +156,52 @@ impl Meter {
                 self.reserved = Some(ready!(reserving.as_mut().poll(cx)));
                 self.reserving = None;
             }
+
             let awaits_end = self.is_unary() && self.completed_count > 0 && !self.has_ended;
-            if let Some(data) = self.held.take_if(|_| !awaits_end) {
+            if !awaits_end && let Some(data) = self.held.take() {
                 return Poll::Ready(Some(Ok(Frame::data(data))));
             }
             if self.has_ended {
                 return Poll::Ready(None);
             }
-            match ready!(Pin::new(&mut *body).poll_frame(cx)).transpose()?.map(Frame::into_data) {
+
+            let frame = ready!(Pin::new(&mut *body).poll_frame(cx)).transpose()?;
+            match frame.map(Frame::into_data) {
                 Some(Ok(data)) if data.is_empty() => {}
                 Some(Ok(data)) => self.receive(data)?,
-                // Trailers mean nothing in a gRPC request.
-                Some(Err(_)) | None => (self.has_ended, self.reserved) = (true, None),
+                // The body ends, with or without trailers. They mean nothing in a gRPC request.
+                Some(Err(_)) | None => {
+                    self.has_ended = true;
+                    self.reserved = None;
+                }
             }
         }
     }
 
+    /// Holds a data frame to be passed on, and begins to reserve memory for a message that starts in it and is
+    /// incomplete. Fails if a unary request has a second message.
     fn receive(&mut self, data: Bytes) -> Result<(), Status> {
-        let (completed_before, was_between_messages) = (self.completed_count, self.is_between_messages());
+        let completed_before = self.completed_count;
+        let was_between_messages = self.is_between_messages();
         let started = self.scan(&data);
+
         if self.is_unary() {
-            if self.completed_count + u64::from(!self.is_between_messages()) > 1 {
+            let begun_count = self.completed_count + u64::from(!self.is_between_messages());
+            if begun_count > 1 {
                 return Err(reason::malformed(&Malformed::new("request", "has more than one message")));
             }
         } else if self.completed_count > completed_before {
-            (self.reserved, self.waiting_since) = (None, None);
+            // A message of a stream is complete: its memory is released, and the timeout starts again.
+            self.reserved = None;
+            self.waiting_since = None;
         } else if was_between_messages {
+            // A message of a stream has begun, and gets a full timeout.
             self.waiting_since = None;
         }
+
         if let Some(length) = started {
-            // A message above tonic's limit is refused as soon as its prefix is read; until then it takes all the memory.
+            // A message above tonic's limit is refused as soon as its prefix is read; until then it takes all the
+            // memory.
             let reserving = self.memory.clone().acquire_many_owned(length.min(BYTES_MAX) as u32);
             self.reserving = Some(Box::pin(async move { reserving.await.expect("it is never closed") }));
         }
@@ -171,12 +209,13 @@ impl Meter {
         Ok(())
     }
 
-    /// Finds the borders of messages in a frame. Returns the length of the message that starts in it and doesn't end in it.
+    /// Follows the boundaries of messages through a frame, and counts the complete messages. If a message's prefix ends
+    /// in this frame and the message doesn't, returns that message's length.
     fn scan(&mut self, mut frame: &[u8]) -> Option<usize> {
         let mut started = None;
         while !frame.is_empty() {
-            let here = if self.missing > 0 { self.missing } else { PREFIX_BYTES - self.prefix.count };
-            let (part, rest) = frame.split_at(here.min(frame.len()));
+            let wanted_bytes = if self.missing > 0 { self.missing } else { PREFIX_BYTES - self.prefix.count };
+            let (part, rest) = frame.split_at(wanted_bytes.min(frame.len()));
             frame = rest;
             if self.missing > 0 {
                 self.missing -= part.len();
@@ -189,27 +228,34 @@ impl Meter {
                     started = Some(self.missing);
                 }
             }
-            self.completed_count += u64::from(self.is_between_messages());
+            if self.is_between_messages() {
+                self.completed_count += 1;
+            }
         }
-        started.filter(|_| self.missing > 0)
+        if self.missing > 0 { started } else { None }
     }
 
-    /// Ends a wait for the client or for memory at the timeout.
+    /// Returns the status with which the call fails, once it has waited too long for the client or for memory.
     fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<Status> {
         if self.messages == Messages::UntimedStream && self.is_between_messages() {
             return Poll::Pending;
         }
+
         let deadline = *self.waiting_since.get_or_insert_with(Instant::now) + self.timeout;
         let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(deadline)));
         ready!(timer.as_mut().poll(cx));
         if timer.deadline() < deadline {
+            // The timer was set for an earlier wait.
             timer.as_mut().reset(deadline);
             ready!(timer.as_mut().poll(cx));
         }
-        let what = match (self.is_between_messages(), self.is_unary()) {
-            (false, _) => "a request message was incomplete",
-            (true, true) => "the request had not ended",
-            (true, false) => "the stream was idle",
+
+        let what = if !self.is_between_messages() {
+            "a request message was incomplete"
+        } else if self.is_unary() {
+            "the request had not ended"
+        } else {
+            "the stream was idle"
         };
         Poll::Ready(reason::status(
             Code::DeadlineExceeded,
@@ -260,6 +306,7 @@ mod tests {
     };
 
     use super::*;
+    use crate::ConnectionInfo;
 
     const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -293,7 +340,7 @@ mod tests {
             sender,
             LimitedBody::new(
                 Frames(receiver),
-                client,
+                client.request_memory(),
                 CallKind { messages, is_auxiliary: false, unmetered_bytes: 0 },
                 TIMEOUT,
             ),

@@ -33,25 +33,26 @@ use crate::{
 /// How many streams a client may open and reset at once before its connection is closed (the "rapid reset" attack).
 const RESETS_MAX: usize = 256;
 
-/// How long a stopping server keeps a connection without calls: for GOAWAY to reach its client, and for the calls that were sent
-/// before that to arrive. Two round trips across a continent.
+/// How long a stopping server keeps a connection without calls. In this time GOAWAY reaches the client, and the calls
+/// that were sent before that arrive. It is two round trips across a continent.
 const STOP_NOTICE: Duration = Duration::from_millis(200);
 
 pub(crate) type Builder = auto::Builder<CallExecutor>;
 
-/// What a port speaks on top of HTTP.
+/// The protocol that a port speaks on top of HTTP.
 pub(crate) trait Protocol: Send + Sync + 'static {
+    /// Adds the protocol's own settings to those that all ports share.
     fn configure(&self, builder: Builder) -> Builder;
 
-    /// What limits the rate of new connections, if anything does.
+    /// Returns the gate that limits the rate of new connections, if there is one.
     fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
         None
     }
 
-    /// Whether a stopping server needn't wait for a call of this path.
+    /// Returns whether a stopping server needn't wait for a call of this path.
     fn is_auxiliary(&self, path: &str) -> bool;
 
-    /// The request has `client` among its extensions.
+    /// Responds to a request, which also has `client` among its extensions.
     fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>>;
 }
 
@@ -65,7 +66,10 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for CallExecutor {
     }
 }
 
-/// See [`crate::serve`].
+/// Serves each connection that the limits admit in a task of its own, until `stop` or until the listener ends.
+///
+/// Then calls in progress have `grace` to finish, and the connections that remain after it are closed. `disconnected`
+/// is notified whenever a connection has ended.
 pub(crate) async fn serve_port(
     protocol: Arc<dyn Protocol>,
     listener: Listener,
@@ -74,10 +78,12 @@ pub(crate) async fn serve_port(
     stop: impl Future<Output = ()>,
     grace: Duration,
 ) {
-    let (stopping, limit) = (CancellationToken::new(), ConnectionLimit::new(settings));
+    let stopping = CancellationToken::new();
+    let limit = ConnectionLimit::new(settings);
     let mut incoming = AcceptQueue::new(listener.incoming, settings.connections_max, protocol.connection_gate());
     let mut open = JoinSet::new();
     let mut stop = pin!(stop);
+
     loop {
         let accepted = tokio::select! {
             biased;
@@ -89,13 +95,16 @@ pub(crate) async fn serve_port(
             tracing::error!(address = listener.address, "the listener has ended: this port is no longer served");
             break;
         };
+
         let Some(permit) = limit.acquire(&accepted.info) else { continue };
-        let (close, client) = (permit.close.clone(), accepted.info.clone());
+        let close = permit.close.clone();
+        let client = accepted.info.clone();
         let connection = Connection::new(accepted, starting, permit, disconnected.clone(), settings.stall_timeout);
         let serving = serve_connection(protocol.clone(), connection, settings.clone(), stopping.clone());
-        // Boxed, as each wrapper would have room for it twice.
+        // The future is boxed, because each of the two wrappers would otherwise reserve twice its size.
         open.spawn(close.run_until_cancelled_owned(client.metered(serving.boxed())));
     }
+
     drop(incoming);
     stopping.cancel();
     tokio::select! {
@@ -116,13 +125,16 @@ async fn drain(limit: &ConnectionLimit, grace: Duration) {
     sleep_until(over_at).await;
 }
 
+/// Serves one connection with hyper until it ends, and tracks its calls and unread responses. Once `stopping` is
+/// cancelled, the connection shuts down gracefully.
 async fn serve_connection(
     protocol: Arc<dyn Protocol>,
     connection: Connection,
     settings: Http2Settings,
     stopping: CancellationToken,
 ) {
-    let (client, fixed_date) = (connection.info().clone(), settings.fixed_date);
+    let client = connection.info().clone();
+    let fixed_date = settings.fixed_date;
     let mut builder = Builder::new(CallExecutor(client.clone()));
     builder
         .http2()
@@ -133,17 +145,20 @@ async fn serve_connection(
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_pending_accept_reset_streams(RESETS_MAX);
     let builder = protocol.configure(builder);
+
     let service = service_fn(move |mut request: Request<Incoming>| {
         let call = client.usage().open_call(protocol.is_auxiliary(request.uri().path()));
         request.extensions_mut().insert(client.clone());
-        let (answering, client) = (protocol.call(request, &client), client.clone());
+        let answering = protocol.call(request, &client);
+        let client = client.clone();
         answering.map(move |mut response| {
             if fixed_date {
                 response.headers_mut().insert(DATE, HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"));
             }
-            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, &client, call)))
+            Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, client.unread_responses().clone(), call)))
         })
     });
+
     let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
     let ended = tokio::select! {
         biased;

@@ -11,12 +11,14 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 
 use crate::{ConnectionInfo, Incoming, Io, Listener, Transport};
 
-/// Connections that may wait to be accepted; Linux reduces it to net.core.somaxconn.
+/// The number of connections that may wait to be accepted. Linux reduces it to net.core.somaxconn.
 const BACKLOG: u32 = 1_024;
 
-/// The pause after an accept error for lack of file descriptors or memory: long enough not to spin, short enough to recover soon.
+/// The pause after an accept error for lack of file descriptors or memory: long enough not to spin, short enough to
+/// recover soon.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
 
+/// The transport over the operating system's TCP, in plain text.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TcpTransport;
 
@@ -38,13 +40,14 @@ impl Transport for TcpTransport {
     }
 }
 
-/// Whether only this machine can reach an address (host:port).
+/// Returns whether only this machine can reach an address (host:port).
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
+/// Resolves `address`, and listens on the first result that can be bound. Returns the last error if none can.
 async fn bind(address: &str) -> io::Result<TcpListener> {
     let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the address names no host");
     for address in lookup_host(address).await? {
@@ -64,7 +67,7 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// The next connection, however long it takes: no error here is a reason to stop listening.
+/// Waits for the next connection. Retries after every error, because none is a reason to stop listening.
 async fn accept(listener: &TcpListener) -> Incoming {
     loop {
         match listener.accept().await {
@@ -78,7 +81,8 @@ async fn accept(listener: &TcpListener) -> Incoming {
     }
 }
 
-/// The client disconnected before it was accepted.
+/// Returns whether an accept error leaves the next attempt unaffected, as when a client disconnects before it is
+/// accepted.
 fn concerns_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -87,8 +91,8 @@ fn concerns_one_connection(error: &io::Error) -> bool {
 }
 
 fn without_delay(stream: TcpStream) -> Io {
-    // Small messages must not wait for the acknowledgement of the one before (Nagle). If this fails, the socket is dead, and
-    // the next read reports that.
+    // Small messages must not wait for the acknowledgement of the one before (Nagle). If this fails, the socket is
+    // dead, and the next read reports that.
     let _ = stream.set_nodelay(true);
     Box::new(stream)
 }

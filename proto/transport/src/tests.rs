@@ -19,7 +19,8 @@ use tonic::{Code, Request, Response, Status, server::NamedService, service::Rout
 use super::*;
 use jangbu_proto::cluster::v1::{DigestsReply, DigestsRequest, Envelope, peer_client::PeerClient};
 
-/// Answers every call with ABORTED, once `hold` has a permit. With the header `keep`, it takes a mebibyte after a second.
+/// Answers every call with ABORTED, once `hold` has a permit. With the header `keep`, it takes a mebibyte after a
+/// second.
 #[derive(Clone)]
 struct Echo {
     hold: Arc<tokio::sync::Semaphore>,

@@ -1,7 +1,7 @@
 //! TLS 1.3 over another transport: both ends are authenticated before the first byte of a request is read.
 //!
-//! The handshake of an incoming connection is driven by its first read or write. So it happens in the connection's own task,
-//! within the time limit for a connection's first bytes (`server`), and delays no other connection.
+//! The handshake of an incoming connection is driven by its first read or write. So it happens in the connection's own
+//! task, within the time limit for a connection's first bytes (`server`), and delays no other connection.
 //!
 //! Invariants
 //! * A node is identified by its certificate, whatever its address; a client port is identified by its address.
@@ -16,7 +16,7 @@ mod credentials;
 mod node_verifier;
 
 use std::{
-    io, mem,
+    io,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -43,33 +43,34 @@ pub struct TlsTransport {
 }
 
 impl TlsTransport {
-    /// Connects to servers whose certificate names the host or address that is connected to.
+    /// Returns a transport that connects to servers whose certificate names the host or address that is connected to.
     pub fn to_hosts(inner: Arc<dyn Transport>, credentials: Arc<TlsCredentials>) -> Self {
         Self { inner, credentials, expected: ExpectedServer::Host, token: None, accepts_http1: false }
     }
 
-    /// Connects to nodes of `cluster`.
+    /// Returns a transport that connects to the nodes of `cluster`.
     pub fn to_nodes(inner: Arc<dyn Transport>, credentials: Arc<TlsCredentials>, cluster: &str) -> Self {
         let expected = ExpectedServer::Node(ExpectedNode { cluster: cluster.to_owned(), id: None });
         Self { inner, credentials, expected, token: None, accepts_http1: false }
     }
 
-    /// The same transport, whose calls send this token.
+    /// Makes the calls over this transport send `token`.
     pub fn with_token(self, token: Secret) -> Self {
         Self { token: Some(token), ..self }
     }
 
-    /// The same transport, whose servers speak HTTP/1.1 as well as HTTP/2.
+    /// Makes the servers on this transport speak HTTP/1.1 as well as HTTP/2.
     pub fn accepting_http1(self) -> Self {
         Self { accepts_http1: true, ..self }
     }
 
-    /// When the certificate expires that new connections show, in seconds since the Unix epoch.
+    /// Returns when the certificate that new connections show expires, in seconds since the Unix epoch.
     pub fn expires_at_s(&self) -> Option<i64> {
         self.credentials.expires_at_s()
     }
 
-    /// The same transport, which connects to this node only.
+    /// Returns a copy that connects only to the node with this id. A transport made by [`Self::to_hosts`] is copied
+    /// unchanged.
     pub fn to_node(&self, id: u64) -> Self {
         let mut to_node = self.clone();
         if let ExpectedServer::Node(expected) = &mut to_node.expected {
@@ -80,8 +81,11 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
+    /// Listens on the inner transport, and wraps each accepted connection in TLS. The handshake begins at the
+    /// connection's first use.
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
-        let (listening, credentials) = (self.inner.listen(address), self.credentials.clone());
+        let listening = self.inner.listen(address);
+        let credentials = self.credentials.clone();
         let accepts_http1 = self.accepts_http1;
         async move {
             let Listener { address, incoming } = listening.await?;
@@ -98,7 +102,8 @@ impl Transport for TlsTransport {
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         let connecting = self.inner.connect(address.clone());
-        let (credentials, expected) = (self.credentials.clone(), self.expected.clone());
+        let credentials = self.credentials.clone();
+        let expected = self.expected.clone();
         async move {
             let config = credentials.loaded().client_config(&expected).map_err(io::Error::other)?;
             let name = server_name(&address)?;
@@ -114,13 +119,15 @@ impl Transport for TlsTransport {
     }
 }
 
+/// Returns the host of an address (host:port), as the name that a certificate must have.
 fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     ServerName::try_from(host).map_err(io::Error::other)
 }
 
-/// `None`: these credentials have no certificate of their own, and so can only be used by clients.
+/// Wraps an accepted connection in TLS, without beginning the handshake. Returns `None` if the credentials have no
+/// certificate of their own, and so can only be used by clients.
 fn encrypted(
     credentials: &Arc<TlsCredentials>,
     accepts_http1: bool,
@@ -128,7 +135,7 @@ fn encrypted(
     log_rate_limit: Arc<LogRateLimit>,
 ) -> Option<Incoming> {
     let loaded = credentials.loaded();
-    let config = if accepts_http1 { &loaded.http1_server } else { &loaded.server }.clone()?;
+    let config = if accepts_http1 { loaded.http1_server.clone()? } else { loaded.server.clone()? };
     let accept = Box::new(TlsAcceptor::from(config).accept(io));
     let state = State::Handshake { accept, info: info.clone(), log_rate_limit };
     let io = Box::new(EncryptedIo { state, credentials: credentials.clone(), removals_count: 0 });
@@ -139,16 +146,17 @@ fn encrypted(
 struct EncryptedIo {
     state: State,
     credentials: Arc<TlsCredentials>,
-    /// The removals of authorities that the other end was checked after. It starts at 0, as one may overlap the handshake.
+    /// The credentials' count of removed authorities when the other end was last verified. It starts at 0, because a
+    /// removal may overlap the handshake.
     removals_count: u64,
 }
 
 enum State {
-    /// Only at the server's end.
+    /// The handshake is in progress. Only a server's end has this state.
     Handshake {
         accept: Box<Accept<Io>>,
         info: ConnectionInfo,
-        /// Shared by all connections of the listener.
+        /// The limit on logging failed handshakes, which all connections of the listener share.
         log_rate_limit: Arc<LogRateLimit>,
     },
     Open(Box<TlsStream<Io>>),
@@ -156,7 +164,8 @@ enum State {
 }
 
 impl EncryptedIo {
-    /// Completes the handshake, if it isn't yet, and fails if the other end is no longer trusted.
+    /// Returns the encrypted stream, after completing the handshake if necessary. Fails if the handshake does, or if
+    /// the other end is no longer trusted.
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Io>>>> {
         if let State::Handshake { accept, info, log_rate_limit } = &mut self.state {
             match ready!(accept.poll_unpin(cx)) {
@@ -175,6 +184,7 @@ impl EncryptedIo {
                 }
             }
         }
+
         self.close_if_untrusted();
         Poll::Ready(match &mut self.state {
             State::Open(stream) => Ok(Pin::new(&mut **stream)),
@@ -182,11 +192,18 @@ impl EncryptedIo {
         })
     }
 
-    /// Sends no alert: to the other end it is a lost connection, whose calls it retries on a new one.
+    /// Verifies the other end again if an authority was removed since the last check, and closes the connection if that
+    /// fails.
+    ///
+    /// No alert is sent. The other end sees a lost connection, and retries its calls on a new one.
     fn close_if_untrusted(&mut self) {
         let removals_count = self.credentials.removals_count();
-        if mem::replace(&mut self.removals_count, removals_count) != removals_count
-            && let State::Open(stream) = &self.state
+        if removals_count == self.removals_count {
+            return;
+        }
+        self.removals_count = removals_count;
+
+        if let State::Open(stream) = &self.state
             && let Err(error) = self.credentials.loaded().verify_other_end(stream)
         {
             tracing::info!(%error, "connection closed: the certificate of its other end is no longer trusted");
@@ -195,8 +212,10 @@ impl EncryptedIo {
     }
 }
 
+/// Describes the certificate that the client has shown, if any. One that can't be parsed has an error as its identity.
 fn client_certificate(stream: &TlsStream<Io>) -> Option<CertificateInfo> {
-    let certificate = stream.get_ref().1.peer_certificates()?.first()?;
+    let (_, session) = stream.get_ref();
+    let certificate = session.peer_certificates()?.first()?;
     let unreadable =
         |message| CertificateInfo { identity: Err(Malformed::new("certificate", message)), expires_at_s: 0 };
     Some(certificate::certificate_info(certificate).unwrap_or_else(unreadable))
@@ -217,7 +236,7 @@ impl AsyncWrite for EncryptedIo {
         ready!(self.poll_open(cx))?.poll_flush(cx)
     }
 
-    /// Before the handshake is complete there is nothing to close.
+    /// Shuts TLS down. Before the handshake is complete, and after a failure, there is nothing to shut down.
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.state {
             State::Open(stream) => Pin::new(&mut **stream).poll_shutdown(cx),

@@ -1,9 +1,10 @@
 //! Tracks the responses of a connection that its client has yet to read.
 //!
-//! HTTP/2 holds back what the client's flow-control window has no space for. A client that sends requests and never reads costs
-//! itself nothing and the server the memory of all responses, forever, as long as it answers pings. So each response is tracked
-//! until its last byte is written to the connection. One that waits too long closes its connection (`connection`), and a connection
-//! with too many waiting gets RESOURCE_EXHAUSTED instead of more responses (`grpc_server`).
+//! HTTP/2 holds back what the client's flow-control window has no space for. A client that sends requests and never
+//! reads costs itself nothing and the server the memory of all responses, forever, as long as it answers pings. So each
+//! response is tracked until its last byte is written to the connection. One that waits too long closes its connection
+//! (`connection`), and a connection with too many waiting gets RESOURCE_EXHAUSTED instead of more responses
+//! (`grpc_server`).
 //!
 //! Invariants
 //! * Waiting for the service isn't the client's fault, and isn't counted: a quiet stream may stay open forever.
@@ -20,14 +21,16 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tokio::time::Instant;
 
-use crate::{ConnectionInfo, usage::OpenCall};
+use crate::usage::OpenCall;
 
-/// Several of the largest responses: a client that reads at all never has as much waiting.
+/// The unread bytes at which a connection's calls are refused. This is several of the largest responses, so a client
+/// that reads at all never has as much waiting.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// This many unread parts of responses are no sign of harm, …
+/// The number of unread parts of responses at which a connection's calls are refused, if the oldest part is also late.
 const PARTS_MAX: usize = 64;
-/// … unless none of them was read for this long.
+
+/// A part of a response is late when it has been unread for this long.
 const PARTS_LATE: Duration = Duration::from_secs(1);
 
 /// The responses of one connection that are ready and not yet written to it.
@@ -36,8 +39,9 @@ pub(crate) struct UnreadResponses(Mutex<Unread>);
 
 #[derive(Debug, Default)]
 struct Unread {
+    /// The number that the next part of a response gets.
     next: u64,
-    /// By number, which is the order in which they became ready.
+    /// The time at which each unread part became ready, by the part's number. The oldest part is first.
     since: BTreeMap<u64, Instant>,
     bytes: usize,
 }
@@ -49,12 +53,12 @@ impl Unread {
 }
 
 impl UnreadResponses {
-    /// How long the oldest has waited.
+    /// Returns how long the oldest unread part has waited, or `None` if nothing is unread.
     pub(crate) fn oldest(&self) -> Option<Duration> {
         self.lock().oldest()
     }
 
-    /// Whether so much is unread that further calls must be refused.
+    /// Returns whether so much is unread that further calls must be refused.
     pub(crate) fn are_too_many(&self) -> bool {
         let unread = self.lock();
         let parts_are_late = unread.oldest().is_some_and(|oldest| oldest >= PARTS_LATE);
@@ -71,7 +75,7 @@ impl UnreadResponses {
         unread.next += 1;
         unread.bytes += bytes;
         unread.since.insert(number, Instant::now());
-        Tracker { of: self.clone(), number, bytes }
+        Tracker { responses: self.clone(), number, bytes }
     }
 
     fn lock(&self) -> MutexGuard<'_, Unread> {
@@ -79,16 +83,16 @@ impl UnreadResponses {
     }
 }
 
-/// Counts something as unread until it is dropped.
+/// Counts a part of a response as unread until the tracker is dropped.
 struct Tracker {
-    of: Arc<UnreadResponses>,
+    responses: Arc<UnreadResponses>,
     number: u64,
     bytes: usize,
 }
 
 impl Drop for Tracker {
     fn drop(&mut self) {
-        let mut unread = self.of.lock();
+        let mut unread = self.responses.lock();
         unread.since.remove(&self.number);
         unread.bytes -= self.bytes;
     }
@@ -110,14 +114,13 @@ impl AsRef<[u8]> for TrackedBytes {
 pub(crate) struct TrackedBody<B> {
     body: B,
     unread: Arc<UnreadResponses>,
-    /// From when the next frame could be taken until it is: HTTP/2 has no space for it.
+    /// Tracks the wait until HTTP/2 asks for the next frame, which it doesn't while the client's window is full.
     not_taken: Option<Tracker>,
     _call: OpenCall,
 }
 
 impl<B> TrackedBody<B> {
-    pub(crate) fn new(body: B, client: &ConnectionInfo, call: OpenCall) -> Self {
-        let unread = client.unread_responses().clone();
+    pub(crate) fn new(body: B, unread: Arc<UnreadResponses>, call: OpenCall) -> Self {
         let not_taken = Some(unread.track(0));
         Self { body, unread, not_taken, _call: call }
     }
@@ -138,9 +141,10 @@ where
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let this = &mut *self;
         this.not_taken = None;
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(cx)?);
-        this.not_taken = frame.is_some().then(|| this.unread.track(0));
-        Poll::Ready(frame.map(|frame| Ok(frame.map_data(|bytes| this.track(bytes)))))
+        let Some(frame) = ready!(Pin::new(&mut this.body).poll_frame(cx)?) else { return Poll::Ready(None) };
+        this.not_taken = Some(this.unread.track(0));
+        let tracked_frame = frame.map_data(|bytes| this.track(bytes));
+        Poll::Ready(Some(Ok(tracked_frame)))
     }
 
     fn is_end_stream(&self) -> bool {

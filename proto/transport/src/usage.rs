@@ -1,7 +1,8 @@
 //! Counts the calls of one connection, and the memory that its client makes the server hold.
 //!
-//! A connection's memory is all that its own task and the tasks of its calls have allocated and not yet freed (`allocator`): buffers
-//! of TLS and HTTP, messages, and whatever a service keeps while a call waits. What other threads allocate for a call is not.
+//! A connection's memory is all that its own task and the tasks of its calls have allocated and not yet freed
+//! (`allocator`): buffers of TLS and HTTP, messages, and whatever a service keeps while a call waits. What other
+//! threads allocate for a call isn't counted.
 //!
 //! Invariants
 //! * The port's limit is enforced whenever one of these tasks has run, so also while all clients are silent.
@@ -22,19 +23,24 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{
-    allocator::{Owner, with_owner},
-    connection_limit::ConnectionLimit,
-};
+use crate::allocator::{Owner, with_owner};
 
-/// So much of what is allocated is part of every connection, and limited by their number.
+/// The memory that every connection needs. It isn't counted, because the limit on the number of connections bounds it.
 const FIXED_BYTES: usize = 64 * 1024;
 
+/// A port's limit on memory, as its connections see it. The port knows its connections, and they call back through this
+/// trait.
+pub(crate) trait MemoryLimit: Send + Sync {
+    /// Closes connections if the port holds too much memory.
+    fn enforce_memory(&self);
+}
+
+/// The calls and the memory of one connection.
 #[derive(Default)]
 pub(crate) struct Usage {
     owner: Arc<Owner>,
-    /// That of the port which has accepted the connection.
-    pub(crate) limit: OnceLock<Arc<ConnectionLimit>>,
+    /// The limit of the port that has accepted the connection.
+    limit: OnceLock<Arc<dyn MemoryLimit>>,
     state: Mutex<State>,
 }
 
@@ -42,16 +48,19 @@ pub(crate) struct Usage {
 struct State {
     /// The total that this connection is attached to.
     port_bytes: Option<Arc<AtomicUsize>>,
-    /// As last measured.
+    /// The connection's memory, as it was last measured.
     bytes: usize,
-    /// Without auxiliary ones.
+    /// The number of calls in progress, without auxiliary calls.
     calls_count: usize,
     last_call_ended_at: Option<Instant>,
 }
 
 impl State {
     fn set_bytes(&mut self, bytes: usize) {
-        if let Some(port_bytes) = self.port_bytes.as_ref().filter(|_| bytes != self.bytes) {
+        if let Some(port_bytes) = &self.port_bytes
+            && bytes != self.bytes
+        {
+            // If the memory has shrunk, the difference wraps around, and adding it subtracts.
             port_bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
         }
         self.bytes = bytes;
@@ -59,13 +68,14 @@ impl State {
 }
 
 impl Drop for State {
-    /// What was measured of a closed connection is freed with the last of its calls.
+    /// Takes the connection's memory out of its port's total. A closed connection's state is dropped with the last of
+    /// its calls.
     fn drop(&mut self) {
         self.set_bytes(0);
     }
 }
 
-/// Without the limit, which lists its connections.
+/// Shows only the counters, and not the port's limit.
 impl fmt::Debug for Usage {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.state.fmt(formatter)
@@ -73,6 +83,11 @@ impl fmt::Debug for Usage {
 }
 
 impl Usage {
+    /// Sets the limit that [`Self::enforce_memory`] enforces. Only the first call has an effect.
+    pub(crate) fn set_limit(&self, limit: Arc<dyn MemoryLimit>) {
+        self.limit.get_or_init(|| limit);
+    }
+
     /// Makes this connection count towards one of a port's totals.
     pub(crate) fn attach(&self, port_bytes: Arc<AtomicUsize>) {
         let mut state = self.lock();
@@ -80,7 +95,7 @@ impl Usage {
         state.port_bytes = Some(port_bytes);
     }
 
-    /// Takes it out of that total.
+    /// Takes this connection out of the total that it is attached to.
     pub(crate) fn detach(&self) {
         let mut state = self.lock();
         if let Some(port_bytes) = state.port_bytes.take() {
@@ -92,6 +107,7 @@ impl Usage {
         self.lock().bytes
     }
 
+    /// Updates this connection's memory, and its port's total, from the allocator's count.
     pub(crate) fn measure(&self) {
         self.lock().set_bytes(self.owner.bytes().saturating_sub(FIXED_BYTES));
     }
@@ -104,7 +120,8 @@ impl Usage {
         }
     }
 
-    /// What `future` allocates counts as this connection's memory. That doesn't extend to the tasks that it spawns.
+    /// Runs `future`, counts its allocations as this connection's memory, and enforces the port's limit after each
+    /// poll. The tasks that `future` spawns aren't counted.
     pub(crate) async fn metered<F: Future>(self: Arc<Self>, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| {
@@ -115,7 +132,7 @@ impl Usage {
         .await
     }
 
-    /// Returns memory that makes the connection hold so much.
+    /// Allocates a block that brings the connection's measured memory to `bytes`.
     #[cfg(test)]
     pub(crate) fn allocate(&self, bytes: usize) -> Vec<u8> {
         let block = with_owner(&self.owner, || Vec::with_capacity(FIXED_BYTES + bytes - self.owner.bytes()));
@@ -123,17 +140,19 @@ impl Usage {
         std::hint::black_box(block)
     }
 
-    /// Whether it has had no call, other than auxiliary ones, for so long.
+    /// Returns whether the connection has had no call for `time`, other than auxiliary calls.
     pub(crate) fn is_idle_for(&self, time: Duration) -> bool {
         let state = self.lock();
         state.calls_count == 0 && state.last_call_ended_at.is_none_or(|at| at.elapsed() >= time)
     }
 
+    /// Counts a call as in progress until the result is dropped, unless the call is auxiliary.
     pub(crate) fn open_call(self: &Arc<Self>, is_auxiliary: bool) -> OpenCall {
-        OpenCall((!is_auxiliary).then(|| {
-            self.lock().calls_count += 1;
-            self.clone()
-        }))
+        if is_auxiliary {
+            return OpenCall::Auxiliary;
+        }
+        self.lock().calls_count += 1;
+        OpenCall::Counted(self.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -141,12 +160,18 @@ impl Usage {
     }
 }
 
-/// A call from its headers to the end of its response. `None`: an auxiliary one, which isn't counted.
-pub(crate) struct OpenCall(Option<Arc<Usage>>);
+/// A call, from its headers to the end of its response.
+pub(crate) enum OpenCall {
+    /// The call keeps its connection from being idle.
+    Counted(Arc<Usage>),
+    /// The call isn't counted, as with a health check.
+    Auxiliary,
+}
 
 impl Drop for OpenCall {
     fn drop(&mut self) {
-        let Some(mut state) = self.0.as_ref().map(|usage| usage.lock()) else { return };
+        let Self::Counted(usage) = self else { return };
+        let mut state = usage.lock();
         state.calls_count -= 1;
         state.last_call_ended_at = Some(Instant::now());
     }

@@ -1,4 +1,5 @@
-//! The replicated control state of a cluster: its version, the API tokens, the quotas and the audit trail. Pure rules, without I/O.
+//! The replicated control state of a cluster: its version, the API tokens, the quotas and the audit trail. Pure rules,
+//! without I/O.
 //!
 //! ```text
 //! entry `admin` -> apply -> change, and one more record of the audit trail -> reply: that record
@@ -7,7 +8,8 @@
 //! Invariants
 //! * The effect of a command follows from it and the commands before; so every replica has the same audit trail.
 //! * Each audit record carries the hash of the one before (`proto::audit_chain`).
-//! * The texts of refusals are under that hash, so they are part of the format: nodes of two binary versions must write the same.
+//! * The texts of refusals are under that hash, so they are part of the format: nodes of two binary versions must write
+//!   the same.
 //! * The version only rises. A command of a version that this binary doesn't know stops the replica.
 //! * A tenant (an admin of some ledgers) and the admins that descend from it share one limit of tokens.
 //! * Memory holds the tokens, the quotas and the records since the last flush; the audit trail itself is on disk.
@@ -29,7 +31,7 @@ pub use quotas::{EACH_LEDGER, Quotas};
 /// The first cluster version, and that of a replica which has applied no entry yet.
 pub const VERSION_MIN: u32 = 1;
 
-/// The newest version that this binary knows: 2 brought administrative entries.
+/// The newest cluster version that this binary knows. Version 2 brought administrative entries.
 pub const VERSION_MAX: u32 = 2;
 
 /// The first version with administrative entries.
@@ -44,50 +46,57 @@ pub const NOTE_DONE: &str = "done";
 /// The action of the audit note on requests that were skipped.
 pub const NOTE_SKIPPED: &str = "skip-entry";
 
-/// The number of tokens, revoked ones included.
+/// The most tokens that a cluster can have, revoked ones included.
 pub const TOKENS_MAX: usize = 10_000;
 
-/// The last tokens, which only admins of all ledgers can create.
+/// How many of the [`TOKENS_MAX`] tokens are reserved, so that only admins of all ledgers can create them.
 const TOKENS_RESERVED: usize = 1_000;
 
-/// The tokens of one tenant: years of monthly rotation, and a fiftieth of all.
+/// The most tokens that one tenant can create. It is enough for years of monthly rotation, and a fiftieth of all
+/// tokens.
 const TENANT_TOKENS_MAX: usize = 200;
 
-/// More than the local currencies of a country; it bounds the list of all tokens to some 13 MiB.
+/// The most ledgers that one token can name. It is more than the local currencies of a country, and bounds the list of
+/// all tokens to some 13 MiB.
 const TOKEN_LEDGERS_MAX: usize = 256;
 
 /// The longest text in a command: the addresses of a dozen members fit, and the five texts of a note fit into an entry.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
 
-/// The audit note on a backup in `place` that reaches to entry `log_index`.
+/// Returns the audit note on a backup in `place` that reaches to entry `log_index`.
 pub fn backup_note(log_index: u64, place: &str) -> Note {
     Note { action: NOTE_BACKUP.into(), detail: format!("to entry {log_index}, in {place}"), outcome: NOTE_DONE.into() }
 }
 
-/// The log index and the place of a [`backup_note`]; `None` for other notes.
+/// Returns the log index and the place of a [`backup_note`], or `None` for any other note.
 pub fn backup_of(note: &Note) -> Option<(u64, &str)> {
+    if note.action != NOTE_BACKUP {
+        return None;
+    }
     let (log_index, place) = note.detail.strip_prefix("to entry ")?.split_once(", in ")?;
-    (note.action == NOTE_BACKUP).then_some((log_index.parse().ok()?, place))
+    Some((log_index.parse().ok()?, place))
 }
 
-/// The command that records skipped requests in the audit trail. Every replica makes it itself, so its bytes are part of the format, as the
-/// texts of refusals are.
+/// Returns the encoded command that records skipped requests in the audit trail. Every replica makes this command
+/// itself, so its bytes are part of the format, as the texts of refusals are.
 pub fn skipped_note(requests_count: usize, events_count: usize) -> Vec<u8> {
     let detail = format!("not executed: {events_count} events in {requests_count} requests");
     let note = Note { action: NOTE_SKIPPED.into(), detail, outcome: NOTE_DONE.into() };
     AdminCommand { actor: "-".into(), command: Some(Command::Note(note)), ..AdminCommand::default() }.encode_to_vec()
 }
 
-/// Why a replica can't go on with a command that was agreed on.
+/// The reason why a replica can't apply a committed command, and must stop.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlError {
+    /// The command raises the cluster to a version that this binary doesn't know.
     #[error("version {version} is later than {version_max}")]
     TooNew { version: u32, version_max: u32 },
-    /// Proposed by a binary that knows more, or has a fault.
+    /// The command can't be decoded. It was proposed by a newer binary, or by one with a bug.
     #[error("admin: {0}")]
     Unreadable(String),
 }
 
+/// The control state of one replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlState {
     version: u32,
@@ -97,9 +106,9 @@ pub struct ControlState {
     quotas: Quotas,
     backed_up_at: u64,
     backed_up_index: u64,
-    /// Records that are not flushed yet, oldest first.
+    /// The audit records that are not flushed yet, oldest first.
     recent: Vec<AuditRecord>,
-    /// How many of them are being flushed.
+    /// How many of the oldest records in `recent` are being flushed.
     frozen: usize,
 }
 
@@ -129,12 +138,13 @@ impl ControlState {
         self.version = version;
     }
 
-    /// Records ever made.
+    /// Returns the number of audit records that were ever made.
     pub fn records_count(&self) -> u64 {
         self.records_count
     }
 
-    /// The hash of the last record, and with it of the whole trail; zero before the first.
+    /// Returns the hash of the last audit record, which covers the whole trail. It is all zeros before the first
+    /// record.
     pub fn last_hash(&self) -> [u8; audit_chain::HASH_BYTES] {
         self.last_hash
     }
@@ -151,22 +161,27 @@ impl ControlState {
         &self.quotas
     }
 
-    /// When the last backup was completed, in log time; 0: never. For the metrics only.
+    /// Returns when the last backup was completed, in log time, or 0 if there was none. Only the metrics use this.
     pub fn backed_up_at(&self) -> u64 {
         self.backed_up_at
     }
 
-    /// The last entry that a backup has reported as archived; 0: none. For the metrics only.
+    /// Returns the index of the last entry that a backup has reported as archived, or 0 if there is none. Only the
+    /// metrics use this.
     pub fn backed_up_index(&self) -> u64 {
         self.backed_up_index
     }
 
-    /// The records in memory, from `number` on.
+    /// Returns the audit records that are still in memory, from `number` on.
     pub fn recent_from(&self, number: u64) -> impl Iterator<Item = &AuditRecord> {
         self.recent.iter().filter(move |record| record.number >= number)
     }
 
-    /// Executes a command and records it. `version_max`: the latest version that this replica knows.
+    /// Executes an encoded command, and returns the audit record that it adds. A refused command is recorded too, with
+    /// the reason.
+    ///
+    /// Fails, and records nothing, if the command can't be decoded or raises the version beyond `version_max`, the
+    /// latest version that this replica knows.
     pub fn apply(
         &mut self,
         log_index: u64,
@@ -176,7 +191,8 @@ impl ControlState {
     ) -> Result<&AuditRecord, ControlError> {
         let parsed = AdminCommand::decode(command).map_err(|error| ControlError::Unreadable(error.to_string()))?;
         let asked = parsed.command.ok_or_else(|| ControlError::Unreadable("unknown command".into()))?;
-        let refused = match asked {
+
+        let outcome = match asked {
             Command::Note(note) => {
                 if note.action == NOTE_BACKUP && note.outcome == NOTE_DONE {
                     self.note_backup(&note, log_index, timestamp);
@@ -191,12 +207,15 @@ impl ControlState {
             Command::RevokeToken(revoke) => self.revoke_token(&revoke.token_id, timestamp),
             Command::SetQuota(quota) => self.quotas.set(quota),
         };
-        self.record(log_index, timestamp, command, refused.err().unwrap_or_default());
+
+        // The record of an accepted command has an empty refusal.
+        let refusal = outcome.err().unwrap_or_default();
+        self.record(log_index, timestamp, command, refusal);
         Ok(self.recent.last().expect("it was recorded a moment ago"))
     }
 
-    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens or quotas. Also refuses the command of a
-    /// revoked token, which a node that lags may have forwarded.
+    /// Returns the refusal that [`Self::apply`] would record now for a command on tokens or quotas. Also refuses the
+    /// command of a revoked token, which a node that lags may have forwarded.
     pub fn check(&self, command: &AdminCommand) -> Result<(), String> {
         if self.token_of(&command.actor).is_some_and(|token| token.revoked_at > 0) {
             return Err(format!("{} is revoked", command.actor));
@@ -209,7 +228,8 @@ impl ControlState {
         }
     }
 
-    /// Takes a backup's report, which is the entry at `log_index`.
+    /// Notes when a backup was completed, and how far it reaches. `report` is the backup's note, in the entry at
+    /// `log_index`.
     fn note_backup(&mut self, report: &Note, log_index: u64, timestamp: u64) {
         self.backed_up_at = timestamp;
         // A backup can't have entries that follow its own report. Such a claim would silence the alert for them.
@@ -236,17 +256,21 @@ impl ControlState {
         Ok(())
     }
 
+    /// Fails with the refusal if the token is malformed, if its id was used before, or if it exceeds the cluster's or
+    /// its tenant's limit of tokens.
     fn check_create(&self, token: &Token) -> Result<(), String> {
         check_token(token).map_err(|malformed| malformed.to_string())?;
-        // Before the limits: a retry learns that its token exists.
+        // The id is checked before the limits, so that a retry learns that its token exists.
         if self.tokens.contains_key(&token.token_id) {
             return Err(format!("token_id: {} was used before", token.token_id));
         }
         if self.tokens.len() >= TOKENS_MAX {
             return Err(format!("there are {TOKENS_MAX} tokens already"));
         }
+
         let tenant = self.tenant_of(&token.tenant);
         if tenant.is_empty() {
+            // An admin of all ledgers creates the token, so the limits of tenants don't apply.
             return Ok(());
         }
         if self.tokens.len() >= TOKENS_MAX - TOKENS_RESERVED {
@@ -260,11 +284,16 @@ impl ControlState {
         Ok(())
     }
 
-    /// The tenant that a caller belongs to: that of its token, if a tenant created it; otherwise the caller itself.
+    /// Returns the tenant that a caller belongs to. If a tenant created the caller's token, it is that tenant.
+    /// Otherwise it is the caller itself.
     fn tenant_of<'a>(&'a self, caller: &'a str) -> &'a str {
-        self.token_of(caller).map(|own| own.tenant.as_str()).filter(|tenant| !tenant.is_empty()).unwrap_or(caller)
+        match self.token_of(caller) {
+            Some(token) if !token.tenant.is_empty() => &token.tenant,
+            _ => caller,
+        }
     }
 
+    /// Returns the token that a caller's name refers to, or `None` if it isn't the name of a known token.
     fn token_of(&self, caller: &str) -> Option<&Token> {
         self.token(caller.strip_prefix(token::NAME_PREFIX)?)
     }
@@ -283,6 +312,8 @@ impl ControlState {
         }
     }
 
+    /// Appends a record to the audit trail, chained to the record before by its hash. `refused` is empty if the command
+    /// was accepted.
     fn record(&mut self, log_index: u64, timestamp: u64, command: &[u8], refused: String) {
         let mut record = AuditRecord {
             number: self.records_count + 1,
@@ -306,11 +337,12 @@ impl ControlState {
         self.recent.clone()
     }
 
+    /// Drops the audit records whose flush has completed from memory.
     pub fn forget_frozen(&mut self) {
         self.recent.drain(..std::mem::take(&mut self.frozen));
     }
 
-    /// Everything except the audit records.
+    /// Encodes the whole state except the audit records.
     pub fn encode(&self) -> Vec<u8> {
         AdminState {
             version: self.version,
@@ -324,6 +356,7 @@ impl ControlState {
         .encode_to_vec()
     }
 
+    /// Decodes what [`Self::encode`] has written. Returns `None` if the payload is malformed.
     pub fn decode(payload: &[u8]) -> Option<ControlState> {
         let state = AdminState::decode(payload).ok()?;
         Some(ControlState {
@@ -340,8 +373,8 @@ impl ControlState {
     }
 }
 
-/// Checks that every field of a command is bounded and has no control characters. Called before it is proposed: the audit trail
-/// keeps a command whole, even a refused one.
+/// Checks that every field of a command is bounded and has no control characters. Called before it is proposed: the
+/// audit trail keeps a command whole, even a refused one.
 pub fn check_fields(command: &AdminCommand) -> Result<(), Malformed> {
     check_text("actor", &command.actor)?;
     check_text("address", &command.address)?;
@@ -365,6 +398,7 @@ fn check_text(field: &str, text: &str) -> Result<(), Malformed> {
     Ok(())
 }
 
+/// Checks the fields of a new token, without regard to the tokens that exist.
 fn check_token(token: &Token) -> Result<(), Malformed> {
     token::check_id(&token.token_id)?;
     check_text("tenant", &token.tenant)?;
@@ -372,13 +406,17 @@ fn check_token(token: &Token) -> Result<(), Malformed> {
         return Err(Malformed::new("secret_hash", format!("takes {} bytes", token::HASH_BYTES)));
     }
     let ledgers = &token.ledgers;
-    if ledgers.len() > TOKEN_LEDGERS_MAX || (1..ledgers.len()).any(|at| ledgers[..at].contains(&ledgers[at])) {
+    if ledgers.len() > TOKEN_LEDGERS_MAX || has_duplicates(ledgers) {
         return Err(Malformed::new("ledgers", format!("takes at most {TOKEN_LEDGERS_MAX}, each once")));
     }
     match token.role() {
         Role::Unspecified => Err(Malformed::new("role", "is unspecified")),
         _ => Ok(()),
     }
+}
+
+fn has_duplicates(ledgers: &[u32]) -> bool {
+    (1..ledgers.len()).any(|index| ledgers[..index].contains(&ledgers[index]))
 }
 
 #[cfg(test)]

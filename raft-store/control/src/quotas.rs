@@ -2,56 +2,67 @@
 //!
 //! Only the quotas that an operator has set are stored; the others have defaults.
 //!
-//! Not here: the usage (`ledger/src/usage.rs`), and what is refused beyond a quota (`node/src/group/quotas.rs`). Applying an entry
-//! never reads a quota.
+//! Not here: the usage (`ledger/src/usage.rs`), and what is refused beyond a quota (`node/src/group/quotas.rs`).
+//! Applying an entry never reads a quota.
 
 use std::collections::BTreeMap;
 
 use jangbu_proto::cluster::v1::{Quota, Resource};
 
-/// In place of a ledger: each one that has no quota of its own. No account is in ledger 0.
+/// The ledger number under which a quota applies to each ledger that has no quota of its own. No account is in ledger
+/// 0.
 pub const EACH_LEDGER: u32 = 0;
 
-/// The highest maximum: accounts are numbered in 32 bits, and requests in flight may overshoot.
+/// The highest value to which a quota can be set. Accounts are numbered in 32 bits, and requests in flight may
+/// overshoot a quota.
 const MAX_MAX: u64 = 2_000_000_000;
 
 /// The number of quotas that may be set: two for each of as many ledgers as the default allows.
 const QUOTAS_MAX: usize = 20_000;
 
-/// The defaults. They fit the memory of the example deployments (`node/tests/in_process/deployment.rs`), and a ledger of five
+/// Returns the default quota of one ledger, or of all ledgers together if `ledger` is `None`.
+///
+/// The defaults fit the memory of the example deployments (`node/tests/in_process/deployment.rs`), and a ledger of five
 /// million accounts stays below the alert at 80 %.
 fn default_max(resource: Resource, ledger: Option<u32>) -> u64 {
     match (resource, ledger) {
         (Resource::Accounts | Resource::Pendings, None) => 10_000_000,
         (Resource::Accounts, Some(_)) => 7_000_000,
         (Resource::Pendings, Some(_)) => 5_000_000,
-        // The reply to `Verify` has a row for each, and must fit into a message.
+        // The reply to `Verify` has a row for each ledger, and must fit into a message.
         (Resource::Ledgers, None) => 10_000,
         (Resource::Ledgers, Some(_)) | (Resource::Unspecified, _) => 0,
     }
 }
 
-/// The quotas that were set, by resource and ledger. No ledger: of all together.
+/// The quotas that were set, by resource and ledger. A quota without a ledger applies to all ledgers together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quotas(BTreeMap<(Resource, Option<u32>), u64>);
 
 impl Quotas {
-    /// The maximum that applies to a ledger, or without one to all together.
+    /// Returns the maximum that applies to a ledger, or to all ledgers together if `ledger` is `None`.
     pub fn max(&self, resource: Resource, ledger: Option<u32>) -> u64 {
-        let set = |ledger| self.0.get(&(resource, ledger)).copied();
-        set(ledger).or_else(|| set(ledger.and(Some(EACH_LEDGER)))).unwrap_or_else(|| default_max(resource, ledger))
+        if let Some(max) = self.0.get(&(resource, ledger)) {
+            return *max;
+        }
+        if ledger.is_some()
+            && let Some(max) = self.0.get(&(resource, Some(EACH_LEDGER)))
+        {
+            return *max;
+        }
+        default_max(resource, ledger)
     }
 
     pub fn is_set(&self, resource: Resource, ledger: Option<u32>) -> bool {
         self.0.contains_key(&(resource, ledger))
     }
 
-    /// Those that were set.
+    /// Returns the quotas that were set, without the defaults.
     pub fn iter(&self) -> impl Iterator<Item = Quota> {
         self.0.iter().map(|(&(resource, ledger), &max)| Quota { resource: resource.into(), ledger, max: Some(max) })
     }
 
-    /// Sets a quota, or without a maximum returns it to its default. A maximum may be below the usage.
+    /// Sets a quota, or resets it to its default if `quota` has no maximum. A maximum may be below the current usage.
     pub(crate) fn set(&mut self, quota: Quota) -> Result<(), String> {
         self.check(&quota)?;
         let key = (quota.resource(), quota.ledger);
@@ -62,17 +73,25 @@ impl Quotas {
         Ok(())
     }
 
+    /// Fails with the refusal if `quota` is invalid, or if there is no room for another quota.
     pub(crate) fn check(&self, quota: &Quota) -> Result<(), String> {
-        let key = (quota.resource(), quota.ledger);
-        match (key, quota.max) {
-            ((Resource::Unspecified, _), _) => Err("resource: is unspecified".into()),
-            ((Resource::Ledgers, Some(_)), _) => Err("ledger: the quota of ledgers is of the cluster".into()),
-            (_, Some(max)) if max > MAX_MAX => Err(format!("max: {max} is above {MAX_MAX}")),
-            (_, Some(_)) if self.0.len() >= QUOTAS_MAX && !self.0.contains_key(&key) => {
-                Err(format!("{QUOTAS_MAX} quotas are set already"))
-            }
-            _ => Ok(()),
+        let resource = quota.resource();
+        if resource == Resource::Unspecified {
+            return Err("resource: is unspecified".into());
         }
+        if resource == Resource::Ledgers && quota.ledger.is_some() {
+            return Err("ledger: the quota of ledgers is of the cluster".into());
+        }
+
+        // A reset to the default is always allowed.
+        let Some(max) = quota.max else { return Ok(()) };
+        if max > MAX_MAX {
+            return Err(format!("max: {max} is above {MAX_MAX}"));
+        }
+        if self.0.len() >= QUOTAS_MAX && !self.is_set(resource, quota.ledger) {
+            return Err(format!("{QUOTAS_MAX} quotas are set already"));
+        }
+        Ok(())
     }
 
     pub(crate) fn of(set: Vec<Quota>) -> Quotas {

@@ -1,13 +1,15 @@
 //! Runs blocking work, disk I/O above all, on threads of its own, away from the async ones.
 //!
-//! Each [`Lane`] is a queue for one class of work. [`Lanes`] gives each lane a thread, so that a log write is one hop away and never waits
-//! behind a snapshot. The simulator runs the same work inline after a simulated delay, because its disk is bound to the host's thread.
+//! Each [`Lane`] is a queue for one class of work. [`Lanes`] gives each lane a thread, so that a log write is one hop
+//! away and never waits behind a snapshot. The simulator runs the same work inline after a simulated delay, because its
+//! disk is bound to the host's thread.
 //!
 //! Invariants
 //! * Work is queued when `run` is called, and is done even if its future is dropped.
-//! * A lane does its work in the order in which it was queued, one piece at a time; only [`Lane::Read`] is a pool without order.
-//! * A panic in a lane ends the process: half-done disk work can't be trusted. [`Lane::Read`] changes nothing and runs clients' queries, so
-//!   its panic is passed on to the task that waits for the work.
+//! * A lane does its work in the order in which it was queued, one piece at a time; only [`Lane::Read`] is a pool
+//!   without order.
+//! * A panic in a lane ends the process: half-done disk work can't be trusted. [`Lane::Read`] changes nothing and runs
+//!   clients' queries, so its panic is passed on to the task that waits for the work.
 //!
 //! Not here: what the work is.
 
@@ -25,26 +27,28 @@ use tokio::sync::oneshot;
 
 use crate::panics::critical;
 
-/// Disk reads of state that is not in memory. A few, so that one slow scan does not hold up all others.
+/// The number of threads of [`Lane::Read`]. There are several, so that one slow scan doesn't hold up all other reads.
 const READ_THREADS: usize = 4;
 
+/// A class of blocking work, which has a queue of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
-    /// The log's writes and syncs, nothing else: each acknowledged payment waits for this lane.
+    /// Writes and syncs the log, and does nothing else, because each acknowledged payment waits for this lane.
     Log,
-    /// Log segments made ready before they are needed, and reused after.
+    /// Prepares log segments before they are needed, and recycles purged segments.
     Spare,
-    /// The state's flush to disk.
+    /// Flushes the state to disk.
     Flush,
-    /// Snapshots: built, sent, received, installed. The state is also loaded here at the start.
+    /// Builds, sends, receives and installs snapshots, and loads the state when a node starts.
     Snapshot,
-    /// Reads that applying an entry needs: old ids. A lane of its own, so that no query delays a payment.
+    /// Reads what applying an entry needs, such as old ids. The lane is separate, so that no query delays a payment.
     Apply,
-    /// Reads of what is not in memory, for queries and for sending snapshots.
+    /// Reads what isn't in memory, for queries and for sending snapshots.
     Read,
-    /// Reads of everything, to verify that it is still what was written. Nothing waits behind them.
+    /// Reads all stored data, to verify that it is still what was written. No other work waits behind these reads.
     Scrub,
-    /// Reads of entries that have left the log's cache. A commit or an apply may wait for them, so they wait for no query.
+    /// Reads entries that have left the log's cache. A commit or an apply may wait for these reads, so they must not
+    /// wait for a query.
     Entries,
 }
 
@@ -53,8 +57,10 @@ pub const LANES: [Lane; 8] =
     [Lane::Log, Lane::Spare, Lane::Flush, Lane::Snapshot, Lane::Apply, Lane::Read, Lane::Scrub, Lane::Entries];
 
 impl Lane {
-    /// Whether payments don't wait for this lane. One waits for a flush only if the next is due before it has ended, and by then the node
-    /// has nothing else to do.
+    /// Returns whether this lane may run at a low priority, because payments don't wait for it.
+    ///
+    /// A payment waits for a flush only if the next flush is due before this one has ended, and by then the node has
+    /// nothing else to do.
     fn can_wait(self) -> bool {
         matches!(self, Lane::Spare | Lane::Flush | Lane::Snapshot | Lane::Scrub)
     }
@@ -65,18 +71,21 @@ const NICENESS: i32 = 10;
 
 /// Lowers the calling thread's priority.
 fn lower_priority() {
-    // SAFETY: it takes numbers and sets one of this thread's. That it fails where it is forbidden costs speed alone.
+    // SAFETY: the call takes only integers, and changes only this thread's priority. Where that is forbidden, the
+    // failure costs only speed.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICENESS) };
 }
 
+/// A piece of blocking work.
 pub type Work = Box<dyn FnOnce() + Send>;
 
+/// Runs blocking work in lanes, on real threads or in a simulation.
 pub trait Blocking: Send + Sync + 'static {
     /// Queues `work` in `lane`. The future is ready once the work is done.
     fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()>;
 }
 
-/// [`Blocking::run`] that returns the work's result. Blocks on the lane.
+/// Queues `work` in `lane`, like [`Blocking::run`]. The future waits for the lane, and returns the work's result.
 pub fn run_blocking<T: Send + 'static>(
     blocking: &dyn Blocking,
     lane: Lane,
@@ -90,12 +99,12 @@ pub fn run_blocking<T: Send + 'static>(
     }
 }
 
-/// One thread per lane, a few for [`Lane::Read`]; used in production.
+/// The lanes of production, with several threads for [`Lane::Read`] and one thread for each other lane.
 pub struct Lanes {
     queues: Vec<Arc<Queue>>,
 }
 
-/// A queue rather than a channel, because several threads take from [`Lane::Read`].
+/// The work of one lane. It isn't a channel, because several threads take from [`Lane::Read`].
 #[derive(Default)]
 struct Queue {
     waiting: Mutex<Waiting>,
@@ -105,33 +114,39 @@ struct Queue {
 #[derive(Default)]
 struct Waiting {
     work: VecDeque<Work>,
-    /// Threads that have nothing to do. Waking is a system call even if no thread sleeps.
+    /// The number of threads that wait for work. It is counted because waking is a system call even if no thread
+    /// sleeps.
     idle: usize,
     closed: bool,
 }
 
 impl Lanes {
-    /// The threads' names begin with `name`, so that `top -H` distinguishes groups and nodes.
+    /// Starts the threads of all lanes. Their names begin with `name`, so that `top -H` distinguishes groups and nodes.
     pub fn new(name: &str) -> Self {
-        let queues = LANES.map(|lane| {
+        let mut queues = Vec::new();
+        for lane in LANES {
             let queue = Arc::new(Queue::default());
-            let threads = if lane == Lane::Read { READ_THREADS } else { 1 };
-            for _ in 0..threads {
-                let queue = queue.clone();
-                thread::Builder::new()
-                    .name(format!("{name}-{lane:?}").to_lowercase())
-                    .spawn(move || {
-                        if lane.can_wait() {
-                            lower_priority();
-                        }
-                        queue.work(lane);
-                    })
-                    .expect("a node that cannot start a handful of threads cannot start at all");
+            let threads_count = if lane == Lane::Read { READ_THREADS } else { 1 };
+            for _ in 0..threads_count {
+                spawn_thread(name, lane, queue.clone());
             }
-            queue
-        });
-        Self { queues: queues.into() }
+            queues.push(queue);
+        }
+        Self { queues }
     }
+}
+
+/// Starts a thread that does the work of `queue`.
+fn spawn_thread(name: &str, lane: Lane, queue: Arc<Queue>) {
+    thread::Builder::new()
+        .name(format!("{name}-{lane:?}").to_lowercase())
+        .spawn(move || {
+            if lane.can_wait() {
+                lower_priority();
+            }
+            queue.work(lane);
+        })
+        .expect("a node that cannot start a handful of threads cannot start at all");
 }
 
 impl Blocking for Lanes {
@@ -146,9 +161,11 @@ impl Blocking for Lanes {
 }
 
 impl Drop for Lanes {
-    /// The threads finish what is queued, then end.
+    /// Closes the queues. The threads finish what is queued, and then end.
     fn drop(&mut self) {
-        self.queues.iter().for_each(|queue| queue.close());
+        for queue in &self.queues {
+            queue.close();
+        }
     }
 }
 
@@ -168,6 +185,7 @@ impl Queue {
         self.changed.notify_all();
     }
 
+    /// Does the queued work until the queue is closed and empty. A panic aborts the process, except in [`Lane::Read`].
     fn work(&self, lane: Lane) {
         while let Some(work) = self.pop() {
             if lane == Lane::Read {
@@ -178,6 +196,7 @@ impl Queue {
         }
     }
 
+    /// Waits for the next piece of work. Returns `None` once the queue is closed and empty.
     fn pop(&self) -> Option<Work> {
         let mut waiting = self.waiting.lock().expect("no work is done under this lock");
         loop {

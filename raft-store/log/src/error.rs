@@ -1,7 +1,8 @@
-//! Errors that stop a replica ([`StoreError`]), and the latch that holds the first of them ([`Fatal`]). Clients never see one.
+//! Errors that stop a replica ([`StoreError`]), and the latch that holds the first of them ([`Fatal`]). Clients never
+//! see one.
 //!
-//! Each error says what happened, where, and what the operator can do. None may be retried: a replica that can't trust its disk stops, and
-//! returns by a restart or a snapshot.
+//! Each error says what happened, where, and what the operator can do. None may be retried: a replica that can't trust
+//! its disk stops, and returns by a restart or a snapshot.
 //!
 //! Not here: refusals (`ledger`'s statuses), and failures of the cluster (`node`'s `NodeError`).
 
@@ -9,9 +10,11 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use tokio::sync::watch;
 
+/// An error after which a replica can't go on.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The operating system returned an error. After a failed write or sync the disk's contents are unknown, so nothing is retried.
+    /// The operating system returned an error. After a failed write or sync the disk's contents are unknown, so nothing
+    /// is retried.
     #[error("{doing} {}: {source}", path.display())]
     Io { doing: &'static str, path: PathBuf, source: io::Error },
 
@@ -19,7 +22,8 @@ pub enum StoreError {
     #[error("damaged data in {} at byte {offset}: {reason}. This replica must not vote or serve with it. {advice}", path.display())]
     Damaged { path: PathBuf, offset: u64, reason: String, advice: &'static str },
 
-    /// The same in the state, whose values have keys rather than offsets in a file.
+    /// Durable data of the state is missing or not what was written. The state's values have keys rather than offsets
+    /// in a file.
     #[error("damaged state: {0}. This replica must not serve with it. {REPLACE_ADVICE}")]
     DamagedState(String),
 
@@ -31,7 +35,8 @@ pub enum StoreError {
     #[error("{}: {reason}", path.display())]
     Refused { path: PathBuf, reason: String },
 
-    /// The cluster was raised to a version that this binary doesn't know: the state, an entry or a snapshot is of that version.
+    /// The cluster was raised to a version that this binary doesn't know: the state, an entry or a snapshot is of that
+    /// version.
     #[error(
         "the cluster is at version {version} and this binary supports up to {version_max}: start the newer binary again"
     )]
@@ -42,7 +47,7 @@ pub enum StoreError {
     Fenced(String),
 }
 
-/// What an operator does about damage: the other replicas have the data.
+/// The advice to an operator whose node has damaged data.
 pub const REPLACE_ADVICE: &str = "Keep the directory for analysis, and replace this node by one with a new node_id and an empty \
      data_dir (jangbu node replace); the other replicas have its data. If they have been lost too, restore a backup.";
 
@@ -51,7 +56,8 @@ impl StoreError {
         Self::Io { doing, path: path.into(), source }
     }
 
-    /// An entry with a right checksum and wrong contents: it was proposed by a later version, or by one with a bug.
+    /// Returns the error for an entry that has a right checksum but can't be decoded. Such an entry was proposed by a
+    /// later version, or by one with a bug.
     pub fn unreadable_entry(index: u64, reason: &str) -> Self {
         Self::DamagedState(format!(
             "entry {index} can't be read by this binary ({reason}); is it older than another node's?"
@@ -63,7 +69,7 @@ impl StoreError {
     }
 }
 
-/// openraft's traits take `io::Error`.
+/// Wraps the error for openraft, whose traits take `io::Error`.
 impl From<StoreError> for io::Error {
     fn from(error: StoreError) -> Self {
         io::Error::other(error)
@@ -99,12 +105,12 @@ impl Fatal {
         self.0.borrow().clone()
     }
 
-    /// `Err` once there is a fatal error.
+    /// Fails if a fatal error was raised.
     pub fn check(&self) -> io::Result<()> {
         self.cause().map_or(Ok(()), |cause| Err(io::Error::other(cause)))
     }
 
-    /// Waits for a fatal error; for ever, if all goes well.
+    /// Waits until a fatal error is raised, and returns it.
     pub async fn raised(&self) -> Arc<StoreError> {
         let mut receiver = self.0.subscribe();
         let cause = receiver.wait_for(Option::is_some).await.expect("the sender is in self");

@@ -6,9 +6,9 @@
 //!                          has_cluster u8, zero [u8; 7], cluster_id [u8; 16], checksum u32 }
 //! ```
 //!
-//! The incarnation is drawn once, when the directory is initialized: a node that was wiped returns with another one, and the cluster refuses
-//! it under its old id. The identity is written last at the very first start, so where it exists, log and state were created before, and
-//! their absence is a loss.
+//! The incarnation is drawn once, when the directory is initialized: a node that was wiped returns with another one,
+//! and the cluster refuses it under its old id. The identity is written last at the very first start, so where it
+//! exists, log and state were created before, and their absence is a loss.
 //!
 //! Invariants
 //! * One directory, one node id, one incarnation, at most one cluster, for ever.
@@ -30,17 +30,20 @@ use crate::{
 };
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
-/// The format of the whole directory: raised with that of the log or the state, so that an older directory is refused before they are read.
-/// It is also raised when a rule changes, because an older log would be replayed with other results.
+/// The format of the whole directory. It is raised with the format of the log or the state, so that an older directory
+/// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
+/// other results.
 const FORMAT_VERSION: u32 = 6;
+/// The length of the identity file.
 const BYTES: usize = 60;
 
+/// The contents of a data directory's identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     pub node_id: u64,
-    /// Drawn when the directory was made.
+    /// A random value that was drawn when the directory was initialized.
     pub incarnation: [u8; 16],
-    /// `None` until the node has joined a cluster.
+    /// The id of the node's cluster, or `None` until the node has joined one.
     pub cluster_id: Option<[u8; 16]>,
 }
 
@@ -52,31 +55,33 @@ struct Inner {
     vfs: Arc<dyn Vfs>,
     dir: PathBuf,
     node_id: u64,
-    /// `None` until the directory is initialized.
+    /// The identity that is on disk, or `None` until the directory is initialized.
     identity: Mutex<Option<Identity>>,
     _lock: Box<dyn Send + Sync>,
 }
 
 impl DataDirectory {
-    /// Locks the directory, creating it if needed, and reads its identity. Blocks on a disk.
+    /// Locks the directory, creating it if needed, and reads its identity. Blocks on a disk. Fails if another process
+    /// has the directory open, or if it belongs to another node.
     pub fn open(vfs: Arc<dyn Vfs>, dir: &Path, node_id: u64) -> Result<Self, StoreError> {
         create_dir_durable(&*vfs, dir).map_err(|error| StoreError::io("create the data directory", dir, error))?;
         let lock = vfs.lock(&dir.join("lock")).map_err(|error| match error.kind() {
             std::io::ErrorKind::WouldBlock => refused(dir, "another process has this data directory open"),
             _ => StoreError::io("lock the data directory", dir, error),
         })?;
+
         let path = dir.join("identity");
-        let identity = match vfs.exists(&path) {
-            true => Some(read(&*vfs, &path)?),
-            false => None,
-        };
-        if let Some(Identity { node_id: other, .. }) = identity.filter(|identity| identity.node_id != node_id) {
+        let identity = if vfs.exists(&path) { Some(read(&*vfs, &path)?) } else { None };
+        if let Some(Identity { node_id: other, .. }) = identity
+            && other != node_id
+        {
             let reason = format!(
                 "this directory belongs to node {other}, and the configuration says node {node_id}. Correct node_id or data_dir; a \
                  node's data is never used under another id"
             );
             return Err(refused(&path, reason));
         }
+
         let inner = Inner { vfs, dir: dir.into(), node_id, identity: Mutex::new(identity), _lock: lock };
         Ok(Self(Arc::new(inner)))
     }
@@ -91,12 +96,12 @@ impl DataDirectory {
         Self::open(vfs, dir, node_id)
     }
 
-    /// Whether log and state were created here before.
+    /// Returns whether log and state were created in this directory before.
     pub fn is_initialized(&self) -> bool {
         self.get().is_some()
     }
 
-    /// Of an initialized directory.
+    /// Returns the directory's identity. Panics if the directory isn't initialized.
     pub fn identity(&self) -> Identity {
         self.get().expect("a store initializes its directory before it returns it")
     }
@@ -107,7 +112,8 @@ impl DataDirectory {
         self.write(Identity { node_id: self.0.node_id, incarnation, cluster_id: None })
     }
 
-    /// Binds the directory to a cluster; idempotent for the same one. Blocks on a disk.
+    /// Binds the directory to a cluster. Blocks on a disk. Does nothing if the directory belongs to that cluster
+    /// already, and fails if it belongs to another.
     pub fn join(&self, cluster_id: [u8; 16]) -> Result<(), StoreError> {
         let identity = self.identity();
         match identity.cluster_id {
@@ -149,6 +155,7 @@ fn encode(identity: &Identity) -> Vec<u8> {
     bytes
 }
 
+/// Reads an identity file. A wrong checksum, length or magic number is damage, and a file of another format is refused.
 fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     let bytes = read_file(vfs, path).map_err(|error| StoreError::io("read", path, error))?;
     let damaged = |reason| Err(StoreError::damaged(path, 0, reason));
@@ -156,6 +163,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     if crc32c::crc32c(contents) != u32::from_le_bytes(*checksum) {
         return damaged("the checksum does not match");
     }
+
     let mut rest = contents;
     if bytes.len() != BYTES || rest.get_u32_le() != MAGIC {
         return damaged("this is not an identity");
@@ -168,6 +176,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
         );
         return Err(refused(path, reason));
     }
+
     let node_id = rest.get_u64_le();
     let incarnation = rest.get_u128().to_be_bytes();
     let has_cluster = rest.get_u8() == 1;

@@ -1,5 +1,5 @@
-//! The replicated log on disk, and what all storage shares: the data directory's layout and identity, manifests, and access to disk and threads. Builds
-//! without RocksDB.
+//! The replicated log on disk, and what all storage shares: the data directory's layout and identity, manifests, and
+//! access to disk and threads. Builds without RocksDB.
 //!
 //! ```text
 //! openraft ── LogStore (log_store.rs) ── log/       one ordered stream of records, in segment files
@@ -10,8 +10,8 @@
 //! Invariants
 //! * What this replica can't trust stops it ([`Fatal`]).
 //!
-//! Not here: the state that applying the log gives, its snapshots (`raft-store`), connections between replicas (`node`), what lies in
-//! the bytes of an entry (`proto`).
+//! Not here: the state that applying the log gives, its snapshots (`raft-store`), connections between replicas
+//! (`node`), what lies in the bytes of an entry (`proto`).
 
 pub mod log;
 pub mod log_store;

@@ -7,8 +7,8 @@
 //! index + cache (memory)              000000000007.log   spare-000000000003
 //! ```
 //!
-//! A position is a byte's offset in the stream since its beginning; it never restarts, however often files are reused. A record gets its
-//! position when it is queued, so the order of the queue is the order on disk.
+//! A position is a byte's offset in the stream since its beginning; it never restarts, however often files are reused.
+//! A record gets its position when it is queued, so the order of the queue is the order on disk.
 //!
 //! ```text
 //! record.rs     format of one record: header, checksums
@@ -65,14 +65,15 @@ use crate::{
 /// Sizes and limits of a log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogConfig {
-    /// A segment's size. Larger: fewer changes of segment; smaller: purged space is reused sooner.
+    /// The size of a segment. Larger segments are changed less often, and smaller ones let purged space be reused
+    /// sooner.
     pub segment_bytes: u64,
     /// The newest entries stay in memory up to this size. Replication and applying read older ones from the disk.
     pub cache_bytes: u64,
     /// The size of entries in one message to a follower; at least one entry is sent.
     pub append_bytes_max: u64,
-    /// How many purged segments are kept for reuse: a sync of existing blocks needs no journal commit of the file system. At least as
-    /// many as one purge frees, so that no new ones are needed.
+    /// How many purged segments are kept for reuse, because a sync of existing blocks needs no journal commit of the
+    /// file system. It should be at least as many as one purge frees, so that no new files are needed.
     pub spares_max: usize,
 }
 
@@ -88,12 +89,13 @@ pub struct LogSetup {
     pub dir: PathBuf,
     pub group: u32,
     pub config: LogConfig,
-    /// This node had a log before: an empty directory is a loss, not a first start.
+    /// Whether this node had a log before, so that an empty directory is a loss and not a first start.
     pub must_exist: bool,
     /// The key of the checksums, if the log is created now.
     pub new_key: ChecksumKey,
 }
 
+/// The open log of one group.
 pub(crate) struct Log {
     dir: PathBuf,
     group: u32,
@@ -101,9 +103,9 @@ pub(crate) struct Log {
     vfs: Arc<dyn Vfs>,
     blocking: Arc<dyn Blocking>,
     pub(crate) fatal: Fatal,
-    /// Locked briefly: never during disk I/O.
+    /// The log's state in memory. Its lock is never held during disk I/O.
     memory: Mutex<LogMemory>,
-    /// Used by the Log lane alone; never contended.
+    /// The writer of the current segment. Only the Log lane uses it, so its lock is never contended.
     writer: Mutex<SegmentWriter>,
     spares: Mutex<segment::Spares>,
     sync_times: SyncTimes,
@@ -115,18 +117,26 @@ pub(crate) struct LogMemory {
     pub(crate) committed: Option<LogId>,
     pub(crate) index: Index,
     cache: Cache,
-    /// Oldest first; those whose files exist.
+    /// The segments whose files exist, oldest first.
     segments: Vec<Arc<Segment>>,
     queue: Queue,
 }
 
 /// Entries to read: the first ones from the disk, the others already in memory.
 pub(crate) struct Selection {
-    on_disk: Vec<(Arc<Segment>, u64, EntryLocation)>,
+    on_disk: Vec<EntryOnDisk>,
     in_memory: Vec<Entry>,
 }
 
+/// An entry that has left the cache. Holding its segment keeps the file from being reused.
+struct EntryOnDisk {
+    segment: Arc<Segment>,
+    index: u64,
+    location: EntryLocation,
+}
+
 impl Log {
+    /// Recovers the log, or creates it, on the Log lane. Blocks on a disk.
     pub(crate) async fn open(
         setup: LogSetup,
         vfs: Arc<dyn Vfs>,
@@ -147,19 +157,22 @@ impl Log {
         let mut entries = entries.peekable();
         let mut done = Some(done);
         if entries.peek().is_none() {
-            // Durable once everything before it is: an empty record keeps the callback in order.
+            // There are no entries. An empty record carries the callback, so that it is called in order.
             self.queue(&mut memory, Kind::Mark, LogIdOrVote::NONE, Body::default(), done.take());
         }
+
         while let Some(entry) = entries.next() {
             let (header, payload) = type_config::encode_entry(&entry);
             let body = Body { header: Some(header), payload };
             let body_bytes = body.len() as u32;
             memory.index.check_next(entry.log_id).map_err(io::Error::other)?;
+            // The last entry carries the callback.
             let done = if entries.peek().is_none() { done.take() } else { None };
             let position = self.queue(&mut memory, Kind::Entry, entry.log_id.into(), body, done);
             memory.index.append(entry.log_id, EntryLocation { position, body_bytes });
             memory.cache.push(entry, body_bytes);
         }
+
         self.evict(&mut memory);
         self.wake(memory);
         Ok(())
@@ -203,7 +216,8 @@ impl Log {
         Ok(())
     }
 
-    /// Removes the entries after `after`. Not durable when this returns, but before anything that is queued later.
+    /// Removes the entries after `after`, or all entries if it is `None`. The removal isn't durable when this returns,
+    /// but becomes durable before anything that is queued later.
     pub(crate) fn truncate_after(self: &Arc<Self>, after: Option<LogId>) -> io::Result<()> {
         let mut memory = self.running_memory()?;
         self.queue(&mut memory, Kind::Truncate, LogIdOrVote::of(after), Body::default(), None);
@@ -227,32 +241,37 @@ impl Log {
         Ok(())
     }
 
-    /// Selects the entries from `start` to `end` that the log holds, up to `bytes_max`, at least one.
+    /// Selects the entries of `start..end` that the log holds, as far as their bodies fit into `bytes_max`. The first
+    /// entry always fits.
     pub(crate) fn select(&self, start: u64, end: u64, bytes_max: u64) -> io::Result<Selection> {
         let memory = self.running_memory()?;
         let start = start.max(memory.index.first());
-        let end = memory.index.end_within(start, end.min(memory.index.next_or_first()), bytes_max).max(start);
+        let held_end = end.min(memory.index.next_or_first());
+        let end = memory.index.end_within(start, held_end, bytes_max).max(start);
+
         let cached_from = memory.cache.first().unwrap_or(end).clamp(start, end);
         let on_disk = (start..cached_from)
             .map(|index| {
                 let location = memory.index.location(index);
-                (memory.segment_of(location.position), index, location)
+                EntryOnDisk { segment: memory.segment_of(location.position), index, location }
             })
             .collect();
         Ok(Selection { on_disk, in_memory: memory.cache.range(cached_from, end) })
     }
 
-    /// Reads a selection. Blocks on a disk only for entries that are no longer in memory.
+    /// Reads a selection. Blocks on a disk only for entries that are no longer in memory. A failed read is fatal for
+    /// the store.
     pub(crate) async fn read(self: &Arc<Self>, selection: Selection) -> io::Result<Vec<Entry>> {
         let Selection { on_disk, mut in_memory } = selection;
         if on_disk.is_empty() {
             return Ok(in_memory);
         }
+
         let group = self.group;
         let read = run_blocking(&*self.blocking, Lane::Entries, move || {
             on_disk
                 .iter()
-                .map(|(segment, index, location)| read_entry(segment, group, *index, *location))
+                .map(|entry| read_entry(&entry.segment, group, entry.index, entry.location))
                 .collect::<Result<Vec<_>, _>>()
         });
         match read.await {
@@ -264,15 +283,20 @@ impl Log {
         }
     }
 
-    /// The memory, locked, unless the store has failed. Checked under the lock: callbacks queued before the failure are called with the error
-    /// (`writer.rs`), later calls are refused.
+    /// Locks the memory, or fails if the store has failed.
+    ///
+    /// The check is made under the lock, so that no callback is lost: one that was queued before the failure is called
+    /// with the error (`writer.rs`), and later calls are refused here.
     fn running_memory(&self) -> io::Result<MutexGuard<'_, LogMemory>> {
         let memory = self.memory();
         self.fatal.check()?;
         Ok(memory)
     }
 
-    /// Queues a record, to be called before `memory` changes: if it begins a segment, the segment's header describes what was true before.
+    /// Queues a record, in a new segment if the current one is full, and returns the record's position.
+    ///
+    /// Call this before applying the record to `memory`: a new segment's header must describe the state before the
+    /// record.
     fn queue(
         &self,
         memory: &mut LogMemory,
@@ -289,6 +313,7 @@ impl Log {
         memory.queue.push(kind, subject, committed, body, done)
     }
 
+    /// Drops the oldest cached entries while the cache is too large, but no entry that has yet to be written.
     fn evict(&self, memory: &mut LogMemory) {
         while memory.cache.bytes() > self.config.cache_bytes
             && let Some(oldest) = memory.cache.first()
@@ -302,12 +327,16 @@ impl Log {
 impl LogMemory {
     /// Returns the log id of an entry that the log holds, or of the last one that it purged.
     pub(crate) fn log_id_at(&self, index: u64) -> Option<LogId> {
-        let purged = self.index.purged().filter(|purged| purged.index == index);
+        if let Some(purged) = self.index.purged()
+            && purged.index == index
+        {
+            return Some(purged);
+        }
         let is_held = (self.index.first()..self.index.next_or_first()).contains(&index);
-        purged.or_else(|| is_held.then(|| self.index.log_id(index)))
+        if is_held { Some(self.index.log_id(index)) } else { None }
     }
 
-    /// The next segment's header: with it, older segments can be removed.
+    /// Returns the header of a segment that begins now.
     fn head(&self) -> record::SegmentHeader {
         let key = self.segments.last().expect("there is a segment to write to").key;
         record::SegmentHeader { key, vote: self.vote, purged: self.index.purged(), next: self.index.next() }
@@ -319,11 +348,13 @@ impl LogMemory {
     }
 }
 
+/// Reads an entry from its segment, and verifies that it is intact and has this index. Blocks on a disk.
 fn read_entry(segment: &Segment, group: u32, index: u64, location: EntryLocation) -> Result<Entry, StoreError> {
     let offset = location.position - segment.start;
     let damaged = |reason: String| StoreError::damaged(&segment.path, offset, reason);
     let mut bytes = vec![0; location.bytes() as usize];
     segment.file.read_at(&mut bytes, offset).map_err(|error| StoreError::io("read", &segment.path, error))?;
+
     let record = record::parse(&bytes, segment.key, segment.sequence, location.position, group)
         .map_err(|bad| damaged(bad.to_string()))?;
     if record.header.kind != Kind::Entry || record.header.subject.index != index {
@@ -338,36 +369,37 @@ fn read_entry(segment: &Segment, group: u32, index: u64, location: EntryLocation
 pub struct LogStats(pub(crate) Arc<Log>);
 
 impl LogStats {
-    /// Bytes ever appended; only increases.
+    /// Returns the number of bytes that were ever appended. It only increases.
     pub fn position(&self) -> u64 {
         self.0.memory().queue.end()
     }
 
-    /// Bytes that were not purged, and that a restart has to read.
+    /// Returns the number of bytes that were not purged, and that a restart has to read.
     pub fn bytes_unpurged(&self) -> u64 {
         let memory = self.0.memory();
         let end = memory.queue.end();
         end - memory.index.first_position().unwrap_or(end)
     }
 
-    /// The last entry to purge so that at most `entries_kept` of those up to `last` remain, in at most `bytes_kept`; `None` if there is none to
-    /// purge.
+    /// Returns the index up to which to purge, so that the remaining entries up to `last` number at most `entries_kept`
+    /// and take at most `bytes_kept`. Returns `None` if there is nothing to purge, or if the log doesn't hold `last`.
     pub fn last_to_purge(&self, last: u64, entries_kept: u64, bytes_kept: u64) -> Option<u64> {
         self.0.memory().index.last_to_purge(last, entries_kept, bytes_kept)
     }
 
-    /// The last durable entry.
+    /// Returns the index of the last durable entry.
     pub fn last_durable_index(&self) -> Option<u64> {
         let memory = self.0.memory();
         memory.index.last_before(memory.queue.durable())
     }
 
-    /// The newest vote, durable or not: a node acts on none before it is here.
+    /// Returns the newest vote, whether or not it is durable. A node doesn't act on a vote before this method returns
+    /// it.
     pub fn vote(&self) -> Option<Vote> {
         self.0.memory().vote
     }
 
-    /// The last entry that was purged.
+    /// Returns the index of the last entry that was purged.
     pub fn purged_index(&self) -> Option<u64> {
         self.0.memory().index.purged().map(|id| id.index)
     }
@@ -376,12 +408,13 @@ impl LogStats {
         self.0.memory().segments.len()
     }
 
-    /// How long the disk has made nothing durable although records wait: also while a sync hangs, which `sync_times` can't count.
+    /// Returns how long the disk has made nothing durable although records wait. Unlike `sync_times`, this also shows a
+    /// sync that hangs.
     pub fn unsynced_for(&self) -> Duration {
         self.0.memory().queue.unsynced_for()
     }
 
-    /// Since the log was opened.
+    /// Returns the durations of the syncs since the log was opened.
     pub fn sync_times(&self) -> SyncHistogram {
         self.0.sync_times.read()
     }

@@ -1,6 +1,6 @@
 //! Persists Raft's vote and entries: openraft's log storage, on the segmented log (`log/`).
 //!
-//! Cheap to clone: the Raft core, each replication stream and the applying task hold the same log.
+//! A [`LogStore`] is cheap to clone: the Raft core, each replication stream and the applying task hold the same log.
 //!
 //! Invariants
 //! * `append` returns when the entries can be read; its callback fires when they are durable, in order.
@@ -14,7 +14,7 @@
 use std::{
     fmt::Debug,
     io,
-    ops::{Bound, RangeBounds, RangeInclusive},
+    ops::{Bound, Range, RangeBounds, RangeInclusive},
     sync::Arc,
 };
 
@@ -34,14 +34,15 @@ use crate::{
     vfs::Vfs,
 };
 
+/// A handle on a group's log, which implements openraft's storage traits.
 #[derive(Clone)]
 pub struct LogStore(Arc<Log>);
 
 impl LogStore {
     /// Recovers the log: cuts off what was never acknowledged, fails on damage. Blocks on a disk.
     ///
-    /// If this process had the same log open before, that store's work in the Spare lane must be done, and `blocking` must be the
-    /// same: its Log lane finishes the earlier writes first. A node opens its log once.
+    /// If this process had the same log open before, that store's work in the Spare lane must be done, and `blocking`
+    /// must be the same: its Log lane finishes the earlier writes first. A node opens its log once.
     pub async fn open(
         setup: LogSetup,
         vfs: Arc<dyn Vfs>,
@@ -65,23 +66,26 @@ impl LogStore {
         synced.map_err(|error| StoreError::Fenced(error.to_string()))
     }
 
-    /// The log id of an entry that the log holds, or of the last one that it purged.
+    /// Returns the log id of an entry that the log holds, or of the last entry that it purged.
     pub fn log_id_at(&self, index: u64) -> Option<LogId> {
         self.0.memory().log_id_at(index)
     }
 
-    /// Writes down which entry was committed last, unless a record names it already. Returns at once, and fails if the store has.
+    /// Writes down which entry was committed last, unless a record names it already. Returns at once, and fails if the
+    /// store has.
     ///
-    /// Each record names the last committed entry, so only a log that has become idle needs this. Without it, a restarted node
-    /// wouldn't know that its newest entries are committed, and [`Self::find_replaced_commit`] couldn't protect them.
+    /// Each record names the last committed entry, so only a log that has become idle needs this. Without it, a
+    /// restarted node wouldn't know that its newest entries are committed, and [`Self::find_replaced_commit`] couldn't
+    /// protect them.
     pub fn write_committed(&self) -> io::Result<()> {
         self.0.write_committed()
     }
 
     /// Returns the index of an entry that this log knows to be committed, and in whose place a leader has another one.
     ///
-    /// `leaders_entries` are ids from the log of the leader with this `vote`. Raft's Leader Completeness rules such an entry out, so
-    /// it shows that a quorum has lost entries. A leader that was deposed may differ.
+    /// `leaders_entries` are ascending ids from the log of the leader with this `vote`. Raft's Leader Completeness
+    /// rules such an entry out, so finding one shows that a quorum has lost entries. The log of a deposed leader may
+    /// rightly differ, and isn't compared.
     pub fn find_replaced_commit(&self, vote: &Vote, leaders_entries: impl Iterator<Item = LogId>) -> Option<u64> {
         let memory = self.0.memory();
         if memory.vote.is_some_and(|own| own.leader_id > vote.leader_id) {
@@ -92,6 +96,7 @@ impl LogStore {
         if memory.log_id_at(committed.index) != Some(committed) {
             return None;
         }
+
         for theirs in leaders_entries.take_while(|entry| entry.index <= committed.index) {
             let differs = match memory.log_id_at(theirs.index) {
                 Some(own) => own != theirs,
@@ -105,8 +110,8 @@ impl LogStore {
         None
     }
 
-    /// Encoded entries from `start` on, before `end`: as many as fit one message, at least one; none if `start` was purged. Blocks on
-    /// a disk for those that are no longer in memory.
+    /// Returns the encoded entries of `start..end` that fit into one message. The first entry always fits, but none are
+    /// returned if `start` was purged. Blocks on a disk for entries that are no longer in memory.
     pub async fn encoded_entries(&self, start: u64, end: u64) -> io::Result<Vec<Bytes>> {
         let entries = self.clone().limited_get_log_entries(start, end).await?;
         let encoded = |entry: &Entry| {
@@ -127,13 +132,15 @@ impl RaftLogReader<TypeConfig> for LogStore {
         &mut self,
         range: RB,
     ) -> Result<Vec<Entry>, io::Error> {
-        let (start, end) = bounds(&range);
+        let Range { start, end } = half_open(&range);
         self.read(start, end, u64::MAX).await
     }
 
-    /// The entries of one message to a follower, limited by bytes: openraft limits their count, and one may be a megabyte.
+    /// Returns the entries of one message to a follower. They are limited in bytes here, because openraft limits only
+    /// their count, and one entry may be a megabyte.
     ///
-    /// Empty if `start` was purged meanwhile: a later entry in its place would be a hole in the follower's log.
+    /// Returns no entries if `start` was purged meanwhile: a later entry in its place would leave a hole in the
+    /// follower's log.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, io::Error> {
         let mut entries = self.read(start, end, self.0.config.append_bytes_max).await?;
         if entries.first().is_some_and(|first| first.log_id.index != start) {
@@ -142,20 +149,22 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    /// Fails if the first entry was purged. Reads one message's worth at a time, so that a caller which doesn't collect the stream can
-    /// replay a long log without holding it in memory.
+    /// Streams the entries of `range`, and fails if the next entry was purged. Reads one message's worth at a time, so
+    /// that a caller which doesn't collect the stream can replay a long log without holding it in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = Result<Entry, io::Error>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (start, end) = bounds(&range);
+        let Range { start, end } = half_open(&range);
         stream::try_unfold((self.clone(), start), move |(log, start)| async move {
             let entries = log.read(start, end, log.0.config.append_bytes_max).await?;
             if entries.first().is_some_and(|first| first.log_id.index != start) {
                 return Err(io::Error::other(format!("entry {start} was purged before it was applied")));
             }
-            let next = entries.last().map(|last| last.log_id.index + 1);
-            Ok::<_, io::Error>(next.map(|next| (stream::iter(entries).map(Ok), (log, next))))
+            let Some(last) = entries.last() else { return Ok(None) };
+            let next_start = last.log_id.index + 1;
+            let page = stream::iter(entries).map(Ok);
+            Ok::<_, io::Error>(Some((page, (log, next_start))))
         })
         .try_flatten()
     }
@@ -164,7 +173,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.0.memory().vote)
     }
 
-    /// The last log id of each leader, as openraft's engine has it; the trait's own comment says the first, and is outdated.
+    /// Returns the last log id of each leader, which is what openraft's engine expects. The trait's own comment asks
+    /// for the first log id, and is outdated.
     async fn get_key_log_ids(&mut self, range: RangeInclusive<LogId>) -> Result<Vec<LogId>, io::Error> {
         Ok(self.0.memory().index.key_log_ids(range.start().index, range.end().index))
     }
@@ -182,7 +192,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.clone()
     }
 
-    /// Blocks on a disk.
+    /// Saves the vote, and returns when it is durable. Blocks on a disk.
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (done, durable) = TypeConfig::oneshot();
         self.0.save_vote(*vote, IOFlushed::signal(done))?;
@@ -214,8 +224,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 }
 
-/// The first index, and the one behind the last.
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+/// Converts any range of indexes to one that includes its start and excludes its end.
+fn half_open(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
         Bound::Excluded(before) => before + 1,
@@ -226,7 +236,7 @@ fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
         Bound::Excluded(end) => *end,
         Bound::Unbounded => u64::MAX,
     };
-    (start, end)
+    start..end
 }
 
 #[cfg(test)]

@@ -1,4 +1,6 @@
-//! The manifest of a snapshot: its place in the log, its cluster and its files with checksums. One line of JSON, and a line with its checksum.
+//! The manifest of a snapshot: its place in the log, its cluster, and its files with their checksums.
+//!
+//! A manifest is stored as one line of JSON, followed by a line with the checksum of that JSON.
 //!
 //! Invariants
 //! * It is written last: a directory with a manifest is complete.
@@ -16,28 +18,30 @@ use crate::type_config::{LogId, SnapshotMeta, StoredMembership, decode_membershi
 
 pub const FILE_NAME: &str = "jangbu.manifest";
 
-/// More than fit into a peer message: no manifest of ours names as many.
+/// The most files that a manifest may name. It is more than fit into a peer message, so no real manifest reaches it.
 const FILES_MAX: usize = 1 << 20;
 
+/// The description of one snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Manifest {
-    /// The version of this form, and of what it describes: the cluster's (`jangbu_control`).
+    /// The cluster version (`jangbu_control`), which determines the format of the manifest and of its snapshot.
     pub format: u32,
-    /// Hexadecimal; empty if the node is in no cluster.
+    /// The cluster's id in hexadecimal. It is empty if the node is in no cluster.
     pub cluster_id: String,
     pub group: u32,
-    /// The last entry that was applied to it.
+    /// The last entry that was applied to the snapshot's state.
     pub last_log_id: Option<LogIdText>,
     pub membership_log_id: Option<LogIdText>,
-    /// Hexadecimal, as in the log (`proto::entry`).
+    /// The membership, encoded as in the log (`proto::entry`), in hexadecimal.
     pub membership: String,
     /// The digest of the state, hexadecimal.
     pub digest: String,
     pub events_count: u64,
-    /// The state it was taken from: within one state a file's name is never reused for other bytes.
+    /// The name of the state that the snapshot was taken from. Within one state, a file's name is never reused for
+    /// other bytes.
     pub source: String,
-    /// Sorted by name.
+    /// The snapshot's files, sorted by name.
     pub files: Vec<FileInfo>,
 }
 
@@ -54,10 +58,11 @@ pub struct Outline {
 pub struct FileInfo {
     pub name: String,
     pub bytes: u64,
-    /// Hexadecimal.
+    /// The checksum of the file's contents, in hexadecimal.
     pub xxh3_128: String,
 }
 
+/// A log id, as a manifest's JSON holds it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LogIdText {
@@ -81,9 +86,10 @@ impl LogIdText {
 impl Manifest {
     pub fn encode(&self) -> Bytes {
         let json = serde_json::to_string(self).expect("text and numbers are always JSON");
-        format!("{json}\n{}\n", hex(&xxh3_128(json.as_bytes()).to_be_bytes())).into()
+        format!("{json}\n{}\n", checksum_of(&json)).into()
     }
 
+    /// Parses a manifest. Fails if its checksum is wrong, its version is unknown, or its contents are invalid.
     pub fn parse(bytes: &[u8]) -> Result<Manifest, Malformed> {
         let json = verified(bytes)?;
         let format = Manifest::outline(bytes)?.format;
@@ -96,24 +102,20 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Its version, cluster and group, without a look at the rest.
+    /// Verifies a manifest's checksum, and parses only its version, cluster and group.
     pub fn outline(bytes: &[u8]) -> Result<Outline, Malformed> {
         serde_json::from_str(verified(bytes)?).map_err(malformed)
     }
 
+    /// Checks that the membership can be decoded, that there aren't too many files, and that their names are valid and
+    /// strictly ascending.
     fn check(&self) -> Result<(), Malformed> {
         self.meta()?;
         if self.files.len() > FILES_MAX {
             return Err(Malformed::new("manifest.files", "has too many entries"));
         }
         for (index, file) in self.files.iter().enumerate() {
-            // A name becomes a path: it must stay within its directory.
-            let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_' || byte == b'.';
-            let fine = file.name.bytes().all(plain)
-                && !file.name.starts_with('.')
-                && !file.name.is_empty()
-                && file.name.len() <= 100;
-            if !fine || file.name == FILE_NAME {
+            if !is_valid_file_name(&file.name) {
                 return Err(Malformed::new(format!("manifest.files[{index}].name"), "is not a valid file name"));
             }
             if index > 0 && self.files[index - 1].name >= file.name {
@@ -131,15 +133,18 @@ impl Manifest {
         self.last_log_id.map_or(0, |id| id.index)
     }
 
+    /// Returns the snapshot's metadata for openraft. Fails if the membership can't be decoded.
     pub fn meta(&self) -> Result<SnapshotMeta, Malformed> {
         let bytes =
             unhex(&self.membership).ok_or_else(|| Malformed::new("manifest.membership", "is not hexadecimal"))?;
         let membership = decode_membership(entry::Membership::parse(bytes.into())?)?;
-        let at = self.membership_log_id.map(LogIdText::log_id);
-        Ok(SnapshotMeta { last_log_id: self.last_log_id(), last_membership: StoredMembership::new(at, membership) })
+        let membership_log_id = self.membership_log_id.map(LogIdText::log_id);
+        let last_membership = StoredMembership::new(membership_log_id, membership);
+        Ok(SnapshotMeta { last_log_id: self.last_log_id(), last_membership })
     }
 
-    /// The directory's name: newer ones sort after older ones. Later snapshots of the same index get a number appended.
+    /// Returns the name of the snapshot's directory. Newer snapshots sort after older ones. For a later snapshot of the
+    /// same index, the caller appends a number.
     pub fn directory_name(&self) -> String {
         let term = self.last_log_id.map_or(0, |id| id.term);
         format!("snap-{:020}-{term}", self.last_index())
@@ -151,13 +156,24 @@ impl Manifest {
     }
 }
 
-/// The JSON, if its checksum is right.
+/// Returns whether a snapshot may have a file of this name. The name becomes a path, which must stay within the
+/// snapshot's directory and must not replace the manifest.
+fn is_valid_file_name(name: &str) -> bool {
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.'));
+    is_plain && (1..=100).contains(&name.len()) && !name.starts_with('.') && name != FILE_NAME
+}
+
+fn checksum_of(json: &str) -> String {
+    hex(&xxh3_128(json.as_bytes()).to_be_bytes())
+}
+
+/// Returns the JSON of an encoded manifest, after verifying its checksum.
 fn verified(bytes: &[u8]) -> Result<&str, Malformed> {
     let refuse = |reason: &str| Malformed::new("manifest", reason);
     let text = std::str::from_utf8(bytes).map_err(|_| refuse("is not text"))?;
     let (json, checksum) =
         text.strip_suffix('\n').and_then(|text| text.split_once('\n')).ok_or_else(|| refuse("is cut short"))?;
-    if hex(&xxh3_128(json.as_bytes()).to_be_bytes()) != checksum {
+    if checksum_of(json) != checksum {
         return Err(refuse("doesn't match its checksum"));
     }
     Ok(json)

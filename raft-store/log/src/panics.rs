@@ -1,14 +1,16 @@
 //! Distinguishes the panics that end the process from those that end one call.
 //!
-//! Work is *critical* if the replica can't go on without it: the tasks of Raft and of the state machine (`runtime.rs`), the lanes that
-//! write (`blocking.rs`), a node's background tasks. The panic hook of `jangbud` asks [`is_critical`], and ends the process before anything
-//! is unwound. Any other panic unwinds to the end of its task, which is one call or one connection.
+//! Work is *critical* if the replica can't go on without it: the tasks of Raft and of the state machine (`runtime.rs`),
+//! the lanes that write (`blocking.rs`), a node's background tasks. The panic hook of `jangbud` asks [`is_critical`],
+//! and ends the process before anything is unwound. Any other panic unwinds to the end of its task, which is one call
+//! or one connection.
 //!
 //! Without that hook the mark has no effect, so `skip-entry` and the simulator handle panics in their own ways.
 //!
 //! Invariants
 //! * The mark isn't inherited: a task that critical work spawns for a call or a connection is not critical.
-//! * A call that panics under a shared lock poisons it, and the next use of the lock is a critical panic ([`poisoned`]).
+//! * A call that panics under a shared lock poisons it, and the next use of the lock is a critical panic
+//!   ([`poisoned`]).
 
 use std::sync::PoisonError;
 
@@ -16,7 +18,7 @@ tokio::task_local! {
     static CRITICAL: ();
 }
 
-/// Whether a panic here and now must end the process.
+/// Returns whether the calling code is critical, so that its panic must end the process.
 pub fn is_critical() -> bool {
     CRITICAL.try_with(|()| ()).is_ok()
 }

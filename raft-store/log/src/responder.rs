@@ -13,16 +13,18 @@ use std::sync::Arc;
 use openraft::{OptionalSend, RaftTypeConfig, raft::responder::Responder, type_config::alias::LogIdOf};
 use tokio::sync::oneshot;
 
-/// Each method is called at most once, in this order, and delays Raft for as long as it takes.
+/// Observes the progress of one proposed entry. Each method is called at most once, `committed` before `applied`, and
+/// delays Raft for as long as it takes.
 pub trait WriteObserver: Send + Sync + 'static {
-    /// A quorum has the entry durable; this replica, the leader, is about to apply it.
+    /// Reports that the entry is durable on a quorum. This replica, the leader, is about to apply it.
     fn committed(&self);
 
-    /// This replica has applied the entry. Without `committed` before, the proposal failed.
+    /// Reports that this replica has applied the entry. If `committed` wasn't called before, the proposal has failed
+    /// instead.
     fn applied(&self);
 }
 
-/// openraft's responder: calls an observer, then returns the result to the proposer.
+/// A responder for openraft that calls an observer, and then returns the result to the proposer.
 pub struct ObservedResponder<T> {
     observer: Arc<dyn WriteObserver>,
     result: oneshot::Sender<T>,

@@ -1,8 +1,8 @@
 //! The async runtime that openraft runs on: tokio, with a seedable random number generator.
 //!
-//! openraft draws its election timeouts from `thread_rng`. Production seeds each draw from the operating system; a simulated run calls
-//! [`set_thread_seed`] first, and then draws the same numbers each time. The seed is thread-local rather than task-local, because openraft
-//! also draws from tasks that hyper has spawned, which no task-local reaches.
+//! openraft draws its election timeouts from `thread_rng`. Production seeds each draw from the operating system; a
+//! simulated run calls [`set_thread_seed`] first, and then draws the same numbers each time. The seed is thread-local
+//! rather than task-local, because openraft also draws from tasks that hyper has spawned, which no task-local reaches.
 //!
 //! Invariants
 //! * There is one runtime type, so the code that was simulated is the code that ships.
@@ -22,12 +22,12 @@ thread_local! {
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
-/// From now on all random numbers on this thread follow from `seed`. For simulation.
+/// Makes all random numbers that openraft draws on this thread follow from `seed`. Simulations call this.
 pub fn set_thread_seed(seed: u64) {
     SEED.set(Some(seed));
 }
 
-/// SplitMix64: each draw advances the thread's seed.
+/// Advances the thread's seed by SplitMix64, and returns the next value. Returns `None` if the thread has no seed.
 fn next_seed() -> Option<u64> {
     let state = SEED.get()?.wrapping_add(0x9e37_79b9_7f4a_7c15);
     SEED.set(Some(state));
@@ -36,6 +36,7 @@ fn next_seed() -> Option<u64> {
     Some(mixed ^ (mixed >> 31))
 }
 
+/// The runtime for openraft. It differs from tokio's only in `spawn` and `thread_rng`.
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 

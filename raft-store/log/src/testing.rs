@@ -1,4 +1,5 @@
-//! Test doubles for a store's disk and threads: a disk that crashes at a chosen operation, and lanes that work step by step.
+//! Test doubles for a store's disk and threads: a disk that crashes at a chosen operation, and lanes that work step by
+//! step.
 //!
 //! Public because the tests of the state, the simulator and the fuzzer use them too. The product doesn't.
 

@@ -16,11 +16,11 @@ use openraft::{EntryPayload, OptionalSend, entry::RaftEntry};
 
 use crate::{responder::ObservedResponder, runtime::Runtime};
 
-/// The same in production and in simulation.
+/// The type parameters of openraft, which are the same in production and in simulation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
 
-/// Written by hand, because openraft's macro only takes its own responder.
+/// This implementation is written by hand, because openraft's macro accepts only openraft's own responder.
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = Command;
     type R = AppliedEntry;
@@ -61,7 +61,7 @@ pub struct Command(pub Bytes);
 pub struct AppliedEntry {
     pub log_index: u64,
     pub term: u64,
-    /// `proto::batch` replies, one per request; empty for an entry without requests.
+    /// The encoded replies (`proto::batch`), one for each request. They are empty for an entry without requests.
     pub replies: Bytes,
 }
 
@@ -82,7 +82,7 @@ pub fn log_id(term: u64, node_id: u64, index: u64) -> LogId {
     LogId { leader_id: LeaderId { term, node_id }, index }
 }
 
-/// Header and payload of `entry` as bytes. A command's body is not copied.
+/// Encodes `entry`, and returns its header and its payload. A command's body is not copied.
 pub fn encode_entry(entry: &Entry) -> ([u8; entry::HEADER_BYTES], Bytes) {
     let payload = match &entry.payload {
         EntryPayload::Blank => Payload::Blank,
@@ -93,7 +93,7 @@ pub fn encode_entry(entry: &Entry) -> ([u8; entry::HEADER_BYTES], Bytes) {
     entry::Entry { term: leader_id.term, node_id: leader_id.node_id, index, payload }.encode_parts()
 }
 
-/// A command's body stays a slice of `bytes`.
+/// Decodes an entry. A command's body stays a slice of `bytes`, and is not copied.
 pub fn decode_entry(bytes: Bytes) -> Result<Entry, Malformed> {
     let entry = entry::Entry::parse(bytes)?;
     let payload = match entry.payload {

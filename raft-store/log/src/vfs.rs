@@ -1,14 +1,15 @@
 //! The file system interface: every file that must survive a crash is accessed through it.
 //!
-//! [`StdVfs`] is the real file system. The simulator implements the same trait with one that tears writes, forgets what was not synced and
-//! fails on purpose, so the code that money rests on runs unchanged in both.
+//! [`StdVfs`] is the real file system. The simulator implements the same trait with one that tears writes, forgets what
+//! was not synced and fails on purpose, so the code that money rests on runs unchanged in both.
 //!
 //! Invariants
 //! * What `sync_data` has covered survives a crash; what it has not may survive whole, torn, or not at all.
 //! * A name (create, rename, remove) survives only once its directory was synced with `sync_dir`.
 //! * Dropping a value syncs nothing: a simulated crash runs destructors too, and must not make anything durable.
 //!
-//! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which brings its own file system.
+//! Not here: when to sync (`log/writer.rs`, `raft-store/src/snapshot.rs`), and RocksDB, which brings its own file
+//! system.
 
 mod direct;
 
@@ -22,7 +23,8 @@ use std::{
 use direct::Direct;
 use rustix::fs::{FallocateFlags, FlockOperation};
 
-/// The unit of the page cache. Direct writes are aligned to it, in memory and in the file, which is enough for every device.
+/// The unit of the page cache. Direct writes are aligned to it, in memory and in the file, which is enough for every
+/// device.
 pub(crate) const PAGE_BYTES: usize = 4 << 10;
 
 /// Linux takes at most this many slices in one call.
@@ -30,21 +32,21 @@ const SLICES_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum OpenMode {
-    /// Must exist.
+    /// Opens an existing file for reading.
     Read,
-    /// To read and write; must exist.
+    /// Opens an existing file for reading and writing.
     Write,
-    /// To read and write; must not exist.
+    /// Creates a file for reading and writing, and fails if it exists.
     Create,
 }
 
 /// A file system. Each call may block on a disk.
 pub trait Vfs: Send + Sync + 'static {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn VfsFile>>;
-    /// What lies directly in `dir`, sorted.
+    /// Returns the paths of the files and directories directly in `dir`, sorted.
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>>;
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
-    /// Replaces what is at `to`.
+    /// Renames a file or a directory, and replaces what is at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
@@ -52,12 +54,13 @@ pub trait Vfs: Send + Sync + 'static {
     /// Makes the names in `dir` durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
     fn exists(&self, path: &Path) -> bool;
-    /// A file's length in bytes.
+    /// Returns a file's length in bytes.
     fn len(&self, path: &Path) -> io::Result<u64>;
-    /// Locks the file at `path` against other processes until the guard is dropped; `WouldBlock` if one holds it.
+    /// Locks the file at `path` against other processes until the guard is dropped. Fails with `WouldBlock` if another
+    /// process holds the lock.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
 
-    /// The space of the file system that holds `path`; `None`: not known.
+    /// Returns the space of the file system that holds `path`, or `None` if it is unknown.
     fn space(&self, _path: &Path) -> Option<Space> {
         None
     }
@@ -66,24 +69,25 @@ pub trait Vfs: Send + Sync + 'static {
 /// The space of a file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
-    /// What this process can still write.
+    /// The number of bytes that this process can still write.
     pub free_bytes: u64,
     pub size_bytes: u64,
 }
 
 /// An open file. Each call may block on a disk.
 pub trait VfsFile: Send + Sync + 'static {
-    /// Returns how many bytes were read; fewer than `bytes` holds only at the end of the file.
+    /// Reads from `offset` on, and returns the number of bytes read. Fills all of `bytes`, unless the file ends first.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Writes all slices, one after the other, in one call.
     fn write_vectored_at(&self, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
-        self.write_all_at(&slices.concat_bytes(), offset)
+        self.write_all_at(&concat(slices), offset)
     }
     /// Makes contents and length durable.
     fn sync_data(&self) -> io::Result<()>;
     fn set_len(&self, bytes: u64) -> io::Result<()>;
-    /// Reserves disk space up to `bytes`, so that later writes below it need no new blocks. The file is that long afterwards.
+    /// Reserves disk space up to `bytes`, so that later writes below it need no new blocks. The file is that long
+    /// afterwards.
     fn allocate(&self, bytes: u64) -> io::Result<()>;
     fn len(&self) -> io::Result<u64>;
 
@@ -92,16 +96,12 @@ pub trait VfsFile: Send + Sync + 'static {
     }
 }
 
-trait ConcatBytes {
-    fn concat_bytes(&self) -> Vec<u8>;
-}
-
-impl ConcatBytes for [IoSlice<'_>] {
-    fn concat_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::with_capacity(self.iter().map(|slice| slice.len()).sum());
-        self.iter().for_each(|slice| bytes.extend_from_slice(slice));
-        bytes
+fn concat(slices: &[IoSlice<'_>]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(slices.iter().map(|slice| slice.len()).sum());
+    for slice in slices {
+        bytes.extend_from_slice(slice);
     }
+    bytes
 }
 
 /// Reads a whole file.
@@ -113,8 +113,8 @@ pub fn read_file(vfs: &dyn Vfs, path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Replaces a file atomically; durable when this returns. After a crash there is the old one or the new one. The directory must be
-/// durable already.
+/// Replaces a file atomically: after a crash there is either the old file or the new one. The new file is durable when
+/// this returns. Its directory must be durable already.
 pub fn replace_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let dir = path.parent().ok_or_else(|| io::Error::other("a file lies in a directory"))?;
     let unfinished = path.with_extension("unfinished");
@@ -129,15 +129,18 @@ pub fn replace_file(vfs: &dyn Vfs, path: &Path, bytes: &[u8]) -> io::Result<()> 
     vfs.sync_dir(dir)
 }
 
-/// Creates `dir` and its parents, durable when this returns.
+/// Creates `dir` and its parents. They are durable when this returns.
 pub fn create_dir_durable(vfs: &dyn Vfs, dir: &Path) -> io::Result<()> {
     let missing: Vec<&Path> =
         dir.ancestors().take_while(|path| !path.as_os_str().is_empty() && !vfs.exists(path)).collect();
     vfs.create_dir_all(dir)?;
-    missing
-        .into_iter()
-        .filter_map(Path::parent)
-        .try_for_each(|parent| vfs.sync_dir(if parent.as_os_str().is_empty() { Path::new(".") } else { parent }))
+
+    // A new directory's name is durable once its parent is synced.
+    for parent in missing.into_iter().filter_map(Path::parent) {
+        let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+        vfs.sync_dir(parent)?;
+    }
+    Ok(())
 }
 
 /// The real file system.
@@ -193,7 +196,7 @@ impl Vfs for StdVfs {
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
         let file = fs::OpenOptions::new().write(true).create(true).truncate(false).open(path)?;
-        // The kernel releases it when the process ends, however it ends.
+        // The kernel releases the lock when the process ends, however it ends.
         rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive)?;
         Ok(Box::new(file))
     }
@@ -246,7 +249,7 @@ impl VfsFile for StdFile {
     fn allocate(&self, bytes: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, bytes) {
             Ok(()) => Ok(()),
-            // Not every file system can; then the first write to each block is a little slower.
+            // Not every file system can reserve space. Without it, the first write to each block is a little slower.
             Err(rustix::io::Errno::OPNOTSUPP) => self.file.set_len(bytes.max(self.len()?)),
             Err(error) => Err(error.into()),
         }
@@ -257,6 +260,8 @@ impl VfsFile for StdFile {
     }
 }
 
+/// Writes all slices through the page cache, with one system call for every [`SLICES_MAX`] of them. Completes a short
+/// write.
 fn write_vectored_at(file: &fs::File, slices: &[IoSlice<'_>], mut offset: u64) -> io::Result<()> {
     for slices in slices.chunks(SLICES_MAX) {
         let bytes: usize = slices.iter().map(|slice| slice.len()).sum();

@@ -1,10 +1,11 @@
 //! Crashes the log at every operation on its disk, with every way in which unsynced data may be lost, and recovers it.
 //!
-//! The workload appends entries of many sizes, saves votes, truncates, purges, rolls and reuses segments; the lanes work in
-//! bursts, so that several writes wait for one sync. It is the same each time: operation k of one run is operation k of all.
+//! The workload appends entries of many sizes, saves votes, truncates, purges, rolls and reuses segments; the lanes
+//! work in bursts, so that several writes wait for one sync. It is the same each time: operation k of one run is
+//! operation k of all.
 //!
-//! After each crash the log must be the result of a prefix of the operations, and the prefix must include every acknowledged one. Then it
-//! continues, crashes again, and the same must hold again.
+//! After each crash the log must be the result of a prefix of the operations, and the prefix must include every
+//! acknowledged one. Then it continues, crashes again, and the same must hold again.
 
 use std::{
     collections::BTreeMap,
@@ -302,7 +303,8 @@ async fn crash_everywhere(seed: u64, steps: usize) {
             match &subject {
                 Some(subject) => reopen(subject, survival, &story).await,
                 None => {
-                    // It died before it was open; the next start must not care. The disk is made again to die the same way.
+                    // It died before it was open; the next start must not care. The disk is made again to die the same
+                    // way.
                     let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());
                     disk.die_at(die_at);
                     assert!(open(&disk, &lanes).await.is_err());

@@ -3,7 +3,8 @@
 //! `fixtures/log-v2` was written by version 2 of the format. As long as that is the version, the same
 //! calls must write the same bytes: an unintended change shows here.
 //!
-//! A new version gets a directory of its own, written by `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.
+//! A new version gets a directory of its own, written by
+//! `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-log --test log_format`.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 

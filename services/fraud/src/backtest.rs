@@ -8,14 +8,16 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_client::AccountId;
 use jangbu_shared::{Failure, atomic_file, failure::During as _, output::Stdout};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::{
     config::{Action, Config},
-    detector::number,
+    detector::{Finding, json_number},
+    features::Event,
     history::{self, History, Replayed},
-    model::{Model, Quality},
+    model::{Model, Quality, Sample},
 };
 
 #[derive(Args)]
@@ -46,77 +48,133 @@ pub(crate) struct Train {
 }
 
 impl Backtest {
+    /// Replays the history, and prints the alerts that would have been raised, and a summary.
     pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
         let model = self.model.as_deref().map(|path| Model::read(path, config)).transpose()?;
-        let mut by_rule: BTreeMap<String, u64> = config.rules.iter().map(|rule| (rule.name.clone(), 0)).collect();
-        let (mut accounts, mut alerted, mut frozen) = (HashSet::new(), HashSet::new(), HashSet::new());
-        let (mut payments_count, mut scored, mut scores) = (0_u64, Vec::new(), String::from("id,score\n"));
+        let mut summary = Summary::new(config);
+        let mut scored = Vec::new();
+        let mut scores_csv = String::from("id,score\n");
         let mut stdout = BufWriter::new(Stdout);
+
         let replay = self.history.replay(config, model.as_ref(), |Replayed { event, finding, is_fraud }| {
             let Some(finding) = finding else { return Ok(()) };
-            payments_count += 1;
-            accounts.extend([event.payer, event.payee].iter().filter(|it| config.is_customer(it)).map(|it| it.id));
             if let Some(score) = finding.score {
                 scored.push((score, is_fraud));
-                // Writing to a String can't fail.
-                self.scores.is_some().then(|| writeln!(scores, "{},{score}", event.transfer.id));
+                if self.scores.is_some() {
+                    writeln!(scores_csv, "{},{score}", event.transfer.id).expect("writing to a String cannot fail");
+                }
             }
-            for alert in finding.alerts {
-                alerted.insert(alert.account);
-                frozen.extend((alert.action == Action::Freeze).then_some(alert.account));
-                if !self.summary {
+            if !self.summary {
+                for alert in &finding.alerts {
                     writeln!(stdout, "{}", json!(alert))?;
                 }
-                *by_rule.entry(alert.rule).or_default() += 1;
             }
+            summary.add(config, event, finding);
             Ok(())
         });
         replay.await?;
-        if accounts.is_empty() {
+        if summary.accounts.is_empty() {
             return Err(Failure::usage("no customer's payment was judged")
                 .advise("check --since, and `ledger`, `payments` and `customers` in the rules"));
         }
-        self.scores.map(|path| write(&path, &scores)).transpose()?;
-        let summary = json!({
-            "payments": payments_count,
-            "accounts": accounts.len(),
-            "alerts": by_rule,
-            "alerts_per_1000_accounts": number(1e3 * by_rule.values().sum::<u64>() as f64 / accounts.len().max(1) as f64),
-            "accounts_alerted": alerted.len(),
-            "accounts_to_freeze": frozen.len(),
-            "model": model.map(|_| Quality::of(scored)),
-        });
-        match self.summary {
-            true => writeln!(stdout, "{summary:#}")?,
-            false => stdout.flush().map(|()| eprintln!("{summary:#}"))?,
+
+        if let Some(path) = &self.scores {
+            write(path, &scores_csv)?;
+        }
+        let quality = if model.is_some() { Some(Quality::of(scored)) } else { None };
+        let summary = summary.json(quality);
+        if self.summary {
+            writeln!(stdout, "{summary:#}")?;
+        } else {
+            stdout.flush()?;
+            eprintln!("{summary:#}");
         }
         Ok(stdout.flush()?)
     }
 }
 
+/// The counts that a backtest reports at its end.
+#[derive(Default)]
+struct Summary {
+    payments_count: u64,
+    alerts_by_rule: BTreeMap<String, u64>,
+    /// The customers' accounts that have made or received a payment that was judged.
+    accounts: HashSet<AccountId>,
+    accounts_alerted: HashSet<u128>,
+    accounts_to_freeze: HashSet<u128>,
+}
+
+impl Summary {
+    /// Returns an empty summary that lists every rule, so that a rule without alerts is reported too.
+    fn new(config: &Config) -> Summary {
+        let alerts_by_rule = config.rules.iter().map(|rule| (rule.name.clone(), 0)).collect();
+        Summary { alerts_by_rule, ..Summary::default() }
+    }
+
+    /// Counts a payment, its accounts and its alerts.
+    fn add(&mut self, config: &Config, event: Event<'_>, finding: Finding) {
+        self.payments_count += 1;
+        for account in [event.payer, event.payee] {
+            if config.is_customer(account) {
+                self.accounts.insert(account.id);
+            }
+        }
+        for alert in finding.alerts {
+            self.accounts_alerted.insert(alert.account);
+            if alert.action == Action::Freeze {
+                self.accounts_to_freeze.insert(alert.account);
+            }
+            *self.alerts_by_rule.entry(alert.rule).or_default() += 1;
+        }
+    }
+
+    fn json(&self, model_quality: Option<Quality>) -> Value {
+        let alerts_count: u64 = self.alerts_by_rule.values().sum();
+        json!({
+            "payments": self.payments_count,
+            "accounts": self.accounts.len(),
+            "alerts": self.alerts_by_rule,
+            "alerts_per_1000_accounts": json_number(1e3 * alerts_count as f64 / self.accounts.len().max(1) as f64),
+            "accounts_alerted": self.accounts_alerted.len(),
+            "accounts_to_freeze": self.accounts_to_freeze.len(),
+            "model": model_quality,
+        })
+    }
+}
+
 impl Train {
+    /// Trains a model on the payments before `--until`, writes it, and prints its quality on the later payments.
     pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
-        let (until, mut earlier, mut later) =
-            (history::moment("--until", &self.until, config)?, Vec::new(), Vec::new());
+        let until = history::parse_day("--until", &self.until, config)?;
+        let mut training_set = Vec::new();
+        let mut test_set = Vec::new();
         let replay = self.history.replay(config, None, |Replayed { event, finding, is_fraud }| {
-            let rows = if event.transfer.timestamp < until { &mut earlier } else { &mut later };
-            rows.extend(finding.map(|finding| (finding.features, is_fraud)));
+            let Some(finding) = finding else { return Ok(()) };
+            let sample = Sample { features: finding.features, is_fraud };
+            if event.transfer.timestamp < until {
+                training_set.push(sample);
+            } else {
+                test_set.push(sample);
+            }
             Ok(())
         });
         replay.await?;
-        if earlier.is_empty() {
+        if training_set.is_empty() {
             return Err(Failure::usage("no payment was made between --since and --until")
                 .advise("a model needs days to learn from and later days to be tested on, both with verdicts"));
         }
-        eprintln!("training on {} payments", earlier.len());
-        let model = Model::train(config, &earlier)?;
+
+        eprintln!("training on {} payments", training_set.len());
+        let model = Model::train(config, &training_set)?;
         write(&self.out, &model.json()?)?;
-        let trained =
-            json!({"payments": earlier.len(), "frauds": earlier.iter().filter(|(_, is_fraud)| *is_fraud).count()});
-        if !later.iter().any(|(_, is_fraud)| *is_fraud) {
+
+        let frauds_count = training_set.iter().filter(|sample| sample.is_fraud).count();
+        let trained = json!({"payments": training_set.len(), "frauds": frauds_count});
+        if !test_set.iter().any(|sample| sample.is_fraud) {
             eprintln!("warning: the model is untested: no payment from --until on is a fraud");
         }
-        let tested = Quality::of(later.iter().map(|(features, is_fraud)| (model.score(features), *is_fraud)).collect());
+        let scored = test_set.iter().map(|sample| (model.score(&sample.features), sample.is_fraud)).collect();
+        let tested = Quality::of(scored);
         Ok(writeln!(Stdout, "{:#}", json!({"trained": trained, "tested": tested}))?)
     }
 }

@@ -1,19 +1,29 @@
-//! The cases: alerts, the orders to freeze, verdicts, and how each freeze ended. They are transfers of 0 in a ledger of their own.
+//! Stores and reads the cases. A case is an alert with what followed it: an order to freeze its account, a reviewer's
+//! verdict, and the end of the freeze.
 //!
-//! | code | its id is derived from | `user_data_128` | other fields |
-//! |---|---|---|---|
-//! | `ALERT` | rule, account and day; further parts from the alert and their index | the alert's id | a part of its JSON as the memo |
-//! | `ORDER` | the hour, and a number below the hour's budget; or the alert, with the slot 0 | the same | that slot; the duration in seconds |
-//! | `FRAUD`, `CLEAR` | the alert | the same | the reviewer's note as the memo |
-//! | `END` | the alert and the outcome | the same | the outcome as the memo |
-//! | `GUARD` | nothing: it is random | 0 | |
+//! Each of these is a *record*: a transfer of 0 in a ledger of its own, with the alert's id in `user_data_128`. Every
+//! instance builds the same cases in memory, by applying the records in order.
+//!
+//! | code | the record's id is derived from | content |
+//! |---|---|---|
+//! | `ALERT` | the alert, and the part's index | memo: a part of the alert's JSON; `user_data_32`: its index |
+//! | `ORDER` | the slot; without a slot, the alert | `user_data_64`: the slot; `user_data_32`: duration in seconds |
+//! | `FRAUD`, `CLEAR` | the alert | memo: the reviewer's note |
+//! | `END` | the alert, and how its freeze ended | memo: how the freeze ended |
+//! | `GUARD` | nothing: it is random | none, and no alert's id |
+//!
+//! Each hour has a *budget* of freezes, in the form of numbered *slots*. An order takes one slot.
 //!
 //! Invariants
-//! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one verdict.
-//! * An order is created in one chain with its alert. Only `order_uncovered` adds one later, outside the budget.
-//! * Ids are HMACs under a secret, as all ledgers of a cluster share them: no other client can take one. The `reference` is an HMAC
-//!   of the record, as a restore frees ids that others have seen.
-//! * No record's id is burnt: each chain begins with a guard, which is refused first if a writer has closed an account.
+//! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one
+//!   verdict.
+//! * An order is created in one chain with its alert. Only `order_missed_freezes` adds an order later, outside the
+//!   budget.
+//! * Ids are HMACs under a secret. All ledgers of a cluster share one space of ids, and no other client must be able to
+//!   take a record's id.
+//! * A record's `reference` is an HMAC of its content, because a restore frees ids that other clients have seen.
+//! * No record's id is burnt (made unusable by a refusal). Each chain begins with a guard, which is refused in place of
+//!   the records if a writer has closed one of their accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,7 +37,7 @@ use serde::Serialize;
 use tracing::warn;
 
 use crate::{
-    Access,
+    access::Access,
     config::{Action, Config},
     detector::Alert,
     features::Verdicts,
@@ -41,13 +51,13 @@ const CLEAR: u16 = 4;
 const END: u16 = 5;
 const GUARD: u16 = 6;
 
-/// The end of a freeze that a reviewer has confirmed.
-pub(crate) const KEPT: &str = "kept";
-pub(crate) const LIFTED: &str = "lifted";
+/// The `user_data_64` of an order outside the budget.
+const NO_SLOT: u64 = 0;
 
-/// Between two clocks, and between an instance's read of an account and its alert.
+/// The largest expected difference between two clocks. It also bounds the time from an instance's read of an account to
+/// the recording of its alert.
 const SKEW_MAX_NS: u64 = 60 * SECOND_NS;
-/// For so long after `--clear` a rule only alerts on that account.
+/// How long a rule doesn't freeze an account after a reviewer has cleared that rule's alert on the account.
 const CLEARED_NS: u64 = 30 * DAY * SECOND_NS;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -57,152 +67,273 @@ pub(crate) enum Verdict {
     Clear,
 }
 
-/// Times are timestamps of the ledger.
+/// A reviewer's decision on an alert.
+#[derive(Debug, Clone)]
+struct Review {
+    verdict: Verdict,
+    recorded_at: u64,
+    note: String,
+}
+
+/// How an automatic freeze has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FreezeEnd {
+    /// A reviewer has confirmed the fraud, so the account stays frozen until a person unfreezes it.
+    Kept,
+    /// This program has unfrozen the account.
+    Lifted,
+    /// The freeze was refused, or another client has unfrozen the account since. The account is left as it is.
+    TakenOver,
+}
+
+impl FreezeEnd {
+    /// Returns the name that records and JSON output use.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            FreezeEnd::Kept => "kept",
+            FreezeEnd::Lifted => "lifted",
+            FreezeEnd::TakenOver => "taken_over",
+        }
+    }
+
+    /// Parses a record's memo. An unknown name from another version also leaves the account as it is.
+    fn from_name(name: &str) -> FreezeEnd {
+        match name {
+            "kept" => FreezeEnd::Kept,
+            "lifted" => FreezeEnd::Lifted,
+            _ => FreezeEnd::TakenOver,
+        }
+    }
+}
+
+/// What to do about the account of a new alert.
+#[derive(Clone, Copy)]
+pub(crate) enum Response {
+    AlertOnly,
+    /// A freeze is ordered, if the hour of the timestamp `now` has a free slot.
+    OrderFreeze {
+        now: u64,
+    },
+}
+
+/// An alert with what followed it. All times are timestamps of the ledger.
 #[derive(Debug, Clone)]
 pub(crate) struct Case {
     pub(crate) id: u128,
     pub(crate) alert: Alert,
     pub(crate) raised_at: u64,
-    /// The end of its automatic freeze, if one was ordered.
-    pub(crate) until: Option<u64>,
-    /// The duration in its order.
+    /// When the case's automatic freeze expires, if a freeze was ordered.
+    pub(crate) expires_at: Option<u64>,
+    /// The duration for which the freeze was ordered.
     freeze_ns: u64,
-    pub(crate) verdict: Option<(Verdict, u64)>,
-    pub(crate) note: String,
-    /// How its freeze has ended.
-    pub(crate) end: Option<String>,
+    review: Option<Review>,
+    /// How the freeze has ended, if it has.
+    pub(crate) end: Option<FreezeEnd>,
     ended_at: u64,
 }
 
+impl Case {
+    /// Returns whether a freeze was ordered for this case. The freeze may have ended since.
+    pub(crate) fn has_order(&self) -> bool {
+        self.expires_at.is_some()
+    }
+
+    /// Returns whether a freeze was ordered whose time runs beyond a timestamp.
+    pub(crate) fn expires_after(&self, timestamp: u64) -> bool {
+        self.expires_at.is_some_and(|expires_at| expires_at > timestamp)
+    }
+
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.review.as_ref().map(|review| review.verdict)
+    }
+
+    /// Returns the reviewer's note, which is empty without a verdict.
+    pub(crate) fn note(&self) -> &str {
+        self.review.as_ref().map_or("", |review| &review.note)
+    }
+
+    /// Returns whether the case has received this verdict after a timestamp.
+    fn has_verdict_after(&self, verdict: Verdict, timestamp: u64) -> bool {
+        self.review.as_ref().is_some_and(|review| review.verdict == verdict && review.recorded_at > timestamp)
+    }
+}
+
+/// An alert that a lift has left without the freeze that it asks for.
+struct MissedFreeze {
+    alert_id: u128,
+    /// The duration of the freeze that was lifted.
+    freeze_ns: u64,
+}
+
+/// All cases, as far as their records have been read. Each `async` method blocks on a quorum.
 pub(crate) struct Cases {
     client: Client,
     key: hmac::Key,
-    ledger: u32,
-    watched: u32,
-    /// The debit and the credit account of all records.
-    accounts: [AccountId; 2],
+    alerts_ledger: u32,
+    watched_ledger: u32,
+    /// The debit account of all records.
+    debit_account_id: AccountId,
+    /// The credit account of all records.
+    credit_account_id: AccountId,
     cases: BTreeMap<u128, Case>,
+    /// The ids of each account's cases, oldest first.
     by_account: BTreeMap<u128, Vec<u128>>,
-    /// The cases with an order and without an end.
-    pub(crate) freezing: BTreeSet<u128>,
-    slots: BTreeSet<u64>,
-    /// The accounts with an alert or an end that `order_uncovered` hasn't looked at.
-    changed: BTreeSet<u128>,
+    /// The ids of the cases whose freeze was ordered and hasn't ended.
+    pub(crate) open_freezes: BTreeSet<u128>,
+    taken_slots: BTreeSet<u64>,
+    /// The accounts with a new alert or a newly ended freeze, which `order_missed_freezes` has yet to check.
+    unchecked_accounts: BTreeSet<u128>,
     pub(crate) verdicts: Verdicts,
     /// The timestamp of the last record that was read.
     read_to: u64,
 }
 
 impl Cases {
-    /// Reads all cases. Blocks on a quorum, as does everything here that is `async`.
+    /// Connects to the alerts' ledger, checks the secret, and reads all cases.
     pub(crate) async fn read(access: &Access, config: &Config) -> Result<Cases, Failure> {
-        let (client, key, ledger) = (access.alerts_client()?, access.key()?, config.alerts_ledger);
-        let (cases, by_account, freezing, slots, changed, verdicts, accounts) = Default::default();
         let mut cases = Cases {
-            client,
-            key,
-            ledger,
-            watched: config.ledger,
-            accounts,
-            cases,
-            by_account,
-            freezing,
-            slots,
-            changed,
-            verdicts,
+            client: access.alerts_client()?,
+            key: access.key()?,
+            alerts_ledger: config.alerts_ledger,
+            watched_ledger: config.ledger,
+            debit_account_id: AccountId::default(),
+            credit_account_id: AccountId::default(),
+            cases: BTreeMap::new(),
+            by_account: BTreeMap::new(),
+            open_freezes: BTreeSet::new(),
+            taken_slots: BTreeSet::new(),
+            unchecked_accounts: BTreeSet::new(),
+            verdicts: Verdicts::new(),
             read_to: 0,
         };
-        cases.accounts = ["debit", "credit"].map(|side| AccountId(cases.derive(side, 0, 0).0));
+        cases.debit_account_id = AccountId(cases.derive("debit", 0, 0).0);
+        cases.credit_account_id = AccountId(cases.derive("credit", 0, 0).0);
+
         cases.check_secret().await?;
         cases.refresh().await?;
         Ok(cases)
     }
 
-    /// With another secret it would see no case, and never lift its freezes.
+    /// Fails if the oldest account of the alerts' ledger wasn't derived from this secret and this watched ledger.
+    ///
+    /// With another secret the program would see no case, and would never lift the freezes that it has made.
     async fn check_secret(&self) -> Result<(), Failure> {
-        let filter = QueryFilter { ledger: self.ledger, limit: 1, ..QueryFilter::default() };
-        match self.client.query_accounts(&filter).await.map_err(connection::failure)?.value.pop() {
-            Some(oldest) if oldest.id != self.accounts[0] => Err(Failure::new(
-                Kind::Conflict,
-                format!("ledger {} has other accounts than those of this secret and ledger {}", self.ledger, self.watched),
-            )
-            .advise("use the secret that `watch` was first started with, and for each watched ledger an alerts_ledger of its own")),
-            _ => Ok(()),
+        let filter = QueryFilter { ledger: self.alerts_ledger, limit: 1, ..QueryFilter::default() };
+        let oldest = self.client.query_accounts(&filter).await.map_err(connection::failure)?.value.pop();
+        if oldest.is_none_or(|oldest| oldest.id == self.debit_account_id) {
+            return Ok(());
         }
+        let message = format!(
+            "ledger {} has other accounts than those of this secret and ledger {}",
+            self.alerts_ledger, self.watched_ledger
+        );
+        let advice = "use the secret that `watch` was first started with, and for each watched ledger an \
+                      alerts_ledger of its own";
+        Err(Failure::new(Kind::Conflict, message).advise(advice))
     }
 
+    /// Creates the two accounts of the records, unless they exist.
     pub(crate) async fn open_accounts(&self) -> Result<(), Failure> {
-        let accounts = self.accounts.map(|id| Account { id, ledger: self.ledger, code: 1, ..Account::default() });
-        let created = self.client.create_accounts(&accounts).await.map_err(connection::failure)?.results;
-        if let Some(refused) =
-            created.iter().find(|it| ![CreateAccountStatus::Created, CreateAccountStatus::Exists].contains(&it.status))
-        {
-            return Err(Failure::new(Kind::Conflict, format!("the alerts' accounts are refused: {}", refused.status)));
+        let ids = [self.debit_account_id, self.credit_account_id];
+        let accounts = ids.map(|id| Account { id, ledger: self.alerts_ledger, code: 1, ..Account::default() });
+        let results = self.client.create_accounts(&accounts).await.map_err(connection::failure)?.results;
+        for result in results {
+            if !matches!(result.status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {
+                let message = format!("the alerts' accounts are refused: {}", result.status);
+                return Err(Failure::new(Kind::Conflict, message));
+            }
         }
+        // An instance with another secret may have created its accounts first.
         self.check_secret().await
     }
 
-    /// Reads the records that were created since.
+    /// Reads and applies the records that were created since the last read. Skips guards and forged records.
     pub(crate) async fn refresh(&mut self) -> Result<(), Failure> {
-        let (mut records, mut read_to) = (Vec::new(), self.read_to);
+        let mut records = Vec::new();
+        let mut read_to = self.read_to;
         let keep = |record: Transfer| {
             read_to = record.timestamp;
-            records.extend(self.is_authentic(&record).then_some(record));
+            if self.is_authentic(&record) {
+                records.push(record);
+            }
         };
-        each_transfer(&self.client, self.accounts[0], AccountFilterFlags::DEBITS, self.read_to + 1, keep).await?;
+        each_transfer(&self.client, self.debit_account_id, AccountFilterFlags::DEBITS, self.read_to + 1, keep).await?;
         self.read_to = read_to;
-        // A chain is read whole, as all pages are.
-        for parts in records.chunk_by(|a, b| (a.code, b.code, a.user_data_128) == (ALERT, ALERT, b.user_data_128)) {
-            if self.apply(&parts[0], parts.iter().map(|part| part.text.memo()).collect()).is_none() {
-                warn!(transfer = %parts[0].id, "a record is ignored: it is of another version, or its alert isn't whole");
+
+        // The parts of an alert are created in one chain, and all pages have been read. So no alert is cut off here.
+        for parts in records.chunk_by(are_parts_of_one_alert) {
+            let first = &parts[0];
+            let memo: String = parts.iter().map(|part| part.text.memo()).collect();
+            let is_understood = self.apply(first, memo);
+            if !is_understood {
+                warn!(transfer = %first.id, "a record is ignored: it is of another version, or its alert isn't whole");
             }
         }
         Ok(())
     }
 
-    fn apply(&mut self, record: &Transfer, memo: String) -> Option<()> {
-        let (id, at) = (record.user_data_128, record.timestamp);
+    /// Applies a record to the cases in memory, and returns whether the record was understood.
+    ///
+    /// For an alert, `memo` is the joined memos of all its parts.
+    fn apply(&mut self, record: &Transfer, memo: String) -> bool {
+        let id = record.user_data_128;
+        let recorded_at = record.timestamp;
         if record.code == ALERT {
-            let alert: Alert = serde_json::from_str(&memo).ok()?;
-            let extends = alert.action == Action::Freeze && !self.is_cleared(&alert, at);
-            let of_account = self.by_account.entry(alert.account).or_default();
-            // Otherwise a rule could spend its alert of the day while the account is frozen, and the payout would follow the lift.
-            for earlier in of_account.iter().filter(|_| extends) {
-                if let Some(case) =
-                    self.cases.get_mut(earlier).filter(|case| case.end.is_none() && case.until.is_some())
-                {
-                    case.until = Some(at + case.freeze_ns);
-                }
-            }
-            of_account.push(id);
-            let (until, freeze_ns, verdict, note, end, ended_at) = Default::default();
-            self.changed.insert(alert.account);
-            self.cases.insert(id, Case { id, alert, raised_at: at, until, freeze_ns, verdict, note, end, ended_at });
-            return Some(());
+            let Ok(alert) = serde_json::from_str(&memo) else { return false };
+            self.add_case(id, alert, recorded_at);
+            return true;
         }
-        let case = self.cases.get_mut(&id)?;
+
+        let Some(case) = self.cases.get_mut(&id) else { return false };
         match record.code {
             ORDER => {
                 case.freeze_ns = u64::from(record.user_data_32) * SECOND_NS;
-                case.until = Some(at + case.freeze_ns);
-                self.slots.insert(record.user_data_64);
-                self.freezing.insert(id);
+                case.expires_at = Some(recorded_at + case.freeze_ns);
+                self.taken_slots.insert(record.user_data_64);
+                self.open_freezes.insert(id);
             }
             FRAUD => {
-                (case.verdict, case.note) = (Some((Verdict::Fraud, at)), memo);
-                self.verdicts.entry(AccountId(case.alert.account)).or_default().push(at);
+                case.review = Some(Review { verdict: Verdict::Fraud, recorded_at, note: memo });
+                self.verdicts.entry(AccountId(case.alert.account)).or_default().push(recorded_at);
             }
-            CLEAR => (case.verdict, case.note) = (Some((Verdict::Clear, at)), memo),
+            CLEAR => case.review = Some(Review { verdict: Verdict::Clear, recorded_at, note: memo }),
             END => {
-                // The verdict fraud brings back a freeze that has ended, whichever is recorded first.
-                case.end = case.end.take().filter(|end| end == KEPT).or(Some(memo));
-                case.ended_at = at;
-                self.changed.insert(case.alert.account);
-                self.freezing.remove(&id);
+                // The verdict fraud brings back a freeze that has ended. So `Kept` wins, whichever end is recorded
+                // first.
+                if case.end != Some(FreezeEnd::Kept) {
+                    case.end = Some(FreezeEnd::from_name(&memo));
+                }
+                case.ended_at = recorded_at;
+                self.unchecked_accounts.insert(case.alert.account);
+                self.open_freezes.remove(&id);
             }
-            _ => return None,
+            _ => return false,
         }
-        Some(())
+        true
+    }
+
+    /// Adds the case of a new alert. An alert that asks for a freeze restarts the time of its account's open freezes.
+    ///
+    /// Without that, a rule could spend its one alert of the day while the account is frozen. The account could then be
+    /// paid out as soon as the freeze is lifted.
+    fn add_case(&mut self, id: u128, alert: Alert, raised_at: u64) {
+        let extends_freezes = alert.action == Action::Freeze && !self.is_cleared(&alert, raised_at);
+        let account_cases = self.by_account.entry(alert.account).or_default();
+        if extends_freezes {
+            for earlier_id in account_cases.iter() {
+                if let Some(earlier) = self.cases.get_mut(earlier_id)
+                    && earlier.has_order()
+                    && earlier.end.is_none()
+                {
+                    earlier.expires_at = Some(raised_at + earlier.freeze_ns);
+                }
+            }
+        }
+
+        account_cases.push(id);
+        self.unchecked_accounts.insert(alert.account);
+        let case = Case { id, alert, raised_at, expires_at: None, freeze_ns: 0, review: None, end: None, ended_at: 0 };
+        self.cases.insert(id, case);
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &Case> {
@@ -213,151 +344,193 @@ impl Cases {
         self.cases.get(&id)
     }
 
-    /// Oldest first.
+    /// Returns the cases of an account, oldest first.
     pub(crate) fn of_account(&self, account: u128) -> impl Iterator<Item = &Case> {
         self.by_account.get(&account).into_iter().flatten().map(|id| &self.cases[id])
     }
 
+    /// Returns the id of an alert and its case, which depends only on the rule, the day and the account.
     pub(crate) fn alert_id(&self, alert: &Alert) -> u128 {
         self.derive(&format!("alert {} {}", alert.rule, alert.day), alert.account, 0).0
     }
 
-    /// Whether a reviewer has lately cleared this rule's alert on this account.
+    /// Returns whether a reviewer has cleared an alert of the same rule and account within `CLEARED_NS` before `now`.
     pub(crate) fn is_cleared(&self, alert: &Alert, now: u64) -> bool {
-        let is_recent = |case: &Case| matches!(case.verdict, Some((Verdict::Clear, at)) if at + CLEARED_NS > now);
-        self.of_account(alert.account).any(|case| case.alert.rule == alert.rule && is_recent(case))
+        let since = now.saturating_sub(CLEARED_NS);
+        self.of_account(alert.account)
+            .any(|case| case.alert.rule == alert.rule && case.has_verdict_after(Verdict::Clear, since))
     }
 
-    /// The verdict on the freeze of a case. Fraud in any alert of its account keeps it; it is clear when all alerts are that have asked
-    /// for a freeze since.
+    /// Returns what the verdicts on all alerts of a case's account mean for that case's freeze.
+    ///
+    /// * `Fraud`: any alert of the account was confirmed after the case was raised.
+    /// * `Clear`: no alert asks for the freeze any more.
+    /// * `None`: the freeze still awaits a verdict.
     pub(crate) fn verdict_on_freeze(&self, case: &Case) -> Option<Verdict> {
-        if self
-            .of_account(case.alert.account)
-            .any(|other| matches!(other.verdict, Some((Verdict::Fraud, at)) if at > case.raised_at))
-        {
+        if self.of_account(case.alert.account).any(|other| other.has_verdict_after(Verdict::Fraud, case.raised_at)) {
             return Some(Verdict::Fraud);
         }
-        self.holding(case).next().is_none().then_some(Verdict::Clear)
+        if self.asking_for_freeze(case).next().is_none() {
+            return Some(Verdict::Clear);
+        }
+        None
     }
 
-    /// The alerts that have asked for a freeze since this case's, and aren't clear.
-    pub(crate) fn holding(&self, case: &Case) -> impl Iterator<Item = &Case> {
+    /// Returns the cases that keep a case's freeze in place: the account's cases, from that case on, whose alert asks
+    /// for a freeze and wasn't cleared.
+    pub(crate) fn asking_for_freeze(&self, case: &Case) -> impl Iterator<Item = &Case> {
         let since = case.raised_at;
         self.of_account(case.alert.account).filter(move |other| {
-            other.raised_at >= since
-                && other.alert.action == Action::Freeze
-                && !matches!(other.verdict, Some((Verdict::Clear, _)))
+            other.raised_at >= since && other.alert.action == Action::Freeze && other.verdict() != Some(Verdict::Clear)
         })
     }
 
-    /// Records an alert, unless it is there. With `order`, the present time, it orders a freeze if that hour's budget allows.
-    pub(crate) async fn raise(&mut self, alert: &Alert, config: &Config, order: Option<u64>) -> Result<(), Failure> {
+    /// Records an alert, unless it exists. An order to freeze is recorded with it, if `response` asks for one and the
+    /// hour's budget allows it.
+    ///
+    /// If another instance takes the chosen slot first, the whole chain fails, and is tried again with the next slot.
+    pub(crate) async fn raise(&mut self, alert: &Alert, config: &Config, response: Response) -> Result<(), Failure> {
         let id = self.alert_id(alert);
-        // Only the message of a rule's error can have other characters.
-        let json = serde_json::to_string(alert)
-            .map_err(std::io::Error::other)?
-            .replace(|it: char| !matches!(it, ' '..='~'), "?");
         while !self.cases.contains_key(&id) {
-            let mut chain = Vec::new();
-            for (part, user_data_32) in json.as_bytes().chunks(Text::MEMO_BYTES_MAX).zip(0..) {
-                chain.push(Transfer { user_data_32, ..self.record(ALERT, id, &String::from_utf8_lossy(part))? });
+            let mut chain = self.alert_records(id, alert)?;
+            if let Response::OrderFreeze { now } = response
+                && let Some(slot) = self.free_slot(now, config.freeze.per_hour)
+            {
+                chain.push(self.order_record(id, slot, config.freeze.duration.as_secs())?);
             }
-            let first = order.map(|now| (now / SECOND_NS / HOUR) << u16::BITS);
-            let slot = first.and_then(|first| {
-                (first..first + u64::from(config.freeze.per_hour)).find(|it| !self.slots.contains(it))
-            });
-            if let Some(user_data_64) = slot {
-                let user_data_32 = config.freeze.duration.as_secs() as u32;
-                chain.push(Transfer { user_data_64, user_data_32, ..self.record(ORDER, id, "")? });
-            }
-            let slots_count = self.slots.len();
+
+            let slots_count = self.taken_slots.len();
             self.create(chain).await?;
-            if !self.cases.contains_key(&id) && self.slots.len() == slots_count {
-                return Err(Failure::new(
-                    Kind::Conflict,
-                    format!("an id of alert {id} is taken by something that is no record"),
-                ));
+            let has_progressed = self.cases.contains_key(&id) || self.taken_slots.len() > slots_count;
+            if !has_progressed {
+                let message = format!("an id of alert {id} is taken by something that is no record");
+                return Err(Failure::new(Kind::Conflict, message));
             }
         }
         Ok(())
     }
 
-    /// Orders a freeze for an alert without one that came just before a lift, or up to a minute after it: it may have found the account
-    /// frozen, and come too late to stop the lift. That continues the lifted freeze, so it takes nothing of the budget.
-    pub(crate) async fn order_uncovered(&mut self) -> Result<(), Failure> {
-        while let Some(account) = self.changed.first().copied() {
-            if let Some((id, freeze_ns)) = self.uncovered(account) {
-                let user_data_32 = (freeze_ns / SECOND_NS) as u32;
-                self.create(vec![Transfer { user_data_32, ..self.record(ORDER, id, "")? }]).await?;
+    /// Returns the first free slot in the hour of `now`. A slot is the hour since 1970, followed by a 16-bit index.
+    fn free_slot(&self, now: u64, slots_per_hour: u16) -> Option<u64> {
+        let hour = now / SECOND_NS / HOUR;
+        let first = hour << u16::BITS;
+        (first..first + u64::from(slots_per_hour)).find(|slot| !self.taken_slots.contains(slot))
+    }
+
+    /// Orders a freeze for each account on which an alert has raced with a lift.
+    ///
+    /// Such an alert has no order, because it found the account frozen, but it was recorded too late to stop the lift.
+    /// The new order continues the lifted freeze, so it takes no slot of the budget.
+    pub(crate) async fn order_missed_freezes(&mut self) -> Result<(), Failure> {
+        while let Some(account) = self.unchecked_accounts.first().copied() {
+            if let Some(missed) = self.missed_freeze(account) {
+                let order = self.order_record(missed.alert_id, NO_SLOT, missed.freeze_ns / SECOND_NS)?;
+                self.create(vec![order]).await?;
             }
-            self.changed.remove(&account);
+            self.unchecked_accounts.remove(&account);
         }
         Ok(())
     }
 
-    /// The first such alert of an account, and the duration of the lifted freeze.
-    fn uncovered(&self, account: u128) -> Option<(u128, u64)> {
-        let last = self.of_account(account).filter(|case| case.until.is_some()).last();
-        let lifted = last.filter(|case| case.end.as_deref() == Some(LIFTED))?;
-        let since = system_clock()().max(lifted.ended_at).saturating_sub(lifted.freeze_ns);
-        let missed = self.holding(lifted).find(|case| {
-            case.until.is_none()
-                && (since + 1..lifted.ended_at + SKEW_MAX_NS).contains(&case.raised_at)
-                && !self.is_cleared(&case.alert, case.raised_at)
-        });
-        missed.map(|case| (case.id, lifted.freeze_ns))
+    /// Finds the first alert that still asks for an account's last freeze, if that freeze was lifted.
+    ///
+    /// The alert must have been raised before the lift, or within `SKEW_MAX_NS` after it. It must also be so recent
+    /// that its own freeze would not have expired yet.
+    fn missed_freeze(&self, account: u128) -> Option<MissedFreeze> {
+        let last_freeze = self.of_account(account).filter(|case| case.has_order()).last()?;
+        if last_freeze.end != Some(FreezeEnd::Lifted) {
+            return None;
+        }
+
+        let now = system_clock()().max(last_freeze.ended_at);
+        let raised_after = now.saturating_sub(last_freeze.freeze_ns);
+        let raised_before = last_freeze.ended_at + SKEW_MAX_NS;
+        let missed = self.asking_for_freeze(last_freeze).find(|case| {
+            let is_in_period = raised_after < case.raised_at && case.raised_at < raised_before;
+            is_in_period && !case.has_order() && !self.is_cleared(&case.alert, case.raised_at)
+        })?;
+        Some(MissedFreeze { alert_id: missed.id, freeze_ns: last_freeze.freeze_ns })
     }
 
-    /// Whether the time of a case's freeze is over by the ledger's clock, which a guard reads. Fails if this host's is far ahead.
+    /// Returns whether the time of a case's freeze is over, by both this host's clock and the ledger's.
+    ///
+    /// Fails if this host's clock is far ahead of the ledger's.
     pub(crate) async fn has_expired(&mut self, id: u128) -> Result<bool, Failure> {
-        let now = system_clock()();
-        if self.cases[&id].until > Some(now) {
+        let host_now = system_clock()();
+        if self.cases[&id].expires_after(host_now) {
             return Ok(false);
         }
+
+        // This creates only a guard, whose timestamp tells the ledger's time. It also reads any new alert that extends
+        // the freeze.
         self.create(Vec::new()).await?;
-        if now > self.read_to + SKEW_MAX_NS {
-            return Err(
-                Failure::general("this host's clock is more than a minute ahead of the cluster's").advise("correct it")
-            );
+        let ledger_now = self.read_to;
+        if host_now > ledger_now + SKEW_MAX_NS {
+            let failure = Failure::general("this host's clock is more than a minute ahead of the cluster's");
+            return Err(failure.advise("correct it"));
         }
-        Ok(self.cases[&id].until <= Some(self.read_to))
+        Ok(!self.cases[&id].expires_after(ledger_now))
     }
 
     /// Records a verdict, unless the case has one.
     pub(crate) async fn resolve(&mut self, id: u128, verdict: Verdict, note: &str) -> Result<(), Failure> {
-        self.create(vec![self.record(if verdict == Verdict::Fraud { FRAUD } else { CLEAR }, id, note)?]).await
+        let code = match verdict {
+            Verdict::Fraud => FRAUD,
+            Verdict::Clear => CLEAR,
+        };
+        self.create(vec![self.record(code, id, note)?]).await
     }
 
     /// Records that the program is done with a case's freeze.
-    pub(crate) async fn end(&mut self, id: u128, outcome: &str) -> Result<(), Failure> {
-        self.create(vec![self.record(END, id, outcome)?]).await
+    pub(crate) async fn end(&mut self, id: u128, end: FreezeEnd) -> Result<(), Failure> {
+        self.create(vec![self.record(END, id, end.name())?]).await
     }
 
-    /// Without its id and its reference.
-    fn record(&self, code: u16, alert: u128, memo: &str) -> Result<Transfer, Failure> {
+    /// Returns the records of an alert: its JSON, cut into parts that fit in a memo.
+    fn alert_records(&self, id: u128, alert: &Alert) -> Result<Vec<Transfer>, Failure> {
+        let json = serde_json::to_string(alert).map_err(std::io::Error::other)?;
+        // Printable ASCII can be cut at any byte. Only the message of a rule's error can have other characters.
+        let json = json.replace(|character: char| !matches!(character, ' '..='~'), "?");
+        let mut records = Vec::new();
+        for (index, part) in json.as_bytes().chunks(Text::MEMO_BYTES_MAX).enumerate() {
+            let record = self.record(ALERT, id, &String::from_utf8_lossy(part))?;
+            records.push(Transfer { user_data_32: index as u32, ..record });
+        }
+        Ok(records)
+    }
+
+    fn order_record(&self, alert_id: u128, slot: u64, duration_seconds: u64) -> Result<Transfer, Failure> {
+        let record = self.record(ORDER, alert_id, "")?;
+        Ok(Transfer { user_data_64: slot, user_data_32: duration_seconds as u32, ..record })
+    }
+
+    /// Returns a record without its id and its reference, which `create` adds.
+    fn record(&self, code: u16, alert_id: u128, memo: &str) -> Result<Transfer, Failure> {
+        // A reviewer's note is the only memo that can be invalid.
         let text = Text::new("", memo).map_err(|invalid| Failure::usage(format!("--note: it {}", invalid.reason)))?;
-        let ([debit_account_id, credit_account_id], ledger) = (self.accounts, self.ledger);
         Ok(Transfer {
-            debit_account_id,
-            credit_account_id,
-            ledger,
+            debit_account_id: self.debit_account_id,
+            credit_account_id: self.credit_account_id,
+            ledger: self.alerts_ledger,
             code,
-            user_data_128: alert,
+            user_data_128: alert_id,
             text,
             ..Transfer::default()
         })
     }
 
+    /// Returns the id that a record must have. Records that exclude each other, such as two verdicts, share an id.
     fn id_of(&self, record: &Transfer) -> TransferId {
         match record.code {
             ALERT => self.derive("part", record.user_data_128, record.user_data_32.into()),
-            ORDER if record.user_data_64 == 0 => self.derive("order", record.user_data_128, 0),
+            ORDER if record.user_data_64 == NO_SLOT => self.derive("order", record.user_data_128, 0),
             ORDER => self.derive("order", 0, record.user_data_64),
             FRAUD | CLEAR => self.derive("verdict", record.user_data_128, 0),
             code => self.derive(&format!("record {}", record.text.memo()), record.user_data_128, code.into()),
         }
     }
 
+    /// Returns the `reference` that a record must have: an HMAC of its content.
     fn reference_of(&self, record: &Transfer) -> String {
         let content = format!("content {} {} {} {}", record.id, record.code, record.user_data_32, record.text.memo());
         self.derive(&content, record.user_data_128, record.user_data_64).to_string()
@@ -367,44 +540,56 @@ impl Cases {
         record.id == self.id_of(record) && record.text.reference() == self.reference_of(record)
     }
 
-    /// Creates records as one chain, unless an id is taken, and reads the result back.
+    /// Creates records as one chain behind a guard, and then reads all new records.
+    ///
+    /// If one of the ids is taken, nothing is created. That is no error: the caller finds in the cases what another
+    /// instance has recorded.
     async fn create(&mut self, records: Vec<Transfer>) -> Result<(), Failure> {
-        let mut chain = vec![Transfer { id: jangbu_client::id(), ..self.record(GUARD, 0, "")? }];
+        let guard = Transfer { id: jangbu_client::id(), ..self.record(GUARD, 0, "")? };
+        let mut chain = vec![guard];
         for mut record in records {
             record.id = self.id_of(&record);
-            record.text =
-                Text::new(&self.reference_of(&record), record.text.memo()).expect("an id is a valid reference");
+            let reference = self.reference_of(&record);
+            record.text = Text::new(&reference, record.text.memo()).expect("an id is a valid reference");
             chain.push(record);
         }
-        match create_chain(&self.client, chain).await? {
-            status if is_there(status) => self.refresh().await,
-            status => Err(Failure::new(Kind::Conflict, format!("the alerts' ledger refuses a record: {status}"))
-                .advise(
-                    "if another client has closed or frozen one of its two accounts, revoke its token, and undo that",
-                )),
+
+        let status = create_chain(&self.client, chain).await?;
+        if !is_there(status) {
+            let message = format!("the alerts' ledger refuses a record: {status}");
+            let advice =
+                "if another client has closed or frozen one of its two accounts, revoke its token, and undo that";
+            return Err(Failure::new(Kind::Conflict, message).advise(advice));
         }
+        self.refresh().await
     }
 
+    /// Derives an id that only holders of the secret can compute: an HMAC of both ledgers, two numbers and a purpose.
     pub(crate) fn derive(&self, purpose: &str, first: u128, second: u64) -> TransferId {
-        let ledgers = [self.ledger, self.watched].map(u32::to_be_bytes);
+        let ledgers = [self.alerts_ledger, self.watched_ledger].map(u32::to_be_bytes);
         let parts = [ledgers.as_flattened(), &first.to_be_bytes(), &second.to_be_bytes(), purpose.as_bytes()];
         let tag = hmac::sign(&self.key, &parts.concat());
         TransferId(u128::from_be_bytes(*tag.as_ref().first_chunk().expect("a tag has 32 bytes")))
     }
 }
 
-/// Creates transfers as one chain. Returns the status of the one that has failed it, or `Created`.
-pub(crate) async fn create_chain(client: &Client, mut chain: Vec<Transfer>) -> Result<Status, Failure> {
-    chain.iter_mut().rev().skip(1).for_each(|transfer| transfer.flags = transfer.flags.with(TransferFlags::LINKED));
-    let results = client.create_transfers(&chain).await.map_err(connection::failure)?.results;
-    Ok(results
-        .iter()
-        .map(|result| result.status)
-        .find(|status| *status != Status::LinkedEventFailed)
-        .unwrap_or(Status::LinkedEventFailed))
+fn are_parts_of_one_alert(first: &Transfer, second: &Transfer) -> bool {
+    first.code == ALERT && second.code == ALERT && first.user_data_128 == second.user_data_128
 }
 
-/// Whether a transfer has the id, now or from before.
+/// Creates transfers as one linked chain. Returns `Created`, or the status of the transfer that made the chain fail.
+pub(crate) async fn create_chain(client: &Client, mut chain: Vec<Transfer>) -> Result<Status, Failure> {
+    if let Some((_last, earlier)) = chain.split_last_mut() {
+        for transfer in earlier {
+            transfer.flags = transfer.flags.with(TransferFlags::LINKED);
+        }
+    }
+    let results = client.create_transfers(&chain).await.map_err(connection::failure)?.results;
+    let decisive = results.iter().find(|result| result.status != Status::LinkedEventFailed);
+    Ok(decisive.map_or(Status::LinkedEventFailed, |result| result.status))
+}
+
+/// Returns whether a status means that a transfer with the id exists, whether it was created now or earlier.
 pub(crate) fn is_there(status: Status) -> bool {
     status == Status::Created || status.is_id_taken()
 }

@@ -1,7 +1,7 @@
 //! A condition on the features of a payment, in the Common Expression Language.
 //!
-//! The library checks neither names nor types before it evaluates, and `&&` and `||` skip an operand. So every part of a condition is
-//! evaluated once when it is read.
+//! The library checks neither names nor types before it evaluates, and `&&` and `||` skip an operand. So every part of
+//! a condition is evaluated once when it is read.
 //!
 //! Invariants
 //! * A condition has no loop, so its time is bounded by its length.
@@ -21,11 +21,12 @@ thread_local! {
 
 pub(crate) struct Condition {
     expression: IdedExpr,
-    /// The index and the name of each feature that it reads.
+    /// The index and the name of each feature that the condition reads.
     pub(crate) reads: Vec<(usize, String)>,
 }
 
 impl Condition {
+    /// Compiles a condition on the features with these names, and evaluates it once to check its types.
     pub(crate) fn parse(text: &str, features: &[String]) -> Result<Condition, String> {
         if text.len() > BYTES_MAX {
             return Err("it is longer than 2,000 bytes".into());
@@ -45,36 +46,53 @@ impl Condition {
         }
     }
 
-    /// Turns each `a.b` into one variable, and tries each operation.
+    /// Checks a part of the expression and all parts below it, and records which features they read.
+    ///
+    /// A field access such as `payer.code` is replaced by one variable of that name. Each operation is evaluated with
+    /// sample values, to find type errors.
     fn bind(&mut self, part: &mut IdedExpr, features: &[String]) -> Result<(), String> {
-        let name = match &mut part.expr {
-            // It would never equal a feature.
+        const UNSUPPORTED: &str = "only features, literals, lists, operators and functions are allowed";
+        match &mut part.expr {
+            // A string would never equal a feature, so the rule would silently find nothing.
             Expr::Literal(LiteralValue::String(_)) => {
                 return Err("every feature is a number: write 3, not \"3\"".into());
             }
-            Expr::Literal(_) => return Ok(()),
-            Expr::Ident(name) => name.clone(),
-            Expr::Select(SelectExpr { operand, field, test: false }) if matches!(operand.expr, Expr::Ident(_)) => {
-                let Expr::Ident(side) = &operand.expr else { unreachable!("the guard has matched it") };
-                format!("{side}.{field}")
+            Expr::Literal(_) => {}
+            Expr::Ident(name) => self.record_read(name, features)?,
+            Expr::Select(SelectExpr { operand, field, test: false }) => {
+                let Expr::Ident(side) = &operand.expr else { return Err(UNSUPPORTED.into()) };
+                let name = format!("{side}.{field}");
+                self.record_read(&name, features)?;
+                part.expr = Expr::Ident(name);
             }
-            Expr::List(list) => return list.elements.iter_mut().try_for_each(|element| self.bind(element, features)),
+            Expr::List(list) => {
+                for element in &mut list.elements {
+                    self.bind(element, features)?;
+                }
+            }
             Expr::Call(call) => {
-                call.target
-                    .iter_mut()
-                    .map(|target| &mut **target)
-                    .chain(&mut call.args)
-                    .try_for_each(|it| self.bind(it, features))?;
-                return self.evaluate(part, &vec![1.0; features.len()]).map(drop);
+                if let Some(target) = &mut call.target {
+                    self.bind(target, features)?;
+                }
+                for argument in &mut call.args {
+                    self.bind(argument, features)?;
+                }
+                let sample_values = vec![1.0; features.len()];
+                self.evaluate(part, &sample_values)?;
             }
-            _ => return Err("only features, literals, lists, operators and functions are allowed".into()),
-        };
-        let index = features.iter().position(|feature| *feature == name);
-        let index = index.ok_or_else(|| format!("there is no feature {name}: docs/reference/fraud.md lists them"))?;
-        if !self.reads.iter().any(|(read, _)| *read == index) {
-            self.reads.push((index, name.clone()));
+            _ => return Err(UNSUPPORTED.into()),
         }
-        part.expr = Expr::Ident(name);
+        Ok(())
+    }
+
+    /// Records that the condition reads a feature. Fails if no feature has this name.
+    fn record_read(&mut self, name: &str, features: &[String]) -> Result<(), String> {
+        let Some(index) = features.iter().position(|feature| feature == name) else {
+            return Err(format!("there is no feature {name}: docs/reference/fraud.md lists them"));
+        };
+        if !self.reads.iter().any(|(read, _)| *read == index) {
+            self.reads.push((index, name.to_owned()));
+        }
         Ok(())
     }
 

@@ -13,12 +13,12 @@ use toml::Spanned;
 
 use crate::{
     condition::Condition,
-    features,
     window::{DAY, SECOND_NS, SIGNALS_MAX, Time},
 };
 
-/// The names of the alerts that no rule raises.
+/// The name that the model's alerts have in place of a rule's name.
 pub(crate) const MODEL: &str = "model";
+/// The name of the alerts about a freeze that should have ended.
 pub(crate) const OVERDUE: &str = "overdue-freeze";
 
 #[derive(Default, Deserialize)]
@@ -26,11 +26,12 @@ pub(crate) const OVERDUE: &str = "overdue-freeze";
 pub(crate) struct Config {
     pub(crate) ledger: u32,
     pub(crate) alerts_ledger: u32,
-    /// In seconds. Days and hours are local.
+    /// The offset of local time from UTC, in seconds. Days and hours are local.
     #[serde(default, deserialize_with = "utc_offset")]
     utc_offset: i32,
-    /// Codes of transfers.
+    /// The codes of the transfers that are judged as payments.
     pub(crate) payments: Vec<u16>,
+    /// The codes of the transfers that top up a payer's account.
     #[serde(default)]
     pub(crate) fundings: Vec<u16>,
     /// Transfers with these codes give a whole payment back to its payer.
@@ -39,16 +40,19 @@ pub(crate) struct Config {
     /// Payments below this amount are ignored.
     #[serde(default)]
     pub(crate) payment_min: u64,
-    /// Codes of accounts. All others are the scheme's own.
+    /// The codes of customers' accounts. All other accounts belong to the scheme, which operates the ledger.
     customers: Vec<u16>,
     #[serde(default)]
     pub(crate) freeze: Freeze,
     #[serde(default)]
     pub(crate) model: ModelSettings,
+    /// The signals as the file has them. `parse` compiles them into `signals`.
     #[serde(default)]
     signal: Vec<SignalText>,
+    /// The rules as the file has them. `parse` compiles them into `rules`.
     #[serde(default)]
     rule: Vec<RuleText>,
+    /// The names of all features, in the order of their values: the built-in features, then two for each signal.
     #[serde(skip)]
     pub(crate) features: Vec<String>,
     #[serde(skip)]
@@ -57,35 +61,38 @@ pub(crate) struct Config {
     pub(crate) rules: Vec<Rule>,
 }
 
+/// The settings of automatic freezes.
 #[derive(Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Freeze {
-    /// Of the accounts that may be frozen.
+    /// The codes of the accounts that may be frozen.
     pub(crate) codes: Vec<u16>,
-    /// The credit account of the control transfers, and their code.
+    /// The credit account of the control transfers, which freeze and unfreeze their debit account.
     #[serde(deserialize_with = "account")]
     pub(crate) against: Option<AccountId>,
+    /// The code of the control transfers.
     pub(crate) transfer_code: u16,
     /// A freeze needs this net amount at risk. It has no default, as it depends on the ledger's unit.
     pub(crate) at_risk_min: Option<u64>,
+    /// The budget: how many freezes all instances together may order in one hour.
     pub(crate) per_hour: u16,
     #[serde(deserialize_with = "duration")]
     pub(crate) duration: Duration,
+    /// How long a freeze may outlast its time before that raises an alert.
     #[serde(deserialize_with = "duration")]
     pub(crate) overdue_after: Duration,
 }
 
 impl Default for Freeze {
     fn default() -> Freeze {
-        let (duration, overdue_after) = (Duration::from_secs(7 * DAY), Duration::from_secs(600));
         Freeze {
             codes: Vec::new(),
             against: None,
             transfer_code: 900,
             at_risk_min: None,
             per_hour: 20,
-            duration,
-            overdue_after,
+            duration: Duration::from_secs(7 * DAY),
+            overdue_after: Duration::from_secs(600),
         }
     }
 }
@@ -104,6 +111,7 @@ impl Default for ModelSettings {
     }
 }
 
+/// The account of a payment on which an alert is raised.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Side {
@@ -120,7 +128,7 @@ pub(crate) enum Action {
 
 pub(crate) struct Rule {
     pub(crate) name: String,
-    /// Of the alerts for its failed evaluations.
+    /// The rule's alerts have this name when its condition can't be evaluated.
     pub(crate) error_name: String,
     /// The rule's alerts have this name while too little is at risk for the freeze that it asks for.
     pub(crate) small_name: String,
@@ -146,48 +154,41 @@ struct SignalText {
 }
 
 impl Config {
-    pub(crate) fn read(path: &Path) -> Result<Config, Failure> {
+    pub(crate) fn read(path: &Path, built_in_features: &[String]) -> Result<Config, Failure> {
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
-        Config::parse(&text).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
+        Config::parse(&text, built_in_features).map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     }
 
-    pub(crate) fn parse(text: &str) -> Result<Config, String> {
+    /// Parses and checks the rules' file, and compiles its conditions.
+    ///
+    /// A signal can read only the built-in features. A rule can also read the two features that each signal adds.
+    pub(crate) fn parse(text: &str, built_in_features: &[String]) -> Result<Config, String> {
         let mut config: Config = toml::from_str(text).map_err(|error| error.to_string())?;
         config.check()?;
-        let at = |field: &Spanned<String>, error: String| {
-            format!("line {}: {error}", text[..field.span().start].matches('\n').count() + 1)
+        let with_line = |field: &Spanned<String>, error: &str| {
+            let line = text[..field.span().start].matches('\n').count() + 1;
+            format!("line {line}: {error}")
         };
-        let is_name = |name: &str, mark: char| {
-            (1..=48).contains(&name.len())
-                && name.chars().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || it == mark)
-        };
-        let built_in = features::names();
-        config.features = built_in.clone();
+
+        config.features = built_in_features.to_vec();
         for SignalText { name, when } in std::mem::take(&mut config.signal) {
-            let names = features::signal_names(name.get_ref());
-            if !is_name(name.get_ref(), '_') || config.features.contains(&names[0]) {
-                return Err(at(
-                    &name,
-                    "name: must be 1 to 48 of a-z, 0-9 and _, and give no feature that exists".into(),
-                ));
+            let day_feature = format!("payee.{}_1d", name.get_ref());
+            let week_feature = format!("payee.{}_7d", name.get_ref());
+            if !is_valid_name(name.get_ref(), '_') || config.features.contains(&day_feature) {
+                let error = "name: must be 1 to 48 of a-z, 0-9 and _, and give no feature that exists";
+                return Err(with_line(&name, error));
             }
-            config.signals.push(Condition::parse(when.get_ref(), &built_in).map_err(|error| at(&when, error))?);
-            config.features.extend(names);
+            let when = Condition::parse(when.get_ref(), built_in_features).map_err(|error| with_line(&when, &error))?;
+            config.signals.push(when);
+            config.features.extend([day_feature, week_feature]);
         }
+
         for RuleText { name, when, on, action } in std::mem::take(&mut config.rule) {
-            let is_taken = config
-                .rules
-                .iter()
-                .map(|rule| rule.name.as_str())
-                .chain([MODEL, OVERDUE])
-                .any(|it| it == name.get_ref());
-            if !is_name(name.get_ref(), '-') || is_taken {
-                return Err(at(
-                    &name,
-                    format!("name: must be 1 to 48 of a-z, 0-9 and -, unique, and not {MODEL} or {OVERDUE}"),
-                ));
+            if !is_valid_name(name.get_ref(), '-') || config.is_rule_name_taken(name.get_ref()) {
+                let error = format!("name: must be 1 to 48 of a-z, 0-9 and -, unique, and not {MODEL} or {OVERDUE}");
+                return Err(with_line(&name, &error));
             }
-            let when = Condition::parse(when.get_ref(), &config.features).map_err(|error| at(&when, error))?;
+            let when = Condition::parse(when.get_ref(), &config.features).map_err(|error| with_line(&when, &error))?;
             let error_name = format!("{}:error", name.get_ref());
             let small_name = format!("{}:small", name.get_ref());
             config.rules.push(Rule { name: name.into_inner(), error_name, small_name, when, on, action });
@@ -195,8 +196,14 @@ impl Config {
         Ok(config)
     }
 
+    fn is_rule_name_taken(&self, name: &str) -> bool {
+        name == MODEL || name == OVERDUE || self.rules.iter().any(|rule| rule.name == name)
+    }
+
+    /// Checks the settings against their bounds and against each other, and returns the first mistake.
     fn check(&self) -> Result<(), &'static str> {
-        let (freeze, require) = (&self.freeze, |holds: bool, rule| if holds { Ok(()) } else { Err(rule) });
+        let freeze = &self.freeze;
+        let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
         require(self.ledger != 0 && self.alerts_ledger != 0, "ledger and alerts_ledger: must be above 0")?;
         require(self.ledger != self.alerts_ledger, "alerts_ledger: must not be the watched ledger")?;
         require(!self.payments.is_empty() && !self.customers.is_empty(), "payments and customers: must name a code")?;
@@ -224,20 +231,27 @@ impl Config {
         self.customers.contains(&account.code)
     }
 
-    /// The local time of a timestamp.
+    /// Returns the local time of a timestamp.
     pub(crate) fn time(&self, timestamp: u64) -> Time {
         (timestamp / SECOND_NS).saturating_add_signed(self.utc_offset.into())
     }
 
-    /// The timestamp of a local time.
+    /// Returns the timestamp of a local time.
     pub(crate) fn timestamp(&self, time: Time) -> u64 {
         time.saturating_add_signed((-self.utc_offset).into()).saturating_mul(SECOND_NS)
     }
 
-    /// The local day of a timestamp, such as 2026-12-24.
+    /// Returns the local day of a timestamp, such as 2026-12-24.
     pub(crate) fn day(&self, timestamp: u64) -> String {
-        text::timestamp_text(self.time(timestamp).max(1).saturating_mul(SECOND_NS))[..10].into()
+        // The timestamp 0 would be printed as a dash.
+        let local_ns = self.time(timestamp).max(1).saturating_mul(SECOND_NS);
+        text::timestamp_text(local_ns)[.."YYYY-MM-DD".len()].into()
     }
+}
+
+fn is_valid_name(name: &str, separator: char) -> bool {
+    let is_allowed = |character: char| matches!(character, 'a'..='z' | '0'..='9') || character == separator;
+    (1..=48).contains(&name.len()) && name.chars().all(is_allowed)
 }
 
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
@@ -261,13 +275,17 @@ mod tests {
     /// Four lines.
     const HEAD: &str = "ledger = 1\nalerts_ledger = 2\npayments = [3]\ncustomers = [1, 2]\n";
 
+    fn parse(text: &str) -> Result<Config, String> {
+        Config::parse(text, &crate::features::built_in_names())
+    }
+
     fn rule(name: &str, when: &str) -> String {
         format!("[[rule]]\nname = '{name}'\nwhen = '{when}'\non = 'payee'\naction = 'alert'\n")
     }
 
     #[test]
     fn the_shipped_rules_are_valid_and_only_alert() {
-        let config = Config::parse(include_str!("../rules.toml")).expect("they are valid");
+        let config = parse(include_str!("../rules.toml")).expect("they are valid");
         assert!(config.rules.iter().all(|rule| rule.action == Action::Alert));
     }
 
@@ -283,14 +301,14 @@ mod tests {
             ("[[signal]]\nname = 'count'\nwhen = 'true'".into(), "line 6:", "name"),
             ("[freeze]\nper_day = 1".into(), "line 6,", "per_day"),
         ] {
-            let error = Config::parse(&format!("{HEAD}{rest}")).err().expect(&rest);
+            let error = parse(&format!("{HEAD}{rest}")).err().expect(&rest);
             assert!(error.contains(line) && error.contains(why), "{rest}: {error}");
         }
     }
 
     #[test]
     fn the_schemes_own_accounts_cannot_be_listed_for_freezes() {
-        assert!(Config::parse(&format!("{HEAD}[freeze]\ncodes = [2]")).is_ok());
-        assert!(Config::parse(&format!("{HEAD}[freeze]\ncodes = [2, 3]")).is_err());
+        assert!(parse(&format!("{HEAD}[freeze]\ncodes = [2]")).is_ok());
+        assert!(parse(&format!("{HEAD}[freeze]\ncodes = [2, 3]")).is_err());
     }
 }

@@ -1,13 +1,21 @@
-//! The features of a payment: what rules and the model know of it. Training, backtests and watching all get them from `Windows::observe`.
+//! The features of a payment: what rules and the model know of it. Training, backtests and watching all get them from
+//! `Windows::observe`.
+//!
+//! Terms
+//! * The *scheme* operates the ledger. Each account that isn't a customer's is the scheme's own.
+//! * A *trade* is a line of business: the payees with the same `code` and `user_data_32`.
+//! * A *baseline* sums the payments to a group of payees, so that one payee can be compared with the others.
+//! * A *signal* is a condition in the rules' file. It *marks* the payments for which it holds, and a payee's windows
+//!   count the payers of marked payments.
 //!
 //! Invariants
-//! * A feature depends only on the transfers up to this one, of the last `HISTORY`, and on verdicts that were known by then. The clock
-//!   is never read.
+//! * A feature depends only on the transfers up to this one, of the last `HISTORY`, and on verdicts that were known by
+//!   then. The clock is never read.
 //! * Memory for an account is bounded, and is freed after 30 days without a payment.
 //! * A payment below `payment_min` is in no window, and a payment that is taken back leaves all windows.
 //! * A payer counts once in a payee's signal, and with one payment a day in a trade's baseline.
 //!
-//! Their meanings: docs/reference/fraud.md.
+//! Not here: the meaning of each feature (docs/reference/fraud.md).
 
 use std::collections::HashMap;
 
@@ -16,16 +24,16 @@ use jangbu_client::{Account, AccountId, Transfer, TransferFlags};
 use crate::{
     config::Config,
     recent::{Payment, Recent, Trade},
-    window::{self, DAY, HOUR, SIGNALS_MAX, Series, SignalTimes, Time, Totals, WINDOWS},
+    window::{self, DAY, HOUR, PerWindow, SIGNALS_MAX, Series, SignalTimes, Time, Totals},
 };
 
-/// Signals are counted over 7 days, and read windows of 30.
+/// How far back a transfer can affect a feature: signals are counted over 7 days, and read windows of 30 days.
 pub(crate) const HISTORY: Time = 38 * DAY;
 
 /// Ages are cut off, so that a model can't learn the date from them.
 const DAYS_MAX: f64 = 365.0;
 
-/// When each account's frauds were confirmed, in nanoseconds, in order.
+/// The timestamps at which reviewers have confirmed each account's frauds, oldest first.
 pub(crate) type Verdicts = HashMap<AccountId, Vec<u64>>;
 
 /// A transfer with its debit and its credit account.
@@ -36,6 +44,7 @@ pub(crate) struct Event<'a> {
     pub(crate) payee: &'a Account,
 }
 
+/// The sliding windows of all active accounts, and the baselines.
 #[derive(Default)]
 pub(crate) struct Windows {
     payers: HashMap<AccountId, Payer>,
@@ -43,7 +52,8 @@ pub(crate) struct Windows {
     /// The baseline of each trade.
     trades: HashMap<Trade, Series>,
     /// The baseline of all payees with the same code.
-    kinds: HashMap<u16, Series>,
+    codes: HashMap<u16, Series>,
+    /// The start of the day on which idle accounts were last removed.
     today: Time,
 }
 
@@ -51,7 +61,8 @@ pub(crate) struct Windows {
 struct Payer {
     payments: Series,
     fundings: Series,
-    funded_at: Time,
+    /// The time of the payer's last funding.
+    funded_at: Option<Time>,
     recent: Recent,
 }
 
@@ -67,7 +78,7 @@ impl Event<'_> {
         u64::try_from(self.transfer.amount.0).unwrap_or(u64::MAX)
     }
 
-    /// Returns whether this refund or cancel can be that of a payment which its credit account has made.
+    /// Returns whether this refund or cancel matches `payment`, which the event's credit account has made.
     fn takes_back(&self, config: &Config, payment: &Payment) -> bool {
         if let Some(original_id) = self.transfer.original_id() {
             return payment.id == original_id;
@@ -79,7 +90,8 @@ impl Event<'_> {
 }
 
 impl Windows {
-    /// Adds a transfer. If it is a payment, returns its features in the order of `names`.
+    /// Adds a transfer to the windows. If the transfer is a payment, returns its features in the order of
+    /// `Config::features`.
     pub(crate) fn observe(&mut self, config: &Config, verdicts: &Verdicts, event: Event<'_>) -> Option<Vec<f64>> {
         let transfer = event.transfer;
         // A hold counts when it is posted.
@@ -87,6 +99,7 @@ impl Windows {
         if transfer.amount.is_zero() || transfer.flags.intersects(unposted) {
             return None;
         }
+
         let now = config.time(transfer.timestamp);
         self.forget_idle(now);
         if transfer.flags.contains(TransferFlags::REFUND) || config.cancels.contains(&transfer.code) {
@@ -96,24 +109,30 @@ impl Windows {
         if config.fundings.contains(&transfer.code) && config.is_customer(event.payee) {
             let funded = self.payers.entry(event.payee.id).or_default();
             funded.fundings.add(now, event.amount());
-            funded.funded_at = now;
+            funded.funded_at = Some(now);
         }
         if !config.payments.contains(&transfer.code) || event.amount() < config.payment_min {
             return None;
         }
+
         self.add_payment(config, event, now);
         let mut values = self.describe(config, verdicts, event);
         let mut signals = [false; SIGNALS_MAX];
         for (is_marked, signal) in signals.iter_mut().zip(&config.signals) {
-            // A signal that can't be evaluated counts as shown, which a reviewer will notice.
+            // A signal that can't be evaluated marks the payment, which a reviewer will notice.
             *is_marked = signal.holds(&values).unwrap_or(true);
         }
-        let [_, day, week, _] = self.mark(event, signals, now);
-        values.extend((0..config.signals.len()).flat_map(|index| [day.signals[index], week.signals[index]]));
+        let totals = self.mark(event, signals, now);
+        for index in 0..config.signals.len() {
+            values.push(totals.day.signals[index]);
+            values.push(totals.week.signals[index]);
+        }
         Some(values)
     }
 
-    /// Adds a payment to the windows. An account of the scheme itself has none: as a payer it stands for many.
+    /// Adds a payment to the windows of its payer and its payee.
+    ///
+    /// An account of the scheme has no windows, because it pays on behalf of many people.
     fn add_payment(&mut self, config: &Config, event: Event<'_>, now: Time) {
         let mut payment = Payment {
             id: event.transfer.id,
@@ -137,17 +156,20 @@ impl Windows {
 
     /// Subtracts a refund or a cancel from the windows, at the time of its payment.
     fn take_back(&mut self, config: &Config, event: Event<'_>, now: Time) {
+        // The money flows back, so this event's payee is the payer of the original payment.
         let Some(payer) = self.payers.get_mut(&event.payee.id) else { return };
-        let [.., month] = window::starts(now);
-        let found = payer.recent.since(month).enumerate().find(|(_, payment)| event.takes_back(config, payment));
+        let month_start = window::starts(now).month;
+        let found = payer.recent.since(month_start).enumerate().find(|(_, payment)| event.takes_back(config, payment));
         let Some((index, &payment)) = found else { return };
 
         let mut rest = payment.amount.saturating_sub(event.amount());
         if rest < config.payment_min {
             rest = 0;
         }
-        let removed_count = u32::from(rest == 0);
+        let removed_count = if rest == 0 { 1 } else { 0 };
         let subtract = |series: &mut Series| series.subtract(payment.at, removed_count, payment.amount - rest);
+
+        // If the payment is removed, the payee's signals count the payer at its last marked payment that remains.
         let counted_at = payer.recent.signal_times(payment.payee, now);
         payer.recent.reduce(index, rest);
         subtract(&mut payer.payments);
@@ -164,7 +186,7 @@ impl Windows {
         if payment.is_in_baseline {
             update(&mut payee.in_baseline);
             update(self.trades.entry(payment.trade).or_default());
-            update(self.kinds.entry(payment.trade.code).or_default());
+            update(self.codes.entry(payment.trade.code).or_default());
         }
     }
 
@@ -180,7 +202,7 @@ impl Windows {
             payer: self.payers.get(&event.payer.id).unwrap_or(&no_payer),
             payee: self.payees.get(&event.payee.id).unwrap_or(&no_payee),
             trade: self.trades.get(&Trade::of(event.payee)).unwrap_or(&no_baseline),
-            all: self.kinds.get(&event.payee.code).unwrap_or(&no_baseline),
+            all: self.codes.get(&event.payee.code).unwrap_or(&no_baseline),
         };
         let mut values = Vec::with_capacity(config.features.len());
         view.describe(&mut |_, value| values.push(value));
@@ -190,26 +212,29 @@ impl Windows {
     /// Counts the signals of the payment that was just added, and returns its payee's totals.
     ///
     /// A payer is counted only at its last marked payment, so each window has the number of distinct payers.
-    fn mark(&mut self, event: Event<'_>, signals: [bool; SIGNALS_MAX], now: Time) -> [Totals; 4] {
-        let Some(payee) = self.payees.get_mut(&event.payee.id) else { return Default::default() };
+    fn mark(&mut self, event: Event<'_>, signals: [bool; SIGNALS_MAX], now: Time) -> PerWindow<Totals> {
+        let Some(payee) = self.payees.get_mut(&event.payee.id) else { return PerWindow::default() };
         if let Some(payer) = self.payers.get_mut(&event.payer.id) {
             let counted_at = payer.recent.signal_times(event.payee.id, now);
             payer.recent.mark_newest(signals);
             payee.payments.move_signals(counted_at, payer.recent.signal_times(event.payee.id, now));
         } else {
-            // Each payment from an account of the scheme stands for another payer.
+            // Each payment from an account of the scheme counts as a different payer.
             payee.payments.move_signals(SignalTimes::default(), signals.map(|is_marked| is_marked.then_some(now)));
         }
         payee.payments.totals(now)
     }
 
-    /// The accounts that have windows; one that pays and is paid counts twice.
+    /// Returns the number of accounts that have windows. An account that both pays and is paid counts twice.
     pub(crate) fn accounts_count(&self) -> usize {
         self.payers.len() + self.payees.len()
     }
 
+    /// Removes the accounts and trades that were idle for 30 days. Only the first call of a day does so.
     fn forget_idle(&mut self, now: Time) {
-        if std::mem::replace(&mut self.today, now / DAY) != now / DAY {
+        let today = window::start_of_day(now);
+        if self.today != today {
+            self.today = today;
             self.payers.retain(|_, payer| !payer.payments.is_idle(now) || !payer.fundings.is_idle(now));
             self.payees.retain(|_, payee| !payee.payments.is_idle(now));
             self.trades.retain(|_, series| !series.is_idle(now));
@@ -217,99 +242,144 @@ impl Windows {
     }
 }
 
-/// The names of the features without those of signals, which follow them.
-pub(crate) fn names() -> Vec<String> {
-    let (transfer, account, series, mut names) =
-        (Transfer::default(), Account::default(), Series::default(), Vec::new());
-    let (config, verdicts, payer) = (&Config::default(), &Verdicts::new(), &Payer::default());
-    let event = Event { transfer: &transfer, payer: &account, payee: &account };
-    View { config, verdicts, event, payer, payee: &Payee::default(), trade: &series, all: &series }
-        .describe(&mut |name, _| names.push(name.concat()));
+/// Returns the names of the built-in features, in the order of their values. The features of signals follow them.
+pub(crate) fn built_in_names() -> Vec<String> {
+    // Describing an empty payment gives the names, so names and values can't get out of step.
+    let account = Account::default();
+    let view = View {
+        config: &Config::default(),
+        verdicts: &Verdicts::new(),
+        event: Event { transfer: &Transfer::default(), payer: &account, payee: &account },
+        payer: &Payer::default(),
+        payee: &Payee::default(),
+        trade: &Series::default(),
+        all: &Series::default(),
+    };
+    let mut names = Vec::new();
+    view.describe(&mut |name_parts, _| names.push(name_parts.concat()));
     names
 }
 
-pub(crate) fn signal_names(signal: &str) -> [String; 2] {
-    ["1d", "7d"].map(|window| format!("payee.{signal}_{window}"))
-}
-
-/// A payment and the windows that have it.
+/// A payment, and the windows to which it has been added.
 struct View<'a> {
     config: &'a Config,
     verdicts: &'a Verdicts,
     event: Event<'a>,
     payer: &'a Payer,
     payee: &'a Payee,
+    /// The baseline of the payee's trade.
     trade: &'a Series,
+    /// The baseline of all payees with the payee's code.
     all: &'a Series,
 }
 
 impl View<'_> {
-    /// Calls `put` with the parts of each feature's name, and its value.
+    /// Calls `put` for each built-in feature, with the parts of its name and its value. Trained models depend on the
+    /// order.
     fn describe(&self, put: &mut impl FnMut(&[&str], f64)) {
-        let (transfer, now) = (self.event.transfer, self.config.time(self.event.transfer.timestamp));
-        let amount = (transfer.amount.0 as f64).min(u64::MAX as f64);
+        let now = self.now();
+        let amount = self.event.amount() as f64;
         put(&["amount"], amount);
-        put(&["code"], transfer.code.into());
+        put(&["code"], self.event.transfer.code.into());
         put(&["hour"], (now % DAY / HOUR) as f64);
 
         let payer = self.payer.payments.totals(now);
         let payee = self.payee.payments.totals(now);
-        let own = self.payee.in_baseline.totals(now);
-        // Without the payee, which could otherwise make itself the norm.
-        let [trade, all] = [self.trade, self.all].map(|series| {
-            let totals = series.totals(now);
-            std::array::from_fn(|index| Totals {
-                count: totals[index].count - own[index].count,
-                sum: (totals[index].sum - own[index].sum).max(0.0),
-                ..Totals::default()
-            })
-        });
-        for (side, totals) in [("payer", &payer), ("payee", &payee), ("trade", &trade)] {
-            for (window, totals) in WINDOWS.into_iter().zip(totals) {
+        let payee_in_baseline = self.payee.in_baseline.totals(now);
+        let trade = without_payee(&self.trade.totals(now), &payee_in_baseline);
+        let all = without_payee(&self.all.totals(now), &payee_in_baseline);
+        for (side, windows) in [("payer", &payer), ("payee", &payee), ("trade", &trade)] {
+            for (window, totals) in windows.named() {
                 put(&[side, ".count_", window], totals.count);
                 put(&[side, ".sum_", window], totals.sum);
                 put(&[side, ".mean_", window], totals.mean());
             }
-            put(&[side, ".amount_ratio"], ratio(amount, totals[3].mean()));
+            put(&[side, ".amount_ratio"], ratio(amount, windows.month.mean()));
         }
 
-        let [_, day, week, month] = window::starts(now);
-        for (side, account, totals) in [("payer", self.event.payer, &payer), ("payee", self.event.payee, &payee)] {
-            let days_since = |at: u64| (transfer.timestamp.saturating_sub(at) as f64 / 1e9 / DAY as f64).min(DAYS_MAX);
-            let confirmed =
-                self.verdicts.get(&account.id).and_then(|all| all.iter().rfind(|at| **at < transfer.timestamp));
-            put(&[side, ".code"], account.code.into());
-            put(&[side, ".age_days"], days_since(account.timestamp));
-            put(&[side, ".days_since_fraud"], confirmed.map_or(DAYS_MAX, |at| days_since(*at)));
-            let opened = self.config.time(account.timestamp);
-            for (index, start) in [(1, day), (2, week)] {
-                let usual = usual(totals[3].sum - totals[index].sum, month.max(opened), start, index);
-                put(&[side, ".usual_sum_", WINDOWS[index]], usual);
-                put(&[side, ".growth_", WINDOWS[index]], totals[index].sum / usual.max(1.0));
-            }
-        }
+        self.describe_account("payer", self.event.payer, &payer, put);
+        self.describe_account("payee", self.event.payee, &payee, put);
         put(&["payee.trade"], self.event.payee.user_data_32.into());
-        // By count, which a few large frauds don't move.
-        for (side, totals) in [("trade", &trade), ("all", &all)] {
-            for (index, start) in [(1, day), (2, week)] {
-                let usual = usual(totals[3].count - totals[index].count, month, start, index);
-                put(&[side, ".growth_", WINDOWS[index]], (totals[index].count + 1.0) / (usual + 1.0));
-            }
+        self.describe_baseline_growth("trade", &trade, put);
+        self.describe_baseline_growth("all", &all, put);
+        self.describe_payer_activity(put);
+        self.describe_pair(payee.week.sum, put);
+    }
+
+    /// Describes the payer's or the payee's account: its code, its age, its last fraud, and the growth of its sums.
+    fn describe_account(
+        &self,
+        side: &str,
+        account: &Account,
+        totals: &PerWindow<Totals>,
+        put: &mut impl FnMut(&[&str], f64),
+    ) {
+        let paid_at = self.event.transfer.timestamp;
+        let days_since = |timestamp: u64| {
+            let seconds = paid_at.saturating_sub(timestamp) as f64 / 1e9;
+            (seconds / DAY as f64).min(DAYS_MAX)
+        };
+        let frauds = self.verdicts.get(&account.id).map(Vec::as_slice).unwrap_or_default();
+        let last_fraud = frauds.iter().copied().rfind(|confirmed_at| *confirmed_at < paid_at);
+        put(&[side, ".code"], account.code.into());
+        put(&[side, ".age_days"], days_since(account.timestamp));
+        put(&[side, ".days_since_fraud"], last_fraud.map_or(DAYS_MAX, days_since));
+
+        let starts = window::starts(self.now());
+        let opened_at = self.config.time(account.timestamp);
+        let history_start = starts.month.max(opened_at);
+        for window in GrowthWindow::day_and_week(&starts, totals) {
+            let earlier_sum = totals.month.sum - window.totals.sum;
+            let usual_sum = window.usual_total(earlier_sum, history_start);
+            put(&[side, ".usual_sum_", window.name], usual_sum);
+            put(&[side, ".growth_", window.name], window.totals.sum / usual_sum.max(1.0));
         }
+    }
 
-        let minutes_since = |at: Time| if at < month { 30 * DAY / 60 } else { (now - at) / 60 } as f64;
-        let previous = self.payer.recent.since(month).nth(1);
-        put(&["payer.minutes_since_payment"], minutes_since(previous.map_or(0, |it| it.at)));
-        put(&["payer.previous_amount"], previous.map_or(0.0, |it| it.amount as f64));
+    /// Describes the growth of a baseline by its number of payments, which a few large frauds don't move.
+    fn describe_baseline_growth(&self, baseline: &str, totals: &PerWindow<Totals>, put: &mut impl FnMut(&[&str], f64)) {
+        let starts = window::starts(self.now());
+        for window in GrowthWindow::day_and_week(&starts, totals) {
+            let earlier_count = totals.month.count - window.totals.count;
+            let usual_count = window.usual_total(earlier_count, starts.month);
+            put(&[baseline, ".growth_", window.name], (window.totals.count + 1.0) / (usual_count + 1.0));
+        }
+    }
+
+    /// Describes the payer's previous payment and its fundings. If there was none in 30 days, the time since is 30
+    /// days.
+    fn describe_payer_activity(&self, put: &mut impl FnMut(&[&str], f64)) {
+        let now = self.now();
+        let month_start = window::starts(now).month;
+        let minutes_since = |time: Option<Time>| match time {
+            Some(time) if time >= month_start => ((now - time) / 60) as f64,
+            _ => (30 * DAY / 60) as f64,
+        };
+        // The newest payment is the one that is being described.
+        let previous = self.payer.recent.since(month_start).nth(1);
+        put(&["payer.minutes_since_payment"], minutes_since(previous.map(|payment| payment.at)));
+        put(&["payer.previous_amount"], previous.map_or(0.0, |payment| payment.amount as f64));
         put(&["payer.minutes_since_funding"], minutes_since(self.payer.funded_at));
-        put(&["payer.funding_1d"], self.payer.fundings.totals(now)[1].sum);
+        put(&["payer.funding_1d"], self.payer.fundings.totals(now).day.sum);
+    }
 
-        let pair = [now.saturating_sub(600), day, week].map(|start| self.pair_totals(start));
-        for (window, totals) in ["10m", "1d", "7d"].into_iter().zip(pair) {
+    /// Describes what this payer has paid to this payee.
+    fn describe_pair(&self, payee_week_sum: f64, put: &mut impl FnMut(&[&str], f64)) {
+        let now = self.now();
+        let starts = window::starts(now);
+        let ten_minutes = self.pair_totals(now.saturating_sub(10 * 60));
+        let day = self.pair_totals(starts.day);
+        let week = self.pair_totals(starts.week);
+        for (window, totals) in [("10m", ten_minutes), ("1d", day), ("7d", week)] {
             put(&["pair.count_", window], totals.count);
             put(&["pair.sum_", window], totals.sum);
         }
-        put(&["pair.share_7d"], ratio(pair[2].sum, payee[2].sum));
+        put(&["pair.share_7d"], ratio(week.sum, payee_week_sum));
+    }
+
+    /// Returns the local time of the payment.
+    fn now(&self) -> Time {
+        self.config.time(self.event.transfer.timestamp)
     }
 
     /// Sums what the payer has paid the payee from a time on.
@@ -323,9 +393,44 @@ impl View<'_> {
     }
 }
 
-/// What a window of a day (`index` 1) or a week (2) has at the rate of `total` between these times.
-fn usual(total: f64, from: Time, to: Time, index: usize) -> f64 {
-    total * if index == 1 { DAY } else { 7 * DAY } as f64 / to.saturating_sub(from).max(DAY) as f64
+/// A window that is compared with the earlier part of the last 30 days.
+struct GrowthWindow {
+    name: &'static str,
+    start: Time,
+    length: Time,
+    totals: Totals,
+}
+
+impl GrowthWindow {
+    fn day_and_week(starts: &PerWindow<Time>, totals: &PerWindow<Totals>) -> [GrowthWindow; 2] {
+        [
+            GrowthWindow { name: "1d", start: starts.day, length: DAY, totals: totals.day },
+            GrowthWindow { name: "7d", start: starts.week, length: 7 * DAY, totals: totals.week },
+        ]
+    }
+
+    /// Returns the total that this window would have at the earlier rate.
+    ///
+    /// `earlier_total` accrued between `history_start` and the window's start. That period counts as at least a day.
+    fn usual_total(&self, earlier_total: f64, history_start: Time) -> f64 {
+        let earlier_length = self.start.saturating_sub(history_start).max(DAY);
+        earlier_total * self.length as f64 / earlier_length as f64
+    }
+}
+
+/// Subtracts a payee's own payments from a baseline, because the payee could otherwise make itself the norm.
+fn without_payee(baseline: &PerWindow<Totals>, payee: &PerWindow<Totals>) -> PerWindow<Totals> {
+    let subtract = |whole: Totals, part: Totals| Totals {
+        count: whole.count - part.count,
+        sum: (whole.sum - part.sum).max(0.0),
+        ..Totals::default()
+    };
+    PerWindow {
+        hour: subtract(baseline.hour, payee.hour),
+        day: subtract(baseline.day, payee.day),
+        week: subtract(baseline.week, payee.week),
+        month: subtract(baseline.month, payee.month),
+    }
 }
 
 fn ratio(part: f64, whole: f64) -> f64 {
@@ -366,7 +471,7 @@ mod tests {
 
     impl Ledger {
         fn new() -> Ledger {
-            let config = Config::parse(RULES).expect("they are valid");
+            let config = Config::parse(RULES, &built_in_names()).expect("they are valid");
             Ledger { config, windows: Windows::default(), verdicts: Verdicts::new() }
         }
 
@@ -497,6 +602,6 @@ mod tests {
         let reference = include_str!("../../../docs/reference/fraud.md");
         let table = reference.lines().skip_while(|line| !line.starts_with("| feature |")).skip(2);
         let listed: BTreeSet<String> = table.map_while(|row| row.split('`').nth(1)).flat_map(expand).collect();
-        assert_eq!(listed, names().into_iter().collect::<BTreeSet<_>>());
+        assert_eq!(listed, built_in_names().into_iter().collect::<BTreeSet<_>>());
     }
 }

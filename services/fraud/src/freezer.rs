@@ -7,13 +7,17 @@
 //!    └─ the account is frozen already ─────────────────────────────► taken_over
 //! ```
 //!
-//! A freeze has one id with which it can be lifted. Keeping it uses that id up, in a chain that unfreezes and freezes, so a lift that is
-//! still on its way does nothing. The ledger can't make a lift depend on other clients' freezes: if a person unfreezes and freezes between
-//! the last read and the lift, the account's history shows it afterwards, and that freeze is restored at once.
+//! Freezing and unfreezing are *control transfers*. Each freeze can be lifted with only one transfer id. Keeping the
+//! freeze uses that id up, in a chain that unfreezes and freezes again, so a lift that is still on its way does
+//! nothing.
+//!
+//! The ledger can't make a lift depend on other clients' freezes. If a person unfreezes and freezes the account between
+//! the last read and the lift, the lift ends that person's freeze. The account's history shows this afterwards, and the
+//! person's freeze is restored at once.
 //!
 //! Invariants
 //! * Each step has a derived id and may be repeated, by any instance. A case has no end until its last step is done.
-//! * A freeze is sent before its case ends, so none arrives later and stays.
+//! * A freeze is sent before its case ends, so no freeze arrives later and stays.
 
 use jangbu_client::{
     AccountFilterFlags, AccountFlags, AccountId, Client, CreateTransferStatus as Status, Text, Transfer, TransferFlags,
@@ -22,29 +26,77 @@ use jangbu_client::{
 use jangbu_shared::{Failure, connection, failure::Kind};
 
 use crate::{
-    cases::{self, Case, Cases, KEPT, LIFTED, Verdict, create_chain, is_there},
+    cases::{self, Case, Cases, FreezeEnd, Verdict, create_chain, is_there},
     config::Config,
 };
 
 const FREEZING: TransferFlags = TransferFlags::FREEZING;
 const UNFREEZING: TransferFlags = TransferFlags::UNFREEZING;
 
-/// All its functions block on a quorum.
+/// The control transfers that can be sent for a case.
+#[derive(Clone, Copy)]
+enum Step {
+    Freeze,
+    Lift,
+    /// Freezes the account without an end, after the verdict fraud.
+    Keep,
+    /// Freezes the account again, after a lift has ended another client's freeze.
+    Restore,
+}
+
+impl Step {
+    /// Returns the id of this step's transfer for a case.
+    ///
+    /// The id depends on the alert's timestamp. A restore from a backup frees ids that every reader has seen and could
+    /// take, so an alert that is raised again needs new ids.
+    fn id(self, cases: &Cases, case: &Case) -> TransferId {
+        let purpose = match self {
+            Step::Freeze => "freeze",
+            Step::Lift => "lift",
+            Step::Keep => "keep",
+            Step::Restore => "restore",
+        };
+        cases.derive(purpose, case.id, case.raised_at)
+    }
+
+    fn flags(self) -> TransferFlags {
+        match self {
+            Step::Freeze | Step::Keep | Step::Restore => FREEZING,
+            Step::Lift => UNFREEZING,
+        }
+    }
+}
+
+/// Whether a freeze may be lifted because its time is over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    /// All payments so far are judged, so none of them can still extend the freeze.
+    Allowed,
+    /// A payment that isn't judged yet might extend the freeze.
+    Deferred,
+}
+
+/// Sends control transfers to the watched ledger. Each `async` method blocks on a quorum.
 pub(crate) struct Freezer<'a> {
     client: Client,
     config: &'a Config,
+    /// The credit account of the control transfers.
     against: AccountId,
 }
 
 impl<'a> Freezer<'a> {
-    /// Checks the account `against` and the right to freeze: a refused freeze would burn its id.
+    /// Returns a freezer, after checking the account `freeze.against` and the right to freeze. The checks come first,
+    /// because a refused freeze would burn its id.
     pub(crate) async fn new(client: Client, config: &'a Config) -> Result<Freezer<'a>, Failure> {
         let invalid =
             || Failure::usage("freeze.against: must be one of the scheme's own accounts in the watched ledger");
         let against = config.freeze.against.ok_or_else(invalid)?;
         let found = client.lookup_accounts(&[against]).await.map_err(connection::failure)?.value;
-        found.iter().find(|it| it.ledger == config.ledger && !config.is_customer(it)).ok_or_else(invalid)?;
-        // The id 0 is refused after the check of the credential.
+        if !found.iter().any(|account| account.ledger == config.ledger && !config.is_customer(account)) {
+            return Err(invalid());
+        }
+
+        // This probe changes nothing: the node checks the credential, and then refuses the id 0.
         create_chain(&client, vec![Transfer { ledger: config.ledger, flags: FREEZING, ..Transfer::default() }]).await?;
         Ok(Freezer { client, config, against })
     }
@@ -54,72 +106,96 @@ impl<'a> Freezer<'a> {
         Ok(found.iter().any(|account| account.flags.contains(AccountFlags::FROZEN)))
     }
 
-    /// Does what is due for a case with an order. `may_expire`: all payments so far are judged, so none would extend the freeze.
-    pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, may_expire: bool) -> Result<(), Failure> {
+    /// Sends the freeze of a case with an order, which is safe to repeat. Then keeps or lifts the freeze, if a verdict
+    /// or its expiry calls for that, and records the end.
+    pub(crate) async fn advance(&self, cases: &mut Cases, case: &Case, expiry: Expiry) -> Result<(), Failure> {
         let memo = format!("automatic freeze, by rule {}", case.alert.rule);
-        let is_own = self.send(vec![self.control(cases, case, "freeze", FREEZING, &memo)]).await?;
-        let outcome = match cases.verdict_on_freeze(case) {
-            _ if !is_own => "taken_over",
+        let freeze_exists = self.send(vec![self.control(cases, case, Step::Freeze, &memo)]).await?;
+        if !freeze_exists {
+            return cases.end(case.id, FreezeEnd::TakenOver).await;
+        }
+
+        let end = match cases.verdict_on_freeze(case) {
             Some(Verdict::Fraud) => self.keep(cases, case).await?,
-            None if !may_expire || !cases.has_expired(case.id).await? => return Ok(()),
-            Some(Verdict::Clear) | None => self.lift(cases, case).await?,
+            Some(Verdict::Clear) => self.lift(cases, case).await?,
+            None => {
+                if expiry == Expiry::Deferred || !cases.has_expired(case.id).await? {
+                    return Ok(());
+                }
+                self.lift(cases, case).await?
+            }
         };
-        cases.end(case.id, outcome).await
+        cases.end(case.id, end).await
     }
 
-    async fn keep(&self, cases: &Cases, case: &Case) -> Result<&'static str, Failure> {
+    /// Replaces a case's freeze by one without an end, and uses up the id of its lift.
+    async fn keep(&self, cases: &Cases, case: &Case) -> Result<FreezeEnd, Failure> {
         let memo = "a reviewer has confirmed the fraud: this freeze has no end";
-        let keep = self.control(cases, case, "keep", FREEZING, memo);
-        self.send(vec![self.control(cases, case, "lift", UNFREEZING, memo), keep.clone()]).await?;
-        // If the freeze was lifted a moment or a day before.
+        let lift = self.control(cases, case, Step::Lift, memo);
+        let keep = self.control(cases, case, Step::Keep, memo);
+        self.send(vec![lift, keep.clone()]).await?;
+        // The chain fails if the freeze was already lifted. Then this transfer alone freezes the account again.
         self.send(vec![keep]).await?;
-        Ok(KEPT)
+        Ok(FreezeEnd::Kept)
     }
 
-    async fn lift(&self, cases: &Cases, case: &Case) -> Result<&'static str, Failure> {
-        let mut lift = self.control(cases, case, "lift", UNFREEZING, "the automatic freeze ends");
+    /// Lifts a case's freeze, unless the account was unfrozen or frozen since. Returns how the freeze has ended,
+    /// according to the account's history.
+    async fn lift(&self, cases: &Cases, case: &Case) -> Result<FreezeEnd, Failure> {
+        let mut lift = self.control(cases, case, Step::Lift, "the automatic freeze ends");
         if !self.controls_since_freeze(cases, case).await?.is_empty() {
-            // No account has this id. The refusal burns the lift's id, against another instance's lift that is on its way.
+            // The lift is made to fail, by naming an account that doesn't exist. The refusal burns the lift's id, so
+            // another instance's lift that is on its way fails too.
             lift.debit_account_id = AccountId(lift.id.0);
         }
         self.send(vec![lift.clone()]).await?;
+
         let controls = self.controls_since_freeze(cases, case).await?;
-        match controls.iter().position(|control| control.id == lift.id) {
-            Some(index) if controls[index].flags.contains(TransferFlags::LINKED) => return Ok(KEPT),
-            Some(0) => return Ok(LIFTED),
-            Some(_) => {
-                let memo = "restores another's freeze, which the end of an automatic one has lifted";
-                self.send(vec![self.control(cases, case, "restore", FREEZING, memo)]).await?;
-            }
-            None => {}
+        let Some(lift_index) = controls.iter().position(|control| control.id == lift.id) else {
+            return Ok(FreezeEnd::TakenOver);
+        };
+        // Only `keep` sends the lift in a chain.
+        if controls[lift_index].flags.contains(TransferFlags::LINKED) {
+            return Ok(FreezeEnd::Kept);
         }
-        Ok("taken_over")
+        if lift_index == 0 {
+            return Ok(FreezeEnd::Lifted);
+        }
+
+        // Another client unfroze and froze the account just before the lift.
+        let memo = "restores another's freeze, which the end of an automatic one has lifted";
+        self.send(vec![self.control(cases, case, Step::Restore, memo)]).await?;
+        Ok(FreezeEnd::TakenOver)
     }
 
-    /// The account's freezes and unfreezes after this case's freeze.
+    /// Returns the account's freezes and unfreezes after this case's freeze, oldest first.
     async fn controls_since_freeze(&self, cases: &Cases, case: &Case) -> Result<Vec<Transfer>, Failure> {
-        let (flags, freeze) =
-            (AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL), step_id(cases, case, "freeze"));
-        let (account, mut controls) = (AccountId(case.alert.account), Vec::new());
-        cases::each_transfer(&self.client, account, flags, case.raised_at, |it| controls.push(it)).await?;
-        let later = controls.into_iter().skip_while(|control| control.id != freeze).skip(1);
+        let account = AccountId(case.alert.account);
+        let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CONTROL);
+        let mut controls = Vec::new();
+        cases::each_transfer(&self.client, account, flags, case.raised_at, |control| controls.push(control)).await?;
+
+        let freeze_id = Step::Freeze.id(cases, case);
+        let later = controls.into_iter().skip_while(|control| control.id != freeze_id).skip(1);
         Ok(later.filter(|control| control.flags.intersects(FREEZING.with(UNFREEZING))).collect())
     }
 
-    fn control(&self, cases: &Cases, case: &Case, step: &str, flags: TransferFlags, memo: &str) -> Transfer {
+    /// Returns the control transfer for one step of a case.
+    fn control(&self, cases: &Cases, case: &Case, step: Step, memo: &str) -> Transfer {
         Transfer {
-            id: step_id(cases, case, step),
+            id: step.id(cases, case),
             debit_account_id: AccountId(case.alert.account),
             credit_account_id: self.against,
             ledger: self.config.ledger,
             code: self.config.freeze.transfer_code,
-            flags,
+            flags: step.flags(),
             text: Text::new(&format!("alert {}", case.id), memo).unwrap_or_default(),
             ..Transfer::default()
         }
     }
 
-    /// Returns whether the first id is used. Otherwise it is burnt, or its transfer can never succeed.
+    /// Sends control transfers as one chain. Returns true if the chain was created, or if one of its transfers already
+    /// exists. Returns false if the account's state or a burnt id rules the chain out.
     async fn send(&self, chain: Vec<Transfer>) -> Result<bool, Failure> {
         match create_chain(&self.client, chain).await? {
             status if is_there(status) => Ok(true),
@@ -133,9 +209,4 @@ impl<'a> Freezer<'a> {
             }
         }
     }
-}
-
-/// With the alert's timestamp: a restore frees ids that every reader has seen, and an alert that is raised again must not need them.
-fn step_id(cases: &Cases, case: &Case, step: &str) -> TransferId {
-    cases.derive(step, case.id, case.raised_at)
 }

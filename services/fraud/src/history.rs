@@ -14,22 +14,23 @@ use jangbu_client::{
 use jangbu_shared::{Failure, connection, interruption, text};
 
 use crate::{
-    Access,
+    access::Access,
     cases::{Cases, Verdict},
     config::{Config, Side},
     detector::{Detector, Finding},
     features::{Event, Verdicts},
     model::Model,
-    window::{DAY, SECOND_NS},
+    window::{DAY, SECOND_NS, start_of_day},
 };
 
 #[derive(Args)]
 pub(crate) struct History {
-    /// From which day on payments are judged: a date, or a duration back from now, as 30d. Earlier ones only fill the windows.
-    /// Default: 30d; with --csv, all.
+    /// From which day on payments are judged: a date, or a duration back from now, as 30d. Earlier ones only fill the
+    /// windows. Default: 30d; with --csv, all.
     #[arg(long, value_name = "DAY")]
     since: Option<String>,
-    /// Reads transfers from this file instead of a cluster: columns as for `jangbu import`, in order of time. May be repeated.
+    /// Reads transfers from this file instead of a cluster: columns as for `jangbu import`, in order of time. May be
+    /// repeated.
     #[arg(long, value_name = "FILE", requires = "accounts")]
     csv: Vec<PathBuf>,
     /// Their accounts: id, code, and optionally user_data_32 and timestamp.
@@ -38,8 +39,8 @@ pub(crate) struct History {
     /// The transfers' column with their time, if it is another than `timestamp` and has seconds since 1970.
     #[arg(long, value_name = "COLUMN", requires = "csv")]
     seconds_column: Option<String>,
-    /// A CSV file whose column `id` has the fraudulent transfers. Default: the payments of each account and day with the
-    /// verdict fraud.
+    /// A CSV file whose column `id` has the fraudulent transfers. Default: the payments of each account and day with
+    /// the verdict fraud.
     #[arg(long, value_name = "FILE")]
     labels: Option<PathBuf>,
     #[command(flatten)]
@@ -49,29 +50,39 @@ pub(crate) struct History {
 /// A transfer of the replay.
 pub(crate) struct Replayed<'a> {
     pub(crate) event: Event<'a>,
-    /// `None`: it is no payment, or is before `--since`.
+    /// The detector's result, or `None` if the transfer is no payment or was made before `--since`.
     pub(crate) finding: Option<Finding>,
     pub(crate) is_fraud: bool,
 }
 
 impl History {
-    /// Visits each transfer. Blocks on a quorum, unless it reads files.
+    /// Runs each past transfer through a detector, and calls `visit` with the result. Blocks on a quorum, unless it
+    /// reads files.
+    ///
+    /// With `--labels`, that file says which transfers were frauds. Otherwise the reviewers' verdicts say it.
     pub(crate) async fn replay(
         &self,
         config: &Config,
         model: Option<&Model>,
         mut visit: impl FnMut(Replayed<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let since = self.since.as_deref().or(self.csv.is_empty().then_some("30d"));
-        let since = since.map_or(Ok(0), |since| moment("--since", since, config))?;
-        let (mut detector, mut labels) = (Detector::new(config, model, since), HashSet::new());
-        if let Some(path) = &self.labels {
-            read_csv(path, |row| row.get("id", text::id).map(|id| _ = labels.insert(id)))?;
-        }
-        let (start, bar) = (detector.history_start(), ProgressBar::no_length());
+        let since = match &self.since {
+            Some(day) => parse_day("--since", day, config)?,
+            None if self.csv.is_empty() => parse_day("--since", "30d", config)?,
+            None => 0,
+        };
+        let mut detector = Detector::new(config, model, since);
+        let start = detector.history_start();
+        let mut unseen_labels = match &self.labels {
+            Some(path) => read_labels(path)?,
+            None => HashSet::new(),
+        };
+
+        let bar = ProgressBar::no_length();
         bar.set_style(ProgressStyle::with_template("{human_pos} transfers").expect("it is a template"));
         let mut observe = |verdicts: &Verdicts, event: Event<'_>, is_confirmed: bool| {
-            let is_fraud = if self.labels.is_some() { labels.remove(&event.transfer.id.0) } else { is_confirmed };
+            let is_fraud =
+                if self.labels.is_some() { unseen_labels.remove(&event.transfer.id.0) } else { is_confirmed };
             bar.inc(1);
             visit(Replayed { event, finding: detector.observe(verdicts, event), is_fraud })
         };
@@ -80,12 +91,17 @@ impl History {
             None => self.replay_ledger(config, start, observe).await,
         };
         bar.finish_and_clear();
-        if replayed.is_ok() && !labels.is_empty() {
-            eprintln!("warning: {} id(s) of --labels are of no transfer that was read", labels.len());
+
+        if replayed.is_ok() && !unseen_labels.is_empty() {
+            eprintln!("warning: {} id(s) of --labels are of no transfer that was read", unseen_labels.len());
         }
         replayed
     }
 
+    /// Reads the watched ledger's transfers from the timestamp `start` up to the present.
+    ///
+    /// `observe` receives the verdicts, each transfer, and whether a reviewer has confirmed a fraud of its payer or its
+    /// payee on that day.
     async fn replay_ledger(
         &self,
         config: &Config,
@@ -95,22 +111,21 @@ impl History {
         let client = self.access.cluster.client()?;
         let end = client.latest_cursor().await.map_err(connection::failure)?;
         let cases = Cases::read(&self.access, config).await?;
-        let frauds = cases.all().filter(|case| case.verdict.is_some_and(|(verdict, _)| verdict == Verdict::Fraud));
+        let frauds = cases.all().filter(|case| case.verdict() == Some(Verdict::Fraud));
         let frauds: HashSet<_> =
             frauds.map(|case| (case.alert.on, case.alert.account, case.alert.day.clone())).collect();
-        let mut follower = follow(&client, config, start);
+
+        let mut changes = follow(&client, config, start);
         loop {
-            let page = follower.next_page().await.map_err(connection::failure)?;
+            let page = changes.next_page().await.map_err(connection::failure)?;
             for event in events(&page.events) {
                 let is_confirmed = |side, account: &Account| {
+                    // The first test spares most accounts the formatting of the day.
                     cases.verdicts.contains_key(&account.id)
                         && frauds.contains(&(side, account.id.0, config.day(event.transfer.timestamp)))
                 };
-                observe(
-                    &cases.verdicts,
-                    event,
-                    is_confirmed(Side::Payer, event.payer) || is_confirmed(Side::Payee, event.payee),
-                )?;
+                let is_fraud = is_confirmed(Side::Payer, event.payer) || is_confirmed(Side::Payee, event.payee);
+                observe(&cases.verdicts, event, is_fraud)?;
             }
             if !page.has_more || page.cursor.next_number() >= end.next_number() {
                 return Ok(());
@@ -118,44 +133,39 @@ impl History {
         }
     }
 
+    /// Reads the transfers of the `--csv` files, and passes each to `observe` with its two accounts. Fails at the first
+    /// row that is invalid, repeated or out of order.
     fn replay_files(
         &self,
         config: &Config,
         accounts_path: &Path,
         mut observe: impl FnMut(Event<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let (mut accounts, mut ids) = (HashMap::new(), HashSet::new());
-        read_csv(accounts_path, |row| {
-            let account = Account {
-                id: AccountId(row.get("id", text::id)?),
-                code: row.get("code", small)?,
-                user_data_32: row.optional("user_data_32", small)?.unwrap_or_default(),
-                timestamp: row.optional("timestamp", timestamp)?.unwrap_or_default(),
-                ..Account::default()
-            };
-            accounts.insert(account.id.0, account).map_or(Ok(()), |_| Err(row.invalid("id", "an earlier row has it")))
-        })?;
-        let (mut last, time_column) = (0, self.seconds_column.as_deref().unwrap_or("timestamp"));
-        let seconds = |cell: &str| small::<u32>(cell).map(|seconds| u64::from(seconds) * SECOND_NS);
+        let accounts = read_accounts(accounts_path)?;
+        let time_column = self.seconds_column.as_deref().unwrap_or("timestamp");
+        let parse_time = if self.seconds_column.is_some() { parse_seconds } else { parse_timestamp };
+        let mut seen_ids = HashSet::new();
+        let mut previous_timestamp = 0;
         for path in &self.csv {
             read_csv(path, |row| {
-                if row.optional("ledger", small)?.is_some_and(|ledger: u32| ledger != config.ledger) {
+                if row.optional("ledger", parse_integer)?.is_some_and(|ledger: u32| ledger != config.ledger) {
                     return Err(row.invalid("ledger", "it isn't the ledger of the rules"));
                 }
-                let timestamp =
-                    row.get(time_column, if self.seconds_column.is_some() { seconds } else { timestamp })?;
-                if timestamp < std::mem::replace(&mut last, timestamp) {
+                let timestamp = row.get(time_column, parse_time)?;
+                if timestamp < previous_timestamp {
                     return Err(row.invalid(time_column, "it is earlier than the row before"));
                 }
+                previous_timestamp = timestamp;
+
                 let transfer = &mut Transfer {
                     id: TransferId(row.get("id", text::id)?),
                     amount: Amount(row.get("amount", text::number)?),
-                    code: row.get("code", small)?,
+                    code: row.get("code", parse_integer)?,
                     flags: row.optional("flags", text::transfer_flags)?.unwrap_or_default(),
                     timestamp,
                     ..Transfer::default()
                 };
-                if !ids.insert(transfer.id) {
+                if !seen_ids.insert(transfer.id) {
                     return Err(row.invalid("id", "an earlier row has it"));
                 }
                 if transfer.code == 0 {
@@ -170,14 +180,45 @@ impl History {
                 if transfer.amount.0 == u128::MAX {
                     return Err(row.invalid("amount", "write the amount that was posted, not the one that means all"));
                 }
-                let account = |name| {
-                    accounts.get(&row.get(name, text::id)?).ok_or_else(|| row.invalid(name, "--accounts lacks it"))
+
+                let account = |column| {
+                    let id = row.get(column, text::id)?;
+                    accounts.get(&id).ok_or_else(|| row.invalid(column, "--accounts lacks it"))
                 };
                 observe(Event { transfer, payer: account("debit_account_id")?, payee: account("credit_account_id")? })
             })?;
         }
         Ok(())
     }
+}
+
+/// Reads the ids of the fraudulent transfers from a CSV file.
+fn read_labels(path: &Path) -> Result<HashSet<u128>, Failure> {
+    let mut ids = HashSet::new();
+    read_csv(path, |row| {
+        ids.insert(row.get("id", text::id)?);
+        Ok(())
+    })?;
+    Ok(ids)
+}
+
+/// Reads the accounts of a CSV file, by id. Fails if an id is repeated.
+fn read_accounts(path: &Path) -> Result<HashMap<u128, Account>, Failure> {
+    let mut accounts = HashMap::new();
+    read_csv(path, |row| {
+        let account = Account {
+            id: AccountId(row.get("id", text::id)?),
+            code: row.get("code", parse_integer)?,
+            user_data_32: row.optional("user_data_32", parse_integer)?.unwrap_or_default(),
+            timestamp: row.optional("timestamp", parse_timestamp)?.unwrap_or_default(),
+            ..Account::default()
+        };
+        if accounts.insert(account.id.0, account).is_some() {
+            return Err(row.invalid("id", "an earlier row has it"));
+        }
+        Ok(())
+    })?;
+    Ok(accounts)
 }
 
 /// Follows the watched ledger from a timestamp on.
@@ -189,30 +230,50 @@ pub(crate) fn follow(client: &Client, config: &Config, timestamp_min: u64) -> Fo
     })
 }
 
-/// Without the expiries, which repeat their holds.
+/// Returns the transfers of change events, with their accounts. Expiries are left out, because they repeat their holds.
 pub(crate) fn events(changes: &[ChangeEvent]) -> impl Iterator<Item = Event<'_>> {
     let transfers = changes.iter().filter(|change| change.kind.records_transfer());
-    transfers.map(|it| Event { transfer: &it.transfer, payer: &it.debit_account, payee: &it.credit_account })
+    transfers.map(|change| Event {
+        transfer: &change.transfer,
+        payer: &change.debit_account,
+        payee: &change.credit_account,
+    })
 }
 
-/// The timestamp of the start of a local day: a date, or the day of a duration back from now.
-pub(crate) fn moment(option: &str, value: &str, config: &Config) -> Result<u64, Failure> {
+/// Parses an option's value, a date or a duration back from now. Returns the timestamp at which that local day begins.
+pub(crate) fn parse_day(option: &str, value: &str, config: &Config) -> Result<u64, Failure> {
     if let Ok(midnight) = text::timestamp(&format!("{value}T00:00:00Z")) {
         return Ok(config.timestamp(midnight / SECOND_NS));
     }
-    let back =
-        text::duration(value).ok().filter(|back| value.ends_with(char::is_alphabetic) && back.as_secs() < 36_500 * DAY);
-    let back =
-        back.ok_or_else(|| Failure::usage(format!("{option}: must be a date, as 2026-11-30, or a duration, as 30d")))?;
-    Ok(config.timestamp(config.time(system_clock()().saturating_sub(back.as_nanos() as u64)) / DAY * DAY))
+
+    // Without a unit, a mistyped date such as 20261130 would be read as seconds.
+    let has_unit = value.ends_with(char::is_alphabetic);
+    match text::duration(value) {
+        Ok(duration) if has_unit && duration.as_secs() < 36_500 * DAY => {
+            let timestamp = system_clock()().saturating_sub(duration.as_nanos() as u64);
+            let midnight = start_of_day(config.time(timestamp));
+            Ok(config.timestamp(midnight))
+        }
+        _ => Err(Failure::usage(format!("{option}: must be a date, as 2026-11-30, or a duration, as 30d"))),
+    }
 }
 
-fn timestamp(cell: &str) -> Result<u64, String> {
-    let too_early = "it is in 1970: a number is nanoseconds, except in the transfers' --seconds-column";
-    Some(text::timestamp(cell)?).filter(|at| *at >= 365 * DAY * SECOND_NS).ok_or_else(|| too_early.into())
+/// Parses a timestamp. A time in 1970 is refused, because its number was probably meant in another unit.
+fn parse_timestamp(cell: &str) -> Result<u64, String> {
+    let timestamp = text::timestamp(cell)?;
+    if timestamp < 365 * DAY * SECOND_NS {
+        return Err("it is in 1970: a number is nanoseconds, except in the transfers' --seconds-column".into());
+    }
+    Ok(timestamp)
 }
 
-fn small<T: TryFrom<u128>>(cell: &str) -> Result<T, String> {
+/// Parses seconds since 1970, and returns them as a timestamp.
+fn parse_seconds(cell: &str) -> Result<u64, String> {
+    let seconds: u32 = parse_integer(cell)?;
+    Ok(u64::from(seconds) * SECOND_NS)
+}
+
+fn parse_integer<T: TryFrom<u128>>(cell: &str) -> Result<T, String> {
     T::try_from(text::number(cell)?).map_err(|_| "it is too large".into())
 }
 
@@ -222,10 +283,12 @@ struct Row<'a> {
     cells: &'a csv::StringRecord,
 }
 
+/// Visits each row of a CSV file with a header. Fails if a signal may have cut the input off.
 fn read_csv(path: &Path, mut visit: impl FnMut(Row<'_>) -> Result<(), Failure>) -> Result<(), Failure> {
     let invalid = |error: csv::Error| Failure::usage(format!("{}: {error}", path.display()));
     let mut reader = csv::Reader::from_path(path).map_err(invalid)?;
-    let (header, mut cells) = (reader.headers().map_err(invalid)?.clone(), csv::StringRecord::new());
+    let header = reader.headers().map_err(invalid)?.clone();
+    let mut cells = csv::StringRecord::new();
     while reader.read_record(&mut cells).map_err(invalid)? {
         visit(Row { path, header: &header, cells: &cells })?;
     }
@@ -237,6 +300,7 @@ impl Row<'_> {
         self.optional(name, parse)?.ok_or_else(|| self.invalid(name, "the column is missing, or its cell is empty"))
     }
 
+    /// Parses the cell of a column. Returns `None` if the column is missing or the cell is empty.
     fn optional<T>(&self, name: &str, parse: fn(&str) -> Result<T, String>) -> Result<Option<T>, Failure> {
         let cell = self.header.iter().zip(self.cells).find(|(column, cell)| *column == name && !cell.is_empty());
         cell.map(|(_, cell)| parse(cell).map_err(|error| self.invalid(name, &error))).transpose()

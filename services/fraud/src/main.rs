@@ -1,5 +1,5 @@
-//! `jangbu-fraud` finds abnormal payments in a ledger, says why, and can freeze their accounts. It is outside the payment path, and has
-//! no database.
+//! `jangbu-fraud` finds abnormal payments in a ledger, says why, and can freeze their accounts. It is outside the
+//! payment path, and has no database.
 //!
 //! ```text
 //! change events, or CSV (history) ─► window ─► features ─► condition, model ─► detector ─► alerts
@@ -7,8 +7,9 @@
 //!     backtest: prints them, or trains      watch: records them (cases) ─► freezer ◄─ review: verdicts
 //! ```
 //!
-//! Any of these may be killed at any time.
+//! Each command may be killed at any time.
 
+mod access;
 mod backtest;
 mod cases;
 mod condition;
@@ -25,10 +26,8 @@ mod window;
 
 use std::{path::PathBuf, process::ExitCode};
 
-use clap::{Arg, Args, Parser, Subcommand};
-use jangbu_client::Client;
-use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials, interruption, program, small_file};
-use ring::hmac;
+use clap::{Arg, Parser, Subcommand};
+use jangbu_shared::{Failure, interruption, program};
 use tokio::runtime::Builder;
 
 use crate::config::Config;
@@ -47,7 +46,8 @@ Examples:
   jangbu-fraud train --since 180d --until 30d --out model.json
   jangbu-fraud backtest --model model.json --csv transfers.csv --accounts accounts.csv --scores scores.csv";
 
-/// Finds abnormal payments in a Jangbu ledger by rules and a trained model, and freezes accounts before they are paid out.
+/// Finds abnormal payments in a Jangbu ledger by rules and a trained model, and freezes accounts before they are paid
+/// out.
 #[derive(Parser)]
 #[command(version, after_help = AFTER_HELP)]
 struct Cli {
@@ -63,7 +63,8 @@ enum Command {
     /// Print the alerts that the rules and a model would have raised, as JSON lines, and a summary.
     #[command(mut_arg("endpoints", unless_csv))]
     Backtest(backtest::Backtest),
-    /// Follow the ledger, and record and print each new alert. Any number of instances may run, with the same rules and options.
+    /// Follow the ledger, and record and print each new alert. Any number of instances may run, with the same rules and
+    /// options.
     Watch(watch::Watch),
     /// List the alerts without a verdict, the largest amount at risk first.
     Alerts(review::Alerts),
@@ -74,40 +75,9 @@ enum Command {
     Train(backtest::Train),
 }
 
+/// Makes `--endpoints` required unless `--csv` is given.
 fn unless_csv(endpoints: Arg) -> Arg {
     endpoints.required(false).required_unless_present("csv")
-}
-
-/// The way to both ledgers.
-#[derive(Args)]
-struct Access {
-    /// A file with at least 32 random characters, as from `openssl rand -hex 32`. The ids of alerts and freezes are derived from it:
-    /// back it up.
-    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_SECRET_FILE")]
-    secret_file: Option<PathBuf>,
-    /// A file with the token for the alerts' ledger. Default: the credential for the watched ledger.
-    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_ALERTS_TOKEN_FILE")]
-    alerts_token_file: Option<PathBuf>,
-    #[command(flatten)]
-    cluster: Cluster,
-}
-
-impl Access {
-    fn alerts_client(&self) -> Result<Client, Failure> {
-        let Some(token_file) = self.alerts_token_file.clone() else { return self.cluster.client() };
-        let credentials =
-            Credentials { ca: self.cluster.credentials.ca.clone(), token_file: Some(token_file), ..Default::default() };
-        Cluster { credentials, ..self.cluster.clone() }.client()
-    }
-
-    fn key(&self) -> Result<hmac::Key, Failure> {
-        let path =
-            self.secret_file.as_ref().ok_or_else(|| Failure::usage("--secret-file is needed to read the alerts"))?;
-        small_file::read_secret(path, |secret| match secret.len() {
-            32.. => Ok(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
-            _ => Err("a secret has at least 32 characters"),
-        })
-    }
 }
 
 // The detector runs on the main thread. The worker serves the connections and the metrics meanwhile.
@@ -116,7 +86,7 @@ fn main() -> ExitCode {
 }
 
 async fn run(Cli { rules, command }: Cli) -> Result<(), Failure> {
-    let config = &Config::read(&rules)?;
+    let config = &Config::read(&rules, &features::built_in_names())?;
     match command {
         Command::Backtest(command) => command.run(config).await,
         Command::Watch(command) if command.once => command.run(config).await,

@@ -7,13 +7,13 @@ use std::collections::VecDeque;
 
 use jangbu_client::{Account, AccountId, TransferId};
 
-use crate::window::{self, DAY, SIGNALS_MAX, SignalTimes, Time};
+use crate::window::{self, SIGNALS_MAX, SignalTimes, Time};
 
 /// This limit bounds a payer's memory, and the time to judge its payment. A wallet of the voucher service can't reach
 /// it with its purchases: in 30 days they are enough for 6,000 payments of the minimum.
 const PAYMENTS_MAX: usize = 8_192;
 
-/// A trade is the payees that are compared with each other.
+/// A line of business: the payees with the same `code` and `user_data_32`, which are compared with each other.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct Trade {
     pub(crate) code: u16,
@@ -45,9 +45,10 @@ pub(crate) struct Payment {
 pub(crate) struct Recent(VecDeque<Payment>);
 
 impl Recent {
+    /// Adds the newest payment, and drops the payments that are too old or too many.
     pub(crate) fn push(&mut self, payment: Payment) {
-        let [.., month] = window::starts(payment.at);
-        let kept_count = self.0.partition_point(|earlier| earlier.at >= month);
+        let month_start = window::starts(payment.at).month;
+        let kept_count = self.0.partition_point(|earlier| earlier.at >= month_start);
         self.0.truncate(kept_count.min(PAYMENTS_MAX - 1));
         // Most payers have a few payments, and doubling would waste a third of their memory.
         if self.0.len() == self.0.capacity() {
@@ -61,7 +62,7 @@ impl Recent {
         self.0[0].signals = signals;
     }
 
-    /// Lowers the amount of the payment at an index of `since`. A payment without a rest is removed.
+    /// Lowers a payment's amount to `rest`, or removes the payment if `rest` is 0. The newest payment has the index 0.
     pub(crate) fn reduce(&mut self, index: usize, rest: u64) {
         if rest == 0 {
             self.0.remove(index);
@@ -77,14 +78,14 @@ impl Recent {
 
     /// Returns whether one of today's payments counts in a trade's baseline.
     pub(crate) fn is_in_baseline_today(&self, trade: Trade, now: Time) -> bool {
-        self.since(now / DAY * DAY).any(|payment| payment.is_in_baseline && payment.trade == trade)
+        self.since(window::start_of_day(now)).any(|payment| payment.is_in_baseline && payment.trade == trade)
     }
 
     /// Returns when each signal has last marked a payment to a payee, within 7 days.
     pub(crate) fn signal_times(&self, payee: AccountId, now: Time) -> SignalTimes {
-        let [_, _, week, _] = window::starts(now);
+        let week_start = window::starts(now).week;
         let mut times = SignalTimes::default();
-        for payment in self.since(week).filter(|payment| payment.payee == payee) {
+        for payment in self.since(week_start).filter(|payment| payment.payee == payee) {
             for (time, is_marked) in times.iter_mut().zip(payment.signals) {
                 if is_marked && time.is_none() {
                     *time = Some(payment.at);

@@ -8,10 +8,10 @@ use jangbu_shared::{Failure, failure::Kind, program, text};
 use serde_json::{Value, json};
 
 use crate::{
-    Access,
-    cases::{Case, Cases, Verdict},
+    access::Access,
+    cases::{Case, Cases, FreezeEnd, Verdict},
     config::{Action, Config},
-    freezer::Freezer,
+    freezer::{Expiry, Freezer},
     window::SECOND_NS,
 };
 
@@ -33,7 +33,8 @@ pub(crate) struct Resolve {
     /// It is a fraud. The account's automatic freeze becomes yours, and has no end.
     #[arg(long, group = "verdict")]
     fraud: bool,
-    /// It is none. The freeze is lifted when all alerts that asked for it are clear, and for 30 days this rule doesn't freeze the account.
+    /// It is none. The freeze is lifted when all alerts that asked for it are clear, and for 30 days this rule doesn't
+    /// freeze the account.
     #[arg(long, group = "verdict")]
     clear: bool,
     /// Who decided, and why; at most 255 bytes. It can never be erased, so name no customer.
@@ -44,12 +45,16 @@ pub(crate) struct Resolve {
 }
 
 impl Alerts {
+    /// Prints the alerts, the largest amount at risk first. Fails afterwards if a freeze is overdue.
     pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
         let cases = Cases::read(&self.access, config).await?;
-        let mut listed: Vec<&Case> = cases.all().filter(|case| self.all || case.verdict.is_none()).collect();
+        let mut listed: Vec<&Case> = cases.all().filter(|case| self.all || case.verdict().is_none()).collect();
         listed.sort_by_key(|case| (Reverse(case.alert.at_risk), case.raised_at));
-        listed.iter().copied().try_for_each(show)?;
-        eprintln!("{} alert(s); {} automatic freeze(s) stand", listed.len(), cases.freezing.len());
+        for case in &listed {
+            show(case)?;
+        }
+        eprintln!("{} alert(s); {} automatic freeze(s) stand", listed.len(), cases.open_freezes.len());
+
         match cases.all().filter(|case| is_overdue(case, config, system_clock()())).count() {
             0 => Ok(()),
             count => Err(Failure::new(Kind::Unhealthy, format!("{count} automatic freeze(s) should have ended"))
@@ -59,102 +64,141 @@ impl Alerts {
 }
 
 impl Resolve {
+    /// Records the verdict, applies it to the account's automatic freezes, and prints the result.
     pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
-        let (mut cases, verdict) =
-            (Cases::read(&self.access, config).await?, if self.fraud { Verdict::Fraud } else { Verdict::Clear });
-        let unknown =
-            || Failure::usage(format!("there is no alert {}", self.alert)).advise("`jangbu-fraud alerts` lists them");
-        let account = cases.get(self.alert).ok_or_else(unknown)?.alert.account;
-        let freezer = match cases.of_account(account).any(|case| case.until.is_some()) {
-            true => Some(Freezer::new(self.access.cluster.client()?, config).await?),
-            false => None,
+        let mut cases = Cases::read(&self.access, config).await?;
+        let account = self.case(&cases)?.alert.account;
+        // The freezer checks the credential, which must happen before the verdict is recorded for good.
+        let freezer = if cases.of_account(account).any(Case::has_order) {
+            Some(Freezer::new(self.access.cluster.client()?, config).await?)
+        } else {
+            None
         };
+
+        let verdict = if self.fraud { Verdict::Fraud } else { Verdict::Clear };
         cases.resolve(self.alert, verdict, &self.note).await?;
-        if cases.get(self.alert).and_then(|case| case.verdict).is_none_or(|(recorded, _)| recorded != verdict) {
+        if self.case(&cases)?.verdict() != Some(verdict) {
             return Err(Failure::new(Kind::Conflict, "the alert has the other verdict, which can't be changed")
                 .advise("freeze or unfreeze the account with `jangbu account freeze` or `unfreeze`"));
         }
-        let mut is_frozen = None;
-        if let Some(freezer) = freezer {
-            // Fraud brings back a freeze that has ended since the alert, perhaps a moment ago.
-            let raised_at = cases.get(self.alert).map(|case| case.raised_at);
-            let is_due = |case: &&Case| case.end.is_none() || self.fraud && case.until > raised_at;
-            let ordered: Vec<Case> =
-                cases.of_account(account).filter(|case| case.until.is_some()).filter(is_due).cloned().collect();
-            let enforce = async {
-                for case in &ordered {
-                    freezer.advance(&mut cases, case, false).await?;
-                }
-                freezer.is_frozen(account).await
-            };
-            is_frozen = Some(enforce.await.map_err(|failure| {
-                Failure::new(
-                    Kind::OutcomeUnknown,
-                    format!("the verdict is recorded, and the freeze may not follow it yet: {failure}"),
-                )
-                .advise("run the command again")
-            })?);
-        }
-        show(cases.get(self.alert).ok_or_else(unknown)?)?;
-        let standing: Vec<&Case> = cases.of_account(account).filter(|it| cases.freezing.contains(&it.id)).collect();
-        match is_frozen {
-            Some(true) if standing.is_empty() => {
-                eprintln!("account {account} is frozen, until `jangbu account unfreeze`")
-            }
-            Some(true) => eprintln!("account {account} is frozen, and that automatic freeze will end"),
-            Some(false) if self.fraud => {
-                eprintln!("account {account} isn't frozen; `jangbu account freeze` freezes it")
-            }
-            Some(false) => eprintln!("account {account} isn't frozen"),
-            None => eprintln!("account {account} had no automatic freeze; `jangbu account freeze` freezes it"),
-        }
-        for open in cases.of_account(account).filter(|case| case.verdict.is_none()) {
-            match standing.iter().any(|case| cases.holding(case).any(|other| other.id == open.id)) {
-                true => eprintln!("alert {} asks for the freeze, and has no verdict", open.id),
-                false => eprintln!("alert {} of this account has no verdict, and keeps no freeze in place", open.id),
-            }
-        }
+
+        let state = match &freezer {
+            Some(freezer) => self.enforce(freezer, &mut cases, account).await.map_err(|failure| {
+                let message = format!("the verdict is recorded, and the freeze may not follow it yet: {failure}");
+                Failure::new(Kind::OutcomeUnknown, message).advise("run the command again")
+            })?,
+            None => AccountState::NoFreezeOrdered,
+        };
+        show(self.case(&cases)?)?;
+        self.report_account(&cases, account, state);
         Ok(())
+    }
+
+    /// Returns the case of the alert that the command line names.
+    fn case<'a>(&self, cases: &'a Cases) -> Result<&'a Case, Failure> {
+        cases.get(self.alert).ok_or_else(|| {
+            Failure::usage(format!("there is no alert {}", self.alert)).advise("`jangbu-fraud alerts` lists them")
+        })
+    }
+
+    /// Keeps or lifts the account's automatic freezes as the verdicts require, and returns the account's state
+    /// afterwards.
+    async fn enforce(&self, freezer: &Freezer<'_>, cases: &mut Cases, account: u128) -> Result<AccountState, Failure> {
+        let raised_at = self.case(cases)?.raised_at;
+        let mut affected = Vec::new();
+        for case in cases.of_account(account) {
+            let is_open = case.has_order() && case.end.is_none();
+            // The verdict fraud also brings back a freeze that has ended, if its time ran beyond the alert.
+            let is_brought_back = self.fraud && case.expires_after(raised_at);
+            if is_open || is_brought_back {
+                affected.push(case.clone());
+            }
+        }
+
+        for case in &affected {
+            freezer.advance(cases, case, Expiry::Deferred).await?;
+        }
+        let is_frozen = freezer.is_frozen(account).await?;
+        Ok(if is_frozen { AccountState::Frozen } else { AccountState::NotFrozen })
+    }
+
+    /// Tells the reviewer whether the account is frozen, and which of its alerts still lack a verdict.
+    fn report_account(&self, cases: &Cases, account: u128, state: AccountState) {
+        let open_freezes: Vec<&Case> =
+            cases.of_account(account).filter(|case| cases.open_freezes.contains(&case.id)).collect();
+        let description = match state {
+            AccountState::Frozen if open_freezes.is_empty() => "is frozen, until `jangbu account unfreeze`",
+            AccountState::Frozen => "is frozen, and that automatic freeze will end",
+            AccountState::NotFrozen if self.fraud => "isn't frozen; `jangbu account freeze` freezes it",
+            AccountState::NotFrozen => "isn't frozen",
+            AccountState::NoFreezeOrdered => "had no automatic freeze; `jangbu account freeze` freezes it",
+        };
+        eprintln!("account {account} {description}");
+
+        let asking: Vec<&Case> = open_freezes.iter().flat_map(|case| cases.asking_for_freeze(case)).collect();
+        for unresolved in cases.of_account(account).filter(|case| case.verdict().is_none()) {
+            if asking.iter().any(|case| case.id == unresolved.id) {
+                eprintln!("alert {} asks for the freeze, and has no verdict", unresolved.id);
+            } else {
+                eprintln!("alert {} of this account has no verdict, and keeps no freeze in place", unresolved.id);
+            }
+        }
     }
 }
 
-pub(crate) fn is_overdue(case: &Case, config: &Config, now: u64) -> bool {
-    case.end.is_none() && case.until.is_some_and(|until| until + (config.freeze.overdue_after.as_nanos() as u64) < now)
+/// The state of an alert's account after a verdict.
+enum AccountState {
+    Frozen,
+    NotFrozen,
+    /// The account never had an automatic freeze, so its state wasn't read.
+    NoFreezeOrdered,
 }
 
-/// The alert's fields, and the state of its case.
+/// Returns whether a case's freeze is still open, more than `freeze.overdue_after` after it has expired.
+pub(crate) fn is_overdue(case: &Case, config: &Config, now: u64) -> bool {
+    let grace_ns = config.freeze.overdue_after.as_nanos() as u64;
+    case.end.is_none() && case.expires_at.is_some_and(|expires_at| expires_at + grace_ns < now)
+}
+
+/// Returns a case as JSON: the alert's fields, with its id, its freeze and its verdict.
 pub(crate) fn json(case: &Case) -> Value {
     let mut line = json!(case.alert);
     line["id"] = case.id.to_string().into();
-    line["freeze"] = json!(case.until.map(|until| json!({"until": text::timestamp_text(until), "end": case.end})));
-    line["verdict"] = json!(case.verdict.map(|(verdict, _)| verdict));
-    line["note"] = case.note.as_str().into();
+    line["freeze"] = match case.expires_at {
+        Some(expires_at) => json!({"until": text::timestamp_text(expires_at), "end": case.end.map(FreezeEnd::name)}),
+        None => Value::Null,
+    };
+    line["verdict"] = json!(case.verdict());
+    line["note"] = case.note().into();
     line
 }
 
+/// Prints a case, as text or as JSON.
 fn show(case: &Case) -> Result<(), Failure> {
     let alert = &case.alert;
-    let freeze = match (case.until, &case.end) {
-        (Some(_), Some(end)) => end.replace('_', " "),
+    let freeze = match (case.expires_at, case.end) {
+        (Some(_), Some(end)) => end.name().replace('_', " "),
         (Some(until), None) => format!("until {}", text::timestamp_text(until / SECOND_NS * SECOND_NS)),
         (None, _) if alert.action == Action::Freeze => "asked for, but not ordered by this alert".into(),
         (None, _) => "none by this alert".into(),
     };
     let reasons: Vec<String> = alert.reasons.iter().map(|(name, value)| format!("{name} = {value}")).collect();
-    let verdict = case.verdict.map_or("none".into(), |(verdict, _)| format!("{verdict:?}").to_lowercase());
+    let verdict = match case.verdict() {
+        Some(Verdict::Fraud) => "fraud",
+        Some(Verdict::Clear) => "clear",
+        None => "none",
+    };
     let owner =
         if alert.user_data_128 == 0 { String::new() } else { format!(" (user_data_128 {})", alert.user_data_128) };
-    let lines = format!(
-        "alert {}: {} on {}\n  account   {}{owner}\n  at risk   {} at that time\n  transfer  {} at {}\n  because   {}\n  freeze    {freeze}\n  verdict   {verdict} {}\n",
-        case.id,
-        alert.rule,
-        alert.day,
-        alert.account,
-        text::grouped(alert.at_risk),
-        alert.transfer,
-        alert.at,
-        reasons.join("\n            "),
-        case.note,
-    );
-    program::print(&json(case), &lines)
+
+    let lines = [
+        format!("alert {}: {} on {}\n", case.id, alert.rule, alert.day),
+        format!("  account   {}{owner}\n", alert.account),
+        format!("  at risk   {} at that time\n", text::grouped(alert.at_risk)),
+        format!("  transfer  {} at {}\n", alert.transfer, alert.at),
+        format!("  because   {}\n", reasons.join("\n            ")),
+        format!("  freeze    {freeze}\n"),
+        format!("  verdict   {verdict} {}\n", case.note()),
+    ];
+    program::print(&json(case), &lines.concat())
 }

@@ -4,8 +4,8 @@
 //! next page of events ─► new verdicts ─► detector ─► record each alert, and order its freeze ─► freeze, lift or keep
 //! ```
 //!
-//! It stores no position. At its start it replays what the windows need, and judges the last days again: an alert that is recorded
-//! already stays as it is.
+//! The watcher stores no position. At its start it replays what the windows need, and judges the last days again: an
+//! alert that is recorded already stays as it is.
 //!
 //! Invariants
 //! * A page is judged with all verdicts up to its last event, as a backtest would judge it.
@@ -13,7 +13,7 @@
 //! * A freeze expires only when all events so far are judged.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     io::Write as _,
     path::PathBuf,
 };
@@ -34,11 +34,11 @@ use prometheus_client::{
 use tracing::{info, warn};
 
 use crate::{
-    Access,
-    cases::{Case, Cases},
+    access::Access,
+    cases::{Case, Cases, Response},
     config::{Action, Config, OVERDUE},
-    detector::{Alert, Detector, number},
-    freezer::Freezer,
+    detector::{Alert, Detector, json_number},
+    freezer::{Expiry, Freezer},
     history,
     model::Model,
     review,
@@ -53,8 +53,8 @@ pub(crate) struct Watch {
     /// Freezes accounts as the rules ask, and lifts those freezes. Without it no account is changed.
     #[arg(long)]
     enforce: bool,
-    /// At the start, payments from this day on are judged, to make up for a time without an instance: a date, or a duration
-    /// back from now.
+    /// At the start, payments from this day on are judged, to make up for a time without an instance: a date, or a
+    /// duration back from now.
     #[arg(long, value_name = "DAY", default_value = "3d")]
     since: String,
     /// Ends when all events so far are judged.
@@ -68,12 +68,14 @@ pub(crate) struct Watch {
 
 struct Watcher<'a> {
     config: &'a Config,
-    follower: Follower,
+    changes: Follower,
     detector: Detector<'a>,
     cases: Cases,
+    /// The freezer exists only with `--enforce`.
     freezer: Option<Freezer<'a>>,
-    /// Read, and not yet judged.
+    /// The page of change events that was read, and isn't judged yet.
     page: Option<ChangeEvents>,
+    /// The alerts that the detector has raised, and that aren't recorded yet.
     queue: VecDeque<Alert>,
     /// The cases whose freeze this process has sent.
     sent: BTreeSet<u128>,
@@ -94,9 +96,10 @@ struct Metrics {
 }
 
 impl Watch {
+    /// Checks the options and the credentials, reads the cases, and then watches the ledger.
     pub(crate) async fn run(self, config: &Config) -> Result<(), Failure> {
         let model = self.model.as_deref().map(|path| Model::read(path, config)).transpose()?;
-        let since = history::moment("--since", &self.since, config)?;
+        let since = history::parse_day("--since", &self.since, config)?;
         if since > system_clock()() {
             return Err(Failure::usage("--since: is in the future, so no payment would be judged until then"));
         }
@@ -104,7 +107,9 @@ impl Watch {
             check_enforceable(config)?;
         }
         let detector = Detector::new(config, model.as_ref(), since);
-        let (client, metrics) = (self.access.cluster.client()?, Metrics::default());
+
+        let client = self.access.cluster.client()?;
+        let metrics = Metrics::default();
         let served = metrics.clone();
         self.metrics.serve(move || served.registry()).await?;
         if !self.access.cluster.credentials.are_none() {
@@ -114,23 +119,34 @@ impl Watch {
         let freezer = if self.enforce { Some(Freezer::new(client.clone(), config).await?) } else { None };
         let cases = Cases::read(&self.access, config).await?;
         cases.open_accounts().await?;
+
         info!(from = text::timestamp_text(detector.history_start()), enforce = self.enforce, "replaying the ledger");
-        let (follower, (page, queue, sent)) =
-            (history::follow(&client, config, detector.history_start()), Default::default());
-        let mut backoff = Backoff::new("cluster", metrics.failures.clone());
-        let mut watcher = Watcher { config, follower, detector, cases, freezer, page, queue, sent, metrics };
+        let mut watcher = Watcher {
+            config,
+            changes: history::follow(&client, config, detector.history_start()),
+            detector,
+            cases,
+            freezer,
+            page: None,
+            queue: VecDeque::new(),
+            sent: BTreeSet::new(),
+            metrics,
+        };
+        self.repeat_steps(&mut watcher).await
+    }
+
+    /// Judges page after page, and waits out outages. With `--once`, ends when caught up, or at the first failure.
+    async fn repeat_steps(&self, watcher: &mut Watcher<'_>) -> Result<(), Failure> {
+        let mut backoff = Backoff::new("cluster", watcher.metrics.failures.clone());
         loop {
-            match watcher.step().await.inspect(|_| backoff.succeeded()) {
-                Ok(false) => {}
-                Ok(true) => {
-                    if watcher.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64) == 0 {
-                        match watcher.metrics.payments.get() {
-                            0 => warn!("caught up, and no payment was judged: are `ledger` and `payments` right?"),
-                            payments => info!(payments, "caught up"),
+            match watcher.step().await {
+                Ok(is_caught_up) => {
+                    backoff.succeeded();
+                    if is_caught_up {
+                        watcher.report_caught_up();
+                        if self.once {
+                            return Ok(());
                         }
-                    }
-                    if self.once {
-                        return Ok(());
                     }
                 }
                 Err(failure) if !self.once && matches!(failure.kind, Kind::Unavailable | Kind::OutcomeUnknown) => {
@@ -153,7 +169,9 @@ fn check_enforceable(config: &Config) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Fails if a credential can move money in the watched ledger. The id 0 is refused after the check of the credential.
+/// Fails if a client's credential can move money in the watched ledger.
+///
+/// The probe changes nothing: the node checks the credential, and then refuses the id 0.
 async fn refuse_writer(client: &Client, config: &Config) -> Result<(), Failure> {
     match client.create_transfers(&[Transfer { ledger: config.ledger, ..Transfer::default() }]).await {
         Err(ClientError::NotAllowed { reason, .. }) if [ROLE_MISSING, LEDGER_NOT_GRANTED].contains(&&*reason) => Ok(()),
@@ -166,14 +184,36 @@ async fn refuse_writer(client: &Client, config: &Config) -> Result<(), Failure> 
 }
 
 impl Watcher<'_> {
-    /// Judges a page, and returns whether it was the last so far. Blocks on a quorum. After a failure it continues where it was.
+    /// Judges the next page of events, records its alerts, and advances the freezes. Blocks on a quorum.
+    ///
+    /// Returns whether all events so far are judged. After a failure, the next call continues with the page or the
+    /// alerts that are left.
     async fn step(&mut self) -> Result<bool, Failure> {
         if self.page.is_none() && self.queue.is_empty() {
-            self.page = Some(self.follower.next_page().await.map_err(connection::failure)?);
+            self.page = Some(self.changes.next_page().await.map_err(connection::failure)?);
         }
+        // The verdicts are read after the page, so that none from before its last event is missing.
         self.cases.refresh().await?;
-        let page = self.page.take();
-        for event in page.iter().flat_map(|page| history::events(&page.events)) {
+        let mut is_caught_up = false;
+        if let Some(page) = self.page.take() {
+            self.judge(&page);
+            is_caught_up = !page.has_more;
+        }
+
+        while let Some(alert) = self.queue.front().cloned() {
+            self.raise(&alert).await?;
+            self.queue.pop_front();
+            self.advance_freezes(Expiry::Deferred).await?;
+        }
+
+        let expiry = if is_caught_up { Expiry::Allowed } else { Expiry::Deferred };
+        self.advance_freezes(expiry).await?;
+        Ok(is_caught_up)
+    }
+
+    /// Passes a page to the detector, and queues the alerts.
+    fn judge(&mut self, page: &ChangeEvents) {
+        for event in history::events(&page.events) {
             if let Some(finding) = self.detector.observe(&self.cases.verdicts, event) {
                 self.queue.extend(finding.alerts);
                 self.metrics.payments.inc();
@@ -181,80 +221,106 @@ impl Watcher<'_> {
             self.metrics.events.inc();
         }
         self.metrics.accounts.set(self.detector.windows.accounts_count() as i64);
-        while let Some(alert) = self.queue.front().cloned() {
-            self.raise(&alert).await?;
-            self.queue.pop_front();
-            self.tend_freezes(false).await?;
-        }
-        let is_caught_up = page.is_some_and(|page| !page.has_more);
-        self.tend_freezes(is_caught_up).await?;
-        Ok(is_caught_up)
     }
 
+    /// Records in the metrics that all events so far are judged. The first time, also logs it.
+    fn report_caught_up(&self) {
+        let is_first_time = self.metrics.caught_up_at.get() == 0;
+        self.metrics.caught_up_at.set((system_clock()() / SECOND_NS) as i64);
+        if is_first_time {
+            match self.metrics.payments.get() {
+                0 => warn!("caught up, and no payment was judged: are `ledger` and `payments` right?"),
+                payments => info!(payments, "caught up"),
+            }
+        }
+    }
+
+    /// Records and prints an alert, unless it is known.
+    ///
+    /// With `--enforce`, also orders the freeze that the alert asks for, unless the account is frozen already or a
+    /// reviewer has recently cleared the same rule on it.
     async fn raise(&mut self, alert: &Alert) -> Result<(), Failure> {
-        let (id, now) = (self.cases.alert_id(alert), system_clock()());
+        let id = self.cases.alert_id(alert);
+        let now = system_clock()();
         if self.cases.get(id).is_some() {
             return Ok(());
         }
-        let is_ordered = match &self.freezer {
+
+        let needs_freeze = match &self.freezer {
             Some(freezer) if alert.action == Action::Freeze && !self.cases.is_cleared(alert, now) => {
                 !freezer.is_frozen(alert.account).await?
             }
             _ => false,
         };
-        self.cases.raise(alert, self.config, is_ordered.then_some(now)).await?;
+        let response = if needs_freeze { Response::OrderFreeze { now } } else { Response::AlertOnly };
+        self.cases.raise(alert, self.config, response).await?;
+
         let case = self.cases.get(id).expect("it is recorded");
         self.metrics.alerts.get_or_create(&[("rule", alert.rule.clone())]).inc();
-        if is_ordered && case.until.is_none() {
+        if needs_freeze && !case.has_order() {
             warn!(alert = %id, "the account isn't frozen: the hour's budget of freezes is used up");
             self.metrics.over_budget.inc();
         }
         Ok(writeln!(Stdout, "{}", review::json(case))?)
     }
 
-    /// Raises an alert for each freeze that is overdue, and does what is due.
-    async fn tend_freezes(&mut self, may_expire: bool) -> Result<(), Failure> {
+    /// Raises an alert for each open freeze that is overdue. With `--enforce`, also sends the new freezes, and ends the
+    /// freezes that have a verdict or have expired.
+    async fn advance_freezes(&mut self, expiry: Expiry) -> Result<(), Failure> {
         if self.freezer.is_some() {
-            self.cases.order_uncovered().await?;
+            self.cases.order_missed_freezes().await?;
         }
-        let (now, mut overdue_count) = (system_clock()(), 0);
-        // Oldest first: an account's first freeze takes effect, and only its own alert and later ones hold it (`Cases::holding`).
-        let mut freezing: Vec<u128> = self.cases.freezing.iter().copied().collect();
-        freezing.sort_by_key(|id| self.cases.get(*id).map(|case| case.raised_at));
-        for id in freezing {
+
+        let now = system_clock()();
+        let mut overdue_count = 0;
+        // Only the first freeze that is sent for an account takes effect. It must be that of the oldest case, because
+        // only a case's own alert and later alerts keep its freeze in place.
+        let mut oldest_first: Vec<u128> = self.cases.open_freezes.iter().copied().collect();
+        oldest_first.sort_by_key(|id| self.cases.get(*id).map(|case| case.raised_at));
+        for id in oldest_first {
+            // An earlier iteration may have read that another instance has ended this freeze.
             let Some(case) = self.cases.get(id).filter(|case| case.end.is_none()) else { continue };
             let has_verdict = self.cases.verdict_on_freeze(case).is_some();
-            if self.sent.contains(&id) && !has_verdict && case.until > Some(now) {
+            let only_awaits_expiry = self.sent.contains(&id) && !has_verdict;
+            if only_awaits_expiry && case.expires_after(now) {
                 continue;
             }
+
             let case = case.clone();
             if review::is_overdue(&case, self.config, now) {
                 overdue_count += 1;
-                self.raise(&overdue(&case, now)).await?;
+                self.raise(&overdue_alert(&case, now)).await?;
             }
-            if let Some(freezer) =
-                self.freezer.as_ref().filter(|_| may_expire || has_verdict || !self.sent.contains(&id))
-            {
-                freezer.advance(&mut self.cases, &case, may_expire).await?;
+            if only_awaits_expiry && expiry == Expiry::Deferred {
+                continue;
+            }
+            if let Some(freezer) = &self.freezer {
+                freezer.advance(&mut self.cases, &case, expiry).await?;
                 self.sent.insert(id);
             }
         }
-        self.sent.retain(|id| self.cases.freezing.contains(id));
-        self.metrics.freezes.set(self.cases.freezing.len() as i64);
+
+        self.sent.retain(|id| self.cases.open_freezes.contains(id));
+        self.metrics.freezes.set(self.cases.open_freezes.len() as i64);
         self.metrics.overdue.set(overdue_count);
         Ok(())
     }
 }
 
-fn overdue(case: &Case, now: u64) -> Alert {
-    let minutes = (now - case.until.unwrap_or(now)) as f64 / 60e9;
-    let reasons = [("alert".into(), case.id.to_string().into()), ("minutes_overdue".into(), number(minutes))].into();
+/// Returns the alert that a case's freeze should have ended.
+fn overdue_alert(case: &Case, now: u64) -> Alert {
+    let minutes = (now - case.expires_at.unwrap_or(now)) as f64 / 60e9;
+    let mut reasons = BTreeMap::new();
+    reasons.insert("alert".into(), case.id.to_string().into());
+    reasons.insert("minutes_overdue".into(), json_number(minutes));
     Alert { rule: OVERDUE.into(), action: Action::Alert, reasons, ..case.alert.clone() }
 }
 
 impl Metrics {
+    /// Returns a registry of all metrics, for one scrape.
     fn registry(&self) -> Registry {
-        let (mut registry, all) = (Registry::with_prefix("jangbu_fraud"), self.clone());
+        let mut registry = Registry::with_prefix("jangbu_fraud");
+        let all = self.clone();
         registry.register("events", "Transfers that were read, also in the replay", all.events);
         registry.register("payments", "Those of them that were judged", all.payments);
         registry.register("alerts", "Alerts that were new to this instance, by rule", all.alerts);

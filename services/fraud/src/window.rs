@@ -1,42 +1,81 @@
 //! Sliding windows over one account's payments, in bounded memory.
 //!
-//! Payments are summed in buckets, which are merged as they age: 5 minutes for the last hour, hours for the last day, then days. So a
-//! window begins at the edge of a bucket:
+//! Payments are summed in buckets, which are merged as they age: 5 minutes for the last hour, hours for the last day,
+//! then days. So a window begins at the edge of a bucket:
 //!
-//! | window | the present … | and the … before |
-//! |---|---|---|
-//! | `1h` | 5 minutes | 11 |
-//! | `1d` | hour | 23 |
-//! | `7d`, `30d` | day | 6, 29 |
+//! | window | covers |
+//! |---|---|
+//! | `1h` | the present 5 minutes, and the 55 minutes before |
+//! | `1d` | the present hour, and the 23 hours before |
+//! | `7d` | today, and the 6 days before |
+//! | `30d` | today, and the 29 days before |
 //!
 //! Invariants
 //! * Totals depend only on the payments in their window, so a replay of 30 days rebuilds them exactly.
 //! * A series has at most 12 + 24 + 30 buckets.
 
-/// Seconds since 1970 in local time.
+/// A local time, in seconds since 1970.
 pub(crate) type Time = u64;
 
 pub(crate) const SECOND_NS: u64 = 1_000_000_000;
 pub(crate) const HOUR: Time = 3_600;
 pub(crate) const DAY: Time = 24 * HOUR;
+/// The length of the shortest bucket.
 const STEP: Time = 300;
 
-pub(crate) const WINDOWS: [&str; 4] = ["1h", "1d", "7d", "30d"];
-/// Each takes two bytes in every bucket.
+/// The most signals that the rules may define. Each signal takes two bytes in every bucket.
 pub(crate) const SIGNALS_MAX: usize = 4;
 
-/// For each signal, the time at which a payer is counted in a payee's windows, if it is.
+/// The time at which a payer is counted in a payee's windows, for each signal that has marked one of its payments.
 pub(crate) type SignalTimes = [Option<Time>; SIGNALS_MAX];
 
-/// Where the windows begin, in the order of `WINDOWS`.
-pub(crate) fn starts(now: Time) -> [Time; 4] {
-    [(STEP, 11), (HOUR, 23), (DAY, 6), (DAY, 29)].map(|(unit, count)| (now / unit).saturating_sub(count) * unit)
+/// One value for each of the four windows.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub(crate) struct PerWindow<T> {
+    pub(crate) hour: T,
+    pub(crate) day: T,
+    pub(crate) week: T,
+    pub(crate) month: T,
 }
 
+impl<T> PerWindow<T> {
+    /// Converts each value, in order from the shortest window to the longest.
+    fn map<U>(self, mut convert: impl FnMut(T) -> U) -> PerWindow<U> {
+        PerWindow {
+            hour: convert(self.hour),
+            day: convert(self.day),
+            week: convert(self.week),
+            month: convert(self.month),
+        }
+    }
+
+    /// Returns each value with the name that its window has in features.
+    pub(crate) fn named(&self) -> [(&'static str, &T); 4] {
+        [("1h", &self.hour), ("1d", &self.day), ("7d", &self.week), ("30d", &self.month)]
+    }
+}
+
+/// Returns the time at which each window begins.
+pub(crate) fn starts(now: Time) -> PerWindow<Time> {
+    let units_back = |count: u64, unit: Time| (now / unit).saturating_sub(count) * unit;
+    PerWindow {
+        hour: units_back(11, STEP),
+        day: units_back(23, HOUR),
+        week: units_back(6, DAY),
+        month: units_back(29, DAY),
+    }
+}
+
+pub(crate) fn start_of_day(time: Time) -> Time {
+    time / DAY * DAY
+}
+
+/// The number and the sum of the payments in a window.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Totals {
     pub(crate) count: f64,
     pub(crate) sum: f64,
+    /// The number of payers whose payments each signal has marked.
     pub(crate) signals: [f64; SIGNALS_MAX],
 }
 
@@ -46,38 +85,50 @@ impl Totals {
     }
 }
 
-/// Oldest first.
+/// A time series of payments, as buckets from the oldest to the newest.
 #[derive(Default)]
 pub(crate) struct Series(Vec<Bucket>);
 
 #[derive(Clone, Copy)]
 struct Bucket {
-    /// In steps.
+    /// The time at which the bucket begins, in units of `STEP`.
     start: u32,
     count: u32,
     sum: u64,
     signals: [u16; SIGNALS_MAX],
 }
 
+impl Bucket {
+    fn merge(&mut self, other: &Bucket) {
+        self.count = self.count.saturating_add(other.count);
+        self.sum = self.sum.saturating_add(other.sum);
+        for (total, count) in self.signals.iter_mut().zip(other.signals) {
+            *total = total.saturating_add(count);
+        }
+    }
+}
+
 impl Series {
-    /// `now` never goes back.
+    /// Adds a payment, and merges or drops the buckets that have aged. `now` must never go back.
     pub(crate) fn add(&mut self, now: Time, amount: u64) {
-        let [hour, day, _, month] = starts(now).map(steps);
-        self.0.retain(|bucket| bucket.start >= month);
+        let starts = starts(now).map(steps);
+        self.0.retain(|bucket| bucket.start >= starts.month);
+
         // Most accounts have a few buckets, and doubling would waste a third of all memory.
         self.0.reserve_exact(1);
         self.0.push(Bucket { start: steps(now), count: 1, sum: amount, signals: [0; SIGNALS_MAX] });
-        for bucket in self.0.iter_mut().take_while(|bucket| bucket.start < hour) {
-            bucket.start -= bucket.start % steps(if bucket.start < day { DAY } else { HOUR });
+
+        // An aged bucket moves to the start of its hour or day. Then buckets with the same start become one.
+        for bucket in self.0.iter_mut().take_while(|bucket| bucket.start < starts.hour) {
+            let length = if bucket.start < starts.day { DAY } else { HOUR };
+            bucket.start -= bucket.start % steps(length);
         }
-        self.0.dedup_by(|later, bucket| {
-            if later.start == bucket.start {
-                bucket.count = bucket.count.saturating_add(later.count);
-                bucket.sum = bucket.sum.saturating_add(later.sum);
-                bucket.signals =
-                    std::array::from_fn(|index| bucket.signals[index].saturating_add(later.signals[index]));
+        self.0.dedup_by(|later, earlier| {
+            let is_merged = later.start == earlier.start;
+            if is_merged {
+                earlier.merge(later);
             }
-            later.start == bucket.start
+            is_merged
         });
     }
 
@@ -107,25 +158,30 @@ impl Series {
         self.0.iter_mut().rfind(|bucket| bucket.start <= steps(at))
     }
 
-    /// In the order of `WINDOWS`.
-    pub(crate) fn totals(&self, now: Time) -> [Totals; 4] {
-        let (mut buckets, mut totals) = (self.0.iter().rev().peekable(), Totals::default());
+    /// Returns the totals of the windows that end at `now`.
+    pub(crate) fn totals(&self, now: Time) -> PerWindow<Totals> {
+        let mut newest_first = self.0.iter().rev().peekable();
+        // Each window contains the shorter windows, so one running total serves all.
+        let mut totals = Totals::default();
         starts(now).map(|start| {
-            while let Some(bucket) = buckets.next_if(|bucket| bucket.start >= steps(start)) {
+            while let Some(bucket) = newest_first.next_if(|bucket| bucket.start >= steps(start)) {
                 totals.count += f64::from(bucket.count);
                 totals.sum += bucket.sum as f64;
-                totals.signals.iter_mut().zip(bucket.signals).for_each(|(total, count)| *total += f64::from(count));
+                for (total, count) in totals.signals.iter_mut().zip(bucket.signals) {
+                    *total += f64::from(count);
+                }
             }
             totals
         })
     }
 
-    /// Whether it has nothing in any window.
+    /// Returns whether all buckets have left the longest window.
     pub(crate) fn is_idle(&self, now: Time) -> bool {
-        self.0.last().is_none_or(|last| last.start < steps(starts(now)[3]))
+        self.0.last().is_none_or(|last| last.start < steps(starts(now).month))
     }
 }
 
+/// Converts a time to units of `STEP`.
 fn steps(time: Time) -> u32 {
     (time / STEP) as u32
 }

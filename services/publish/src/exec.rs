@@ -1,8 +1,8 @@
 //! Runs a command for each batch, with the messages as JSON lines on its standard input.
 //!
 //! Invariants
-//! * The input is an unlinked file that is complete before the command starts. With a pipe, a publisher that is killed would leave
-//!   the command a truncated line.
+//! * The input is an unlinked file that is complete before the command starts. With a pipe, a publisher that is killed
+//!   would leave the command a truncated line.
 //! * Only exit code 0 acknowledges a batch.
 //! * The command doesn't outlive the publisher. The processes that it starts may.
 
@@ -21,13 +21,14 @@ use tokio::{process::Command, time::timeout};
 
 use crate::{
     position::{CursorFile, Position, Stored},
-    sink::{Message, Sink, SinkError},
+    sink::{Message, Sent, Sink, SinkError},
 };
 
 pub(crate) struct Exec {
     /// The binary, then its arguments.
     command: Vec<OsString>,
-    /// Once it has, a failure to start it is transient: the binary may be in the middle of an upgrade.
+    /// Whether the command has ever started. From then on a failure to start it is transient, because the binary may be
+    /// in the middle of an upgrade.
     has_started: bool,
     time_limit: Duration,
     file: CursorFile,
@@ -35,7 +36,7 @@ pub(crate) struct Exec {
 
 impl Exec {
     pub(crate) fn new(command: Vec<OsString>, time_limit: Duration, file: CursorFile) -> Result<Exec, Failure> {
-        // The first batch may be hours away.
+        // The binary is checked now, because the first batch may be hours away.
         if !is_executable(&command[0]) {
             return Err(Failure::usage(format!("{} can't be started: no such executable file", command[0].display())));
         }
@@ -48,12 +49,13 @@ impl Sink for Exec {
         Ok(self.file.load()?)
     }
 
-    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
+    /// Runs the command with a batch as its input, and waits for its exit. Kills it at the time limit.
+    async fn send(&mut self, batch: &[Message]) -> Result<Sent, SinkError> {
         let name = self.command[0].display();
         let input =
             input_file(batch).map_err(|error| SinkError::Transient(format!("writing a temporary file: {error}")))?;
         let mut command = Command::new(&self.command[0]);
-        // In a process group of its own, so that the time limit also ends the children of a script.
+        // The command gets a process group of its own, so that the time limit also ends the children of a script.
         command.args(&self.command[1..]).stdin(input).process_group(0);
         kill_with_publisher(&mut command);
         let mut child = command.spawn().map_err(|error| {
@@ -61,17 +63,19 @@ impl Sink for Exec {
             if self.has_started { SinkError::Transient(cause) } else { SinkError::Fatal(Failure::usage(cause)) }
         })?;
         self.has_started = true;
+
         let ended = timeout(self.time_limit, child.wait()).await;
         let cause = match ended {
-            Ok(Ok(status)) if status.success() => return Ok(true),
+            Ok(Ok(status)) if status.success() => return Ok(Sent::Acknowledged),
             Ok(Ok(status)) => status.to_string(),
             Ok(Err(error)) => error.to_string(),
             Err(_) => {
                 if let Some(id) = child.id() {
-                    // SAFETY: kill takes only numbers. The child hasn't been reaped, so the group with its id is still its own.
+                    // SAFETY: kill takes only numbers. The child hasn't been reaped, so the group with its id is still
+                    // its own.
                     unsafe { libc::kill(-(id as libc::pid_t), libc::SIGKILL) };
                 }
-                // Reaps it, also if it has left its group.
+                // This reaps the command, and also kills it if it has left its process group.
                 let _ = child.kill().await;
                 format!("killed after {:?}", self.time_limit)
             }
@@ -99,6 +103,7 @@ fn kill_with_publisher(command: &mut Command) {
     unsafe { command.pre_exec(request_signal) };
 }
 
+/// Writes a batch as JSON lines to an unlinked file, which is then ready to be read from its start.
 fn input_file(batch: &[Message]) -> io::Result<File> {
     let mut writer = BufWriter::new(tempfile::tempfile()?);
     for message in batch {
@@ -110,7 +115,7 @@ fn input_file(batch: &[Message]) -> io::Result<File> {
     Ok(file)
 }
 
-/// Searches as `execvp` does.
+/// Returns whether a command's name leads to an executable file. Searches `PATH` as `execvp` does.
 fn is_executable(name: &OsStr) -> bool {
     let is_found =
         |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);

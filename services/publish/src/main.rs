@@ -40,9 +40,9 @@ A sink or a cluster that is unavailable is retried for ever.";
 
 /// Sends the change events of a Jangbu cluster to another system: at least once, in order, never skipping.
 ///
-/// A message is an event's JSON and `previous`, the cursor of the event that was sent before it. By these two cursors a consumer
-/// recognizes duplicates and gaps. A batch ends between linked chains, unless one chain is too large for it: its last
-/// message then has `continues: true`.
+/// A message is an event's JSON and `previous`, the cursor of the event that was sent before it. By these two cursors a
+/// consumer recognizes duplicates and gaps. A batch ends between linked chains, unless one chain is too large for it:
+/// its last message then has `continues: true`.
 #[derive(Parser)]
 #[command(name = "jangbu-publish", version, after_help = AFTER_HELP)]
 struct Cli {
@@ -58,7 +58,8 @@ enum Command {
     Webhook {
         /// The https URL of the receiver (TLS 1.3). Redirects are not followed. HTTPS_PROXY and NO_PROXY apply.
         url: String,
-        /// A file with the signing secret: whsec_ and the base64 of at least 24 bytes. Give two while the secret is rotated.
+        /// A file with the signing secret: whsec_ and the base64 of at least 24 bytes. Give two while the secret is
+        /// rotated.
         #[arg(long = "secret-file", value_name = "FILE", required = true)]
         secret_files: Vec<PathBuf>,
         /// Allow an http URL. Events, with both accounts' balances, then travel in plain text.
@@ -73,7 +74,8 @@ enum Command {
     Nats {
         /// The servers, tls://HOST:PORT (TLS 1.3), separated by commas.
         servers: String,
-        /// Allow nats://HOST:PORT. The credentials and the events, with both accounts' balances, may then travel in plain text.
+        /// Allow nats://HOST:PORT. The credentials and the events, with both accounts' balances, may then travel in
+        /// plain text.
         #[arg(long)]
         allow_plain_text: bool,
         /// An existing stream with retention by limits, to which nothing else is published.
@@ -88,7 +90,8 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
-    /// Run a command for each batch of events, with one JSON line for each on its standard input. Exit code 0 acknowledges them.
+    /// Run a command for each batch of events, with one JSON line for each on its standard input. Exit code 0
+    /// acknowledges them.
     Exec {
         /// The command and its arguments. No shell interprets them.
         #[arg(last = true, required = true)]
@@ -106,19 +109,21 @@ struct Delivery {
     /// The file in which the position is stored. Each publisher needs its own; FILE.lock is created beside it.
     #[arg(long, value_name = "FILE")]
     cursor_file: PathBuf,
-    /// Time limit for one batch. After it, the request is cancelled or the command is killed, and the batch is sent again.
+    /// Time limit for one batch. After it, the request is cancelled or the command is killed, and the batch is sent
+    /// again.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = text::duration)]
     sink_timeout: Duration,
 }
 
-// The publisher runs on the main thread, which may block on the disk and outlives every command (`exec.rs`). The worker serves the
-// connections and the metrics.
+// The publisher runs on the main thread, which may block on the disk and outlives every command (`exec.rs`). The worker
+// serves the connections and the metrics.
 fn main() -> ExitCode {
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
     program::service(Builder::new_multi_thread().worker_threads(1), run)
 }
 
+/// Opens the sink that the command line names, and publishes to it.
 async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
     let _shutdown = interruption::graceful_shutdown("finishing the batch in flight");
     let client = cluster.client()?;

@@ -11,7 +11,8 @@ use prometheus_client::{
     registry::Registry,
 };
 
-/// Not counted as lag: an idle publisher learns only at the end of each long poll, every 2 seconds, that it is still caught up.
+/// The time that isn't counted as lag. An idle publisher learns only at the end of each long poll, every 2 seconds,
+/// that it is still caught up.
 const LAG_ALLOWANCE: Duration = Duration::from_secs(3);
 
 type Side = [(&'static str, &'static str); 1];
@@ -21,7 +22,7 @@ pub(crate) struct Metrics {
     pub(crate) events: Counter,
     failures: Family<Side, Counter>,
     lag: Gauge,
-    /// At first, the start of the process.
+    /// When the publisher was last known to be caught up. At first this is the start of the process.
     caught_up_at: Arc<Mutex<Instant>>,
 }
 
@@ -48,7 +49,7 @@ impl Metrics {
         *self.caught_up_at.lock().expect("no holder panics") = at;
     }
 
-    /// The lag is computed here, so that it grows while the publisher is blocked.
+    /// Returns the registry for one scrape. The lag is computed here, so that it grows while the publisher is blocked.
     fn registry(&self) -> Registry {
         let behind = self.caught_up_at.lock().expect("no holder panics").elapsed();
         self.lag.set(behind.saturating_sub(LAG_ALLOWANCE).as_secs() as i64);

@@ -1,15 +1,17 @@
 //! Stores each event as one message of a NATS JetStream stream. The headers of the last message are the position.
 //!
 //! A batch is pipelined, and the server stores a message only under two conditions:
-//! * `Nats-Expected-Last-Sequence`: the stream ends where this publisher believes. So of two publishers, one stores the event.
-//! * `Nats-Expected-Last-Msg-Id`, after the first of a batch: the last message is the one sent before it. The sequence alone would
-//!   also match if another client's message had taken that one's place.
+//! * `Nats-Expected-Last-Sequence`: the stream ends where this publisher believes. So of two publishers, one stores the
+//!   event.
+//! * `Nats-Expected-Last-Msg-Id`, after the first of a batch: the last message is the one sent before it. The sequence
+//!   alone would also match if another client's message had taken that one's place.
 //!
-//! `Nats-Msg-Id` is random for each attempt, and serves only the second condition. If it named the event, the server would
-//! acknowledge without storing an event that is sent again after a purge or a rewind.
+//! `Nats-Msg-Id` is random for each attempt, and serves only the second condition. If it named the event, the server
+//! would acknowledge without storing an event that is sent again after a purge or a rewind.
 //!
 //! Invariants
-//! * What the server stores of a batch is a first part of it, directly after the message that `load` or the last batch ended with.
+//! * What the server stores of a batch is a first part of it, directly after the message that `load` or the last batch
+//!   ended with.
 
 use std::{fmt::Display, future::ready, path::Path};
 
@@ -29,12 +31,12 @@ use tokio::sync::watch;
 
 use crate::{
     position::{Position, Stored},
-    sink::{Message, Sink, SinkError},
+    sink::{Message, Sent, Sink, SinkError},
 };
 
-/// The cursor of the message's event.
+/// The header with the cursor of the message's event.
 const CURSOR_HEADER: &str = "Jangbu-Cursor";
-/// The publisher's `--ledger`; 0 for all ledgers.
+/// The header with the publisher's `--ledger`, or 0 for all ledgers.
 const LEDGER_HEADER: &str = "Jangbu-Ledger";
 
 /// A batch is sent before its acknowledgements are read, and the NATS client blocks at 5,000 unread ones.
@@ -48,16 +50,16 @@ pub(crate) struct Nats {
     stream: String,
     subject: String,
     ledger: u32,
-    /// Dropped at each failure, with all that it has buffered.
+    /// The open connection. It is dropped at each failure, with all that it has buffered.
     connection: Option<Context>,
-    /// Of the message that the next batch follows.
+    /// The stream's sequence number of the message that the next batch follows.
     last_sequence: u64,
     /// The server's report of a missing permission. It arrives apart from the refused request, which gets no reply.
-    violation: watch::Sender<String>,
+    violation: watch::Sender<Option<String>>,
 }
 
 impl Nats {
-    /// Doesn't connect yet.
+    /// Checks the servers' addresses and reads the credentials. Doesn't connect yet.
     pub(crate) fn new(
         servers: &str,
         allow_plain_text: bool,
@@ -66,7 +68,7 @@ impl Nats {
         subject: String,
         ledger: u32,
     ) -> Result<Nats, Failure> {
-        let servers = servers.split(',').map(server).collect::<Option<Vec<_>>>().ok_or_else(|| {
+        let servers = servers.split(',').map(parse_server).collect::<Option<Vec<_>>>().ok_or_else(|| {
             Failure::usage("the address of a NATS server is invalid")
                 .advise("write nats://HOST:PORT or tls://HOST:PORT; credentials go in --nats-auth-file")
         })?;
@@ -74,6 +76,7 @@ impl Nats {
             return Err(Failure::usage("the credentials and the events could be sent in plain text (nats://)")
                 .advise("use tls://, or allow it with --allow-plain-text"));
         }
+
         let read = |path: &Path| small_file::read_secret(path, str::parse::<String>);
         let secret = auth_file.map(read).transpose()?;
         Ok(Nats {
@@ -85,7 +88,7 @@ impl Nats {
             ledger,
             connection: None,
             last_sequence: 0,
-            violation: watch::Sender::new(String::new()),
+            violation: watch::Sender::new(None),
         })
     }
 
@@ -94,12 +97,25 @@ impl Nats {
         if let Some(connection) = self.connection.take() {
             return Ok(connection);
         }
+        match self.connect_options().connect(self.servers.clone()).await {
+            Ok(client) => Ok(jetstream::new(client)),
+            Err(error) if error.kind() == ConnectErrorKind::AuthorizationViolation => {
+                let failure = Failure::new(Kind::Denied, "the NATS server refuses the credentials")
+                    .advise("put a valid token, or USER:PASSWORD, in the file that --nats-auth-file names");
+                Err(SinkError::Fatal(failure))
+            }
+            Err(error) => Err(self.failed(error)),
+        }
+    }
+
+    /// Returns the options of a connection: TLS, the credentials, and a callback that records a missing permission.
+    fn connect_options(&self) -> ConnectOptions {
         let violation = self.violation.clone();
         let record_violation = move |event: Event| {
             if let Event::ServerError(ServerError::Other(report)) = event
                 && report.to_lowercase().contains("permissions violation")
             {
-                violation.send_replace(report);
+                violation.send_replace(Some(report));
             }
             ready(())
         };
@@ -107,27 +123,22 @@ impl Nats {
             .event_callback(record_violation)
             .name("jangbu-publish")
             .tls_client_config(self.tls.clone())
-            // The publisher retries. A client that did so for ever would outlive its last use.
+            // The publisher does the retrying. A NATS client without this limit would keep reconnecting after its last
+            // use.
             .max_reconnects(self.servers.len());
+
         let is_tls = self.servers.iter().any(ServerAddr::tls_required);
         let options = if is_tls { options.require_tls(true) } else { options.tls_optional() };
-        let options = match self.secret.as_deref().map(|secret| secret.split_once(':').ok_or(secret)) {
-            Some(Ok((user, password))) => options.user_and_password(user.to_owned(), password.to_owned()),
-            Some(Err(token)) => options.token(token.to_owned()),
-            None => options,
-        };
-        match options.connect(self.servers.clone()).await {
-            Ok(client) => Ok(jetstream::new(client)),
-            Err(error) if error.kind() == ConnectErrorKind::AuthorizationViolation => {
-                let failure = Failure::new(Kind::Denied, "the NATS server refuses the credentials");
-                Err(failure
-                    .advise("put a valid token, or USER:PASSWORD, in the file that --nats-auth-file names")
-                    .into())
-            }
-            Err(error) => Err(self.failed(error)),
+        let Some(secret) = &self.secret else { return options };
+        match secret.split_once(':') {
+            Some((user, password)) => options.user_and_password(user.to_owned(), password.to_owned()),
+            None => options.token(secret.clone()),
         }
     }
 
+    /// Reads the position from the headers of the stream's last message, and remembers that message's sequence number.
+    ///
+    /// Fails if the stream deletes consumed messages, or if its last message isn't a publisher's on this subject.
     async fn read_position(&mut self, connection: &Context) -> Result<Stored, SinkError> {
         let stream = connection.get_stream(&self.stream).await.map_err(|error| self.failed(error))?;
         let info = stream.cached_info();
@@ -136,6 +147,7 @@ impl Nats {
                 format!("stream {} has work-queue or interest retention, which deletes the position", self.stream);
             return Err(Failure::usage(message).advise("use a stream with retention by limits").into());
         }
+
         self.last_sequence = info.state.last_sequence;
         if self.last_sequence == 0 {
             return Ok(Stored::Nothing);
@@ -145,6 +157,7 @@ impl Nats {
             Err(error) if error.kind() == LastRawMessageErrorKind::NoMessageFound => return Ok(Stored::Lost),
             Err(error) => return Err(self.failed(error)),
         };
+
         let cursor = last.headers.get(CURSOR_HEADER).and_then(|value| value.as_str().parse::<Cursor>().ok());
         let ledger = last.headers.get(LEDGER_HEADER).and_then(|value| value.as_str().parse::<u32>().ok());
         match cursor.zip(ledger) {
@@ -163,7 +176,9 @@ impl Nats {
         }
     }
 
-    async fn write_batch(&mut self, connection: &Context, batch: &[Message]) -> Result<bool, SinkError> {
+    /// Publishes all messages of a batch, each on condition that it follows its predecessor. Then awaits their
+    /// acknowledgements.
+    async fn write_batch(&mut self, connection: &Context, batch: &[Message]) -> Result<Sent, SinkError> {
         let attempt = rand::random::<u64>();
         let id = |sequence: u64| format!("{attempt:016x}-{sequence}");
         let mut acknowledgements = Vec::with_capacity(batch.len());
@@ -175,22 +190,24 @@ impl Nats {
                 .message_id(id(last_sequence + 1))
                 .expected_stream(&self.stream)
                 .expected_last_sequence(last_sequence);
-            if last_sequence != self.last_sequence {
+            let is_first = last_sequence == self.last_sequence;
+            if !is_first {
                 publish = publish.expected_last_message_id(id(last_sequence));
             }
             let sent = connection.send_publish(self.subject.clone(), publish).await;
             acknowledgements.push(sent.map_err(|error| self.failed(error))?);
         }
+
         for acknowledgement in acknowledgements {
             if let Err(error) = acknowledgement.await {
                 return match error.kind() {
-                    PublishErrorKind::WrongLastSequence | PublishErrorKind::WrongLastMessageId => Ok(false),
+                    PublishErrorKind::WrongLastSequence | PublishErrorKind::WrongLastMessageId => Ok(Sent::Overtaken),
                     _ => Err(self.failed(error)),
                 };
             }
         }
         self.last_sequence += batch.len() as u64;
-        Ok(true)
+        Ok(Sent::Acknowledged)
     }
 
     /// Returns a future that ends once the server has reported a missing permission.
@@ -202,8 +219,8 @@ impl Nats {
              $JS.API.STREAM.MSG.GET.{stream}, and to subscribe to _INBOX.>"
         );
         async move {
-            let report = violation.wait_for(|report| !report.is_empty()).await.expect("the sink keeps the sender");
-            let message = format!("the NATS user lacks a permission: {}", report.as_str());
+            let report = violation.wait_for(Option::is_some).await.expect("the sink keeps the sender");
+            let message = format!("the NATS user lacks a permission: {}", report.as_deref().unwrap_or_default());
             SinkError::Fatal(Failure::new(Kind::Denied, message).advise(advice))
         }
     }
@@ -228,36 +245,43 @@ impl Sink for Nats {
         Ok(stored)
     }
 
-    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
+    async fn send(&mut self, batch: &[Message]) -> Result<Sent, SinkError> {
         let connection = self.take_connection().await?;
-        let is_stored = tokio::select! {
+        let sent = tokio::select! {
             error = self.permission_denied() => return Err(error),
-            is_stored = self.write_batch(&connection, batch) => is_stored?,
+            sent = self.write_batch(&connection, batch) => sent?,
         };
         self.connection = Some(connection);
-        Ok(is_stored)
+        Ok(sent)
     }
 
+    /// Does nothing, because each message carries the position.
     fn save(&self, _: Position) -> Result<(), Failure> {
         Ok(())
     }
 }
 
-/// Refuses credentials: every user of a machine can read a command line.
-fn server(address: &str) -> Option<ServerAddr> {
+/// Parses a server's address. Refuses credentials in it, because every user of a machine can read a command line.
+fn parse_server(address: &str) -> Option<ServerAddr> {
     let server: ServerAddr = address.parse().ok()?;
-    (!address.contains('@') && !server.is_websocket() && !server.host().is_empty()).then_some(server)
+    if address.contains('@') || server.is_websocket() || server.host().is_empty() {
+        return None;
+    }
+    Some(server)
 }
 
 pub(crate) fn stream_name(text: &str) -> Result<String, &'static str> {
-    is_token(text).then(|| text.to_owned()).ok_or("a stream's name has no spaces, dots or wildcards")
+    if !is_token(text) {
+        return Err("a stream's name has no spaces, dots or wildcards");
+    }
+    Ok(text.to_owned())
 }
 
 pub(crate) fn subject(text: &str) -> Result<String, &'static str> {
-    text.split('.')
-        .all(is_token)
-        .then(|| text.to_owned())
-        .ok_or("a subject is words with dots between them, without wildcards")
+    if !text.split('.').all(is_token) {
+        return Err("a subject is words with dots between them, without wildcards");
+    }
+    Ok(text.to_owned())
 }
 
 fn is_token(text: &str) -> bool {

@@ -14,20 +14,20 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// Of the last event that was examined, which may be of another ledger. Reading continues after it.
+    /// The cursor of the last event that was examined, which may be of another ledger. Reading continues after it.
     pub(crate) cursor: Cursor,
     /// The next message's `previous`: the filter's last event up to `cursor`, or where the publisher began.
     pub(crate) previous: Cursor,
-    /// The filter; 0 for all ledgers.
+    /// The ledger whose events are published. As in the client's filter, 0 means all ledgers.
     pub(crate) ledger: u32,
 }
 
 /// What a sink knows of its position.
 pub(crate) enum Stored {
     At(Position),
-    /// It never had one.
+    /// The sink never had a position.
     Nothing,
-    /// It had one, in a message that is gone.
+    /// The sink had a position, in a message that is gone.
     Lost,
 }
 
@@ -55,8 +55,8 @@ impl Position {
     }
 
     fn to_line(self) -> String {
-        let (cursor, previous) = (self.cursor.to_string(), self.previous.to_string());
-        let view = PositionView { cursor, previous, ledger: self.ledger };
+        let view =
+            PositionView { cursor: self.cursor.to_string(), previous: self.previous.to_string(), ledger: self.ledger };
         serde_json::to_string(&view).expect("a view has only strings as keys") + "\n"
     }
 
@@ -69,11 +69,12 @@ impl Position {
 /// A cursor file that no other publisher uses.
 pub(crate) struct CursorFile {
     path: PathBuf,
-    /// Another file, since the cursor file is replaced by renaming, and a lock on it would go with it.
+    /// The lock is on a separate file. The cursor file is replaced by renaming, which would lose a lock on it.
     _lock: File,
 }
 
 impl CursorFile {
+    /// Locks the cursor file at `path`, which need not exist yet. Fails if another publisher holds the lock.
     pub(crate) fn lock(path: PathBuf) -> Result<CursorFile, Failure> {
         let lock_path = path.with_added_extension("lock");
         let lock = atomic_file::open(&lock_path, File::options().create(true).append(true));
@@ -102,7 +103,7 @@ impl CursorFile {
         }
     }
 
-    /// Blocks on the disk.
+    /// Stores a position durably. Blocks on the disk.
     pub(crate) fn save(&self, position: Position) -> Result<(), Failure> {
         atomic_file::replace(&self.path, position.to_line().as_bytes(), 0o600)
             .during(|| format!("writing {}", self.path.display()))

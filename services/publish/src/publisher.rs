@@ -1,7 +1,8 @@
 //! The loop that all sinks share: reads a page of change events, sends it in batches, and stores the position.
 //!
-//! The first row that matches says what a consumer does with a message. It *knows* the cursors that it has applied, and all at or
-//! before its own start.
+//! Each message has its event's `cursor`, and as `previous` the cursor of the message before it. The first row that
+//! matches says what a consumer does with a message. A consumer *knows* the cursors that it has applied, and all
+//! cursors at or before its own start.
 //!
 //! | | the message | the consumer |
 //! |---|---|---|
@@ -12,7 +13,8 @@
 //!
 //! Invariants
 //! * One batch is in flight. It is retried until the sink acknowledges it, and only then does the position advance.
-//! * `previous` depends on the events and on `--from`, not on pages, batches or restarts: publishers with the same `--from` agree.
+//! * `previous` depends on the events and on `--from`, not on pages, batches or restarts: publishers with the same
+//!   `--from` agree.
 //! * A batch ends inside a linked chain only if the chain doesn't fit in one batch of the sink, or in one page.
 //! * A signal ends only waits: the batch in flight is finished, so that an orderly restart repeats nothing.
 //! * At most one page is in memory.
@@ -35,7 +37,7 @@ use tracing::{info, warn};
 use crate::{
     metrics::Metrics,
     position::{Position, Stored},
-    sink::{Message, Sink, SinkError},
+    sink::{Message, Sent, Sink, SinkError},
 };
 
 /// A page has about 2 MB of messages, so that its read and its sync cost little. A longer chain makes a longer page.
@@ -44,7 +46,7 @@ const PAGE_EVENTS: u32 = 2_000;
 /// The position is stored after each page with events, and this often within a page or among other ledgers' events.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After another publisher was faster: lets it finish its batch.
+/// The pause after another publisher was faster, which lets that publisher finish its batch.
 const OVERTAKEN_PAUSE: Duration = Duration::from_millis(10);
 
 /// The options of all sinks.
@@ -55,13 +57,15 @@ pub(crate) struct Options {
     ledger: Option<u32>,
     /// Where to begin if no position is stored: start, or after a cursor. Ignored once there is a position.
     ///
-    /// Give the consumer and all its publishers the same. A NATS stream that has lost its last message takes only a cursor.
+    /// Give the consumer and all its publishers the same. A NATS stream that has lost its last message takes only a
+    /// cursor.
     #[arg(long, value_name = "start|CURSOR")]
     from: Option<Start>,
     /// After a restore has removed events (exit code 7): continue after this cursor.
     ///
-    /// It is the event that the error named, or an earlier one. The next new message's `previous` tells consumers to undo all later
-    /// events. Remove the option then: it has no effect while the history is unchanged, but would apply at a start after the next restore.
+    /// It is the event that the error named, or an earlier one. The next new message's `previous` tells consumers to
+    /// undo all later events. Remove the option then: it has no effect while the history is unchanged, but would apply
+    /// at a start after the next restore.
     #[arg(long, value_name = "CURSOR")]
     rewind_to: Option<Cursor>,
     #[command(flatten)]
@@ -72,7 +76,7 @@ pub(crate) struct Options {
 }
 
 impl Options {
-    /// 0 for all ledgers.
+    /// Returns the ledger as the client's filter takes it, where 0 means all ledgers.
     pub(crate) fn ledger(&self) -> u32 {
         self.ledger.unwrap_or(0)
     }
@@ -109,14 +113,25 @@ pub(crate) async fn run<S: Sink>(sink: S, client: Client, options: Options) -> R
         options,
     };
     let ended = publisher.publish().await;
+
+    // However the publisher has ended, its last progress is stored.
     let saved = match publisher.saved {
-        Some((saved, _)) if saved != publisher.position => publisher.sink.save(publisher.position),
+        Some(saved) if saved.position != publisher.position => publisher.sink.save(publisher.position),
         _ => Ok(()),
     };
     match ended {
-        Err(stop) if stop.kind.is_signal() && !publisher.options.once => saved,
-        ended => ended.and(saved),
+        Ok(()) => saved,
+        // Without `--once`, a signal is the normal way to end.
+        Err(failure) if failure.kind.is_signal() && !publisher.options.once => saved,
+        Err(failure) => Err(failure),
     }
+}
+
+/// A position that was stored, and when.
+#[derive(Clone, Copy)]
+struct Saved {
+    position: Position,
+    at: Instant,
 }
 
 struct Publisher<S> {
@@ -125,42 +140,54 @@ struct Publisher<S> {
     options: Options,
     /// The sink has acknowledged every event up to here.
     position: Position,
-    /// What was stored last, and when. `None` until the cluster has accepted the cursor: a mistyped one must not be stored.
-    saved: Option<(Position, Instant)>,
+    /// The position that was stored last. It is `None` until the cluster has accepted the starting cursor, because a
+    /// mistyped cursor must not be stored.
+    saved: Option<Saved>,
     sink_backoff: Backoff,
     cluster_backoff: Backoff,
     metrics: Metrics,
 }
 
 impl<S: Sink> Publisher<S> {
+    /// Reads page after page from the stored position on, and sends each page to the sink. With `--once`, returns when
+    /// caught up.
     async fn publish(&mut self) -> Result<(), Failure> {
         let first = self.first_position().await?;
         info!(cursor = %first.cursor, previous = %first.previous, "publishing");
-        let mut follower = self.continue_at(first);
+        let mut changes = self.continue_at(first);
         loop {
-            let page = match self.read(&mut follower).await? {
+            let page = match self.read(&mut changes).await? {
                 Ok(page) => page,
                 Err(ClientError::HistoryChanged { last_common }) => {
-                    follower = self.rewind(last_common).await?;
+                    changes = self.rewind(last_common).await?;
                     continue;
                 }
                 Err(error) => return Err(connection::failure(error)),
             };
             let read_at = Instant::now();
             self.check_complete(&page)?;
-            // It was meant for the restore before this start, not for one while the publisher runs.
+            // `--rewind-to` was meant for a restore before this start, not for a restore while the publisher runs.
             self.options.rewind_to = None;
-            // Also before the first event is sent, so that `run` stores the progress at a signal.
+            // The starting position is stored before any event is sent. Only then does `run` store the progress at a
+            // signal.
             self.save_if_older(SAVE_INTERVAL).await?;
-            if self.send(&page.events).await? {
-                self.position.cursor = page.cursor;
-                self.save_if_older(if page.events.is_empty() { SAVE_INTERVAL } else { Duration::ZERO }).await?;
-            } else {
-                follower = self.continue_at_sink().await?;
-                if page.events.last().is_some_and(|last| self.position.previous.timestamp < last.timestamp) {
-                    continue;
+
+            match self.send(&page.events).await? {
+                Sent::Acknowledged => {
+                    self.position.cursor = page.cursor;
+                    let age = if page.events.is_empty() { SAVE_INTERVAL } else { Duration::ZERO };
+                    self.save_if_older(age).await?;
+                }
+                Sent::Overtaken => {
+                    changes = self.continue_at_sink().await?;
+                    let sink_timestamp = self.position.previous.timestamp;
+                    let sink_lacks_events = page.events.last().is_some_and(|last| sink_timestamp < last.timestamp);
+                    if sink_lacks_events {
+                        continue;
+                    }
                 }
             }
+
             if !page.has_more {
                 self.metrics.caught_up(read_at);
                 if self.options.once {
@@ -170,6 +197,7 @@ impl<S: Sink> Publisher<S> {
         }
     }
 
+    /// Returns the stored position, or else the position that `--from` names.
     async fn first_position(&mut self) -> Result<Position, Failure> {
         let cursor = match (self.load().await?, self.options.from) {
             (Stored::At(position), _) => return Ok(position),
@@ -193,19 +221,24 @@ impl<S: Sink> Publisher<S> {
             .advise("use one that may, or run a publisher with --ledger for each of its ledgers, and one consumer state for each filter"))
     }
 
-    /// Continues after `--rewind-to`, unless that is certainly not an event of both histories.
+    /// Continues after `--rewind-to`, when the cluster no longer has the event of the present position.
+    ///
+    /// Fails with advice if the option is missing, or if its event can't be in both the old and the new history.
+    /// `last_common` is the last event that the cluster takes to be in both.
     async fn rewind(&mut self, last_common: Cursor) -> Result<Follower, Failure> {
         let from = self.position.cursor;
         let may_be_common =
             |to: &Cursor| to.timestamp <= last_common.timestamp && to.next_number() < from.next_number();
         if let Some(cursor) = self.options.rewind_to.filter(may_be_common) {
-            let mut follower = self.client.follow(self.filter(cursor));
-            if self.read(&mut follower).await?.is_ok() {
+            // This read only tests that the cluster accepts the cursor.
+            let mut changes = self.client.follow(self.filter(cursor));
+            if self.read(&mut changes).await?.is_ok() {
                 let previous = self.last_match(cursor).await?;
                 warn!(%from, to = %cursor, %previous, "the history has changed: rewinding");
                 return Ok(self.continue_at(Position { cursor, previous, ..self.position }));
             }
         }
+
         let advice = if may_be_common(&last_common) {
             format!("--rewind-to {last_common}, or an earlier event of the cluster")
         } else {
@@ -215,25 +248,36 @@ impl<S: Sink> Publisher<S> {
             .advise(format!("check that this is the right cluster; after a restore, start again with {advice}")))
     }
 
-    /// Waits for the filter's last event at or before `cursor`; `0-0` if there is none. Reads go only forwards, so the window doubles.
+    /// Returns the cursor of the last event, at or before `cursor`, that passes the ledger filter. Returns
+    /// `Cursor::START` if there is no such event.
+    ///
+    /// Events can only be read forwards. So this reads a window that ends at `cursor`, and doubles the window until it
+    /// has a match.
     async fn last_match(&mut self, cursor: Cursor) -> Result<Cursor, Failure> {
         let end = cursor.next_number();
-        let (mut last, mut first) = (Cursor::START, end);
-        while last == Cursor::START && first > 0 {
-            first = first.saturating_sub((end - first).max(1));
-            let (start, timestamp_max) = (EventsStart::Number(first), cursor.timestamp);
-            let mut follower = self.client.follow(ChangeEventsFilter { start, timestamp_max, ..self.filter(cursor) });
+        let mut window_start = end;
+        let mut last = None;
+        while last.is_none() && window_start > 0 {
+            let window_length = end - window_start;
+            window_start = window_start.saturating_sub(window_length.max(1));
+            let filter = ChangeEventsFilter {
+                start: EventsStart::Number(window_start),
+                timestamp_max: cursor.timestamp,
+                ..self.filter(cursor)
+            };
+
+            let mut changes = self.client.follow(filter);
             let mut has_more = true;
             while has_more {
-                let page = self.read(&mut follower).await?.map_err(connection::failure)?;
+                let page = self.read(&mut changes).await?.map_err(connection::failure)?;
                 // A page completes its last chain, also beyond `timestamp_max`.
                 if let Some(event) = page.events.iter().rfind(|event| event.number < end) {
-                    last = event.cursor();
+                    last = Some(event.cursor());
                 }
                 has_more = page.has_more;
             }
         }
-        Ok(last)
+        Ok(last.unwrap_or(Cursor::START))
     }
 
     /// Continues after what another publisher, or a batch of unknown outcome, has stored in the sink.
@@ -245,6 +289,7 @@ impl<S: Sink> Publisher<S> {
         }
     }
 
+    /// Moves to a position, and returns the stream of the events after it.
     fn continue_at(&mut self, position: Position) -> Follower {
         self.position = position;
         self.saved = None;
@@ -255,10 +300,11 @@ impl<S: Sink> Publisher<S> {
         ChangeEventsFilter { ledger: self.options.ledger(), limit: PAGE_EVENTS, ..ChangeEventsFilter::after(cursor) }
     }
 
-    /// Waits for the next page, or for an error of the cluster that isn't transient.
-    async fn read(&mut self, follower: &mut Follower) -> Result<Result<ChangeEvents, ClientError>, Failure> {
+    /// Waits for the next page, and retries transient errors. The inner error is any other error of the cluster. The
+    /// outer error means that a signal has arrived.
+    async fn read(&mut self, changes: &mut Follower) -> Result<Result<ChangeEvents, ClientError>, Failure> {
         loop {
-            match interruptible(follower.next_page()).await? {
+            match interruptible(changes.next_page()).await? {
                 Err(error) if error.is_transient() => {
                     interruptible(self.cluster_backoff.failed(&error.to_string())).await?;
                 }
@@ -271,36 +317,44 @@ impl<S: Sink> Publisher<S> {
         }
     }
 
-    /// Waits until the sink has acknowledged all `events`. Returns false if the sink is at another position.
-    async fn send(&mut self, events: &[ChangeEvent]) -> Result<bool, Failure> {
+    /// Sends `events` in batches, and advances the position after each batch that the sink acknowledges. Stops early if
+    /// the sink turns out to be at another position.
+    async fn send(&mut self, events: &[ChangeEvent]) -> Result<Sent, Failure> {
         let messages = Message::from_events(self.position.previous, self.position.ledger, events);
         let mut sent_count = 0;
         while sent_count < messages.len() {
             if sent_count > 0 {
+                // If a signal has arrived, this ends the publisher between two batches.
                 interruptible(std::future::ready(())).await?;
                 self.save_if_older(SAVE_INTERVAL).await?;
             }
+
             let batch = first_batch::<S>(&messages[sent_count..]);
-            loop {
-                let sent = self.sink.send(batch).await;
-                match self.settle(sent).await? {
-                    Some(true) => break,
-                    Some(false) => return Ok(false),
-                    None => {}
-                }
+            if self.send_batch(batch).await? == Sent::Overtaken {
+                return Ok(Sent::Overtaken);
             }
             self.position = Position::after(batch[batch.len() - 1].cursor, self.position.ledger);
             self.metrics.events.inc_by(batch.len() as u64);
             sent_count += batch.len();
         }
-        Ok(true)
+        Ok(Sent::Acknowledged)
+    }
+
+    /// Sends one batch, and retries transient errors. A signal ends only the pauses between attempts.
+    async fn send_batch(&mut self, batch: &[Message]) -> Result<Sent, Failure> {
+        loop {
+            let result = self.sink.send(batch).await;
+            if let Some(sent) = self.value_or_back_off(result).await? {
+                return Ok(sent);
+            }
+        }
     }
 
     /// Waits for the sink's position.
     async fn load(&mut self) -> Result<Stored, Failure> {
         loop {
             let loaded = interruptible(self.sink.load()).await?;
-            match self.settle(loaded).await? {
+            match self.value_or_back_off(loaded).await? {
                 Some(Stored::At(position)) => return position.check_ledger(self.options.ledger()).map(Stored::At),
                 Some(stored) => return Ok(stored),
                 None => {}
@@ -310,24 +364,27 @@ impl<S: Sink> Publisher<S> {
 
     /// Waits until the position is stored, unless it is unchanged or the stored one is younger than `age`.
     async fn save_if_older(&mut self, age: Duration) -> Result<(), Failure> {
-        if self.saved.is_some_and(|(saved, at)| saved == self.position || at.elapsed() < age) {
+        if self.saved.is_some_and(|saved| saved.position == self.position || saved.at.elapsed() < age) {
             return Ok(());
         }
         while let Err(failure) = self.sink.save(self.position) {
             interruptible(self.sink_backoff.failed(&failure.message)).await?;
         }
-        self.saved = Some((self.position, Instant::now()));
+        self.saved = Some(Saved { position: self.position, at: Instant::now() });
         Ok(())
     }
 
-    /// Returns what a call of the sink has returned; or `None`, after a pause, if the call must be repeated.
-    async fn settle<T>(&mut self, result: Result<T, SinkError>) -> Result<Option<T>, Failure> {
+    /// Returns the value of a successful call of the sink. If the call must be repeated, pauses and returns `None`.
+    async fn value_or_back_off<T>(&mut self, result: Result<T, SinkError>) -> Result<Option<T>, Failure> {
         match result {
             Ok(value) => {
                 self.sink_backoff.succeeded();
                 Ok(Some(value))
             }
-            Err(SinkError::Transient(cause)) => interruptible(self.sink_backoff.failed(&cause)).await.map(|()| None),
+            Err(SinkError::Transient(cause)) => {
+                interruptible(self.sink_backoff.failed(&cause)).await?;
+                Ok(None)
+            }
             Err(SinkError::Throttled { cause, pause }) => {
                 // The timer starts here, so the longer of the two pauses applies.
                 let requested_pause = sleep(pause);

@@ -20,12 +20,21 @@ pub(crate) trait Sink {
     /// Reads the stored position.
     async fn load(&mut self) -> Result<Stored, SinkError>;
 
-    /// Sends a batch that isn't empty, and waits for the acknowledgement. Returns false if the sink has moved since `load` and this
-    /// publisher's last batch: it may then have stored a first part of the batch, and `load` says where to continue.
-    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError>;
+    /// Sends a batch that isn't empty, and waits for the sink's response.
+    async fn send(&mut self, batch: &[Message]) -> Result<Sent, SinkError>;
 
     /// Stores the position durably, unless `send` does. Blocks on the disk.
     fn save(&self, position: Position) -> Result<(), Failure>;
+}
+
+/// The sink's response to a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sent {
+    /// The sink has the whole batch.
+    Acknowledged,
+    /// The sink is no longer where `load` or this publisher's last batch left it. It may have stored a first part of
+    /// the batch, and `load` says where to continue.
+    Overtaken,
 }
 
 pub(crate) enum SinkError {
@@ -48,7 +57,7 @@ pub(crate) struct Message {
     pub(crate) cursor: Cursor,
     /// Whether the next message belongs to the same linked chain.
     pub(crate) continues: bool,
-    /// One line, without its end.
+    /// The message as one line of JSON, without a line feed.
     pub(crate) json: Bytes,
 }
 
@@ -57,12 +66,13 @@ struct MessageView {
     #[serde(flatten)]
     event: ChangeEventView,
     previous: String,
-    /// `--ledger`; 0 for all ledgers.
+    /// The publisher's `--ledger`, or 0 for all ledgers.
     ledger_filter: u32,
 }
 
 impl Message {
-    /// The messages of `events`, each naming the one before it; the first names `previous`.
+    /// Returns the messages of `events`. Each message names the event before it, and the first message names
+    /// `previous`.
     pub(crate) fn from_events(mut previous: Cursor, ledger_filter: u32, events: &[ChangeEvent]) -> Vec<Message> {
         let mut messages = Vec::with_capacity(events.len());
         for event in events {

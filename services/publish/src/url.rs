@@ -13,5 +13,8 @@ pub(crate) fn parse(text: &str) -> Option<Uri> {
     if has_port && authority.port_u16().is_none() {
         return None;
     }
-    matches!(url.scheme_str(), Some("http" | "https")).then_some(url)
+    match url.scheme_str() {
+        Some("http" | "https") => Some(url),
+        _ => None,
+    }
 }

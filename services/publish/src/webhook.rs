@@ -26,22 +26,24 @@ use tracing::info;
 use crate::{
     position::{CursorFile, Position, Stored},
     proxy,
-    sink::{Message, Sink, SinkError},
+    sink::{Message, Sent, Sink, SinkError},
 };
 
-/// The least that the specification allows.
+/// The length of the shortest secret that the specification allows.
 const SECRET_BYTES_MIN: usize = 24;
 
-/// About 90 KB without text.
+/// The most events in one request. Without references and memos, they take about 90 KB.
 const BATCH_EVENTS_MAX: usize = 100;
-/// Within Express's default limit: a receiver would refuse a larger body in each retry. One message has less than 5 KB.
+/// The size of the largest body. It is within the default limit of the Express framework, because a receiver would
+/// refuse a larger body in each retry. One message has less than 5 KB.
 const BODY_BYTES_MAX: usize = 100_000;
 
 const BODY_START: &[u8] = br#"{"type":"jangbu.events","data":["#;
 const BODY_END: &[u8] = b"]}";
 
-/// A response's body is read only so that the connection can be used again. If it is longer or slower, the connection is closed.
+/// The connection is closed instead of reused if a response's body is longer than this.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
+/// The connection is closed instead of reused if a response's body takes longer than this to arrive.
 const RESPONSE_BODY_LIMIT: Duration = Duration::from_millis(100);
 
 /// The longest pause that a receiver can ask for, so that a wrong `Retry-After` doesn't stop delivery for days.
@@ -56,6 +58,7 @@ pub(crate) struct Webhook {
 }
 
 impl Webhook {
+    /// Checks the URL, reads the signing secrets, and chooses the proxy. Doesn't connect yet.
     pub(crate) fn new(
         url: &str,
         allow_plain_text: bool,
@@ -73,13 +76,16 @@ impl Webhook {
         Ok(Webhook { client, url, keys, time_limit, file })
     }
 
-    /// Signed anew for each attempt: receivers refuse a timestamp that is more than a few minutes old.
+    /// Builds the request for a batch, with one signature for each secret.
+    ///
+    /// Each attempt needs a new request, because receivers refuse a timestamp that is more than a few minutes old.
     fn request(&self, batch: &[Message]) -> Request<Full<Bytes>> {
         let messages: Vec<&[u8]> = batch.iter().map(|message| &message.json[..]).collect();
         let mut body = BODY_START.to_vec();
         body.extend(messages.join(&b','));
         body.extend_from_slice(BODY_END);
-        // The same for the same events, in each attempt and from each publisher.
+
+        // The id is the same for the same events, in each attempt and from each publisher.
         let id = format!("msg_{}_{}_{}", batch[0].cursor, batch[batch.len() - 1].cursor, batch.len());
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let signatures: Vec<String> = self.keys.iter().map(|key| signature(key, &id, timestamp, &body)).collect();
@@ -97,28 +103,35 @@ impl Webhook {
 impl Sink for Webhook {
     fn fitting_count(messages: &[Message]) -> usize {
         let mut bytes = BODY_START.len() + BODY_END.len();
-        let fitting = messages.iter().take(BATCH_EVENTS_MAX).take_while(|message| {
-            bytes += message.json.len() + 1; // with its comma
-            bytes <= BODY_BYTES_MAX
-        });
-        fitting.count().max(1)
+        let mut count = 0;
+        for message in messages.iter().take(BATCH_EVENTS_MAX) {
+            bytes += message.json.len() + ",".len();
+            if bytes > BODY_BYTES_MAX {
+                break;
+            }
+            count += 1;
+        }
+        count.max(1)
     }
 
     async fn load(&mut self) -> Result<Stored, SinkError> {
         Ok(self.file.load()?)
     }
 
-    async fn send(&mut self, batch: &[Message]) -> Result<bool, SinkError> {
+    /// Posts a batch once. Anything but status 2xx is an error after which the publisher retries.
+    async fn send(&mut self, batch: &[Message]) -> Result<Sent, SinkError> {
         let host = self.url.host().unwrap_or_default();
         let failed = |cause: String| SinkError::Transient(format!("{host}: {cause}"));
         let response = timeout(self.time_limit, self.client.request(self.request(batch))).await;
         let response = response.map_err(|_| failed(format!("no response within {:?}", self.time_limit)))?;
         let response = response.map_err(|error| failed(root_cause(&error)))?;
+
         let status = response.status();
         let pause = retry_after(response.headers());
+        // The body is read only so that the connection can be used again.
         let _ = timeout(RESPONSE_BODY_LIMIT, Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await;
         if status.is_success() {
-            return Ok(true);
+            return Ok(Sent::Acknowledged);
         }
         match pause {
             Some(pause) => {
@@ -151,7 +164,7 @@ fn date_header(headers: &HeaderMap, name: &str) -> Option<SystemTime> {
     httpdate::parse_http_date(text).ok()
 }
 
-/// Not a parser for clap, whose errors repeat the value.
+/// Parses the webhook's URL. This isn't left to clap, whose errors would repeat a URL that may hold a secret.
 fn parse_url(url: &str, allow_plain_text: bool) -> Result<Uri, Failure> {
     let invalid =
         || Failure::usage("the URL is invalid").advise("write https://HOST[:PORT]/PATH, without a user or password");
@@ -171,7 +184,10 @@ fn read_key(path: &Path) -> Result<hmac::Key, Failure> {
 
 fn parse_key(text: &str) -> Option<hmac::Key> {
     let secret = BASE64_STANDARD.decode(text.trim().strip_prefix("whsec_")?).ok()?;
-    (secret.len() >= SECRET_BYTES_MIN).then(|| hmac::Key::new(hmac::HMAC_SHA256, &secret))
+    if secret.len() < SECRET_BYTES_MIN {
+        return None;
+    }
+    Some(hmac::Key::new(hmac::HMAC_SHA256, &secret))
 }
 
 fn signature(key: &hmac::Key, id: &str, timestamp: u64, body: &[u8]) -> String {

@@ -26,7 +26,7 @@ const ALARM_ADVICE: &str = "check that cluster, key and salt file are those of t
                             lost events, or the history or the log was tampered with: keep all files, and see \
                             \"After exit code 3\" in docs/guides/transparency-log.md";
 
-/// Evidence that the ledger's history, or the log, isn't what was signed.
+/// Returns the failure for evidence that the ledger's history, or the log, isn't what was signed.
 pub(crate) fn alarm(message: impl Into<String>) -> Failure {
     Failure::new(Kind::Unhealthy, message).advise(ALARM_ADVICE)
 }
@@ -75,13 +75,16 @@ impl Log {
         self.storage.create().await.map_err(self.failed(""))
     }
 
+    /// Reads the stored checkpoint, if there is one. Raises an alarm unless all keys of the policy have signed it.
     pub(crate) async fn checkpoint(&self, policy: &Policy) -> Result<Option<Stored>, Failure> {
         let note = self.storage.get(CHECKPOINT, small_file::BYTES_MAX).await.map_err(self.failed(CHECKPOINT))?;
-        let open = |note: Bytes| policy.open(&note).map(|checkpoint| Stored { checkpoint, note });
-        note.map(open).transpose().map_err(|reason| alarm(format!("{}: {reason}", self.place)))
+        let Some(note) = note else { return Ok(None) };
+        let checkpoint = policy.open(&note).map_err(|reason| alarm(format!("{}: {reason}", self.place)))?;
+        Ok(Some(Stored { checkpoint, note }))
     }
 
-    /// Returns false if the checkpoint is no longer `old`.
+    /// Stores a checkpoint in place of `old`. Returns false, and stores nothing, if the stored checkpoint is no longer
+    /// `old`.
     pub(crate) async fn replace_checkpoint(&self, old: Option<Stored>, new: &Signed) -> Result<bool, Failure> {
         let stored = self.storage.put_if(CHECKPOINT, old.map(|old| old.note), new.to_string().into());
         stored.await.map_err(self.failed(CHECKPOINT))
@@ -89,8 +92,11 @@ impl Log {
 
     pub(crate) async fn sighting(&self) -> Result<Option<Sighting>, Failure> {
         let bytes = self.storage.get(SIGHTING, small_file::BYTES_MAX).await.map_err(self.failed(SIGHTING))?;
-        let damaged = || Failure::usage(format!("{}/{SIGHTING} is damaged", self.place)).advise("delete this file");
-        bytes.map(|bytes| Sighting::decode(&bytes).ok_or_else(damaged)).transpose()
+        let Some(bytes) = bytes else { return Ok(None) };
+        match Sighting::decode(&bytes) {
+            Some(sighting) => Ok(Some(sighting)),
+            None => Err(Failure::usage(format!("{}/{SIGHTING} is damaged", self.place)).advise("delete this file")),
+        }
     }
 
     /// Stores a sighting, unless another process of the auditor has replaced `old` by its own.
@@ -99,19 +105,20 @@ impl Log {
         stored.map(drop).map_err(self.failed(SIGHTING))
     }
 
-    /// Returns the log's own checkpoint, if it has fewer than `size` events. Tiles beyond it are missing without any tampering.
+    /// Returns the log's own checkpoint, if it has fewer than `size` events. Tiles beyond it are missing without any
+    /// tampering.
     pub(crate) async fn checkpoint_below(&self, policy: &Policy, size: u64) -> Result<Option<Signed>, Failure> {
         let own = self.checkpoint(&Policy::of(vec![policy.log_key().clone()])).await?;
         Ok(own.map(|own| own.checkpoint).filter(|own| own.size < size))
     }
 
-    /// The hashes of [`Tile::above`].
+    /// Reads the hashes of the tiles that [`Tile::above`] names.
     pub(crate) async fn tiles_above(&self, leaf: u64, size: u64) -> Result<Vec<Vec<Hash>>, Failure> {
         let tiles = try_join_all(Tile::above(leaf, size).map(|tile| self.read(tile))).await?;
         Ok(tiles.iter().map(|bytes| bytes.as_chunks().0.to_vec()).collect())
     }
 
-    /// The entries of [`Tile::bundle`].
+    /// Reads the entries of the bundle that [`Tile::bundle`] names.
     pub(crate) async fn entries(&self, leaf: u64, size: u64) -> Result<Vec<Hash>, Failure> {
         Ok(tree::entries(&self.read(Tile::bundle(leaf, size)).await?))
     }
@@ -127,6 +134,7 @@ impl Log {
         )))
     }
 
+    /// Stores a tile. If the tile exists, fails unless it has the same content.
     pub(crate) async fn create(&self, (tile, content): File) -> Result<(), Failure> {
         let name = tile.to_string();
         let is_new = self.storage.put_if(&name, None, content.clone().into()).await.map_err(self.failed(&name))?;
@@ -169,6 +177,7 @@ impl Log {
         Err(alarm(format!("{}/{tile} is missing", self.place)))
     }
 
+    /// Returns a function that turns an error of the storage into a failure that names the file.
     fn failed(&self, name: &str) -> impl FnOnce(StorageError) -> Failure {
         move |error| {
             let message = format!("{}/{name}: {error}", self.place);

@@ -6,7 +6,7 @@
 //!     one event + tiles + checkpoint ─► receipt ─► checked offline               receipt, verify
 //! ```
 //!
-//! Formats: docs/reference/tlog.md. Any of these may be killed at any time.
+//! Formats: docs/reference/tlog.md. Each command may be killed at any time.
 
 mod log;
 mod metrics;
@@ -51,14 +51,14 @@ use crate::{
     note::{Policy, Role, Signed, Signer},
     receipt::{Issuer, Proven},
     record::Salts,
-    replay::Source,
+    replay::{Depth, Source},
     rounds::{Auditor, Outcome},
 };
 
 #[global_allocator]
 static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 
-/// Receipts of an account that are made at once: each waits for several reads.
+/// How many receipts of an account are made at the same time. Each receipt waits for several reads.
 const RECEIPTS_AT_ONCE: usize = 8;
 
 /// A tamper-evident log of Jangbu's change events, and receipts that prove a transfer offline.
@@ -113,33 +113,7 @@ enum Command {
         source: SourceArgs,
     },
     /// Check the log against the cluster's events, and cosign its checkpoint. Prints the size and root of each.
-    Audit {
-        /// A file with verifier keys. The log must have signed; with --checkpoint, the other auditors too.
-        #[arg(long, value_name = "FILE")]
-        policy: PathBuf,
-        /// The auditor's private key.
-        #[arg(long, value_name = "FILE")]
-        signing_key: PathBuf,
-        /// Where the cosigned checkpoint is kept. It is the auditor's memory: the operator may only read it.
-        #[arg(long, value_name = "PLACE")]
-        out: String,
-        /// This is the first audit: --out has no cosigned checkpoint yet.
-        #[arg(long, conflicts_with = "every")]
-        init: bool,
-        /// Cosign the checkpoint in another auditor's --out, keeping the cosignatures that the policy names.
-        #[arg(long, value_name = "PLACE")]
-        checkpoint: Option<String>,
-        /// Check all events, not only the new ones. Only this finds an old event that was altered.
-        #[arg(long)]
-        full: bool,
-        /// The maximum merge delay: exit with code 3 if an event has stayed outside the log for longer.
-        #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
-        delay_max: Duration,
-        #[command(flatten)]
-        repeat: Repeat,
-        #[command(flatten)]
-        source: SourceArgs,
-    },
+    Audit(AuditArgs),
     /// Write the receipt of a transfer, or of each transfer of an account. Prints the files' paths.
     Receipt(ReceiptArgs),
     /// Check receipts offline, and print what each proves.
@@ -156,6 +130,35 @@ enum Command {
 }
 
 #[derive(Args)]
+struct AuditArgs {
+    /// A file with verifier keys. The log must have signed; with --checkpoint, the other auditors too.
+    #[arg(long, value_name = "FILE")]
+    policy: PathBuf,
+    /// The auditor's private key.
+    #[arg(long, value_name = "FILE")]
+    signing_key: PathBuf,
+    /// Where the cosigned checkpoint is kept. It is the auditor's memory: the operator may only read it.
+    #[arg(long, value_name = "PLACE")]
+    out: String,
+    /// This is the first audit: --out has no cosigned checkpoint yet.
+    #[arg(long, conflicts_with = "every")]
+    init: bool,
+    /// Cosign the checkpoint in another auditor's --out, keeping the cosignatures that the policy names.
+    #[arg(long, value_name = "PLACE")]
+    checkpoint: Option<String>,
+    /// Check all events, not only the new ones. Only this finds an old event that was altered.
+    #[arg(long)]
+    full: bool,
+    /// The maximum merge delay: exit with code 3 if an event has stayed outside the log for longer.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = text::duration)]
+    delay_max: Duration,
+    #[command(flatten)]
+    repeat: Repeat,
+    #[command(flatten)]
+    source: SourceArgs,
+}
+
+#[derive(Args)]
 struct SourceArgs {
     /// The log: a directory, or s3://BUCKET/PREFIX.
     place: String,
@@ -166,7 +169,8 @@ struct SourceArgs {
 
 #[derive(Args)]
 struct Repeat {
-    /// Go on for ever, with this pause between rounds, as 500ms or 2s, and wait out outages. Default: exit when caught up.
+    /// Go on for ever, with this pause between rounds, as 500ms or 2s, and wait out outages. Default: exit when caught
+    /// up.
     #[arg(long, value_name = "DURATION", value_parser = text::duration)]
     every: Option<Duration>,
     #[command(flatten)]
@@ -207,16 +211,18 @@ fn main() -> ExitCode {
     program::service(&mut Builder::new_multi_thread(), run)
 }
 
+/// Runs the command that the command line names.
 async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
     match command {
         Command::Keygen { name, out, cosigner } => {
-            let signer = Signer::new(name, if cosigner { Role::Cosigner } else { Role::Log }, secret()?);
+            let role = if cosigner { Role::Cosigner } else { Role::Log };
+            let signer = Signer::new(name, role, random_secret()?);
             let verifier = signer.verifier.to_string();
             create_line(&out, 0o600, &signer.private_text())?;
             create_line(&out.with_added_extension("pub"), 0o644, &verifier)?;
             print(&json!({"verifier_key": verifier}), &verifier)
         }
-        Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(secret()?)),
+        Command::Saltgen { out } => create_line(&out, 0o600, &BASE64_STANDARD.encode(random_secret()?)),
         Command::Write { signing_key, repeat, source } => {
             let signer = Signer::read(&signing_key, Role::Log)?;
             let source = source.open(&cluster)?;
@@ -224,30 +230,40 @@ async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
             source.log.create_directory().await?;
             repeat.run(&metrics, async || rounds::write(&source, &signer, &metrics).await).await
         }
-        Command::Audit { policy, signing_key, out, init, checkpoint, full, delay_max, repeat, source } => {
-            let (signer, policy) = (Signer::read(&signing_key, Role::Cosigner)?, Policy::read(&policy)?);
-            let auditor = Auditor {
-                policy: policy.with_cosigners(|key| checkpoint.is_some() && *key != signer.verifier),
-                signer,
-                offered: Log::at(checkpoint.as_ref().unwrap_or(&source.place))?,
-                cosigned: Log::at(&out)?,
-                is_new: init,
-                delay_max,
-                metrics: Metrics::start(&repeat.metrics).await?,
-            };
-            let source = source.open(&cluster)?;
-            if init {
-                auditor.cosigned.create_directory().await?;
-            }
-            let audited = repeat.run(&auditor.metrics, async || auditor.audit(&source, full).await).await;
-            // Outside the rounds, which a signal ends with success.
-            match audited {
-                Err(alarm) if is_alarm(&alarm) => Err(auditor.add_proof(&source, alarm, full).await),
-                audited => audited,
-            }
-        }
+        Command::Audit(args) => args.run(&cluster).await,
         Command::Receipt(args) => args.run(&cluster).await,
         Command::Verify { policy, receipts, output } => verify(&Policy::read(&policy)?, &receipts, output),
+    }
+}
+
+impl AuditArgs {
+    /// Audits the log once, or round after round. After an alarm, also reports which events are still proven unchanged.
+    async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
+        let signer = Signer::read(&self.signing_key, Role::Cosigner)?;
+        // The log's own checkpoint has no cosignatures. Another auditor's must have those of all other auditors.
+        let follows_another_auditor = self.checkpoint.is_some();
+        let policy = Policy::read(&self.policy)?;
+        let auditor = Auditor {
+            policy: policy.with_cosigners(|key| follows_another_auditor && *key != signer.verifier),
+            signer,
+            offered: Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.place))?,
+            cosigned: Log::at(&self.out)?,
+            is_new: self.init,
+            delay_max: self.delay_max,
+            metrics: Metrics::start(&self.repeat.metrics).await?,
+        };
+        let source = self.source.open(cluster)?;
+        if self.init {
+            auditor.cosigned.create_directory().await?;
+        }
+
+        let depth = if self.full { Depth::Full } else { Depth::Incremental };
+        let audited = self.repeat.run(&auditor.metrics, async || auditor.audit(&source, depth).await).await;
+        // The proof runs outside the rounds. A signal ends the rounds with success, which would hide the alarm.
+        match audited {
+            Err(alarm) if is_alarm(&alarm) => Err(auditor.add_proof(&source, alarm, depth).await),
+            audited => audited,
+        }
     }
 }
 
@@ -258,6 +274,7 @@ impl SourceArgs {
 }
 
 impl Repeat {
+    /// Runs the rounds. With `--every`, a signal is their normal end, and no failure.
     async fn run(self, metrics: &Metrics, round: impl AsyncFnMut() -> Result<Outcome, Failure>) -> Result<(), Failure> {
         if self.every.is_some() {
             interruption::until_signal(self.rounds(metrics, round)).await
@@ -266,38 +283,53 @@ impl Repeat {
         }
     }
 
+    /// Repeats `round` until it has caught up, and prints each checkpoint that it stores.
+    ///
+    /// With `--every`, pauses then and starts again, and waits out outages.
     async fn rounds(
         self,
         metrics: &Metrics,
         mut round: impl AsyncFnMut() -> Result<Outcome, Failure>,
     ) -> Result<(), Failure> {
-        let print_root = |signed: &Signed| {
-            let (size, root) = (signed.size.to_string(), BASE64_STANDARD.encode(signed.root));
-            print(&json!({"tree_size": size, "root": root}), &format!("{size} {root}"))
-        };
+        let runs_for_ever = self.every.is_some();
         let mut backoff = Backoff::new("cluster or the storage", metrics.failures.clone());
         loop {
-            let is_done = match round().await.inspect(|_| backoff.succeeded()) {
-                Ok(Outcome::Unchanged(checkpoint)) if self.every.is_none() => return print_root(&checkpoint),
-                Ok(Outcome::Unchanged(_)) => true,
-                Ok(Outcome::Stored { checkpoint, has_more }) => print_root(&checkpoint).map(|()| !has_more)?,
-                Ok(Outcome::Overtaken) => self.every.is_some(),
-                Err(failure) if failure.kind == Kind::Unavailable && self.every.is_some() => {
+            let outcome = match round().await {
+                Ok(outcome) => outcome,
+                Err(failure) if failure.kind == Kind::Unavailable && runs_for_ever => {
                     backoff.failed(&failure.message).await;
-                    false
+                    continue;
                 }
                 Err(failure) => return Err(failure),
             };
-            match self.every {
-                Some(pause) if is_done => tokio::time::sleep(pause).await,
-                None if is_done => return Ok(()),
-                _ => {}
+            backoff.succeeded();
+
+            match outcome {
+                Outcome::Stored { checkpoint, has_more } => {
+                    print_checkpoint(&checkpoint)?;
+                    if has_more {
+                        continue;
+                    }
+                }
+                Outcome::Unchanged(_) | Outcome::Overtaken if runs_for_ever => {}
+                // A single run always ends by printing the checkpoint that it has reached.
+                Outcome::Unchanged(checkpoint) => print_checkpoint(&checkpoint)?,
+                Outcome::Overtaken => continue,
             }
+            let Some(pause) = self.every else { return Ok(()) };
+            tokio::time::sleep(pause).await;
         }
     }
 }
 
+fn print_checkpoint(checkpoint: &Signed) -> Result<(), Failure> {
+    let size = checkpoint.size.to_string();
+    let root = BASE64_STANDARD.encode(checkpoint.root);
+    print(&json!({"tree_size": size, "root": root}), &format!("{size} {root}"))
+}
+
 impl ReceiptArgs {
+    /// Writes the receipt of `--transfer`, or the receipts of `--account`.
     async fn run(self, cluster: &Cluster) -> Result<(), Failure> {
         let signed = Log::at(self.checkpoint.as_ref().unwrap_or(&self.source.place))?;
         let issuer =
@@ -307,18 +339,26 @@ impl ReceiptArgs {
                 Failure::usage("the policy names an auditor, and the log's own checkpoint has no cosignature");
             return Err(failure.advise("add --checkpoint with the auditor's --out"));
         }
-        let Some(account_id) = self.account.map(AccountId) else {
-            return self.write_receipts(&issuer, self.transfer.map(TransferId)).await;
-        };
+
+        match self.account {
+            Some(id) => self.write_account_receipts(&issuer, AccountId(id)).await,
+            None => self.write_receipts(&issuer, self.transfer.map(TransferId)).await,
+        }
+    }
+
+    /// Writes a receipt for each transfer of an account between `--since` and `--until`.
+    async fn write_account_receipts(&self, issuer: &Issuer, account_id: AccountId) -> Result<(), Failure> {
         let client = &issuer.source.client;
         let found = client.lookup_accounts(&[account_id]).await.map_err(connection::failure)?;
         if found.value.is_empty() {
             return Err(Failure::general(format!("there is no account {account_id}")));
         }
+
         let first = AccountFilter {
             account_id,
             timestamp_min: self.since.unwrap_or(0),
-            // Up to now, or a busy account would never end. 0 would be no bound.
+            // The range ends at the present, or a busy account's pages would never end. The value 0 would mean no
+            // bound.
             timestamp_max: self.until.unwrap_or(u64::MAX).min(found.at.timestamp).max(1),
             limit: EVENTS_MAX as u32,
             flags: AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS),
@@ -327,11 +367,13 @@ impl ReceiptArgs {
         if self.until.is_some_and(|until| until < first.timestamp_min) {
             return Err(Failure::usage("--until is before --since"));
         }
+
         let mut count = 0;
-        let mut next = (first.timestamp_min <= first.timestamp_max).then_some(first);
+        let is_range_empty = first.timestamp_min > first.timestamp_max;
+        let mut next = if is_range_empty { None } else { Some(first) };
         while let Some(filter) = next {
             let page = client.get_account_transfers(&filter).await.map_err(connection::failure)?.value;
-            self.write_receipts(&issuer, page.items.iter().map(|transfer| transfer.id)).await?;
+            self.write_receipts(issuer, page.items.iter().map(|transfer| transfer.id)).await?;
             count += page.items.len();
             next = page.next_account_filter(&filter);
         }
@@ -339,13 +381,15 @@ impl ReceiptArgs {
         Ok(())
     }
 
+    /// Writes each transfer's receipt to a file in `--out`, and prints the file's path.
     async fn write_receipts(&self, issuer: &Issuer, ids: impl IntoIterator<Item = TransferId>) -> Result<(), Failure> {
         fs::create_dir_all(&self.out).during(|| format!("creating {}", self.out.display()))?;
         let receipts = stream::iter(ids).map(async |id| issuer.receipt(id).await.map(|receipt| (id, receipt)));
         let mut receipts = std::pin::pin!(receipts.buffered(RECEIPTS_AT_ONCE));
         while let Some((id, receipt)) = receipts.try_next().await? {
             let path = self.out.join(format!("{id}.tlog-proof"));
-            // A new file, so that no link or pipe under this name is opened. `atomic_file` would sync twice for each receipt.
+            // The file is created anew, so that no link or pipe under this name is opened. `atomic_file` would sync
+            // twice for each receipt.
             let _ = fs::remove_file(&path);
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path);
             file.and_then(|mut file| file.write_all(&receipt)).during(|| format!("writing {}", path.display()))?;
@@ -355,6 +399,7 @@ impl ReceiptArgs {
     }
 }
 
+/// Checks each receipt, and prints what it proves or why it is invalid. Fails at the end if any receipt is invalid.
 fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Failure> {
     let mut invalid_count = 0;
     for path in paths {
@@ -376,8 +421,10 @@ fn verify(policy: &Policy, paths: &[PathBuf], output: Output) -> Result<(), Fail
     }
 }
 
+/// Prints what a valid receipt proves, as JSON or as a table without its empty rows.
 fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(), Failure> {
-    let (transfer, kind) = (TransferView::from(&record.transfer), event_kind_name(record.kind));
+    let transfer = TransferView::from(&record.transfer);
+    let kind = event_kind_name(record.kind);
     let time_text = |seconds: u64| text::timestamp_text(seconds.saturating_mul(1_000_000_000));
     let cosignatures = || checkpoint.cosignatures().map(|(name, time)| (name, time_text(time)));
     let view = json!({
@@ -391,7 +438,11 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
         "tree_size": checkpoint.size.to_string(),
         "cosignatures": Vec::from_iter(cosignatures().map(|(name, time)| json!({"name": name, "time": time}))),
     });
-    let cosigned = Vec::from_iter(cosignatures().map(|(name, time)| format!("{name} at {time}"))).join(", ");
+
+    let mut cosigned = Vec::from_iter(cosignatures().map(|(name, time)| format!("{name} at {time}"))).join(", ");
+    if cosigned.is_empty() {
+        cosigned = "not checked: the policy names no auditor".to_owned();
+    }
     let TransferView { id, amount, debit_account_id: from, credit_account_id: to, ledger, code, .. } = &transfer;
     let rows = [
         ("transfer", format!("{id}: {amount} from account {from} to account {to}, in ledger {ledger}, code {code}")),
@@ -401,17 +452,18 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
         ("reference", transfer.reference.clone()),
         ("memo", transfer.memo.clone()),
         ("recorded", format!("{}, as event {number} of {}", text::timestamp_text(record.timestamp), checkpoint.origin)),
-        (
-            "cosigned",
-            if cosigned.is_empty() { "not checked: the policy names no auditor".to_owned() } else { cosigned },
-        ),
+        ("cosigned", cosigned),
     ];
-    let rows =
-        rows.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("\n  {name:<10} {value}"));
-    print(&view, &format!("{:?}: valid{}", path.display(), String::from_iter(rows)))
+    let mut table = format!("{:?}: valid", path.display());
+    for (name, value) in rows {
+        if !value.is_empty() {
+            table += &format!("\n  {name:<10} {value}");
+        }
+    }
+    print(&view, &table)
 }
 
-/// A hold and a void have an amount too, and must not pass for payments.
+/// Says what has happened to a record's amount. A hold and a void have an amount too, and must not pass for payments.
 fn meaning(record: &record::Record) -> &'static str {
     use jangbu_client::EventKind::*;
     match record.kind {
@@ -421,7 +473,7 @@ fn meaning(record: &record::Record) -> &'static str {
     }
 }
 
-fn secret() -> Result<[u8; 32], Failure> {
+fn random_secret() -> Result<[u8; 32], Failure> {
     let random = ring::rand::generate(&ring::rand::SystemRandom::new());
     random.map(ring::rand::Random::expose).map_err(|_| Failure::general("the system has no random numbers"))
 }

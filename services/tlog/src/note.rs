@@ -1,4 +1,5 @@
-//! Checkpoints as signed notes, with Ed25519 keys and cosignatures (c2sp.org: tlog-checkpoint, signed-note, tlog-cosignature).
+//! Checkpoints as signed notes, with Ed25519 keys and cosignatures (c2sp.org: tlog-checkpoint, signed-note,
+//! tlog-cosignature).
 //!
 //! ```text
 //!     ledger.example/1            the origin: the name of the log's key
@@ -38,9 +39,11 @@ pub(crate) struct Verifier {
 }
 
 impl Verifier {
-    /// Doesn't check the id, as a private key has the same form.
+    /// Parses `NAME+ID+KEY`. The id isn't checked, because this also parses private keys, whose id is that of their
+    /// public key.
     fn parse(text: &str) -> Option<Verifier> {
-        let [name, _, key] = *Vec::from_iter(text.splitn(3, '+')) else { return None };
+        let (name, rest) = text.split_once('+')?;
+        let (_id, key) = rest.split_once('+')?;
         let key = BASE64_STANDARD.decode(key).ok()?;
         let (role, key) = key.split_first()?;
         let role = [Role::Log, Role::Cosigner].into_iter().find(|known| *known as u8 == *role)?;
@@ -51,15 +54,20 @@ impl Verifier {
         sha256(&[self.name.as_bytes(), b"\n", &[self.role as u8], &self.key])[..4].to_vec()
     }
 
+    /// Returns `NAME+ID+KEY` with the given bytes as KEY: the public key, or the private key's seed.
     fn text_with(&self, key: &[u8]) -> String {
         format!("{}+{}+{}", self.name, hex(&self.id()), BASE64_STANDARD.encode([&[self.role as u8], key].concat()))
     }
 
-    /// `bytes`: what follows the key's id in a signature line.
+    /// Returns the signature if it is valid for a checkpoint's body. `bytes` is what follows the key's id in a
+    /// signature line.
     fn verify(&self, body: &str, bytes: &[u8]) -> Option<Signature> {
         let (time, signature) = match self.role {
             Role::Log => (None, bytes),
-            Role::Cosigner => bytes.split_first_chunk().map(|(time, rest)| (Some(u64::from_be_bytes(*time)), rest))?,
+            Role::Cosigner => {
+                let (time, signature) = bytes.split_first_chunk()?;
+                (Some(u64::from_be_bytes(*time)), signature)
+            }
         };
         UnparsedPublicKey::new(&ED25519, &self.key).verify(message(body, time).as_bytes(), signature).ok()?;
         Some(Signature { by: self.clone(), time, bytes: signature.to_vec() })
@@ -74,13 +82,18 @@ impl fmt::Display for Verifier {
 
 pub(crate) fn key_name(name: &str) -> Result<String, &'static str> {
     let is_valid = (1..=200).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'+');
-    is_valid
-        .then(|| name.to_owned())
-        .ok_or("a name is up to 200 ASCII characters without space and `+`, like ledger.example/1")
+    if !is_valid {
+        return Err("a name is up to 200 ASCII characters without space and `+`, like ledger.example/1");
+    }
+    Ok(name.to_owned())
 }
 
-fn message(body: &str, time: Option<u64>) -> String {
-    time.map_or(body.to_owned(), |time| format!("cosignature/v1\ntime {time}\n{body}"))
+/// Returns the text that is signed. The log signs a checkpoint's body alone, and a cosigner signs a time with it.
+fn message(body: &str, cosigned_at: Option<u64>) -> String {
+    match cosigned_at {
+        Some(time) => format!("cosignature/v1\ntime {time}\n{body}"),
+        None => body.to_owned(),
+    }
 }
 
 pub(crate) struct Signer {
@@ -98,12 +111,17 @@ impl Signer {
 
     pub(crate) fn read(path: &Path, role: Role) -> Result<Signer, Failure> {
         let command = if role == Role::Log { "keygen" } else { "keygen --cosigner" };
-        small_file::read_secret(path, |text| {
-            let parsed = text.strip_prefix(PRIVATE).and_then(Verifier::parse);
-            let signer = parsed.map(|Verifier { name, role, key: seed }| Signer::new(name, role, seed));
-            let signer = signer.filter(|signer| signer.verifier.role == role && signer.private_text() == text);
-            signer.ok_or_else(|| format!("not a private key as `{command}` writes it"))
+        small_file::read_secret(path, |text| match Signer::parse(text) {
+            Some(signer) if signer.verifier.role == role => Ok(signer),
+            _ => Err(format!("not a private key as `{command}` writes it")),
         })
+    }
+
+    /// Accepts exactly what `private_text` returns.
+    fn parse(text: &str) -> Option<Signer> {
+        let Verifier { name, role, key: seed } = Verifier::parse(text.strip_prefix(PRIVATE)?)?;
+        let signer = Signer::new(name, role, seed);
+        if signer.private_text() == text { Some(signer) } else { None }
     }
 
     pub(crate) fn private_text(&self) -> String {
@@ -114,11 +132,12 @@ impl Signer {
         self.add_to(Signed { origin: self.verifier.name.clone(), size, root, signatures: Vec::new() }, None)
     }
 
-    /// `time`: seconds since 1970.
+    /// Adds a cosignature to a checkpoint. `time` is in seconds since 1970.
     pub(crate) fn cosign(&self, checkpoint: Signed, time: u64) -> Signed {
         self.add_to(checkpoint, Some(time))
     }
 
+    /// Adds this key's signature to a checkpoint, in place of an earlier signature of the same key.
     fn add_to(&self, mut checkpoint: Signed, time: Option<u64>) -> Signed {
         let bytes = self.pair.sign(message(&checkpoint.body(), time).as_bytes()).as_ref().to_vec();
         checkpoint.signatures.retain(|signature| signature.by != self.verifier);
@@ -129,8 +148,15 @@ impl Signer {
 
 struct Signature {
     by: Verifier,
-    /// Of a cosignature: seconds since 1970.
+    /// The time of a cosignature, in seconds since 1970. The log's own signature has no time.
     time: Option<u64>,
+    bytes: Vec<u8>,
+}
+
+/// A signature line of a note, which hasn't been checked yet.
+struct SignatureLine<'a> {
+    name: &'a str,
+    /// The key's id, a cosignature's time, and the signature.
     bytes: Vec<u8>,
 }
 
@@ -143,7 +169,7 @@ pub(crate) struct Signed {
 }
 
 impl Signed {
-    /// The name of each cosigner, and its time in seconds since 1970.
+    /// Returns the name of each cosigner, and its time in seconds since 1970.
     pub(crate) fn cosignatures(&self) -> impl Iterator<Item = (&str, u64)> {
         self.signatures.iter().filter_map(|signature| Some((signature.by.name.as_str(), signature.time?)))
     }
@@ -152,31 +178,43 @@ impl Signed {
         format!("{}\n{}\n{}\n", self.origin, self.size, BASE64_STANDARD.encode(self.root))
     }
 
-    /// Returns it without signatures, and the name and bytes of each signature line.
-    #[expect(clippy::type_complexity, reason = "one caller")]
-    fn parse(note: &str) -> Option<(Signed, Vec<(&str, Vec<u8>)>)> {
+    /// Parses a note into a checkpoint without signatures, and the signature lines that the caller must check.
+    fn parse(note: &str) -> Option<(Signed, Vec<SignatureLine<'_>>)> {
         let mut lines = note.strip_suffix('\n')?.split('\n');
-        let (origin, size, root) = (lines.next()?.to_owned(), lines.next()?.parse().ok()?, hash(lines.next()?)?);
+        let origin = lines.next()?.to_owned();
+        let size = lines.next()?.parse().ok()?;
+        let root = parse_hash(lines.next()?)?;
         let checkpoint = Signed { origin, size, root, signatures: Vec::new() };
-        let signatures = lines.skip(1).map(|line| {
-            let (name, bytes) = line.strip_prefix("— ")?.split_once(' ')?;
-            Some((name, BASE64_STANDARD.decode(bytes).ok()?))
-        });
-        note.starts_with(&(checkpoint.body() + "\n")).then_some((checkpoint, signatures.collect::<Option<_>>()?))
+        // The body must have its canonical spelling, and an empty line must follow it.
+        if !note.starts_with(&(checkpoint.body() + "\n")) {
+            return None;
+        }
+
+        let mut signature_lines = Vec::new();
+        for line in lines.skip(1) {
+            let (name, encoded) = line.strip_prefix("— ")?.split_once(' ')?;
+            signature_lines.push(SignatureLine { name, bytes: BASE64_STANDARD.decode(encoded).ok()? });
+        }
+        Some((checkpoint, signature_lines))
     }
 }
 
 impl fmt::Display for Signed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.body())?;
-        self.signatures.iter().try_for_each(|Signature { by, time, bytes }| {
-            let time = time.map_or(Vec::new(), |time| time.to_be_bytes().to_vec());
-            writeln!(f, "— {} {}", by.name, BASE64_STANDARD.encode([&by.id()[..], &time, bytes].concat()))
-        })
+        for signature in &self.signatures {
+            let mut bytes = signature.by.id();
+            if let Some(time) = signature.time {
+                bytes.extend(time.to_be_bytes());
+            }
+            bytes.extend(&signature.bytes);
+            writeln!(f, "— {} {}", signature.by.name, BASE64_STANDARD.encode(bytes))?;
+        }
+        Ok(())
     }
 }
 
-pub(crate) fn hash(text: &str) -> Option<Hash> {
+pub(crate) fn parse_hash(text: &str) -> Option<Hash> {
     BASE64_STANDARD.decode(text).ok()?.try_into().ok()
 }
 
@@ -186,19 +224,24 @@ pub(crate) struct Policy {
 }
 
 impl Policy {
-    /// Reads a file with a verifier key on each line. All must have signed.
+    /// Reads a file with a verifier key on each line: the key of exactly one log, and any number of cosigners' keys.
     ///
-    /// It has no comments: a file that ends in one would hide the key that `cat` appends to it.
+    /// The format has no comments, because a file that ends in a comment would hide the key that `cat` appends to it.
     pub(crate) fn read(path: &Path) -> Result<Policy, Failure> {
         let mut keys = Vec::new();
         for (number, line) in (1..).zip(small_file::read(path)?.lines()) {
             // Each of the files that were joined may have begun with a byte order mark.
             let line = line.trim_start_matches(small_file::BYTE_ORDER_MARK).trim();
-            if !line.is_empty() {
-                let invalid = || Failure::usage(format!("{}, line {number}: not a verifier key", path.display()));
-                keys.push(Verifier::parse(line).filter(|key| key.to_string() == line).ok_or_else(invalid)?);
+            if line.is_empty() {
+                continue;
+            }
+            match Verifier::parse(line) {
+                // Printing the key again checks its id.
+                Some(key) if key.to_string() == line => keys.push(key),
+                _ => return Err(Failure::usage(format!("{}, line {number}: not a verifier key", path.display()))),
             }
         }
+
         if keys.iter().filter(|key| key.role == Role::Log).count() != 1 {
             let failure = Failure::usage(format!("{}: a policy has the key of exactly one log", path.display()));
             return Err(failure.advise("join the keys that `keygen` wrote: cat log.key.pub auditor.key.pub"));
@@ -219,12 +262,16 @@ impl Policy {
         self.keys.len() > 1
     }
 
+    /// Returns the policy with the log's key, and with only those cosigners for which `is_kept` holds.
     pub(crate) fn with_cosigners(mut self, is_kept: impl Fn(&Verifier) -> bool) -> Policy {
         self.keys.retain(|key| key.role == Role::Log || is_kept(key));
         self
     }
 
-    /// Checks a note. Signatures of other keys are left out.
+    /// Parses a note, and checks that it is of this log and that each key of the policy has signed it.
+    ///
+    /// One wrong signature by such a key fails the check, even beside a right one. Signatures of other keys are left
+    /// out.
     pub(crate) fn open(&self, note: &[u8]) -> Result<Signed, String> {
         let parsed = str::from_utf8(note).ok().and_then(Signed::parse);
         let (mut checkpoint, lines) = parsed.ok_or("the checkpoint is malformed")?;
@@ -235,17 +282,22 @@ impl Policy {
                 self.log_key().name
             ));
         }
+
         let body = checkpoint.body();
         for key in &self.keys {
-            let named = lines.iter().filter(|(name, _)| *name == key.name);
-            let own = named.filter_map(|(_, bytes)| bytes.strip_prefix(&key.id()[..]));
-            let checked: Option<Vec<Signature>> = own.map(|bytes| key.verify(&body, bytes)).collect();
-            let signature =
-                checked.ok_or_else(|| format!("the checkpoint's signature by {} is wrong", key.name))?.pop();
-            if signature.is_none() {
-                return Err(format!("the checkpoint has no signature by the key {}+{}", key.name, hex(&key.id())));
+            let key_id = key.id();
+            let mut signature = None;
+            for line in lines.iter().filter(|line| line.name == key.name) {
+                let Some(bytes) = line.bytes.strip_prefix(key_id.as_slice()) else { continue };
+                let Some(verified) = key.verify(&body, bytes) else {
+                    return Err(format!("the checkpoint's signature by {} is wrong", key.name));
+                };
+                signature = Some(verified);
             }
-            checkpoint.signatures.extend(signature);
+            let Some(signature) = signature else {
+                return Err(format!("the checkpoint has no signature by the key {}+{}", key.name, hex(&key_id)));
+            };
+            checkpoint.signatures.push(signature);
         }
         Ok(checkpoint)
     }

@@ -37,6 +37,7 @@ impl Salts {
         Some(Salts(hmac::Key::new(hmac::HMAC_SHA256, &secret)))
     }
 
+    /// Returns an event's record, with the salt that the secret gives for the event's number and timestamp.
     pub(crate) fn record(&self, event: &ChangeEvent) -> Record {
         let tag = hmac::sign(&self.0, [event.number.to_le_bytes(), event.timestamp.to_le_bytes()].as_flattened());
         let salt = *tag.as_ref().first_chunk().expect("a tag has 32 bytes");
@@ -53,33 +54,38 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// Returns the log's entry for this record: its hash.
     pub(crate) fn entry(&self) -> Hash {
         sha256(&[&self.encode()[..RECORD_BYTES]])
     }
 
-    /// The record, followed by the text that it covers.
+    /// Returns the record's bytes, followed by the transfer's reference and memo, whose hash the record holds.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let (mut transfer, mut text) = ([0; Transfer::BYTES], Vec::new());
+        let mut transfer = [0; Transfer::BYTES];
         self.transfer.encode(&mut transfer);
+        let mut text = Vec::new();
         self.transfer.text.encode(&mut text);
         let head = [VERSION, self.kind.code()];
         [&head[..], &self.salt, &self.timestamp.to_le_bytes(), &transfer, &sha256(&[&text]), &text].concat()
     }
 
-    /// Whether the text after an encoded record isn't the one whose hash the record holds.
+    /// Returns whether the text after an encoded record isn't the one whose hash the record holds.
     pub(crate) fn has_other_text(bytes: &[u8]) -> bool {
         bytes.split_at_checked(RECORD_BYTES).is_some_and(|(record, text)| !record.ends_with(&sha256(&[text])))
     }
 
     /// Accepts exactly what `encode` returns.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Record> {
-        let ([_, kind], rest) = bytes.split_first_chunk()?;
+        let ([_version, kind], rest) = bytes.split_first_chunk()?;
         let (salt, rest) = rest.split_first_chunk()?;
         let (timestamp, rest) = rest.split_first_chunk()?;
         let text = Text::decode(&mut bytes.get(RECORD_BYTES..)?).ok()?;
         let transfer = Transfer { text, ..Transfer::decode(rest.first_chunk()?) };
-        let (kind, timestamp) = (EventKind::from_code(*kind)?, u64::from_le_bytes(*timestamp));
-        Some(Record { kind, salt: *salt, timestamp, transfer }).filter(|record| record.encode() == bytes)
+        let kind = EventKind::from_code(*kind)?;
+        let record = Record { kind, salt: *salt, timestamp: u64::from_le_bytes(*timestamp), transfer };
+
+        // Encoding the record again checks the version, the hash of the text, and that no bytes follow.
+        if record.encode() == bytes { Some(record) } else { None }
     }
 }
 

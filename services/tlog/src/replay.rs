@@ -1,8 +1,8 @@
 //! Builds the tree from the cluster's change events, for the writer and the auditor.
 //!
-//! Neither keeps a state between rounds. Each round resumes at the last tile of a signed checkpoint, reads that tile's events again,
-//! and must reach the signed root. That one comparison checks the stored right edge, the salt, and that the cluster's history
-//! still ends as it did.
+//! Neither keeps a state between rounds. Each round resumes at the last tile of a signed checkpoint, reads that tile's
+//! events again, and must reach the signed root. That one comparison checks the stored right edge, the salt, and that
+//! the cluster's history still ends as it did.
 
 use std::{future::ready, mem, pin::pin};
 
@@ -19,10 +19,10 @@ use crate::{
     tree::{File, Tree, WIDTH},
 };
 
-/// Tiles that are read or written at once: each waits for a sync or a round trip.
+/// How many tiles are read or written at the same time. Each tile waits for a sync or a round trip.
 const FILES_AT_ONCE: usize = 16;
 
-/// Between two reports of progress: some seconds of work.
+/// The number of events between two reports of progress, which is some seconds of work.
 const PROGRESS_EVENTS: u64 = 1_000_000;
 
 /// A log, and what its entries are made from.
@@ -32,10 +32,20 @@ pub(crate) struct Source {
     pub(crate) salts: Salts,
 }
 
+/// How many of the events up to a signed checkpoint are read again.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Depth {
+    /// Only the events of the checkpoint's last tile are read.
+    Incremental,
+    /// All events are read.
+    Full,
+}
+
+/// A tree that grows as the cluster's events are read.
 pub(crate) struct Replay<'a> {
     source: &'a Source,
     pub(crate) tree: Tree,
-    /// Of the next event. After the first it is a cursor, so the events are of one history.
+    /// Where the next read starts. After the first event this is a cursor, so that all events are of one history.
     start: EventsStart,
 }
 
@@ -44,9 +54,13 @@ impl<'a> Replay<'a> {
         Replay { source, tree: Tree::default(), start: EventsStart::Number(0) }
     }
 
-    /// Resumes at a checkpoint; with `is_full`, by reading all events up to it.
-    pub(crate) async fn at(source: &'a Source, checkpoint: &Signed, is_full: bool) -> Result<Replay<'a>, Failure> {
-        let first = if is_full { 0 } else { checkpoint.size.saturating_sub(1) / WIDTH as u64 * WIDTH as u64 };
+    /// Resumes at a checkpoint, after checking the checkpoint against the cluster's events.
+    pub(crate) async fn at(source: &'a Source, checkpoint: &Signed, depth: Depth) -> Result<Replay<'a>, Failure> {
+        let last_leaf = checkpoint.size.saturating_sub(1);
+        let first = match depth {
+            Depth::Incremental => last_leaf - last_leaf % WIDTH as u64,
+            Depth::Full => 0,
+        };
         let tree = Tree::resume(first, source.log.tiles_above(first, checkpoint.size).await?);
         let mut replay = Replay { source, tree, start: EventsStart::Number(first) };
         replay.check_up_to(checkpoint).await?;
@@ -55,7 +69,8 @@ impl<'a> Replay<'a> {
 
     /// Advances to a checkpoint, and fails unless the events give the stored tiles and the signed root.
     pub(crate) async fn check_up_to(&mut self, checkpoint: &Signed) -> Result<(), Failure> {
-        let (log, size) = (&self.source.log, checkpoint.size);
+        let log = &self.source.log;
+        let size = checkpoint.size;
         self.advance(size, |file| log.compare(file)).await?;
         if self.tree.size() < size {
             let count = self.tree.size();
@@ -86,7 +101,8 @@ impl<'a> Replay<'a> {
         Ok(page.events.into_iter().next())
     }
 
-    /// Appends events until the tree has `size_max`, or the cluster has no more. Each tile that fills is passed to `handle`.
+    /// Appends events until the tree has `size_max` leaves, or the cluster has no more. Each tile that fills is passed
+    /// to `handle`.
     pub(crate) async fn advance<F>(&mut self, size_max: u64, handle: impl Fn(File) -> F) -> Result<(), Failure>
     where
         F: Future<Output = Result<(), Failure>>,
@@ -94,12 +110,15 @@ impl<'a> Replay<'a> {
         let handle_all = |files| for_each_file(files, &handle);
         let limit = (size_max - self.tree.size()).min(EVENTS_MAX as u64) as u32;
         let filter = ChangeEventsFilter { start: self.start, limit, ..ChangeEventsFilter::default() };
-        let mut follower = self.source.client.follow(filter);
-        let (mut filled, mut has_more) = (Vec::new(), true);
+        let mut changes = self.source.client.follow(filter);
+        let mut filled = Vec::new();
+        let mut has_more = true;
         while has_more && self.tree.size() < size_max {
-            let page = async { follower.next_page().await.map_err(failure) };
+            // The next page is read while the tiles of the previous page are handled.
+            let page = async { changes.next_page().await.map_err(failure) };
             let (page, ()) = tokio::try_join!(page, handle_all(mem::take(&mut filled)))?;
             self.check_complete(&page)?;
+
             // A page may exceed its limit, to complete a chain.
             for event in page.events.iter().take_while(|event| event.number < size_max) {
                 if matches!(self.start, EventsStart::After(last) if event.timestamp <= last.timestamp) {
@@ -107,6 +126,7 @@ impl<'a> Replay<'a> {
                 }
                 self.tree.append(&self.source.salts.record(event).entry(), &mut filled);
                 self.start = EventsStart::After(event.cursor());
+                // Each round reads the last tile again, in a short page. That must not repeat the report.
                 if page.events.len() > WIDTH && self.tree.size().is_multiple_of(PROGRESS_EVENTS) {
                     eprintln!("at event {}", grouped(self.tree.size()));
                 }
@@ -129,44 +149,58 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Returns how many events, from the first on, the cluster has as a checkpoint covers them. Reads all bundles of the checkpoint.
+/// Returns how many of the cluster's events, from the first on, equal the entries that a checkpoint covers.
 ///
-/// The bundles are the operator's, so they count only if they have the checkpoint's root. Each is read once, for both the root and
-/// the comparison: the operator could exchange it between two reads.
+/// The entries come from the log's bundles. The operator controls those files, so they count only if they give the
+/// checkpoint's root. Each bundle is read once, for both the root and the comparison, because the operator could
+/// exchange it between two reads.
 pub(crate) async fn unchanged_count(source: &Source, checkpoint: &Signed) -> Result<u64, Failure> {
-    let (Source { log, client, salts }, size) = (source, checkpoint.size);
-    let (start, limit) = (EventsStart::Number(0), EVENTS_MAX as u32);
-    let mut follower = client.follow(ChangeEventsFilter { start, limit, ..ChangeEventsFilter::default() });
-    let (mut events, mut has_more) = (Vec::<ChangeEvent>::new().into_iter(), true);
-    let (mut tree, mut count) = (Tree::default(), 0);
+    let Source { log, client, salts } = source;
+    let size = checkpoint.size;
+    let filter =
+        ChangeEventsFilter { start: EventsStart::Number(0), limit: EVENTS_MAX as u32, ..ChangeEventsFilter::default() };
+    let mut changes = client.follow(filter);
+    let mut events = Vec::<ChangeEvent>::new().into_iter();
+    let mut has_more = true;
+
+    let mut tree = Tree::default();
+    let mut count = 0;
     let bundles = stream::iter((0..size).step_by(WIDTH)).map(|leaf| log.entries(leaf, size));
     let mut bundles = pin!(bundles.buffered(FILES_AT_ONCE));
     while let Some(entries) = bundles.try_next().await? {
         for entry in entries {
+            // After the first difference the count falls behind, and the entries only serve to compute the root.
             if count == tree.size() {
                 if has_more && events.as_slice().is_empty() {
-                    let page = follower.next_page().await.map_err(failure)?;
-                    (events, has_more) = (page.events.into_iter(), page.has_more);
+                    let page = changes.next_page().await.map_err(failure)?;
+                    has_more = page.has_more;
+                    events = page.events.into_iter();
                 }
-                count += u64::from(events.next().is_some_and(|event| salts.record(&event).entry() == entry));
+                if let Some(event) = events.next()
+                    && salts.record(&event).entry() == entry
+                {
+                    count += 1;
+                }
             }
             tree.append(&entry, &mut Vec::new());
         }
     }
+
     if tree.root() != checkpoint.root {
         return Err(alarm("the log's files were rewritten or damaged, and don't have the cosigned root"));
     }
     Ok(count)
 }
 
+/// Handles several files at the same time. Results are taken in order, so the earliest file's failure is returned.
 pub(crate) async fn for_each_file<F>(files: Vec<File>, handle: impl Fn(File) -> F) -> Result<(), Failure>
 where
     F: Future<Output = Result<(), Failure>>,
 {
-    // In order, so that the first difference is reported.
     stream::iter(files).map(handle).buffered(FILES_AT_ONCE).try_collect().await
 }
 
+/// Converts an error of the client. A changed history becomes an alarm.
 fn failure(error: ClientError) -> Failure {
     match error {
         ClientError::HistoryChanged { last_common } => alarm(format!(

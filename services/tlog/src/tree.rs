@@ -1,7 +1,10 @@
-//! The Merkle tree of RFC 6962, in the tiles of c2sp.org/tlog-tiles. Pure.
+//! The Merkle tree of RFC 6962, in the tiles of c2sp.org/tlog-tiles. This module does no I/O.
 //!
-//! A tile holds up to 256 hashes: at level 0 those of leaves, above it the roots of the full tiles one level down. The last tile of
-//! each level may be partial. These partial tiles, the tree's right edge, are all that appending and the root need.
+//! A tile holds up to 256 hashes. At level 0 these are the hashes of leaves. At a higher level they are the roots of
+//! the full tiles one level down. A *bundle* holds the entries from which the leaves of one tile were hashed.
+//!
+//! The last tile of each level may be partial. These partial tiles are the tree's *right edge*, which is all that is
+//! needed to append a leaf and to compute the root.
 //!
 //! ```text
 //!     level 1   [ a b ]                       a and b are the roots of the full tiles
@@ -14,45 +17,60 @@ use ring::digest::{Context, SHA256};
 
 pub(crate) type Hash = [u8; 32];
 
-/// The hashes or entries of a full tile.
+/// The number of hashes or entries in a full tile.
 pub(crate) const WIDTH: usize = 1 << HEIGHT;
+/// The number of levels of the binary tree that one tile spans.
 const HEIGHT: usize = 8;
 
-/// In a bundle, an entry follows its length (big-endian).
+/// The big-endian length that precedes each entry in a bundle.
 const ENTRY_LENGTH: [u8; 2] = (size_of::<Hash>() as u16).to_be_bytes();
 
 pub(crate) fn sha256(parts: &[&[u8]]) -> Hash {
     let mut context = Context::new(&SHA256);
-    parts.iter().for_each(|part| context.update(part));
+    for part in parts {
+        context.update(part);
+    }
     context.finish().as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 /// A file of the log. It is displayed as its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Tile {
-    /// `None`: a bundle of the entries themselves.
-    level: Option<usize>,
+    content: Content,
     index: u64,
-    /// 0 to [`WIDTH`].
+    /// The number of hashes or entries in the tile, from 0 to [`WIDTH`].
     pub(crate) width: usize,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Content {
+    Hashes {
+        level: usize,
+    },
+    /// The tile is a bundle.
+    Entries,
+}
+
 impl Tile {
-    /// The tile of each level above a leaf, in a tree of `size` leaves. With `leaf == size`, the right edge.
+    /// Returns the tile of each level above a leaf, in a tree of `size` leaves. If `leaf` equals `size`, these tiles
+    /// are the right edge.
     pub(crate) fn above(leaf: u64, size: u64) -> impl Iterator<Item = Tile> {
         let levels = (0..u64::BITS as usize / HEIGHT).take_while(move |level| size >> (HEIGHT * level) > 0);
         levels.map(move |level| Tile::at(level, leaf, size))
     }
 
-    /// The bundle with the entry of a leaf, in a tree of `size` leaves.
+    /// Returns the bundle with the entry of a leaf, in a tree of `size` leaves.
     pub(crate) fn bundle(leaf: u64, size: u64) -> Tile {
-        Tile { level: None, ..Tile::at(0, leaf, size) }
+        Tile { content: Content::Entries, ..Tile::at(0, leaf, size) }
     }
 
+    /// Returns the tile of one level above a leaf, in a tree of `size` leaves.
     fn at(level: usize, leaf: u64, size: u64) -> Tile {
         let index = leaf >> (HEIGHT * level) >> HEIGHT;
-        let width = ((size >> (HEIGHT * level)) - (index << HEIGHT)).min(WIDTH as u64) as usize;
-        Tile { level: Some(level), index, width }
+        let hashes_in_level = size >> (HEIGHT * level);
+        let hashes_before_tile = index << HEIGHT;
+        let width = (hashes_in_level - hashes_before_tile).min(WIDTH as u64) as usize;
+        Tile { content: Content::Hashes { level }, index, width }
     }
 
     pub(crate) fn full(self) -> Tile {
@@ -69,23 +87,41 @@ impl Tile {
     }
 
     fn item_bytes(self) -> usize {
-        size_of::<Hash>() + if self.level.is_none() { ENTRY_LENGTH.len() } else { 0 }
+        match self.content {
+            Content::Hashes { .. } => size_of::<Hash>(),
+            Content::Entries => ENTRY_LENGTH.len() + size_of::<Hash>(),
+        }
     }
 
-    /// The first leaf that the byte at `offset` depends on.
+    /// Returns the first leaf that the byte at `offset` depends on.
     pub(crate) fn leaf_at(self, offset: usize) -> u64 {
-        ((self.index << HEIGHT) + (offset / self.item_bytes()) as u64) << (HEIGHT * self.level.unwrap_or(0))
+        let index_in_level = (self.index << HEIGHT) + (offset / self.item_bytes()) as u64;
+        match self.content {
+            Content::Hashes { level } => index_in_level << (HEIGHT * level),
+            Content::Entries => index_in_level,
+        }
     }
 }
 
 impl fmt::Display for Tile {
+    /// Writes the tile's path, in which the index has groups of three digits: `tile/0/x001/x234/067`. A partial tile's
+    /// path ends in `.p/WIDTH`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut index, mut path) = (self.index / 1_000, format!("{:03}", self.index % 1_000));
-        while index > 0 {
-            (index, path) = (index / 1_000, format!("x{:03}/{path}", index % 1_000));
+        let mut path = format!("{:03}", self.index % 1_000);
+        let mut higher_digits = self.index / 1_000;
+        while higher_digits > 0 {
+            path = format!("x{:03}/{path}", higher_digits % 1_000);
+            higher_digits /= 1_000;
         }
-        write!(f, "tile/{}/{path}", self.level.map_or("entries".to_owned(), |level| level.to_string()))?;
-        if self.width < WIDTH { write!(f, ".p/{}", self.width) } else { Ok(()) }
+
+        match self.content {
+            Content::Hashes { level } => write!(f, "tile/{level}/{path}")?,
+            Content::Entries => write!(f, "tile/entries/{path}")?,
+        }
+        if self.width < WIDTH {
+            write!(f, ".p/{}", self.width)?;
+        }
+        Ok(())
     }
 }
 
@@ -98,14 +134,18 @@ pub(crate) struct Tree {
     size: u64,
     /// The partial tile of each level.
     edge: Vec<Vec<Hash>>,
+    /// The content of the last bundle, while it is partial.
     bundle: Vec<u8>,
 }
 
 impl Tree {
-    /// The tree of the first `size` leaves, a multiple of [`WIDTH`], from the tiles above leaf `size` of a larger tree.
+    /// Rebuilds the tree of the first `size` leaves from the tiles above leaf `size` of a larger tree. `size` must be a
+    /// multiple of [`WIDTH`].
     pub(crate) fn resume(size: u64, mut tiles: Vec<Vec<Hash>>) -> Tree {
         assert!(size.is_multiple_of(WIDTH as u64), "the bundle begins empty");
-        tiles.iter_mut().enumerate().for_each(|(level, tile)| tile.truncate(place(size, level)));
+        for (level, tile) in tiles.iter_mut().enumerate() {
+            tile.truncate(index_in_tile(size, level));
+        }
         Tree { size, edge: tiles, bundle: Vec::new() }
     }
 
@@ -121,9 +161,13 @@ impl Tree {
         if self.size.is_multiple_of(WIDTH as u64) {
             filled.push((Tile::bundle(leaf, self.size), mem::take(&mut self.bundle)));
         }
+
+        // Whenever a tile fills, its root is carried to the next level.
         let mut hash = leaf_hash(entry);
         for level in 0.. {
-            self.edge.resize(self.edge.len().max(level + 1), Vec::new());
+            if level == self.edge.len() {
+                self.edge.push(Vec::new());
+            }
             self.edge[level].push(hash);
             if self.edge[level].len() < WIDTH {
                 return;
@@ -134,6 +178,7 @@ impl Tree {
         }
     }
 
+    /// Returns the tiles of the right edge and the last bundle, except for the empty ones.
     pub(crate) fn partial_tiles(&self) -> Vec<File> {
         let bundle = (Tile::bundle(self.size, self.size), self.bundle.clone());
         let tiles = Tile::above(self.size, self.size).zip(self.edge.iter().map(|hashes| hashes.concat()));
@@ -141,38 +186,47 @@ impl Tree {
     }
 
     pub(crate) fn root(&self) -> Hash {
-        root_of(&with_unfinished(&self.edge).pop().unwrap_or_default())
+        let top_level = with_unfinished(&self.edge).pop().unwrap_or_default();
+        root_of(&top_level)
     }
 }
 
-/// The entries in the content of a bundle.
+/// Returns the entries in the content of a bundle.
 pub(crate) fn entries(bundle: &[u8]) -> Vec<Hash> {
     let items = bundle.chunks_exact(ENTRY_LENGTH.len() + size_of::<Hash>());
     items.map(|item| *item.last_chunk().expect("an entry follows its length")).collect()
 }
 
-/// The inclusion proof of a leaf, from the tiles above it and those of the right edge.
+/// Returns the inclusion proof of a leaf, from the tiles above it and those of the right edge.
 pub(crate) fn prove(leaf: u64, tiles: &[Vec<Hash>], edge: &[Vec<Hash>]) -> Vec<Hash> {
     let mut proof = Vec::new();
-    for (level, (tile, last)) in tiles.iter().zip(with_unfinished(edge)).enumerate() {
-        push_siblings(if tile.len() == WIDTH { tile } else { &last }, place(leaf, level), &mut proof);
+    for (level, (tile, edge_tile)) in tiles.iter().zip(with_unfinished(edge)).enumerate() {
+        let hashes = if tile.len() == WIDTH { tile } else { &edge_tile };
+        push_siblings(hashes, index_in_tile(leaf, level), &mut proof);
     }
     proof
 }
 
-/// The root that an inclusion proof leads to. `None`: it doesn't fit this leaf and size.
+/// Returns the root that an inclusion proof leads to, or `None` if the proof's length doesn't fit this leaf and size.
 pub(crate) fn root_by_proof(entry: &Hash, leaf: u64, size: u64, proof: &[Hash]) -> Option<Hash> {
     if size <= 1 {
-        return (leaf < size && proof.is_empty()).then(|| leaf_hash(entry));
+        let fits = leaf < size && proof.is_empty();
+        return if fits { Some(leaf_hash(entry)) } else { None };
     }
-    let ((sibling, below), left) = (proof.split_last()?, left_count(size));
-    Some(match leaf.checked_sub(left) {
-        None => node_hash(&root_by_proof(entry, leaf, left, below)?, sibling),
-        Some(leaf) => node_hash(sibling, &root_by_proof(entry, leaf, size - left, below)?),
-    })
+
+    // The last hash of the proof is the root of the subtree that doesn't contain the leaf.
+    let (sibling, lower_proof) = proof.split_last()?;
+    let left_size = left_count(size);
+    if leaf < left_size {
+        let left = root_by_proof(entry, leaf, left_size, lower_proof)?;
+        Some(node_hash(&left, sibling))
+    } else {
+        let right = root_by_proof(entry, leaf - left_size, size - left_size, lower_proof)?;
+        Some(node_hash(sibling, &right))
+    }
 }
 
-/// Appends to each tile of an edge the root of what is unfinished below it.
+/// Returns the tiles of a right edge, each extended by the root of the partial tiles below it, if there are any.
 fn with_unfinished(edge: &[Vec<Hash>]) -> Vec<Vec<Hash>> {
     let mut levels: Vec<Vec<Hash>> = Vec::new();
     for tile in edge {
@@ -182,13 +236,18 @@ fn with_unfinished(edge: &[Vec<Hash>]) -> Vec<Vec<Hash>> {
     levels
 }
 
-fn push_siblings(hashes: &[Hash], place: usize, proof: &mut Vec<Hash>) {
-    if hashes.len() > 1 {
-        let (left, right) = hashes.split_at(left_count(hashes.len() as u64) as usize);
-        let (own, place, other) =
-            if place < left.len() { (left, place, right) } else { (right, place - left.len(), left) };
-        push_siblings(own, place, proof);
-        proof.push(root_of(other));
+/// Adds to `proof` the siblings on the path from `hashes[index]` to the root of `hashes`, lowest first.
+fn push_siblings(hashes: &[Hash], index: usize, proof: &mut Vec<Hash>) {
+    if hashes.len() <= 1 {
+        return;
+    }
+    let (left, right) = hashes.split_at(left_count(hashes.len() as u64) as usize);
+    if index < left.len() {
+        push_siblings(left, index, proof);
+        proof.push(root_of(right));
+    } else {
+        push_siblings(right, index - left.len(), proof);
+        proof.push(root_of(left));
     }
 }
 
@@ -203,12 +262,12 @@ fn root_of(hashes: &[Hash]) -> Hash {
     }
 }
 
-/// The place in its tile of the hash above a leaf.
-fn place(leaf: u64, level: usize) -> usize {
+/// Returns the index, within its tile, of the hash that covers a leaf at a level.
+fn index_in_tile(leaf: u64, level: usize) -> usize {
     (leaf >> (HEIGHT * level)) as usize % WIDTH
 }
 
-/// The leaves of the left subtree: the largest power of two below `size`.
+/// Returns the number of leaves in the left subtree: the largest power of two below `size`.
 fn left_count(size: u64) -> u64 {
     1 << (size - 1).ilog2()
 }
@@ -258,7 +317,10 @@ mod tests {
 
     #[test]
     fn a_tiles_path_has_groups_of_three_digits() {
-        assert_eq!(Tile { level: Some(0), index: 1_234_067, width: WIDTH }.to_string(), "tile/0/x001/x234/067");
-        assert_eq!(Tile { level: None, index: 1_000, width: 7 }.to_string(), "tile/entries/x001/000.p/7");
+        assert_eq!(
+            Tile { content: Content::Hashes { level: 0 }, index: 1_234_067, width: WIDTH }.to_string(),
+            "tile/0/x001/x234/067"
+        );
+        assert_eq!(Tile { content: Content::Entries, index: 1_000, width: 7 }.to_string(), "tile/entries/x001/000.p/7");
     }
 }

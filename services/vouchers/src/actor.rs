@@ -6,7 +6,7 @@ use std::{fmt, str::FromStr};
 
 use jangbu_proto::json::parse_number;
 
-/// As text: `person:7`, `merchant:12`, `operator`.
+/// The party that makes a call. Its text is like `person:7`, `merchant:12` or `operator`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Actor {
     /// The holder of the wallet with this number.

@@ -11,8 +11,10 @@
 //! ```
 //!
 //! Invariants
-//! * Requests beyond the bound are refused at once, before any work: waiting ones would be answered when no one waits any more.
-//! * Payments, purchases and inquiries have bounds of their own. So a bank that is slow holds up no payment, and payments no inquiry.
+//! * Requests beyond the bound are refused at once, before any work: in a queue they would outlast their callers'
+//!   deadlines.
+//! * Payments, purchases and inquiries have bounds of their own. So a bank that is slow holds up no payment, and
+//!   payments no inquiry.
 //! * A purchase, refund or cancel passes its wallet's limit (`api/wallet_limit.rs`) before it takes a shared permit.
 //!
 //! Not here: who is let in (`api/call.rs`); what the operations do, and which actor may (`service.rs`).
@@ -56,10 +58,10 @@ use crate::{
     bank::http::HttpBank,
     chart::Kind,
     json,
-    ledger::Ledger as _,
+    ledger::{Aged, Ledger as _},
     problem::Problem,
     service::{Failure, Made, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
-    statement::{Aged, History, Voucher},
+    statement::{History, Movement, Voucher},
     status::{Function, Outcome, Probes, Status},
     terms::{Day, Form},
 };
@@ -67,20 +69,22 @@ use crate::{
 const HISTORY_LIMIT_DEFAULT: u32 = 20;
 /// How long a shutdown waits for requests in progress. A half-sent one might never end.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// That of an inquiry.
+/// The deadline of a probe. It equals the deadline of an inquiry.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The state that all listeners of an instance share.
 pub struct Api {
     pub vouchers: Vouchers<Client, HttpBank>,
-    /// And redemptions of notes.
+    /// The permits for payments, and for redemptions of notes.
     pub payments: Semaphore,
-    /// And refunds, compensations and sales of paper.
+    /// The permits for purchases, refunds, compensations and sales of paper.
     pub purchases: Semaphore,
     pub inquiries: Semaphore,
-    /// Of notes. They are inquiries, but a crowd that asks for its balances must not stop paper.
+    /// The permits for checks of notes. They are separate, so that a crowd that asks for its balances can't stop paper.
     pub checks: Semaphore,
     pub status: Status,
-    /// Until it is set, only the status, the terms and the pages are served.
+    /// This is set once the ledger has confirmed the secret. Until then only the status, the terms and the pages are
+    /// served.
     pub secret_checked: OnceLock<()>,
 }
 
@@ -95,17 +99,22 @@ impl Api {
         self.run_within(permits, function, work).await
     }
 
+    /// Runs an operation with one of these permits, or refuses it at once if none is free. Counts the result for the
+    /// status of `function`.
     async fn run_within<T>(
         &self,
         permits: &Semaphore,
         function: Function,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Problem> {
-        self.secret_checked.get().ok_or_else(Problem::starting)?;
+        if self.secret_checked.get().is_none() {
+            return Err(Problem::starting());
+        }
         let Ok(_permit) = permits.try_acquire() else {
             self.status.record(function, Outcome::Failed);
             return Err(Problem::overloaded());
         };
+
         let result = work.await;
         let outcome = match &result {
             Ok(_) => Outcome::Worked,
@@ -128,9 +137,11 @@ impl Api {
         async fn works<T, E>(probe: impl Future<Output = Result<T, E>>) -> bool {
             matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
         }
-        let (Vouchers { ledger, bank, chart, .. }, Some(())) = (&self.vouchers, self.secret_checked.get()) else {
+
+        if self.secret_checked.get().is_none() {
             return Probes::default();
-        };
+        }
+        let Vouchers { ledger, bank, chart, .. } = &self.vouchers;
         let ids = [chart.trust];
         let (quorum, replica, bank) =
             tokio::join!(works(ledger.accounts(&ids)), works(ledger.balances(&ids)), works(bank.probe()));
@@ -150,7 +161,7 @@ struct Listener {
     wallets: Arc<WalletLimit>,
 }
 
-type Answer = Result<Response, Problem>;
+type Handled = Result<Response, Problem>;
 
 /// Serves until `stop`, then finishes the requests in progress, for a limited time.
 pub async fn serve(
@@ -189,7 +200,8 @@ pub async fn serve(
     serve_and_drain(socket, router, stop).await
 }
 
-/// Connections that outlast the drain end with the process.
+/// Serves until `stop`, then waits up to `DRAIN_TIMEOUT` for the requests in progress. Connections that outlast the
+/// drain end with the process.
 async fn serve_and_drain(
     socket: TcpListener,
     router: Router,
@@ -269,16 +281,18 @@ struct HistoryQuery {
 #[derive(Deserialize)]
 struct Number(#[serde(deserialize_with = "json::read_number")] u128);
 
-async fn actor(call: Call) -> Answer {
-    Ok(answer(StatusCode::OK, json!({"actor": call.without_input()?.to_string()})))
+async fn actor(call: Call) -> Handled {
+    Ok(json_response(StatusCode::OK, json!({"actor": call.without_input()?.to_string()})))
 }
 
 async fn status(State(Listener { api, .. }): State<Listener>) -> Response {
-    answer(StatusCode::OK, json!(api.status.report()))
+    json_response(StatusCode::OK, json!(api.status.report()))
 }
 
+/// Responds with today's terms, and with what a merchant's page needs to check notes without a network.
 async fn terms(State(Listener { api, .. }): State<Listener>) -> Response {
-    let (scheme, today) = (&api.vouchers.scheme, api.vouchers.today());
+    let scheme = &api.vouchers.scheme;
+    let today = api.vouchers.today();
     let terms = scheme.on(today);
     let body = json!({
         "ledger": scheme.ledger,
@@ -293,72 +307,93 @@ async fn terms(State(Listener { api, .. }): State<Listener>) -> Response {
         "offline_cap": scheme.offline_cap.to_string(),
         "paper_keys": scheme.paper_keys.iter().map(ToString::to_string).collect::<Vec<_>>(),
     });
-    answer(StatusCode::OK, body)
+    json_response(StatusCode::OK, body)
 }
 
-async fn purchase(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<PurchaseBody>()?);
+async fn purchase(
+    State(Listener { api, wallets, .. }): State<Listener>,
+    Path(id): Path<String>,
+    call: Call,
+) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<PurchaseBody>()?;
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
     let (made, purchase) =
         api.run(Function::Purchase, api.vouchers.purchase(actor, id, body.wallet.0, body.amount.0)).await?;
-    Ok(made_answer(made, purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day))))
+    Ok(made_response(made, purchase_json(id, purchase, api.valid_until(Form::Digital, purchase.day))))
 }
 
-async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, actor) = (operation(&id)?, call.without_input()?);
+async fn refund(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let actor = call.without_input()?;
     let _wallet_permit = match actor {
         Actor::Person(wallet) => Some(wallets.admit(actor, wallet)?),
-        // The service refuses them.
+        // The service refuses a refund by these actors.
         Actor::Merchant(_) | Actor::Operator => None,
     };
     let refunded = api.run(Function::Purchase, api.vouchers.refund(actor, id)).await?;
     let status = if refunded.is_paid_out { "refunded" } else { "owed" };
-    Ok(answer(StatusCode::OK, json!({"id": id.to_string(), "status": status, "amount": refunded.amount.to_string()})))
+    Ok(json_response(
+        StatusCode::OK,
+        json!({"id": id.to_string(), "status": status, "amount": refunded.amount.to_string()}),
+    ))
 }
 
-async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<PaymentBody>()?);
-    let (wallet, merchant, amount) = (body.wallet.0, body.merchant.0, body.amount.0);
-    let payment = Payment { id, wallet, merchant, amount, is_by_card: body.method == Method::Card };
+async fn pay(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<PaymentBody>()?;
+    let payment = Payment {
+        id,
+        wallet: body.wallet.0,
+        merchant: body.merchant.0,
+        amount: body.amount.0,
+        is_by_card: body.method == Method::Card,
+    };
     let (made, state) = api.run(Function::Payment, api.vouchers.pay(actor, &payment)).await?;
-    Ok(made_answer(made, payment_json(id, state)))
+    Ok(made_response(made, payment_json(id, state)))
 }
 
-async fn receipt(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, query)) = (operation(&id)?, call.with_query::<Parties>()?);
-    // A step of a sale, which waits for a quorum as no inquiry does.
+async fn receipt(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, query) = call.with_query::<Parties>()?;
+    // This read counts as a payment, not as an inquiry: it is a step of a sale, and waits for a quorum.
     let receipt = api.run(Function::Payment, api.vouchers.receipt(actor, query.key(id))).await?;
-    Ok(answer(StatusCode::OK, receipt_json(id, receipt)))
+    Ok(json_response(StatusCode::OK, receipt_json(id, receipt)))
 }
 
-async fn capture(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<Parties>()?);
+async fn capture(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<Parties>()?;
     let receipt = api.run(Function::Payment, api.vouchers.capture(actor, body.key(id))).await?;
-    Ok(answer(StatusCode::OK, receipt_json(id, receipt)))
+    Ok(json_response(StatusCode::OK, receipt_json(id, receipt)))
 }
 
-async fn cancel(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<Parties>()?);
+async fn cancel(State(Listener { api, wallets, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<Parties>()?;
     let _wallet_permit = wallets.admit(actor, body.wallet.0)?;
     api.run(Function::Payment, api.vouchers.cancel_payment(actor, body.key(id))).await?;
-    Ok(answer(StatusCode::OK, payment_json(id, PaymentState::Cancelled)))
+    Ok(json_response(StatusCode::OK, payment_json(id, PaymentState::Cancelled)))
 }
 
-async fn compensate(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<CompensationBody>()?);
+async fn compensate(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<CompensationBody>()?;
     let wallets: Vec<u128> = body.wallets.into_iter().map(|wallet| wallet.0).collect();
     let refused = api.run(Function::Purchase, api.vouchers.compensate(actor, id, &wallets, body.amount.0)).await?;
     let paid = wallets.len() - refused.len();
     let refused =
         refused.iter().map(|(wallet, refusal)| json!({"wallet": wallet.to_string(), "reason": refusal.reason}));
-    Ok(answer(StatusCode::OK, json!({"paid": paid, "refused": refused.collect::<Vec<_>>()})))
+    Ok(json_response(StatusCode::OK, json!({"paid": paid, "refused": refused.collect::<Vec<_>>()})))
 }
 
-async fn balance(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Answer {
-    let (wallet, actor) = (number("wallet", &wallet)?, call.without_input()?);
+/// Responds with a wallet's balance and its age.
+async fn balance(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Handled {
+    let wallet = number("wallet", &wallet)?;
+    let actor = call.without_input()?;
     let found = api.run(Function::Inquiry, api.vouchers.balance(actor, wallet)).await?;
     let balance = found.value.ok_or_else(|| Problem::not_found("there is no such wallet"))?;
-    Ok(answer(
+    Ok(json_response(
         StatusCode::OK,
         json!({
             "wallet": wallet.to_string(),
@@ -370,70 +405,75 @@ async fn balance(State(Listener { api, .. }): State<Listener>, Path(wallet): Pat
     ))
 }
 
+/// Responds with the lots in a wallet, each with the amount of its refund or the reason why it has none.
 async fn vouchers(
     State(Listener { api, wallets, .. }): State<Listener>,
     Path(wallet): Path<String>,
     call: Call,
-) -> Answer {
-    let (wallet, actor) = (number("wallet", &wallet)?, call.without_input()?);
+) -> Handled {
+    let wallet = number("wallet", &wallet)?;
+    let actor = call.without_input()?;
     let _wallet_permit = wallets.admit(actor, wallet)?;
     let found = api.run(Function::Inquiry, api.vouchers.vouchers(actor, wallet)).await?;
     let vouchers = found.value.iter().map(|Voucher { lot, refund }| {
         // An opening balance may have no day.
-        let day = Some(lot.day).filter(|day| day.to_string().parse::<Day>().is_ok());
+        let has_day = lot.day.to_string().parse::<Day>().is_ok();
+        let day = if has_day { Some(lot.day) } else { None };
+        let subsidy = if lot.purchase.is_some() { lot.subsidy } else { 0 };
         json!({
             "purchase": lot.purchase.map(|id| id.to_string()),
             "amount": lot.amount.to_string(),
             "rest": lot.rest.to_string(),
-            "subsidy": lot.purchase.map_or(0, |_| lot.subsidy).to_string(),
+            "subsidy": subsidy.to_string(),
             "day": day.map(|day| day.to_string()),
             "valid_until": day.map(|day| api.valid_until(Form::Digital, day)),
             "refund": refund.and_then(Result::ok).map(|amount| amount.to_string()),
             "refund_refusal": refund.and_then(Result::err).map(|refusal| refusal.reason),
         })
     });
-    Ok(answer(StatusCode::OK, json!({"vouchers": vouchers.collect::<Vec<_>>(), "age_ms": found.age_ms})))
+    Ok(json_response(StatusCode::OK, json!({"vouchers": vouchers.collect::<Vec<_>>(), "age_ms": found.age_ms})))
 }
 
-async fn history(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Answer {
-    let (wallet, (actor, query)) = (number("wallet", &wallet)?, call.with_query::<HistoryQuery>()?);
+async fn history(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Handled {
+    let wallet = number("wallet", &wallet)?;
+    let (actor, query) = call.with_query::<HistoryQuery>()?;
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
-    Ok(history_answer(
-        &api,
-        api.run(Function::Inquiry, api.vouchers.history(actor, wallet, limit, query.before)).await?,
-    ))
+    let found = api.run(Function::Inquiry, api.vouchers.history(actor, wallet, limit, query.before)).await?;
+    Ok(history_response(&api, found))
 }
 
-fn history_answer(api: &Api, found: Aged<History>) -> Response {
-    let transactions = found.value.movements.iter().map(|movement| {
-        let sign = if movement.is_credit { "" } else { "-" };
-        let mut line = json!({
-            "id": movement.id.to_string(),
-            "kind": movement.kind,
-            "amount": format!("{sign}{}", movement.amount),
-            "at": movement.at.to_string(),
-        });
-        if let Some(purchase) = movement.purchase {
-            line["subsidy"] = purchase.subsidy.to_string().into();
-            line["valid_until"] = api.valid_until(Form::Digital, purchase.day).into();
-        }
-        match &movement.party {
-            Some(party) if Kind::of(party.account) == Some(Kind::Wallet) => {
-                line["wallet"] = party.number.to_string().into()
-            }
-            Some(party) => line["merchant"] = json!({"number": party.number.to_string(), "name": party.name}),
-            None => {}
-        }
-        line
-    });
-    let transactions: Vec<Value> = transactions.collect();
+fn history_response(api: &Api, found: Aged<History>) -> Response {
+    let transactions: Vec<Value> = found.value.movements.iter().map(|movement| movement_json(api, movement)).collect();
     let body = json!({
         "transactions": transactions,
         "has_more": found.value.earlier.is_some(),
         "earlier": found.value.earlier.map(|at| at.to_string()),
         "age_ms": found.age_ms,
     });
-    answer(StatusCode::OK, body)
+    json_response(StatusCode::OK, body)
+}
+
+/// Renders one line of a history. A debit has a negative amount.
+fn movement_json(api: &Api, movement: &Movement) -> Value {
+    let sign = if movement.is_credit { "" } else { "-" };
+    let mut line = json!({
+        "id": movement.id.to_string(),
+        "kind": movement.kind,
+        "amount": format!("{sign}{}", movement.amount),
+        "at": movement.at.to_string(),
+    });
+    if let Some(purchase) = movement.purchase {
+        line["subsidy"] = purchase.subsidy.to_string().into();
+        line["valid_until"] = api.valid_until(Form::Digital, purchase.day).into();
+    }
+    match &movement.party {
+        Some(party) if Kind::of(party.account) == Some(Kind::Wallet) => {
+            line["wallet"] = party.number.to_string().into()
+        }
+        Some(party) => line["merchant"] = json!({"number": party.number.to_string(), "name": party.name}),
+        None => {}
+    }
+    line
 }
 
 /// Tells how long the response took here, ledger and bank included, in milliseconds (W3C Server Timing).
@@ -443,11 +483,12 @@ async fn timed(request: Request, next: Next) -> impl IntoResponse {
     ([("server-timing", format!("total;dur={:.2}", began.elapsed().as_secs_f64() * 1e3))], response)
 }
 
-fn made_answer(made: Made, body: Value) -> Response {
-    answer(if made == Made::Now { StatusCode::CREATED } else { StatusCode::OK }, body)
+/// Responds with 201 if this call has carried the operation out, and with 200 if it was a repetition.
+fn made_response(made: Made, body: Value) -> Response {
+    json_response(if made == Made::Now { StatusCode::CREATED } else { StatusCode::OK }, body)
 }
 
-fn answer(status: StatusCode, body: Value) -> Response {
+fn json_response(status: StatusCode, body: Value) -> Response {
     (status, [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")], body.to_string()).into_response()
 }
 
@@ -470,7 +511,7 @@ fn receipt_json(id: u128, Receipt { state, amount, at }: Receipt) -> Value {
     json!({"id": id.to_string(), "status": state.name(), "amount": amount.to_string(), "at": at.to_string()})
 }
 
-fn operation(id: &str) -> Result<u128, Problem> {
+fn operation_id(id: &str) -> Result<u128, Problem> {
     json::id(id).map_err(|error| Problem::malformed("id", error))
 }
 

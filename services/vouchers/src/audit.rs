@@ -1,5 +1,5 @@
-//! Checks the rules over everything that ever happened in the ledger, by a model of its own: it follows the transfers forward and
-//! spends each wallet's lots one by one, where the service reads them backward from the balance.
+//! Checks the rules over everything that ever happened in the ledger, by a model of its own: it follows the transfers
+//! forward and spends each wallet's lots one by one, where the service reads them backward from the balance.
 //!
 //! ```text
 //! transfers, from the first ─► ids and accounts · holding cap · monthly limit · discounts · marks · lots ─► breaches
@@ -7,14 +7,16 @@
 //!                              sums: what the trust account holds, and to whom it is owed
 //! ```
 //!
-//! It needs only the transfers of the vouchers' ledger, so a reader of that ledger can run it.
+//! A *lot* is money that came into a wallet at once, and a *mark* is the transfer of 0 that numbers a change of a
+//! wallet (`rules.rs`). The audit needs only the transfers of the vouchers' ledger, so a reader of that ledger can run
+//! it.
 //!
 //! Invariants
-//! * A transfer that moves or holds money passes only if the secret derives its id, or that of its neighbour in its chain. So a
-//!   writer of the ledger can't forge one under an id that it hasn't seen.
+//! * A transfer that moves or holds money passes only if the secret derives its id, or that of its neighbour in its
+//!   chain. So a writer of the ledger can't forge one under an id that it hasn't seen.
 //!
-//! Not here: who made a transfer. An id binds neither the amount nor the payee, so a writer can use one that it has seen and that
-//! is free: that of an opening balance, or of a transfer that a restore has lost.
+//! Not here: who made a transfer. An id binds neither the amount nor the payee, so a writer can use one that it has
+//! seen and that is free: that of an opening balance, or of a transfer that a restore has lost.
 
 mod shops;
 
@@ -23,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_client::{AccountId, Transfer, TransferFlags, TransferId};
 use serde::Serialize;
 
-use self::shops::{Shops, is_closing, is_takings};
+use self::shops::{Shops, is_closing, is_sales_account};
 use crate::{
     bank::Statement,
     chart::{Chart, Kind, code},
@@ -32,12 +34,12 @@ use crate::{
     terms::{Day, Scheme},
 };
 
-/// More say nothing new.
+/// The most breaches in a report. Further ones would say nothing new.
 const BREACHES_MAX: usize = 100;
-/// A decision is made a little before its transfers.
+/// How long before its transfers a decision may have been made, and so perhaps by the previous day's terms.
 const DECISION_MAX_NS: u64 = 60_000_000_000;
 
-/// What is left to say at the end. Amounts are in won.
+/// The result of an audit. Amounts are in won.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
     pub transfers: u64,
@@ -68,10 +70,11 @@ pub struct Report {
     pub breaches: Vec<String>,
 }
 
+/// The model of the ledger after the transfers that were checked so far.
 pub struct Audit<'a> {
     scheme: &'a Scheme,
     chart: &'a Chart,
-    wallets: BTreeMap<AccountId, Past>,
+    wallets: BTreeMap<AccountId, WalletModel>,
     /// What the posted transfers have moved to an account, less what they have taken.
     balances: BTreeMap<AccountId, i128>,
     /// The amounts of refunds that aren't paid out yet, by the id that their payout will have.
@@ -83,13 +86,15 @@ pub struct Audit<'a> {
     report: Report,
 }
 
-/// The rule that a transfer breaks.
+/// The result of a check. The error describes the rule that a transfer breaks.
 type Checked = Result<(), &'static str>;
 
+/// The model of one wallet.
 #[derive(Default)]
-struct Past {
+struct WalletModel {
+    /// The number of the wallet's newest mark.
     marks: u32,
-    /// Oldest first; also those that are spent, as a return fills them again.
+    /// The wallet's lots, oldest first. Spent lots are kept, as a return fills them again.
     lots: Vec<Lot>,
     /// What was paid beyond the lots, under an overdraft limit. While there is any, no lot has a rest.
     debt: u128,
@@ -101,7 +106,7 @@ struct Past {
     paid: BTreeMap<AccountId, u128>,
     /// The codes and callers' ids of compensations and returns.
     credited: BTreeSet<(u16, u128)>,
-    /// Of the refund in progress: the state's share, which the next transfer returns.
+    /// The state's share of the refund in progress, which the next transfer must return.
     discount_due: u128,
 }
 
@@ -109,10 +114,10 @@ struct Lot {
     /// The caller's id, if this is a purchase that hasn't been refunded.
     purchase: Option<u128>,
     day: Day,
-    /// Less what was refunded.
+    /// The amount that came in, less what was refunded.
     amount: u128,
     rest: u128,
-    /// Of an imported purchase: what was spent before the import. It is no part of `amount`.
+    /// What was spent of an imported purchase before the import. It is no part of `amount`.
     used_before: u128,
 }
 
@@ -126,11 +131,20 @@ enum Phase {
 
 impl<'a> Audit<'a> {
     pub fn new(scheme: &'a Scheme, chart: &'a Chart) -> Self {
-        let (wallets, balances, payouts_due, previous, shops, report) = Default::default();
-        Self { scheme, chart, wallets, balances, payouts_due, budgets_paid_in: 0, previous, shops, report }
+        Self {
+            scheme,
+            chart,
+            wallets: BTreeMap::new(),
+            balances: BTreeMap::new(),
+            payouts_due: BTreeMap::new(),
+            budgets_paid_in: 0,
+            previous: Transfer::default(),
+            shops: Shops::default(),
+            report: Report::default(),
+        }
     }
 
-    /// Call it with all transfers, in order.
+    /// Checks the next transfer. Call it with all transfers, in order.
     pub fn transfer(&mut self, transfer: &Transfer) {
         if transfer.ledger != self.scheme.ledger {
             return;
@@ -145,7 +159,8 @@ impl<'a> Audit<'a> {
 
     /// Checks the previous transfer, if it is a hold whose id can only be verified with the next transfer of its chain.
     fn check_previous_hold(&mut self, next: &Transfer) {
-        let (chart, hold) = (self.chart, &self.previous);
+        let chart = self.chart;
+        let hold = &self.previous;
         let is_derived = match (Phase::of(hold), hold.code) {
             (Phase::Pending, code::DISCOUNT) => hold.id == chart.discount_id(next.id),
             (Phase::Pending, code::PAPER_SALE) => {
@@ -160,16 +175,19 @@ impl<'a> Audit<'a> {
         }
     }
 
+    /// Checks a transfer and applies it to the model. Returns the first rule that it breaks.
     fn check(&mut self, transfer: &Transfer) -> Checked {
-        // It moves no money. If a wallet's limit is drawn on, the payment is the breach.
+        // A control transfer moves no money. If a wallet's limit is drawn on, the payment is the breach.
         if transfer.flags.intersects(TransferFlags::CONTROL) {
             let is_own = matches!(Kind::of(transfer.debit_account_id), Some(Kind::Own | Kind::MerchantDebt));
             rule(!is_own, "a control transfer acts on one of the service's own accounts")?;
             return rule(!is_wallet(transfer.credit_account_id), "a control transfer credits a wallet");
         }
-        let known = match transfer.flags.contains(TransferFlags::REFUND) {
-            true => Err("a transfer was refunded past the service"),
-            false => rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts"),
+
+        let known = if transfer.flags.contains(TransferFlags::REFUND) {
+            Err("a transfer was refunded past the service")
+        } else {
+            rule(self.is_in_chart(transfer), "the service makes no transfer with this id, code and accounts")
         };
         let is_ahead = transfer.debit_account_id == self.chart.cursor && transfer.user_data_64 > transfer.timestamp;
         let known = known.and(rule(!is_ahead, "the cursor of recovery is in the future"));
@@ -177,30 +195,40 @@ impl<'a> Audit<'a> {
         if u64::try_from(transfer.amount.0).is_err() {
             return known.and(Err("it is too large"));
         }
-        let applied = self.apply(transfer).and(self.shops.apply(self.chart, self.scheme, transfer));
-        known.and(applied).and(self.check_overdraft(transfer))
+
+        // The model also follows a transfer that breaks a rule, so that later transfers aren't reported for it.
+        let wallets = self.apply(transfer);
+        let shops = self.shops.apply(self.chart, self.scheme, transfer);
+        let overdraft = self.check_overdraft(transfer);
+        known.and(wallets).and(shops).and(overdraft)
     }
 
-    /// The ledger allows an overdraft under a limit, which may be set after the service has checked for one. No debt is booked then.
+    /// Checks that a transfer hasn't overdrawn a merchant. The ledger allows an overdraft under a limit, which may be
+    /// set after the service has checked for one. No debt is booked then.
     fn check_overdraft(&self, applied: &Transfer) -> Checked {
         let from = applied.debit_account_id;
         let has_moved = matches!(Phase::of(applied), Phase::Single | Phase::Post) && !applied.amount.is_zero();
-        rule(!(has_moved && is_takings(from) && self.balances[&from] < 0), "a merchant's account is overdrawn")
+        let is_overdrawn = has_moved && is_sales_account(from) && self.balances[&from] < 0;
+        rule(!is_overdrawn, "a merchant's account is overdrawn")
     }
 
-    /// Whether the code of a transfer fits its accounts, and its id was derived for it. The ids of budgets, of the ends of notes and
-    /// of the bank's payments and answers are checked when they are applied.
+    /// Returns whether the code of a transfer fits its accounts, and its id was derived for it. The ids of budgets, of
+    /// the ends of notes and of the bank's payments and answers are checked when they are applied.
     fn is_in_chart(&self, transfer: &Transfer) -> bool {
-        let (chart, id, operation) = (self.chart, transfer.id, transfer.user_data_128);
-        let (from, to) = (transfer.debit_account_id, transfer.credit_account_id);
+        let chart = self.chart;
+        let id = transfer.id;
+        let operation = transfer.user_data_128;
+        let from = transfer.debit_account_id;
+        let to = transfer.credit_account_id;
         let is_merchant = |account| Kind::of(account) == Some(Kind::Merchant);
+
         match (Phase::of(transfer), transfer.code) {
             (Phase::Post, code::PURCHASE | code::DISCOUNT | code::PAYMENT) => id == chart.post_id(transfer.pending_id),
             (Phase::Pending | Phase::Void, code::CLOSING) => is_closing(transfer),
             (Phase::Void, _) => id == chart.void_id(transfer.pending_id),
             (Phase::Single, _) if from == chart.marks => id == chart.mark_id(to, transfer.user_data_32),
             (Phase::Pending, code::PURCHASE) => from == chart.trust && id == chart.purchase_id(to, operation),
-            (Phase::Pending, code::DISCOUNT) => (from, to) == (chart.subsidy, chart.trust),
+            (Phase::Pending, code::DISCOUNT) => from == chart.subsidy && to == chart.trust,
             (Phase::Pending, code::CHECK) => is_wallet(from) && to == chart.payable,
             (_, code::PAYMENT) => is_merchant(to) && id == chart.payment_id(from, operation),
             (Phase::Single, code::REFUND) => {
@@ -210,7 +238,7 @@ impl<'a> Audit<'a> {
                 let refund = chart.refund_id(chart.purchase_id(from, operation));
                 is_wallet(from) && to == chart.subsidy && id == chart.discount_id(refund)
             }
-            (Phase::Single, code::PAY_OUT) => (from, to) == (chart.payable, chart.trust),
+            (Phase::Single, code::PAY_OUT) => from == chart.payable && to == chart.trust,
             (Phase::Single, code::OPENING) => {
                 let is_derived = id == chart.opening_id(to) || id == chart.purchase_id(to, operation);
                 from == chart.trust && is_wallet(to) && is_derived
@@ -223,20 +251,25 @@ impl<'a> Audit<'a> {
                 let is_claimed = self.previous.id == chart.return_id(chart.payment_id(to, operation));
                 (is_merchant(from) || Kind::of(from) == Some(Kind::MerchantDebt)) && is_wallet(to) && is_claimed
             }
-            (Phase::Single, code::BUDGET) => (from, to) == (chart.trust, chart.subsidy),
+            (Phase::Single, code::BUDGET) => from == chart.trust && to == chart.subsidy,
             (Phase::Single, code::CLAIM | code::CURSOR | code::CHECK) => transfer.amount.is_zero(),
             _ => Shops::is_in_chart(chart, transfer),
         }
     }
 
+    /// Applies a transfer to the balances and to its wallet's lots, and checks the rules of wallets, budgets and
+    /// refunds.
     fn apply(&mut self, transfer: &Transfer) -> Checked {
-        let (from, to, amount) = (transfer.debit_account_id, transfer.credit_account_id, transfer.amount.0);
+        let from = transfer.debit_account_id;
+        let to = transfer.credit_account_id;
+        let amount = transfer.amount.0;
         let is_posted = matches!(Phase::of(transfer), Phase::Single | Phase::Post);
         if is_posted {
             *self.balances.entry(from).or_default() -= amount as i128;
             *self.balances.entry(to).or_default() += amount as i128;
         }
-        // The lots follow its money, so that it is reported once. Its code and user data are inherited, and mean nothing.
+        // A refund that was made directly in the ledger is reported already. The lots follow its money, so that it
+        // causes no further breach. Its code and user data are inherited, and mean nothing.
         if transfer.flags.contains(TransferFlags::REFUND) {
             return match (is_wallet(from), is_wallet(to)) {
                 (true, _) => self.wallets.entry(from).or_default().pay(transfer),
@@ -244,25 +277,28 @@ impl<'a> Audit<'a> {
                 _ => Ok(()),
             };
         }
+
         match transfer.code {
             code::BUDGET if is_posted => self.budgets_paid_in += amount,
             code::OPENING if is_posted => self.report.opening_balances += amount,
             _ => {}
         }
+
         if is_wallet(to) {
-            let past = self.wallets.entry(to).or_default();
-            return match from == self.chart.marks {
-                true => past.mark(transfer),
-                false => past.credit(transfer, Origin::of(self.chart, transfer), self.scheme),
-            };
+            let wallet = self.wallets.entry(to).or_default();
+            if from == self.chart.marks {
+                return wallet.mark(transfer);
+            }
+            return wallet.credit(transfer, Origin::of(self.chart, transfer), self.scheme);
         }
         match transfer.code {
             code::BUDGET => {
-                let budget = self.scheme.budgets.iter().find(|it| self.chart.budget_id(&it.name) == transfer.id);
-                let is_listed = budget.is_some_and(|it| u128::from(it.amount) == amount);
+                let budget =
+                    self.scheme.budgets.iter().find(|budget| self.chart.budget_id(&budget.name) == transfer.id);
+                let is_listed = budget.is_some_and(|budget| u128::from(budget.amount) == amount);
                 rule(is_listed, "the terms list no budget with this id and amount")
             }
-            // Of 0 for a purchase that was given up.
+            // A purchase that was given up ends with such a transfer too, of the amount 0.
             code::PAY_OUT => {
                 let due = self.payouts_due.remove(&transfer.id).unwrap_or(0);
                 rule(amount == due, "the bank has paid out what no refund owes")
@@ -280,21 +316,26 @@ impl<'a> Audit<'a> {
         }
     }
 
-    /// `bank`: what the bank says that it has moved, if nothing is in progress.
+    /// Checks that the sums agree with each other, and returns the report. If the bank's statement is given, the trust
+    /// account is compared with it, which is only meaningful while no operation is in progress.
     pub fn finish(mut self, bank: Option<Statement>) -> Report {
         // The last transfer may be a hold whose chain is missing.
         self.check_previous_hold(&Transfer::default());
+
         let balance = |account: AccountId| self.balances.get(&account).copied().unwrap_or_default();
         let sum = |kind: Kind| -> i128 {
             self.balances.iter().filter(|(id, _)| Kind::of(**id) == Some(kind)).map(|(_, balance)| balance).sum()
         };
-        let (chart, debts) = (self.chart, -sum(Kind::MerchantDebt));
-        let [refunds, budgets, notes, payouts] =
-            [chart.payable, chart.subsidy, chart.paper, chart.settling].map(balance);
-        let owed =
-            [sum(Kind::Wallet), sum(Kind::Merchant) + sum(Kind::MerchantPaper), refunds, budgets, notes, payouts];
+        let people = sum(Kind::Wallet);
+        let merchants = sum(Kind::Merchant) + sum(Kind::MerchantPaper);
+        let debts = -sum(Kind::MerchantDebt);
+        let refunds = balance(self.chart.payable);
+        let budgets = balance(self.chart.subsidy);
+        let notes = balance(self.chart.paper);
+        let payouts = balance(self.chart.settling);
         let in_trust = -balance(self.chart.trust);
-        let lots: i128 = self.wallets.values().map(|past| past.balance() as i128 - past.debt as i128).sum();
+
+        let owed = [people, merchants, refunds, budgets, notes, payouts];
         if owed.iter().any(|owed| *owed < 0) || owed.iter().sum::<i128>() != in_trust + debts {
             self.breach(format!("the trust account holds {in_trust}, merchants owe {debts}, and {owed:?} is owed"));
         }
@@ -302,8 +343,9 @@ impl<'a> Audit<'a> {
         if in_circulation as i128 != notes {
             self.breach(format!("the notes add up to {in_circulation}, and the paper account holds {notes}"));
         }
-        if lots != owed[0] {
-            self.breach(format!("the lots in all wallets add up to {lots}, and the balances to {}", owed[0]));
+        let lots: i128 = self.wallets.values().map(|wallet| wallet.balance() as i128 - wallet.debt as i128).sum();
+        if lots != people {
+            self.breach(format!("the lots in all wallets add up to {lots}, and the balances to {people}"));
         }
         if let Some(bank) = bank {
             let paid_in = self.budgets_paid_in + self.report.opening_balances;
@@ -312,17 +354,18 @@ impl<'a> Audit<'a> {
                 self.breach(format!("the bank has {at_bank} in the trust account, and the ledger {in_trust}"));
             }
         }
-        let [people, merchants, refunds, budgets, notes, payouts] = owed.map(|owed| owed.max(0) as u128);
+
+        let unsigned = |amount: i128| amount.max(0) as u128;
         Report {
             wallets: self.wallets.len(),
-            in_trust: in_trust.max(0) as u128,
-            owed_to_people: people,
-            owed_to_merchants: merchants,
-            owed_by_notes: notes,
-            owed_by_payouts: payouts,
-            debts_of_merchants: debts.max(0) as u128,
-            owed_by_refunds: refunds,
-            left_of_budgets: budgets,
+            in_trust: unsigned(in_trust),
+            owed_to_people: unsigned(people),
+            owed_to_merchants: unsigned(merchants),
+            owed_by_notes: unsigned(notes),
+            owed_by_payouts: unsigned(payouts),
+            debts_of_merchants: unsigned(debts),
+            owed_by_refunds: unsigned(refunds),
+            left_of_budgets: unsigned(budgets),
             ..self.report
         }
     }
@@ -334,20 +377,26 @@ impl<'a> Audit<'a> {
     }
 }
 
-impl Past {
+impl WalletModel {
     fn mark(&mut self, mark: &Transfer) -> Checked {
         let is_next = mark.user_data_32.checked_sub(1) == Some(self.marks);
         self.marks = self.marks.max(mark.user_data_32);
         rule(is_next, "the marks of the wallet have a gap")
     }
 
+    /// Applies and checks a credit: a phase of a purchase, a return, a compensation or an opening balance. `origin` is
+    /// the purchase behind an opening balance, if it has one.
     fn credit(&mut self, transfer: &Transfer, origin: Option<Origin>, scheme: &Scheme) -> Checked {
-        let (amount, day, phase) = (transfer.amount.0, Day(transfer.user_data_32), Phase::of(transfer));
+        let amount = transfer.amount.0;
+        let day = Day(transfer.user_data_32);
+        let phase = Phase::of(transfer);
         let has_expired = |purchase: &Transfer| purchase.expires_at().is_some_and(|at| at <= transfer.timestamp);
         self.reserved.retain(|purchase| purchase.id != transfer.pending_id && !has_expired(purchase));
         if matches!(transfer.code, code::COMPENSATION | code::RETURN) {
-            rule(self.credited.insert((transfer.code, transfer.user_data_128)), "the wallet is credited twice")?;
+            let is_first = self.credited.insert((transfer.code, transfer.user_data_128));
+            rule(is_first, "the wallet is credited twice")?;
         }
+
         match phase {
             Phase::Void => Ok(()),
             Phase::Pending => {
@@ -366,7 +415,8 @@ impl Past {
                 let mut lot = Lot { purchase: None, day, amount, rest, used_before: 0 };
                 if let Some(origin) = origin {
                     *self.bought.entry(day.month()).or_default() += origin.amount;
-                    (lot.purchase, lot.used_before) = (Some(transfer.user_data_128), origin.amount - amount);
+                    lot.purchase = Some(transfer.user_data_128);
+                    lot.used_before = origin.amount - amount;
                 }
                 self.lots.push(lot);
                 self.check_cap(transfer.timestamp, scheme)
@@ -374,11 +424,13 @@ impl Past {
         }
     }
 
+    /// Checks a purchase, which is in `reserved` already, against the terms of its day.
     fn check_purchase(&self, purchase: &Transfer, scheme: &Scheme) -> Checked {
         let day = Day(purchase.user_data_32);
         let reserved = self.reserved.iter().filter(|other| Day(other.user_data_32).month() == day.month());
         let bought = self.bought.get(&day.month()).unwrap_or(&0) + reserved.map(|other| other.amount.0).sum::<u128>();
-        let (terms, discount) = (scheme.on(day), u128::from(purchase.user_data_64));
+        let terms = scheme.on(day);
+        let discount = u128::from(purchase.user_data_64);
         rule(purchase.amount.0 >= terms.purchase_minimum.into(), "the purchase is below the minimum")?;
         rule(bought <= terms.purchase_limit.into(), "the monthly limit is exceeded")?;
         rule(discount == terms.subsidy(purchase.amount.0), "the discount isn't that of the terms")
@@ -387,11 +439,12 @@ impl Past {
     fn check_cap(&self, now: u64, scheme: &Scheme) -> Checked {
         let holding = self.balance() + self.reserved.iter().map(|purchase| purchase.amount.0).sum::<u128>();
         let holding = holding.saturating_sub(self.debt);
-        let cap = |at| scheme.on(Day::at(at)).holding_cap;
-        rule(holding <= cap(now).max(cap(now.saturating_sub(DECISION_MAX_NS))).into(), "the holding cap is exceeded")
+        let cap_at = |at| scheme.on(Day::at(at)).holding_cap;
+        let cap = cap_at(now).max(cap_at(now.saturating_sub(DECISION_MAX_NS)));
+        rule(holding <= cap.into(), "the holding cap is exceeded")
     }
 
-    /// Spends the oldest money.
+    /// Applies a payment, which spends the oldest money. What the lots don't cover becomes the wallet's debt.
     fn pay(&mut self, payment: &Transfer) -> Checked {
         let mut amount = payment.amount.0;
         *self.paid.entry(payment.credit_account_id).or_default() += amount;
@@ -411,7 +464,7 @@ impl Past {
         amount - repaid
     }
 
-    /// Restores the money that was spent last.
+    /// Applies a returned payment, which restores the money that was spent last.
     fn take_back(&mut self, returned: &Transfer) -> Checked {
         let mut amount = returned.amount.0;
         let paid = self.paid.entry(Kind::Merchant.beside(returned.debit_account_id)).or_default();
@@ -425,14 +478,21 @@ impl Past {
         Ok(())
     }
 
+    /// Empties the lot of a refunded purchase, and checks that the terms of the purchase's day allow the refund.
     fn refund(&mut self, refund: &Transfer, scheme: &Scheme) -> Checked {
         let lot = self.lots.iter_mut().find(|lot| lot.purchase == Some(refund.user_data_128));
         let lot = lot.ok_or("what is refunded isn't there")?;
-        let (terms, rest, used) = (scheme.on(lot.day), lot.rest, lot.amount - lot.rest);
+        let terms = scheme.on(lot.day);
+        let rest = lot.rest;
+        let used = lot.amount - lot.rest;
         let day = Day::at(refund.timestamp.saturating_sub(DECISION_MAX_NS));
         let is_new = lot.used_before + used == 0 && day <= lot.day.plus_days(terms.full_refund_days);
-        let is_allowed = is_new || lot.used_before + used >= terms.used_before_refund(lot.used_before + lot.amount);
-        (lot.purchase, lot.amount, lot.rest) = (None, used, 0);
+        let is_used_enough = lot.used_before + used >= terms.used_before_refund(lot.used_before + lot.amount);
+        let is_allowed = is_new || is_used_enough;
+
+        lot.purchase = None;
+        lot.amount = used;
+        lot.rest = 0;
         self.discount_due = rest.saturating_sub(refund.amount.0);
         rule(is_allowed && refund.amount.0 <= rest, "the refund isn't by the terms")
     }

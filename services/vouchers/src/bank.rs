@@ -2,8 +2,8 @@
 //!
 //! Invariants
 //! * Each movement has an id and is made at most once, however often it is asked for.
-//! * An id belongs to the wallet and amount of its first order. An order with others moves nothing, and the first one doesn't
-//!   count for it: a ledger that has lost entries accepts an id again.
+//! * An id belongs to the wallet and amount of its first order. A later order with another wallet or amount moves
+//!   nothing, and isn't confirmed. Such an order can come if the ledger has lost entries, and accepts an id again.
 //! * After `give_back`, money is neither taken for that order nor kept.
 
 pub mod file;
@@ -19,13 +19,15 @@ use serde::{Deserialize, Serialize};
 use self::file::{PayoutFile, Record};
 use crate::json::{number, read_number};
 
-/// The bank hasn't answered in time, or hasn't confirmed a movement that is owed. It may or may not have done what it was asked for.
+/// The bank hasn't answered in time, or hasn't confirmed a movement that is owed. It may or may not have done what it
+/// was asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the bank hasn't answered")]
 pub struct NoResponse;
 
 pub trait Bank {
-    /// Takes money from a person's bank account. False: refused, for ever; also if the id has another wallet or amount.
+    /// Takes money from a person's bank account. Returns false if the bank refuses, which is final. It also refuses an
+    /// id that has another wallet or amount.
     fn take(&self, id: u128, wallet: u128, amount: u128) -> impl Future<Output = Result<bool, NoResponse>>;
 
     /// Gives back what was taken under this id, wallet and amount, or makes sure that nothing ever is.
@@ -69,41 +71,52 @@ impl SimulatedBank {
         self.movements.lock().expect("the lock is not poisoned")
     }
 
-    /// Takes money, or refuses if `is_refused`; the first response counts.
+    /// Records a movement, unless its id has one. Returns the id's movement, or `None` if that is of another order.
+    fn record_once(&self, id: u128, order: Order, movement: Movement) -> Option<Movement> {
+        let (first_order, recorded) = *self.movements().entry(id).or_insert((order, movement));
+        if first_order == order { Some(recorded) } else { None }
+    }
+
+    /// Takes money, or refuses if `is_refused`. Returns whether the money is taken. A repetition changes nothing.
     pub fn take(&self, id: u128, wallet: u128, amount: u128, is_refused: bool) -> bool {
-        let (order, first) = (Order { wallet, amount }, if is_refused { Movement::Refused } else { Movement::Taken });
-        *self.movements().entry(id).or_insert((order, first)) == (order, Movement::Taken)
+        let movement = if is_refused { Movement::Refused } else { Movement::Taken };
+        self.record_once(id, Order { wallet, amount }, movement) == Some(Movement::Taken)
     }
 
     pub fn give_back(&self, id: u128, wallet: u128, amount: u128) {
-        let (order, mut movements) = (Order { wallet, amount }, self.movements());
+        let order = Order { wallet, amount };
+        let mut movements = self.movements();
         if movements.get(&id).is_none_or(|(first, _)| *first == order) {
             movements.insert(id, (order, Movement::GivenBack));
         }
     }
 
-    /// False: the id belongs to another order.
+    /// Pays money to a person. Returns false if the id belongs to another order.
     pub fn pay_out(&self, id: u128, wallet: u128, amount: u128) -> bool {
-        let paid = (Order { wallet, amount }, Movement::PaidOut);
-        *self.movements().entry(id).or_insert(paid) == paid
+        self.record_once(id, Order { wallet, amount }, Movement::PaidOut) == Some(Movement::PaidOut)
     }
 
-    /// Pays the rows of a file, but for those that `is_refused`, and returns its answer. The first response to an id counts.
+    /// Pays the rows of a file, and returns the bank's answer. `is_refused` is asked for each row, but an id that was
+    /// answered before keeps its answer.
     pub fn pay_merchants(&self, mut file: PayoutFile, mut is_refused: impl FnMut() -> bool) -> PayoutFile {
         for row in &mut file.rows {
             let order = Order { wallet: row.merchant, amount: row.amount };
-            let first = if is_refused() { Movement::Refused } else { Movement::PaidOut };
-            let is_paid = *self.movements().entry(row.id).or_insert((order, first)) == (order, Movement::PaidOut);
+            let movement = if is_refused() { Movement::Refused } else { Movement::PaidOut };
+            let is_paid = self.record_once(row.id, order, movement) == Some(Movement::PaidOut);
             row.record = if is_paid { Record::Paid } else { Record::Rejected };
         }
         file
     }
 
     pub fn statement(&self) -> Statement {
-        self.movements().values().fold(Statement::default(), |sums, (order, movement)| match movement {
-            Movement::Taken => Statement { taken: sums.taken + order.amount, ..sums },
-            Movement::PaidOut => Statement { paid_out: sums.paid_out + order.amount, ..sums },
-            Movement::Refused | Movement::GivenBack => sums,
-        })
+        let mut statement = Statement::default();
+        for (order, movement) in self.movements().values() {
+            match movement {
+                Movement::Taken => statement.taken += order.amount,
+                Movement::PaidOut => statement.paid_out += order.amount,
+                Movement::Refused | Movement::GivenBack => {}
+            }
+        }
+        statement
     }
 }

@@ -7,8 +7,9 @@
 //!                                                           └───advance─── merchant's debt
 //! ```
 //!
-//! Every id is an HMAC, under the service's secret, of the ledger, a purpose and what the id stands for. `user_data_128` keeps what
-//! the id hides: in an account the number of its wallet or merchant, in a transfer the caller's id of its operation.
+//! Every id is an HMAC, under the service's secret, of the ledger, a purpose and what the id stands for.
+//! `user_data_128` keeps what the id hides: in an account the number of its wallet or merchant, in a transfer the
+//! caller's id of its operation.
 //!
 //! Invariants
 //! * No caller chooses an id in the ledger, and no writer of another ledger can compute one.
@@ -26,28 +27,32 @@ const DERIVED_BITS: u32 = 120;
 /// The kinds of accounts; also their codes in the ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// What a person holds. The number is the platform's: a keyed hash of the person, so that no personal data is in the ledger.
+    /// A person's vouchers. The platform chooses the number, as a keyed hash of the person, so that no personal data is
+    /// in the ledger.
     Wallet = 1,
     /// A merchant's digital sales that aren't paid out yet. Its memo is the shop's name.
     Merchant = 2,
     /// The service's own accounts: the fields of `Chart`.
     Own = 3,
-    /// Holds no money. The id of the ledger's oldest such account is the check value of the secret.
+    /// An account without money. The id of the ledger's oldest such account is the check value of the secret.
     SecretCheck = 4,
-    /// The same as `Merchant` for paper, whose payouts have a cap.
+    /// A merchant's redeemed notes that aren't paid out yet. Their payouts have a monthly cap.
     MerchantPaper = 5,
-    /// Its debits are the returns that were advanced for a merchant, its credits what settlements have deducted.
+    /// A merchant's debt. The debits are the returns that were advanced for the merchant, and the credits are what
+    /// settlements have deducted.
     MerchantDebt = 6,
 }
 
 impl Kind {
     pub const OF_MERCHANT: [Kind; 3] = [Kind::Merchant, Kind::MerchantPaper, Kind::MerchantDebt];
 
-    /// The account of this kind of the merchant that has `account`. A merchant's ids differ only in their kind.
+    /// Returns the account of this kind of the merchant that owns `account`. A merchant's ids differ only in their
+    /// kind.
     pub fn beside(self, account: AccountId) -> AccountId {
         AccountId(((self as u128) << DERIVED_BITS) | (account.0 % (1 << DERIVED_BITS)))
     }
 
+    /// Returns the kind that an account's id begins with.
     pub fn of(account: AccountId) -> Option<Kind> {
         let kinds =
             [Kind::Wallet, Kind::Merchant, Kind::Own, Kind::SecretCheck, Kind::MerchantPaper, Kind::MerchantDebt];
@@ -62,6 +67,7 @@ pub mod code {
     pub const DISCOUNT: u16 = 2;
     pub const PAYMENT: u16 = 3;
     pub const REFUND: u16 = 4;
+    /// The bank has paid a refund to a person. With the amount 0, it has reversed a purchase that was given up.
     pub const PAY_OUT: u16 = 5;
     /// A balance taken over from another operator.
     pub const OPENING: u16 = 6;
@@ -69,29 +75,31 @@ pub mod code {
     /// A merchant gives a payment back.
     pub const RETURN: u16 = 8;
     pub const BUDGET: u16 = 9;
-    /// Held and released at once, to make sure that a balance is still there; or a guard, which moves nothing.
+    /// A transfer that moves nothing: a guard, a reading of the cluster's clock, or a hold that is voided at once to
+    /// make sure that a balance is still there.
     pub const CHECK: u16 = 10;
-    /// Moves no money; it takes an id, so that its chain is made at most once.
+    /// A transfer of 0 that takes an id, so that its chain is made at most once.
     pub const CLAIM: u16 = 11;
     pub const CURSOR: u16 = 12;
     pub const PAPER_SALE: u16 = 13;
-    /// Moves no money; it records that a note is sold.
+    /// A transfer of 0 that records that a note is sold.
     pub const NOTE: u16 = 14;
     pub const REDEMPTION: u16 = 15;
     pub const NOTE_CANCELLED: u16 = 16;
     pub const NOTE_EXPIRED: u16 = 17;
-    /// Moves no money; it numbers a chain of payouts.
+    /// A transfer of 0 that numbers a chain of payouts.
     pub const BATCH: u16 = 18;
-    /// To a merchant. `PAY_OUT` is to a person.
+    /// A payout of sales to a merchant. `PAY_OUT` is to a person.
     pub const PAYOUT: u16 = 19;
     pub const PAYOUT_PAID: u16 = 20;
     pub const PAYOUT_REJECTED: u16 = 21;
-    /// Of a merchant's debt.
+    /// A repayment of a merchant's debt from its sales.
     pub const REPAYMENT: u16 = 22;
-    /// Moves no money; the operator closes a merchant's account with it, past the service.
+    /// A transfer of 0 with which the operator closes a merchant's account, directly in the ledger.
     pub const CLOSING: u16 = 99;
 }
 
+/// The service's own accounts, and the secret from which all other ids are derived.
 #[derive(Clone)]
 pub struct Chart {
     secret: Secret,
@@ -102,44 +110,44 @@ pub struct Chart {
     pub subsidy: AccountId,
     /// What is owed to people until the bank has paid it out.
     pub payable: AccountId,
-    /// Gives the marks: transfers of nothing whose ids count the changes of a wallet (`rules.rs`).
+    /// The debit account of all marks: transfers of 0 whose ids count the changes of a wallet (`rules.rs`).
     pub marks: AccountId,
-    /// Gives the claims.
+    /// The debit account of all claims (`code::CLAIM`).
     pub claims: AccountId,
-    /// How far recovery has come (`recovery.rs`).
+    /// The debit account of the transfers that record how far recovery has come (`recovery.rs`).
     pub cursor: AccountId,
     /// The money of the notes in circulation.
     pub paper: AccountId,
     /// Payouts to merchants that the bank hasn't answered.
     pub settling: AccountId,
-    /// Gives the marks of settlement's batches (`service/settlement.rs`).
+    /// The debit account of the marks of settlement's batches (`service/settlement.rs`).
     pub batches: AccountId,
-    /// Never created. A transfer from it is refused, and its id can't be used any more.
+    /// An account that is never created. A transfer from it is refused, which burns the transfer's id.
     pub nonexistent: AccountId,
 }
 
 /// Accounts.
 impl Chart {
+    /// Derives the ids of the service's own accounts in a ledger.
     pub fn new(ledger: u32, secret: &Secret) -> Chart {
-        let [nonexistent, trust, subsidy, payable, marks, claims, cursor, paper, settling, batches] =
-            std::array::from_fn(|number| account_id(secret, ledger, Kind::Own, number as u128));
+        let own = |number| account_id(secret, ledger, Kind::Own, number);
         Chart {
             secret: secret.clone(),
             ledger,
-            trust,
-            subsidy,
-            payable,
-            marks,
-            claims,
-            cursor,
-            paper,
-            settling,
-            batches,
-            nonexistent,
+            nonexistent: own(0),
+            trust: own(1),
+            subsidy: own(2),
+            payable: own(3),
+            marks: own(4),
+            claims: own(5),
+            cursor: own(6),
+            paper: own(7),
+            settling: own(8),
+            batches: own(9),
         }
     }
 
-    /// The service's own accounts, but for `nonexistent`.
+    /// Returns the service's own accounts, except `nonexistent`.
     pub(crate) fn own_accounts(&self) -> impl Iterator<Item = Account> {
         (1..=9).map(move |number| self.account(Kind::Own, number))
     }
@@ -152,11 +160,12 @@ impl Chart {
         account_id(&self.secret, self.ledger, Kind::Merchant, number)
     }
 
-    /// An account as it is created.
+    /// Returns an account with the fields that the service creates it with.
     pub fn account(&self, kind: Kind, number: u128) -> Account {
-        let id = match Kind::OF_MERCHANT.contains(&kind) {
-            true => kind.beside(self.merchant(number)),
-            false => account_id(&self.secret, self.ledger, kind, number),
+        let id = if Kind::OF_MERCHANT.contains(&kind) {
+            kind.beside(self.merchant(number))
+        } else {
+            account_id(&self.secret, self.ledger, kind, number)
         };
         let flags = match kind {
             // Money comes into the ledger here.
@@ -178,7 +187,7 @@ impl Chart {
         self.derive("payment", wallet.0, id)
     }
 
-    /// The only id of a payment that its merchant can burn.
+    /// Returns the id of a payment's claim. It is the only id of the payment that the merchant can burn.
     pub fn claim_id(&self, payment: TransferId, merchant: AccountId) -> TransferId {
         self.derive("claim", payment.0, merchant.0)
     }
@@ -195,7 +204,7 @@ impl Chart {
         self.derive("void", pending.0, 0)
     }
 
-    /// The state's share of a purchase or a refund.
+    /// Returns the id of the state's share of a purchase or a refund.
     pub fn discount_id(&self, of: TransferId) -> TransferId {
         self.derive("discount", of.0, 0)
     }
@@ -208,7 +217,7 @@ impl Chart {
         self.derive("pay out", of.0, 0)
     }
 
-    /// The claim that fixes the amount and the wallets of a compensation.
+    /// Returns the id of the claim that fixes the amount and the wallets of a compensation.
     pub fn campaign_id(&self, id: u128) -> TransferId {
         self.derive("campaign", 0, id)
     }
@@ -221,7 +230,7 @@ impl Chart {
         self.derive("mark", wallet.0, number.into())
     }
 
-    /// For imports: the balance that a wallet had with another operator.
+    /// Returns the id under which a wallet's balance is imported from another operator.
     pub fn opening_id(&self, wallet: AccountId) -> TransferId {
         self.derive("opening", wallet.0, 0)
     }
@@ -246,7 +255,7 @@ impl Chart {
         self.derive("repayment", account.0, day.0.into())
     }
 
-    /// The bank's answer to a payout.
+    /// Returns the id of the transfer that books the bank's answer to a payout.
     pub fn answer_id(&self, payout: TransferId) -> TransferId {
         self.derive("answer", payout.0, 0)
     }
@@ -255,7 +264,7 @@ impl Chart {
         TransferId(self.digest("budget", name.as_bytes()))
     }
 
-    /// An id that is new whenever `nonce` is.
+    /// Returns an id that is new whenever `nonce` is.
     pub(crate) fn attempt_id(&self, nonce: u128) -> TransferId {
         self.derive("attempt", nonce, 0)
     }
@@ -272,8 +281,15 @@ impl Chart {
 /// Transfers. The same functions give what is created, and what must be found under its id later.
 impl Chart {
     pub fn transfer(&self, id: TransferId, from: AccountId, to: AccountId, amount: u128, code: u16) -> Transfer {
-        let (debit_account_id, credit_account_id, amount, ledger) = (from, to, Amount(amount), self.ledger);
-        Transfer { id, debit_account_id, credit_account_id, amount, ledger, code, ..Transfer::default() }
+        Transfer {
+            id,
+            debit_account_id: from,
+            credit_account_id: to,
+            amount: Amount(amount),
+            ledger: self.ledger,
+            code,
+            ..Transfer::default()
+        }
     }
 
     pub(crate) fn purchase(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
@@ -281,24 +297,25 @@ impl Chart {
         Transfer { user_data_128: id, ..purchase }
     }
 
-    /// A purchase of notes. It names the buyer's wallet only in its id.
+    /// Returns the transfer of a sale of notes. It names the buyer's wallet only in its id.
     pub(crate) fn paper_sale(&self, wallet: AccountId, id: u128, amount: u128) -> Transfer {
         let sale =
             self.transfer(self.derive("paper sale", wallet.0, id), self.trust, self.paper, amount, code::PAPER_SALE);
         Transfer { user_data_128: id, ..sale }
     }
 
-    /// Records that a note was sold on a day.
+    /// Returns the transfer that records that a note was sold on a day.
     pub(crate) fn issue(&self, serial: Serial, day: Day) -> Transfer {
         let issue = self.transfer(self.issue_id(serial), self.paper, self.marks, 0, code::NOTE);
         Transfer { user_data_128: serial.0, user_data_32: day.0, ..issue }
     }
 
+    /// Returns the transfer that moves a note's money out of the paper account. All ways to end a note share its id.
     pub(crate) fn note_end(&self, serial: Serial, to: AccountId, code: u16) -> Transfer {
         self.transfer(self.note_end_id(serial), self.paper, to, serial.amount(), code)
     }
 
-    /// The state's share of a purchase, which has it in `user_data_64`.
+    /// Returns the transfer of the state's share of a purchase. The amount is the purchase's `user_data_64`.
     pub(crate) fn discount(&self, purchase: &Transfer) -> Transfer {
         Transfer {
             id: self.discount_id(purchase.id),
@@ -315,7 +332,8 @@ impl Chart {
         Transfer { user_data_128: id, ..self.transfer(refund_id, wallet, self.payable, amount, code::REFUND) }
     }
 
-    /// Records what the bank has paid out for a refund; nothing, for a purchase that was given up.
+    /// Returns the transfer that records what the bank has paid out for a refund. For a purchase that was given up, the
+    /// amount is 0.
     pub(crate) fn pay_out(&self, of: &Transfer, amount: u128) -> Transfer {
         let pay_out = self.transfer(self.pay_out_id(of.id), self.payable, self.trust, amount, code::PAY_OUT);
         Transfer { user_data_128: of.user_data_128, ..pay_out }
@@ -330,19 +348,19 @@ impl Chart {
         Transfer { user_data_128, ..self.transfer(id, self.claims, self.marks, 0, code::CLAIM) }
     }
 
-    /// Posts all of a pending transfer. It names ledger, accounts and code, so the ledger checks what it posts.
+    /// Returns the post of a whole pending transfer. It names ledger, accounts and code, so the ledger checks them.
     pub(crate) fn post(&self, pending: &Transfer) -> Transfer {
         resolution(self.post_id(pending.id), pending, TransferFlags::POST_PENDING_TRANSFER)
     }
 
-    /// Releases a pending transfer, with the same check.
+    /// Returns the void of a pending transfer. It names ledger, accounts and code, so the ledger checks them.
     pub(crate) fn void(&self, pending: &Transfer) -> Transfer {
         resolution(self.void_id(pending.id), pending, TransferFlags::VOID_PENDING_TRANSFER)
     }
 }
 
-/// Whether a transfer is a control transfer or a refund of the ledger's own kind. The service makes neither: their codes, user data
-/// and `pending_id` mean nothing here.
+/// Returns whether a transfer is a control transfer or a refund of the ledger's own kind. The service makes neither:
+/// their codes, user data and `pending_id` mean nothing here.
 pub(crate) fn is_foreign(transfer: &Transfer) -> bool {
     transfer.flags.intersects(TransferFlags::CONTROL.with(TransferFlags::REFUND))
 }
@@ -366,7 +384,8 @@ fn account_id(secret: &Secret, ledger: u32, kind: Kind, number: u128) -> Account
     AccountId(((kind as u128) << DERIVED_BITS) | (derived >> (u128::BITS - DERIVED_BITS)))
 }
 
-/// No purpose contains a zero byte, so no two inputs have the same encoding.
+/// Returns the HMAC of a ledger, a purpose and bytes. No purpose contains a zero byte, so no two inputs have the same
+/// encoding.
 fn digest(secret: &Secret, ledger: u32, purpose: &str, bytes: &[u8]) -> u128 {
     secret.derive(&[&ledger.to_be_bytes(), purpose.as_bytes(), &[0], bytes])
 }

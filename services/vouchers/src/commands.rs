@@ -32,15 +32,15 @@ pub(crate) enum Paper {
         /// It must not exist yet. Keep it from the hosts that serve.
         file: PathBuf,
     },
-    /// Print notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is sold.
-    /// From then on its codes are money.
+    /// Print notes as CSV, for the printer. Needs no cluster, and records nothing: a note is worthless until it is
+    /// sold. From then on its codes are money.
     Print(Print),
     /// Cancel stolen notes for ever. The money of a sold one goes to the budget. Exit code 7 if one was redeemed.
     Cancel {
         #[command(flatten)]
         cluster: Cluster,
-        /// Also cancels notes that were never sold, such as stolen stock. Without it they are taken for mistyped serials, and
-        /// nothing is cancelled.
+        /// Also cancels notes that were never sold, such as stolen stock. Without it they are taken for mistyped
+        /// serials, and nothing is cancelled.
         #[arg(long)]
         unsold: bool,
         #[arg(required = true)]
@@ -104,28 +104,7 @@ impl Paper {
                 print(&json!({"public_key": key}), &key)?;
             }
             Paper::Print(command) => command.run()?,
-            Paper::Cancel { cluster, unsold, serials } => {
-                let (vouchers, mut redeemed_count) = (cluster.checked().await?, 0);
-                for serial in serials.iter().filter(|_| !unsold) {
-                    if vouchers.read_note(*serial).await?.state == NoteState::Unsold {
-                        let message = format!("note {serial} was never sold, and nothing was cancelled");
-                        return Err(Failure::new(Kind::Conflict, message)
-                            .advise("check the serial; for stolen stock, pass --unsold")
-                            .into());
-                    }
-                }
-                writeln!(output, "serial,status,was_sold")?;
-                for serial in serials {
-                    let state = vouchers.cancel_note(serial).await.map_err(unfinished)?;
-                    let was_sold = vouchers.read_note(serial).await.map_err(unfinished)?.valid_until.is_some();
-                    writeln!(output, "{serial},{},{was_sold}", state.name())?;
-                    redeemed_count += usize::from(state == NoteState::Redeemed);
-                }
-                if redeemed_count > 0 {
-                    let message = format!("{redeemed_count} note(s) were redeemed before; the others are cancelled");
-                    return Err(Failure::new(Kind::Conflict, message).into());
-                }
-            }
+            Paper::Cancel { cluster, unsold, serials } => cancel_notes(&cluster, serials, unsold).await?,
             Paper::Expire { cluster } => {
                 let (count, amount) = cluster.checked().await?.expire_notes().await.map_err(unfinished)?;
                 writeln!(output, "{}", json!({"notes": count, "amount": amount.to_string()}))?;
@@ -135,27 +114,67 @@ impl Paper {
     }
 }
 
+/// Cancels notes, and prints the state of each. Cancels none if one was never sold, unless `may_be_unsold`. Fails at
+/// the end if a note had been redeemed.
+async fn cancel_notes(cluster: &Cluster, serials: Vec<Serial>, may_be_unsold: bool) -> Result<(), Error> {
+    let vouchers = cluster.checked().await?;
+    if !may_be_unsold {
+        for serial in &serials {
+            if vouchers.read_note(*serial).await?.state == NoteState::Unsold {
+                let message = format!("note {serial} was never sold, and nothing was cancelled");
+                return Err(Failure::new(Kind::Conflict, message)
+                    .advise("check the serial; for stolen stock, pass --unsold")
+                    .into());
+            }
+        }
+    }
+
+    let mut output = Stdout;
+    let mut redeemed_count = 0;
+    writeln!(output, "serial,status,was_sold")?;
+    for serial in serials {
+        let state = vouchers.cancel_note(serial).await.map_err(unfinished)?;
+        let was_sold = vouchers.read_note(serial).await.map_err(unfinished)?.valid_until.is_some();
+        writeln!(output, "{serial},{},{was_sold}", state.name())?;
+        if state == NoteState::Redeemed {
+            redeemed_count += 1;
+        }
+    }
+    if redeemed_count > 0 {
+        let message = format!("{redeemed_count} note(s) were redeemed before; the others are cancelled");
+        return Err(Failure::new(Kind::Conflict, message).into());
+    }
+    Ok(())
+}
+
 impl Print {
+    /// Checks the signing key, the URL and the serials, and then prints a row of CSV for each note.
     fn run(self) -> Result<(), Error> {
-        let (scheme, key) = (self.files.scheme()?, read_secret(&self.signing_key, SigningKey::parse)?);
-        let (chart, url) = (Chart::new(scheme.ledger, &self.files.secret()?), self.url.trim_end_matches('/'));
+        let scheme = self.files.scheme()?;
+        let key = read_secret(&self.signing_key, SigningKey::parse)?;
+        let chart = Chart::new(scheme.ledger, &self.files.secret()?);
+        let url = self.url.trim_end_matches('/');
         if !scheme.paper_keys.contains(&key.public_key()) {
             let advice = format!("add \"{}\" to paper_keys, on every instance", key.public_key());
             return Err(Failure::usage("--signing-key: the terms don't list it, so its notes would be refused")
                 .advise(advice)
                 .into());
         }
-        let is_plain =
-            |host: &str| !host.is_empty() && host.chars().all(|it| it.is_ascii_alphanumeric() || ".-:[]".contains(it));
+        let is_host_character = |character: char| character.is_ascii_alphanumeric() || ".-:[]".contains(character);
+        let is_plain = |host: &str| !host.is_empty() && host.chars().all(is_host_character);
         if !matches!(url.split_once("://"), Some(("https" | "http", host)) if is_plain(host)) {
             return Err(Failure::usage("--url: must be like https://vouchers.example, without a path").into());
         }
-        let (last, mut output) = (self.first.saturating_add(self.count - 1), BufWriter::new(Stdout));
+        // If the last serial is valid, all are. So an invalid option fails before the first row.
+        let last = self.first.saturating_add(self.count - 1);
         Serial::new(&self.series, self.amount, last).map_err(Failure::usage)?;
+
+        let mut output = BufWriter::new(Stdout);
         writeln!(output, "serial,amount,short_code,url")?;
         for number in self.first..=last {
             let serial = Serial::new(&self.series, self.amount, number)?;
-            let (short_code, code) = (serial.short_code(&chart), key.code(scheme.ledger, serial));
+            let short_code = serial.short_code(&chart);
+            let code = key.code(scheme.ledger, serial);
             writeln!(output, "{serial},{},{short_code},{url}/merchant#{code}", self.amount)?;
         }
         Ok(output.flush()?)
@@ -163,9 +182,11 @@ impl Print {
 }
 
 impl Settle {
+    /// Books the bank's answer if `--result` is given. Otherwise settles the day, and prints its payout file.
     pub(crate) async fn run(self) -> Result<(), Error> {
         let answer = self.result.map(|path| parse(&path, PayoutFile::parse)).transpose()?;
-        let (vouchers, mut output) = (self.cluster.checked().await?, BufWriter::new(Stdout));
+        let vouchers = self.cluster.checked().await?;
+        let mut output = BufWriter::new(Stdout);
         if let Some(answer) = answer {
             writeln!(output, "{}", json!(vouchers.book_answer(&answer).await?))?;
             output.flush()?;
@@ -173,7 +194,10 @@ impl Settle {
             eprintln!("Of all days' files, {open} won await the bank's answer");
             return Ok(());
         }
-        let (mut merchants_count, mut withheld_count, mut was_finished) = (0, 0, true);
+
+        let mut merchants_count = 0;
+        let mut withheld_count = 0;
+        let mut was_finished = true;
         let progress = |batch: Progress| {
             merchants_count += batch.merchants;
             withheld_count += batch.withheld;
@@ -186,7 +210,10 @@ impl Settle {
         let open = vouchers.unanswered().await.map_err(unfinished)?;
         write!(output, "{file}")?;
         output.flush()?;
-        let (day, count, sum) = (file.day, file.rows.len(), file.sum());
+
+        let day = file.day;
+        let count = file.rows.len();
+        let sum = file.sum();
         eprintln!("{day}: {count} payout(s), {sum} won. Of all days' files, {open} won await the bank's answer");
         if was_finished {
             eprintln!("{day} was settled before: this is the same file again, and later sales wait for a later day");
@@ -198,7 +225,8 @@ impl Settle {
     }
 }
 
-/// For a command of several writes, of which some may be done.
+/// Converts the failure of a command that makes several writes. An unavailable or overloaded ledger becomes an unknown
+/// outcome, because earlier writes may be done.
 fn unfinished(failure: service::Failure) -> Error {
     use jangbu_client::ClientError::{Overloaded, Unavailable};
     match failure {

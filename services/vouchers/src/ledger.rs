@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use jangbu_client::{
     Account, AccountFilter, AccountId, Client, ClientError, Consistency, CreateAccountStatus, CreateTransferStatus,
-    Page, PostedBalance, QueryFilter, Read, Transfer, TransferId,
+    Page, PostedBalance, QueryFilter, Read, ReadAt, Transfer, TransferId,
 };
 
 /// The longest that a balance may be out of date; more than any outage that the cluster survives.
 const BALANCE_AGE_MAX: Duration = Duration::from_secs(3_600);
 
-/// Enough to leave a silent node and to connect to another, also under overload.
+/// The deadline of a stale read. It suffices to leave a silent node and connect to another, also under overload.
 const INQUIRY_DEADLINE: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +18,18 @@ pub enum Freshness {
     Linearizable,
     /// The newest state that can be had now, also without a quorum.
     Stale,
+}
+
+/// The result of a stale read, with an upper bound of its age.
+pub struct Aged<T> {
+    pub age_ms: u64,
+    pub value: T,
+}
+
+impl<T> Aged<T> {
+    pub(crate) fn of(at: &ReadAt, value: T) -> Aged<T> {
+        Aged { age_ms: at.staleness_ns.div_ceil(1_000_000), value }
+    }
 }
 
 /// A ledger. A call blocks on a quorum unless it says otherwise.
@@ -34,10 +46,10 @@ pub trait Ledger {
 
     fn accounts(&self, ids: &[AccountId]) -> impl Future<Output = Result<Vec<Account>, ClientError>>;
 
-    /// The newest state of accounts that can be had now, also without a quorum.
+    /// Looks up accounts in the newest state that is available. Needs no quorum.
     fn balances(&self, ids: &[AccountId]) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
 
-    /// The posted sums of an account at a past time. `None`: it didn't exist then.
+    /// Returns the posted sums of an account at a past time, or `None` if the account didn't exist then.
     fn balance_at(
         &self,
         id: AccountId,
@@ -47,12 +59,12 @@ pub trait Ledger {
 
     fn query_accounts(&self, filter: &QueryFilter) -> impl Future<Output = Result<Read<Vec<Account>>, ClientError>>;
 
-    /// The first account of a ledger that was created with this code. Only the response `None` needs a quorum.
+    /// Returns the first account of a ledger that was created with this code. Only the response `None` needs a quorum.
     fn oldest_account(&self, ledger: u32, code: u16) -> impl Future<Output = Result<Option<Account>, ClientError>>;
 
     fn transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
 
-    /// The same, from the newest state that can be had now, also without a quorum.
+    /// Looks up transfers in the newest state that is available. Needs no quorum.
     fn stale_transfers(&self, ids: &[TransferId]) -> impl Future<Output = Result<Read<Vec<Transfer>>, ClientError>>;
 
     fn account_transfers(
@@ -60,7 +72,7 @@ pub trait Ledger {
         filter: &AccountFilter,
     ) -> impl Future<Output = Result<Read<Page<Transfer>>, ClientError>>;
 
-    /// The same, from the newest state that can be had now, also without a quorum.
+    /// Reads a page of an account's transfers from the newest state that is available. Needs no quorum.
     fn statement(&self, filter: &AccountFilter) -> impl Future<Output = Result<Read<Page<Transfer>>, ClientError>>;
 }
 
@@ -102,7 +114,7 @@ impl Ledger for Client {
 
     async fn oldest_account(&self, ledger: u32, code: u16) -> Result<Option<Account>, ClientError> {
         let filter = QueryFilter { ledger, code, limit: 1, ..QueryFilter::default() };
-        // What is the oldest account on any replica is that for ever.
+        // Accounts are never deleted, so a stale replica that has such an account has the oldest.
         match self.with_consistency(Consistency::Local).query_accounts(&filter).await?.value.pop() {
             Some(oldest) => Ok(Some(oldest)),
             None => Ok(self.query_accounts(&filter).await?.value.pop()),
@@ -134,7 +146,7 @@ async fn inquire<T, F: Future<Output = Result<T, ClientError>>>(
     let inquirer = |consistency| client.with_consistency(consistency).with_deadline(INQUIRY_DEADLINE);
     match read(inquirer(Consistency::BoundedStaleness(BALANCE_AGE_MAX))).await {
         Err(ClientError::Unavailable { .. }) => {}
-        answer => return answer,
+        result => return result,
     }
     read(inquirer(Consistency::Local)).await
 }

@@ -1,8 +1,9 @@
-//! A service for gift vouchers on top of Jangbu: people buy them at a discount, digital or on paper, pay merchants with them, and get
-//! refunds; merchants are paid out. It follows rules that no race and no failure can break.
+//! A service for gift vouchers on top of Jangbu: people buy them at a discount, digital or on paper, pay merchants with
+//! them, and get refunds; merchants are paid out. It follows rules that no race and no failure can break.
 //!
-//! It is the example for services that are built on the ledger. It has no database: who owns what, which purchase is open and what
-//! the bank still owes is all in the ledger. So any number of instances may run, and each may end at any moment.
+//! It is the example for services that are built on the ledger. It has no database: who owns what, which purchase is
+//! open and what the bank still owes is all in the ledger. So any number of instances may run, and each may end at any
+//! moment.
 //!
 //! ```text
 //! api ─► service ─► rules       decides: a wallet's past in, transfers out
@@ -11,11 +12,11 @@
 //!   │    recovery               finishes what interrupted operations left
 //!   ├──► statement              balances and histories, also without a quorum
 //!   └──► status                 what works now
-//! note                          serials and codes of paper
+//! serial, note                   serials and codes of paper
 //! audit                         checks the rules over the whole ledger
 //! opening                       converts the lots of another operator, for an import
 //! chart, secret                 accounts, codes, and the ids that are derived from the secret
-//! actor, terms                  who calls; the dated terms of the scheme
+//! actor, terms, day              who calls; the dated terms of the scheme; the calendar
 //! ```
 //!
 //! Not here: authenticating people and merchants: a gateway in front of this service does that.
@@ -25,6 +26,7 @@ pub mod api;
 pub mod audit;
 pub mod bank;
 pub mod chart;
+mod day;
 pub mod json;
 pub mod ledger;
 pub mod note;
@@ -33,6 +35,7 @@ pub mod problem;
 pub mod recovery;
 pub mod rules;
 pub mod secret;
+mod serial;
 pub mod service;
 pub mod statement;
 pub mod status;

@@ -1,4 +1,5 @@
-//! `jangbu-vouchers`: serves vouchers, prepares the ledger for them, prints notes, pays merchants, checks their rules, or simulates the bank.
+//! `jangbu-vouchers`: serves vouchers, prepares the ledger for them, prints notes, pays merchants, checks their rules,
+//! or simulates the bank.
 
 mod commands;
 
@@ -45,12 +46,14 @@ use tokio::{
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Connections that may wait to be accepted. A crowd exceeds the default of 128, and TCP then tries again only after a second.
+/// The number of connections that may wait to be accepted. A crowd exceeds the default of 128, and TCP then tries again
+/// only after a second.
 const BACKLOG: u32 = 4_096;
 
-/// Ready sockets that an idle worker, and a busy one, take from the kernel at once. tokio's default of 1,024 overflows a worker's
-/// queue of 256 tasks into one that is seldom polled. Under overload, each step of an admitted request (its batch, the connection
-/// to the ledger, its response) would wait there behind thousands of requests that will be refused.
+/// The number of ready sockets that an idle worker, and a busy one, take from the kernel at once. tokio's default of
+/// 1,024 overflows a worker's queue of 256 tasks into one that is seldom polled. Under overload, each step of an
+/// admitted request (its batch, the connection to the ledger, its response) would wait there behind thousands of
+/// requests that will be refused.
 const IO_EVENTS_MAX: usize = 128;
 const BUSY_IO_EVENTS_MAX: usize = 8;
 
@@ -72,12 +75,13 @@ enum Command {
         /// It must not exist yet.
         file: PathBuf,
     },
-    /// Record the secret's check value, open the accounts of the service and of merchants, and pay the budgets in. May be repeated.
+    /// Record the secret's check value, open the accounts of the service and of merchants, and pay the budgets in. May
+    /// be repeated.
     Setup {
         #[command(flatten)]
         cluster: Cluster,
-        /// A file with a merchant on each line, as `12`, `12,Name of the shop`, or with the number of its trade `12/5,Name`;
-        /// `-`: standard input. Name and trade can't be changed.
+        /// A file with a merchant on each line, as `12`, `12,Name of the shop`, or with the number of its trade
+        /// `12/5,Name`; `-`: standard input. Name and trade can't be changed.
         #[arg(long)]
         merchants: Option<PathBuf>,
     },
@@ -94,13 +98,13 @@ enum Command {
     Paper(commands::Paper),
     /// Pay the merchants what is due, and print the file for the bank; or book the bank's answer.
     Settle(commands::Settle),
-    /// Convert the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and count those that aren't
-    /// refundable. Changes nothing in the ledger.
+    /// Convert the lots of another operator to accounts.csv and transfers.csv for `jangbu import`, and count those that
+    /// aren't refundable. Changes nothing in the ledger.
     PrepareImport {
         #[command(flatten)]
         cluster: Cluster,
-        /// CSV with the header wallet,lot,remaining,purchase_amount,subsidy,purchase_day; `-`: standard input. A lot whose last
-        /// three cells are empty isn't refundable.
+        /// CSV with the header wallet,lot,remaining,purchase_amount,subsidy,purchase_day; `-`: standard input. A lot
+        /// whose last three cells are empty isn't refundable.
         lots: PathBuf,
         /// The directory for the two files. It must not exist yet.
         #[arg(long)]
@@ -108,9 +112,9 @@ enum Command {
     },
     /// Print the ledger's ids of wallets or merchants as CSV, for imports and freezes.
     ///
-    /// The output for wallets is as valuable as money: with an unused opening_transfer_id, a writer of the ledger can credit that
-    /// wallet up to the holding cap. The audit then reports no breach, only higher opening_balances, which must stay constant
-    /// after the imports.
+    /// The output for wallets is as valuable as money: with an unused opening_transfer_id, a writer of the ledger can
+    /// credit that wallet up to the holding cap. The audit then reports no breach, only higher opening_balances, which
+    /// must stay constant after the imports.
     Ids {
         #[command(flatten)]
         cluster: Cluster,
@@ -154,7 +158,8 @@ struct ServeOptions {
     /// A file with the bearer token for that listener, from `new-secret`.
     #[arg(long, requires = "operator_listen")]
     operator_token_file: Option<PathBuf>,
-    /// A host name, without port, by which callers reach the service. May be repeated; names of loopback are always accepted.
+    /// A host name, without port, by which callers reach the service. May be repeated; names of loopback are always
+    /// accepted.
     #[arg(long)]
     host: Vec<String>,
     /// Development mode: no gateway and no tokens; any caller, and the page, chooses its actor. On loopback only.
@@ -163,8 +168,8 @@ struct ServeOptions {
     /// The address of the (simulated) bank.
     #[arg(long, default_value = "127.0.0.1:7500")]
     bank: String,
-    /// A TOML file with the operator's notice for both pages, as `ko = "…"` and `en = "…"`. It is read every three seconds;
-    /// without the file there is no notice.
+    /// A TOML file with the operator's notice for both pages, as `ko = "…"` and `en = "…"`. It is read every three
+    /// seconds; without the file there is no notice.
     #[arg(long)]
     notice_file: Option<PathBuf>,
     /// Concurrency limit of payments and redemptions; further ones are refused.
@@ -197,7 +202,8 @@ struct Files {
     /// The terms of the scheme (TOML).
     #[arg(long)]
     terms: PathBuf,
-    /// The file with the secret from which all ids in the ledger are derived. Back it up: without it no wallet can be found.
+    /// The file with the secret from which all ids in the ledger are derived. Back it up: without it no wallet can be
+    /// found.
     #[arg(long, env = "JANGBU_VOUCHERS_SECRET_FILE")]
     secret_file: PathBuf,
 }
@@ -209,11 +215,12 @@ impl Cluster {
     }
 
     fn vouchers(&self, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
-        let (bank, secret) = (HttpBank::new(bank.into()), self.files.secret()?);
+        let bank = HttpBank::new(bank.into());
+        let secret = self.files.secret()?;
         Ok(Vouchers::new(self.connect()?, bank, self.files.scheme()?, &secret, system_clock(), system_entropy()))
     }
 
-    /// For a command that needs no bank. Blocks on a node.
+    /// Connects and checks the secret, for a command that needs no bank. Blocks on a node.
     async fn checked(&self) -> Result<Vouchers<Client, HttpBank>, Error> {
         let vouchers = self.vouchers("")?;
         vouchers.check_secret().await?;
@@ -239,21 +246,30 @@ fn main() -> ExitCode {
 
 /// Gives an error its exit code.
 fn explain(error: Error) -> failure::Failure {
-    let kind = match (error.downcast_ref(), error.downcast_ref::<ClientError>()) {
-        (Some(Failure::Ledger(error)), _) | (_, Some(error)) => return connection::failure(error.clone()),
-        (Some(Failure::Refused(_) | Failure::Conflict(_) | Failure::Declined(_)), _) => Kind::Conflict,
-        (Some(Failure::WrongSecret | Failure::NotSetUp), _) => Kind::Conflict,
-        (Some(Failure::PartlyDone(_)), _) => Kind::OutcomeUnknown,
+    if let Some(explained) = error.downcast_ref::<failure::Failure>() {
+        return explained.clone();
+    }
+    if let Some(error) = error.downcast_ref::<ClientError>() {
+        return connection::failure(error.clone());
+    }
+    let kind = match error.downcast_ref::<Failure>() {
+        Some(Failure::Ledger(error)) => return connection::failure(error.clone()),
+        Some(Failure::Refused(_) | Failure::Conflict(_) | Failure::Declined(_)) => Kind::Conflict,
+        Some(Failure::WrongSecret | Failure::NotSetUp) => Kind::Conflict,
+        Some(Failure::PartlyDone(_)) => Kind::OutcomeUnknown,
         _ => Kind::General,
     };
-    error.downcast_ref().cloned().unwrap_or_else(|| failure::Failure::new(kind, error.to_string()))
+    failure::Failure::new(kind, error.to_string())
 }
 
 async fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::NewSecret { file } => atomic_file::create_line(&file, 0o600, &Secret::generate())?,
         Command::Setup { cluster, merchants } => {
-            let merchants = merchants.map_or(Ok(Vec::new()), |path| lines(&path, merchant))?;
+            let merchants = match merchants {
+                Some(path) => parse_lines(&path, parse_merchant)?,
+                None => Vec::new(),
+            };
             let vouchers = cluster.vouchers("")?;
             vouchers.set_up(&[]).await?;
             vouchers.open_merchants(&merchants).await?;
@@ -274,20 +290,29 @@ async fn run(command: Command) -> Result<(), Error> {
     Ok(())
 }
 
+/// Runs the listeners, the status and recovery, until a signal arrives or the check of the secret fails.
 async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     let _shutdown = interruption::graceful_shutdown("finishing the requests in progress");
     let listeners = options.listeners(&cluster.files.secret()?).await?;
     let vouchers = cluster.vouchers(&options.bank)?;
-    let (status, secret_checked) = (Status::default(), OnceLock::new());
-    status.set_notice(notice(options.notice_file.as_deref())?);
-    let bounds = [options.payments_max, options.purchases_max, options.inquiries_max, options.inquiries_max];
-    let [payments, purchases, inquiries, checks] = bounds.map(Semaphore::new);
-    let api = Arc::new(Api { vouchers, payments, purchases, inquiries, checks, status, secret_checked });
+    let status = Status::default();
+    status.set_notice(read_notice(options.notice_file.as_deref())?);
+    let api = Arc::new(Api {
+        vouchers,
+        payments: Semaphore::new(options.payments_max),
+        purchases: Semaphore::new(options.purchases_max),
+        inquiries: Semaphore::new(options.inquiries_max),
+        checks: Semaphore::new(options.inquiries_max),
+        status,
+        secret_checked: OnceLock::new(),
+    });
+
     // If no node answers, the status and the pages are served meanwhile.
     if check_secret(&api).await? {
         api.status.end_round(api.probe().await);
     }
     tokio::spawn(keep_status(api.clone(), options.notice_file));
+
     let mut servers = Vec::new();
     for (address, access) in listeners {
         let socket = bind(address, access.is_for_operator)?;
@@ -300,12 +325,14 @@ async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
 }
 
 impl ServeOptions {
-    /// Returns the address of each listener, and who may call it.
+    /// Returns the address of each listener, and who may call it. Each listener needs a token of its own, except in
+    /// development mode, which is confined to loopback.
     async fn listeners(&self, service_secret: &Secret) -> Result<Vec<(SocketAddr, Access)>, Error> {
         let usage = |message: &str| Err(Error::from(failure::Failure::usage(message)));
         let public = (Some(&self.listen), &self.gateway_token_file, false);
         let operator = (self.operator_listen.as_ref(), &self.operator_token_file, true);
-        let (mut listeners, mut secrets) = (Vec::new(), vec![service_secret.clone()]);
+        let mut listeners = Vec::new();
+        let mut secrets = vec![service_secret.clone()];
         for (address, token_file, is_for_operator) in [public, operator] {
             let Some(address) = address else { continue };
             let address = resolve(address).await?;
@@ -325,7 +352,8 @@ impl ServeOptions {
     }
 }
 
-/// Returns false if no node answers: the service may start before its cluster does.
+/// Checks the secret against the ledger, and then lets the API serve. Returns false if no node answers: the service may
+/// start before its cluster does.
 async fn check_secret(api: &Api) -> Result<bool, Failure> {
     match api.vouchers.check_secret().await {
         Ok(()) => _ = api.secret_checked.set(()),
@@ -337,13 +365,13 @@ async fn check_secret(api: &Api) -> Result<bool, Failure> {
     Ok(api.secret_checked.get().is_some())
 }
 
-/// Ends the rounds of the status, and follows the notice's file.
+/// Once in each round, reloads the operator's notice, probes the dependencies and updates the status. Never returns.
 async fn keep_status(api: Arc<Api>, notice_file: Option<PathBuf>) {
     let mut due = interval(ROUND);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         due.tick().await;
-        match notice(notice_file.as_deref()) {
+        match read_notice(notice_file.as_deref()) {
             Ok(notice) => api.status.set_notice(notice),
             Err(error) => tracing::error!(%error, "the notice stays as it was"),
         }
@@ -351,12 +379,18 @@ async fn keep_status(api: Arc<Api>, notice_file: Option<PathBuf>) {
     }
 }
 
-fn notice(path: Option<&Path>) -> Result<Option<Notice>, Error> {
-    let path = path.filter(|path| !matches!(path.try_exists(), Ok(false)));
-    path.map(|path| parse(path, |text| toml::from_str(text).map_err(|error| error.to_string()))).transpose()
+/// Reads the operator's notice. There is none if the file doesn't exist.
+fn read_notice(path: Option<&Path>) -> Result<Option<Notice>, Error> {
+    let Some(path) = path else { return Ok(None) };
+    if matches!(path.try_exists(), Ok(false)) {
+        return Ok(None);
+    }
+    let notice: Notice = parse(path, |text| toml::from_str(text).map_err(|error| error.to_string()))?;
+    Ok(Some(notice))
 }
 
-/// Finishes what interrupted operations left, of this instance and of others. Returns only if the check of the secret fails.
+/// Finishes what interrupted operations left, of this instance and of others. Returns only if the check of the secret
+/// fails.
 async fn recover(api: &Api) -> Failure {
     while api.secret_checked.get().is_none() {
         sleep(CHECK_SECRET_EVERY).await;
@@ -364,6 +398,7 @@ async fn recover(api: &Api) -> Failure {
             return failure;
         }
     }
+
     let mut due = interval(RECOVER_EVERY);
     due.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -376,6 +411,7 @@ async fn recover(api: &Api) -> Failure {
     }
 }
 
+/// Checks a file of lots, also against what the wallets hold, and writes the files for `jangbu import` to `out`.
 async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<(), Error> {
     let vouchers = cluster.checked().await?;
     let invalid = |problems: Vec<String>| {
@@ -390,26 +426,32 @@ async fn prepare_import(cluster: &Cluster, lots: &Path, out: &Path) -> Result<()
     if !above_cap.is_empty() {
         return Err(invalid(above_cap).into());
     }
-    let write = |name: &str, csv: String| atomic_file::create(&out.join(name), csv.as_bytes(), 0o600);
-    std::fs::create_dir(out)
-        .and_then(|()| write("accounts.csv", import.accounts_csv()))
-        .and_then(|()| write("transfers.csv", import.transfers_csv()))
-        .map_err(|error| format!("{}: {error}", out.display()))?;
+
+    let write_files = || {
+        std::fs::create_dir(out)?;
+        atomic_file::create(&out.join("accounts.csv"), import.accounts_csv().as_bytes(), 0o600)?;
+        atomic_file::create(&out.join("transfers.csv"), import.transfers_csv().as_bytes(), 0o600)
+    };
+    write_files().map_err(|error| format!("{}: {error}", out.display()))?;
     let (counts, summary) = import.summary();
     Ok(print(&counts, &summary)?)
 }
 
+/// Prints the ledger's ids of the wallets or the merchants in a file, as CSV.
 async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Option<PathBuf>) -> Result<(), Error> {
     let vouchers = cluster.checked().await?;
-    let (chart, mut output) = (&vouchers.chart, BufWriter::new(Stdout));
-    if let Some(wallets) = wallets.as_deref().map(numbers).transpose()? {
+    let chart = &vouchers.chart;
+    let mut output = BufWriter::new(Stdout);
+    if let Some(path) = wallets {
+        let wallets: Vec<u128> = parse_lines(&path, parse_number)?;
         writeln!(output, "wallet,account_id,trust_account_id,opening_transfer_id")?;
         for number in wallets {
             let account = chart.wallet(number);
             writeln!(output, "{number},{account},{},{}", chart.trust, chart.opening_id(account))?;
         }
     }
-    if let Some(merchants) = merchants.as_deref().map(|path| lines(path, merchant)).transpose()? {
+    if let Some(path) = merchants {
+        let merchants = parse_lines(&path, parse_merchant)?;
         writeln!(output, "merchant,account_id,paper_account_id,debt_account_id")?;
         for Shop { number, .. } in merchants {
             let [sales, paper, debt] = chart::Kind::OF_MERCHANT.map(|kind| kind.beside(chart.merchant(number)));
@@ -419,16 +461,21 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
     Ok(output.flush()?)
 }
 
+/// Audits all transfers of the vouchers' ledger, and prints the report. Fails if it has a breach.
 async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<(), Error> {
-    let (client, vouchers) = (cluster.connect()?, cluster.checked().await?);
+    let client = cluster.connect()?;
+    let vouchers = cluster.checked().await?;
     let mut audit = Audit::new(&vouchers.scheme, &vouchers.chart);
     let mut next =
         Some(QueryFilter { ledger: vouchers.scheme.ledger, limit: EVENTS_MAX as u32, ..QueryFilter::default() });
     while let Some(filter) = next {
         let page = client.query_transfers(&filter).await?.value;
-        page.items.iter().for_each(|transfer| audit.transfer(transfer));
+        for transfer in &page.items {
+            audit.transfer(transfer);
+        }
         next = page.next_query_filter(&filter);
     }
+
     let statement = match bank {
         Some(address) => Some(HttpBank::new(address).statement().await?),
         None => None,
@@ -439,6 +486,7 @@ async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<(), Error> {
     if report.breaches.is_empty() {
         return Ok(());
     }
+
     let found = failure::Failure::new(Kind::Unhealthy, format!("{} breach(es) of the rules", report.breaches.len()));
     let owed = report.owed_by_payouts;
     let advice =
@@ -460,16 +508,14 @@ fn bind(address: SocketAddr, is_for_operator: bool) -> Result<TcpListener, Error
         socket.listen(BACKLOG)
     };
     let listener = listen().map_err(|error| format!("{address}: {error}"))?;
-    let (address, label) = (listener.local_addr()?.to_string(), if is_for_operator { "operator: " } else { "" });
+    let address = listener.local_addr()?.to_string();
+    let label = if is_for_operator { "operator: " } else { "" };
     print(&json!({"address": address, "operator": is_for_operator}), &format!("{label}listening on {address}"))?;
     Ok(listener)
 }
 
-fn numbers(path: &Path) -> Result<Vec<u128>, Error> {
-    lines(path, parse_number)
-}
-
-fn merchant(line: &str) -> Result<Shop, String> {
+/// Parses a line of the form `NUMBER[/TRADE][,NAME]`.
+fn parse_merchant(line: &str) -> Result<Shop, String> {
     let (number, name) = line.split_once(',').unwrap_or((line, ""));
     let (number, trade) = number.split_once('/').unwrap_or((number, "0"));
     Ok(Shop {
@@ -479,20 +525,24 @@ fn merchant(line: &str) -> Result<Shop, String> {
     })
 }
 
-fn lines<T>(path: &Path, item: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Error> {
+/// Parses a file that has an item on each line.
+fn parse_lines<T>(path: &Path, item: fn(&str) -> Result<T, String>) -> Result<Vec<T>, Error> {
     let item = |(line, number): (&str, u64)| item(line.trim()).map_err(|error| format!("line {number}: {error}"));
     parse(path, |text| text.lines().zip(1..).map(item).collect())
 }
 
+/// Reads and parses a file. Invalid content is a usage error that names the file.
 fn parse<T>(path: &Path, parse: impl FnOnce(&str) -> Result<T, String>) -> Result<T, Error> {
     Ok(parse(&read(path)?).map_err(|error| failure::Failure::usage(format!("{}: {error}", path.display())))?)
 }
 
+/// Reads a file, or standard input if the path is `-`.
 fn read(path: &Path) -> Result<String, Error> {
     let mut text = String::new();
-    let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().read_to_string(&mut text),
-        false => std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text)),
+    let read = if path.as_os_str() == "-" {
+        std::io::stdin().read_to_string(&mut text)
+    } else {
+        std::fs::File::open(path).and_then(|mut file| file.read_to_string(&mut text))
     };
     interruption::check()?;
     read.map_err(|error| failure::Failure::unreadable(path, &error))?;

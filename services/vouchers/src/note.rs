@@ -1,13 +1,14 @@
-//! Paper notes: their serials, and the two codes that prove that a note was printed.
+//! The two codes that prove that a paper note was printed.
 //!
 //! ```text
 //! serial      2026-A-10000-0000017                series, amount in won, number
-//! short code  2026-A-10000-0000017.52840193       8 digits of an HMAC, for the telephone; only the service can check it
+//! short code  2026-A-10000-0000017.52840193       8 digits of an HMAC, for the telephone; the service checks it
 //! QR code     2026-A-10000-0000017.Zm9v…          an Ed25519 signature, which a phone checks without a network
 //! ```
 //!
 //! Invariants
-//! * A serial has one spelling, and contains its amount. So printing needs no record, and printing again gives the same notes.
+//! * A serial has one spelling, and contains its amount. So printing needs no record, and printing again gives the same
+//!   notes.
 //!
 //! Not here: whether a note is sold or spent (`service/paper.rs`). A photocopy has the same codes.
 
@@ -17,34 +18,13 @@ use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use serde::Deserialize;
 
+pub use crate::serial::{NUMBER_MAX, Serial};
 use crate::{chart::Chart, secret};
 
-pub const NUMBER_MAX: u32 = 9_999_999;
 const SHORT_CODE_DIGITS: usize = 8;
 
-/// The series in ASCII, the amount and the number, in 64, 32 and 32 bits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Serial(pub u128);
-
 impl Serial {
-    pub fn new(series: &str, amount: u32, number: u32) -> Result<Serial, &'static str> {
-        let is_allowed = |byte: u8| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'-';
-        if !(1..=8).contains(&series.len()) || !series.bytes().all(is_allowed) || series.starts_with('-') {
-            return Err("a series is 1 to 8 capital letters and digits, with hyphens between them");
-        }
-        if amount == 0 || number > NUMBER_MAX {
-            return Err("a note has an amount above 0, and a number of at most 7 digits");
-        }
-        let series = series.bytes().fold(0, |packed, byte| (packed << 8) | u128::from(byte));
-        Ok(Serial((series << 64) | (u128::from(amount) << 32) | u128::from(number)))
-    }
-
-    /// In won.
-    pub fn amount(self) -> u128 {
-        u128::from((self.0 >> 32) as u32)
-    }
-
-    /// The code for the telephone.
+    /// Returns the code that can be typed, or read out on the telephone.
     pub fn short_code(self, chart: &Chart) -> String {
         format!("{self}.{:0SHORT_CODE_DIGITS$}", self.short_proof(chart))
     }
@@ -53,34 +33,13 @@ impl Serial {
         (chart.digest("short code", &self.0.to_be_bytes()) % 10_u128.pow(SHORT_CODE_DIGITS as u32)) as u32
     }
 
-    /// The merchant's page builds the same text.
+    /// Returns the text that the printer signs. The merchant's page builds the same text.
     fn signed_text(self, ledger: u32) -> String {
         format!("jangbu-vouchers note\n{ledger}\n{self}")
     }
 }
 
-impl fmt::Display for Serial {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let series: String =
-            self.0.to_be_bytes()[..8].iter().filter(|byte| **byte != 0).map(|it| char::from(*it)).collect();
-        write!(f, "{series}-{}-{:07}", self.amount(), self.0 as u32)
-    }
-}
-
-impl FromStr for Serial {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Serial, &'static str> {
-        let read = || {
-            let (rest, number) = text.rsplit_once('-')?;
-            let (series, amount) = rest.rsplit_once('-')?;
-            Serial::new(series, amount.parse().ok()?, number.parse().ok()?).ok()
-        };
-        read().filter(|serial| serial.to_string() == text).ok_or("a serial looks like 2026-A-10000-0000017")
-    }
-}
-
-/// A serial with a proof that isn't checked yet. It is as good as money, so it can't be printed.
+/// A serial with a proof that isn't checked yet. A code is worth money, so it implements neither `Debug` nor `Display`.
 #[derive(Clone)]
 pub struct Code {
     serial: Serial,
@@ -118,15 +77,13 @@ impl FromStr for Code {
     fn from_str(text: &str) -> Result<Code, &'static str> {
         const FORM: &str = "a code is a serial, a full stop, and 8 digits or the signature of the QR code";
         let (serial, proof) = text.split_once('.').ok_or(FORM)?;
-        let proof = match proof.len() == SHORT_CODE_DIGITS && proof.bytes().all(|byte| byte.is_ascii_digit()) {
-            true => proof.parse().ok().map(Proof::Short),
-            false => decode(proof).map(Proof::Signature),
-        };
+        let is_short = proof.len() == SHORT_CODE_DIGITS && proof.bytes().all(|byte| byte.is_ascii_digit());
+        let proof = if is_short { proof.parse().ok().map(Proof::Short) } else { decode(proof).map(Proof::Signature) };
         Ok(Code { serial: serial.parse()?, proof: proof.ok_or(FORM)? })
     }
 }
 
-/// As text: base64url without padding.
+/// The key that verifies a printer's signatures. Its text is base64url without padding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct PublicKey([u8; 32]);
@@ -158,7 +115,7 @@ impl SigningKey {
         PublicKey(self.0.public_key().as_ref().try_into().expect("an Ed25519 key has 32 bytes"))
     }
 
-    /// The code in a note's QR code.
+    /// Returns the signed code that a note's QR code contains.
     pub fn code(&self, ledger: u32, serial: Serial) -> String {
         format!("{serial}.{}", BASE64.encode(self.0.sign(serial.signed_text(ledger).as_bytes())))
     }

@@ -10,8 +10,10 @@
 //! | `user_data_32` | the purchase's day; 0 if it wasn't given |
 //!
 //! Invariants
-//! * User data gives a refund right only under that id, which the secret derives. Other opening balances may hold any user data.
-//! * The id doesn't depend on the purchase's details, so a lot that is imported again with other details isn't credited twice.
+//! * User data gives a refund right only under that id, which the secret derives. Other opening balances may hold any
+//!   user data.
+//! * The id doesn't depend on the purchase's details, so a lot that is imported again with other details isn't credited
+//!   twice.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,7 @@ use crate::{
     terms::{Day, Form, Scheme},
 };
 
-/// The day is last, so that a truncated file is invalid and doesn't lower a subsidy.
+/// The first line of a file of lots. The day is last, so that a truncated file is invalid and doesn't lower a subsidy.
 pub const HEADER: &str = "wallet,lot,remaining,purchase_amount,subsidy,purchase_day";
 
 /// The purchase, from another operator, of which an opening balance is the rest.
@@ -37,9 +39,10 @@ pub(crate) struct Origin {
 }
 
 impl Origin {
-    /// `None`: the transfer is no opening balance with a refund right.
+    /// Decodes the purchase from a credit. Returns `None` unless the credit is an opening balance with a refund right.
     pub(crate) fn of(chart: &Chart, credit: &Transfer) -> Option<Origin> {
-        let (amount, subsidy) = (u128::from(credit.user_data_64 >> 32), u128::from(credit.user_data_64 as u32));
+        let amount = u128::from(credit.user_data_64 >> 32);
+        let subsidy = u128::from(credit.user_data_64 as u32);
         let is_valid = credit.code == code::OPENING
             && amount >= credit.amount.0.max(subsidy).max(1)
             && credit.id == chart.purchase_id(credit.credit_account_id, credit.user_data_128);
@@ -51,7 +54,7 @@ impl Origin {
 #[derive(Debug)]
 pub struct Import {
     pub accounts: Vec<Account>,
-    /// In the order in which they are spent: those without a purchase, then by the purchase's day.
+    /// The lots, in the order in which they are spent: first the lots without a purchase, then by the purchase's day.
     pub transfers: Vec<Transfer>,
     /// Each transfer's line in the file.
     pub(crate) lines: BTreeMap<TransferId, u64>,
@@ -64,40 +67,51 @@ impl Import {
         if lines.next() != Some(HEADER) {
             return Err(vec![format!("line 1: the header must be {HEADER}")]);
         }
+
         let cap = u128::from(scheme.on(today).holding_cap);
-        let (mut holdings, mut numbers) = (BTreeMap::<u128, u128>::new(), BTreeMap::new());
-        let (mut transfers, mut problems) = (Vec::new(), Vec::new());
+        let mut holdings = BTreeMap::<u128, u128>::new();
+        let mut line_numbers = BTreeMap::new();
+        let mut transfers = Vec::new();
+        let mut problems = Vec::new();
         for (line, number) in lines.zip(2_u64..).filter(|(line, _)| !line.is_empty()) {
-            let checked = parse_row(line, chart, scheme, today).and_then(|(wallet, transfer)| {
-                if numbers.insert(transfer.id, number).is_some() {
-                    return Err("lot: an earlier row has this wallet and lot".to_string());
+            let (wallet, transfer) = match parse_row(line, chart, scheme, today) {
+                Ok(row) => row,
+                Err(problem) => {
+                    problems.push(format!("line {number}, {problem}"));
+                    continue;
                 }
-                let holding = holdings.entry(wallet).or_default();
-                *holding += transfer.amount.0;
-                if *holding > cap {
-                    return Err(format!("remaining: the wallet would hold {holding}, and the holding cap is {cap}"));
-                }
-                Ok(transfer)
-            });
-            match checked {
-                Ok(transfer) => transfers.push(transfer),
-                Err(problem) => problems.push(format!("line {number}, {problem}")),
+            };
+            if line_numbers.insert(transfer.id, number).is_some() {
+                problems.push(format!("line {number}, lot: an earlier row has this wallet and lot"));
+                continue;
             }
+            let holding = holdings.entry(wallet).or_default();
+            *holding += transfer.amount.0;
+            if *holding > cap {
+                problems.push(format!(
+                    "line {number}, remaining: the wallet would hold {holding}, and the holding cap is {cap}"
+                ));
+                continue;
+            }
+            transfers.push(transfer);
         }
         if !problems.is_empty() {
             return Err(problems);
         }
+
         transfers.sort_by_key(|transfer| transfer.user_data_32);
         let accounts = holdings.keys().map(|wallet| chart.account(Kind::Wallet, *wallet)).collect();
-        Ok(Import { accounts, transfers, lines: numbers })
+        Ok(Import { accounts, transfers, lines: line_numbers })
     }
 
-    /// Counts the lots and their won, and those that aren't refundable: as JSON, and as text.
+    /// Returns the count and the sum of all lots, and of the lots that aren't refundable: as JSON, and as text.
     pub fn summary(&self) -> (Value, String) {
         let total: u128 = self.transfers.iter().map(|lot| lot.amount.0).sum();
         let plain = self.transfers.iter().filter(|lot| lot.user_data_64 == 0);
-        let (plain_count, plain_total) = (plain.clone().count(), plain.map(|lot| lot.amount.0).sum::<u128>());
-        let (wallets, lots) = (self.accounts.len(), self.transfers.len());
+        let plain_count = plain.clone().count();
+        let plain_total = plain.map(|lot| lot.amount.0).sum::<u128>();
+        let wallets = self.accounts.len();
+        let lots = self.transfers.len();
         let text = format!(
             "wallets: {wallets}\nlots: {lots} ({total} won)\n\
              not refundable, for lack of purchase_amount, subsidy and purchase_day: {plain_count} ({plain_total} won)"
@@ -127,7 +141,7 @@ impl Import {
     }
 }
 
-/// Returns the wallet's number and the lot's transfer. An error begins with its field.
+/// Parses and checks a row. Returns the wallet's number and the lot's transfer. An error begins with its field.
 fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(u128, Transfer), String> {
     let cells: Vec<&str> = line.split(',').collect();
     let [wallet, lot, remaining, amount, subsidy, day] = cells[..] else {
@@ -141,7 +155,9 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
     if [amount, subsidy, day] == [""; 3] {
         return Ok((wallet, plain));
     }
-    let (amount, subsidy): (u32, u32) = (cell("purchase_amount", amount)?, cell("subsidy", subsidy)?);
+
+    let amount: u32 = cell("purchase_amount", amount)?;
+    let subsidy: u32 = cell("subsidy", subsidy)?;
     let day = day.parse::<Day>().ok().filter(|day| *day <= today);
     let day = day.ok_or("purchase_day: must be a date such as 2025-03-01, and not in the future")?;
     let valid_years = scheme.on(day).valid_years;
@@ -154,6 +170,7 @@ fn parse_row(line: &str, chart: &Chart, scheme: &Scheme, today: Day) -> Result<(
     if subsidy > amount {
         return Err("subsidy: must be at most the purchase's amount".into());
     }
+
     let user_data_64 = (u64::from(amount) << 32) | u64::from(subsidy);
     Ok((wallet, Transfer { user_data_64, user_data_32: day.0, ..plain }))
 }

@@ -1,5 +1,5 @@
-//! Errors of the HTTP API, in the form of the ledger's own (`docs/reference/http.md`): problem details with a `reason`, and whether anything
-//! was done.
+//! Errors of the HTTP API, in the form of the ledger's own (`docs/reference/http.md`): problem details with a `reason`,
+//! and whether anything was done.
 
 use std::time::Duration;
 
@@ -11,64 +11,83 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use jangbu_client::{ClientError, reason};
+use serde::Serialize;
 use serde_json::json;
 
 use crate::service::Failure;
 
 const RETRY: Duration = Duration::from_secs(1);
 
+/// An error response.
 #[derive(Debug)]
 pub struct Problem {
     status: StatusCode,
     reason: String,
     detail: String,
-    done: &'static str,
+    done: Done,
     retry_after: Option<Duration>,
 }
 
+/// What a failed call says about its operation.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Done {
+    /// This call did nothing, and says nothing about earlier calls.
+    No,
+    /// The operation was refused, or its id was used before.
+    NotByThisCall,
+    /// The outcome is unknown, and the caller must retry with the same id.
+    Perhaps,
+}
+
 impl Problem {
-    fn new(status: StatusCode, reason: &str, detail: impl ToString, done: &'static str) -> Self {
+    fn new(status: StatusCode, reason: &str, detail: impl ToString, done: Done) -> Self {
         Self { status, reason: reason.into(), detail: detail.to_string(), done, retry_after: None }
     }
 
-    /// `what` names the field.
+    /// Reports invalid input. `what` names the field.
     pub fn malformed(what: &str, error: impl ToString) -> Self {
         let detail = format!("{what}: {}", error.to_string());
-        Self::new(StatusCode::BAD_REQUEST, reason::MALFORMED, detail, "no")
+        Self::new(StatusCode::BAD_REQUEST, reason::MALFORMED, detail, Done::No)
     }
 
-    /// Not 400, which a caller takes as final: the network is at fault, and a retry may succeed.
+    /// Reports a body that hasn't arrived. The status isn't 400, which a caller takes as final: a retry may succeed.
     pub fn incomplete_body() -> Self {
         let detail = "the body was cut off, or hasn't arrived in time";
-        Self::new(StatusCode::REQUEST_TIMEOUT, "INCOMPLETE_BODY", detail, "no").retry_after(RETRY)
+        Self::new(StatusCode::REQUEST_TIMEOUT, "INCOMPLETE_BODY", detail, Done::No).retry_after(RETRY)
     }
 
-    /// The gateway's token or the actor is missing.
+    /// Reports that the gateway's token or the actor is missing.
     pub fn unauthenticated(detail: &str) -> Self {
-        Self::new(StatusCode::UNAUTHORIZED, reason::NO_IDENTITY, detail, "no")
+        Self::new(StatusCode::UNAUTHORIZED, reason::NO_IDENTITY, detail, Done::No)
     }
 
     pub fn forbidden(detail: &str) -> Self {
-        Self::new(StatusCode::FORBIDDEN, "FORBIDDEN", detail, "no")
+        Self::new(StatusCode::FORBIDDEN, "FORBIDDEN", detail, Done::No)
     }
 
     pub fn not_json() -> Self {
-        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, reason::MALFORMED, "Content-Type: must be application/json", "no")
+        Self::new(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            reason::MALFORMED,
+            "Content-Type: must be application/json",
+            Done::No,
+        )
     }
 
     pub fn not_found(detail: &str) -> Self {
-        Self::new(StatusCode::NOT_FOUND, "NOT_FOUND", detail, "no")
+        Self::new(StatusCode::NOT_FOUND, "NOT_FOUND", detail, Done::No)
     }
 
-    /// Too many requests are in progress.
+    /// Reports that too many requests are in progress.
     pub fn overloaded() -> Self {
         let detail = "too many requests are in progress";
-        Self::new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, detail, "no").retry_after(RETRY)
+        Self::new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, detail, Done::No).retry_after(RETRY)
     }
 
-    /// No node has answered since the service's start.
+    /// Reports that no node has answered since the service's start.
     pub fn starting() -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the ledger hasn't answered yet", "no")
+        Self::new(StatusCode::SERVICE_UNAVAILABLE, "UNAVAILABLE", "the ledger hasn't answered yet", Done::No)
             .retry_after(RETRY)
     }
 
@@ -78,6 +97,7 @@ impl Problem {
 }
 
 impl From<Failure> for Problem {
+    /// Chooses the response to a failure. Details that callers must not learn are left out of it.
     fn from(failure: Failure) -> Self {
         let detail = match &failure {
             // The client library's messages name nodes and credentials.
@@ -88,29 +108,35 @@ impl From<Failure> for Problem {
         if let Failure::Ledger(ClientError::NotAllowed { message, .. }) = &failure {
             tracing::warn!(cause = %message, "the ledger has refused a call");
         }
+
         let new = |status, reason: &str, done| Self::new(status, reason, &detail, done);
-        let unavailable = |reason: &str| new(StatusCode::SERVICE_UNAVAILABLE, reason, "no").retry_after(RETRY);
-        let unknown = || new(StatusCode::GATEWAY_TIMEOUT, reason::OUTCOME_UNKNOWN, "perhaps");
+        let unavailable = |reason: &str| new(StatusCode::SERVICE_UNAVAILABLE, reason, Done::No).retry_after(RETRY);
+        let unknown = || new(StatusCode::GATEWAY_TIMEOUT, reason::OUTCOME_UNKNOWN, Done::Perhaps);
         match failure {
             Failure::Forbidden(why) => Self::forbidden(why),
             Failure::Invalid { field, reason } => Self::malformed(field, reason),
-            Failure::Refused(refusal) => new(StatusCode::UNPROCESSABLE_ENTITY, refusal.reason, "not_by_this_call"),
-            Failure::Conflict(reason) => new(StatusCode::CONFLICT, reason, "not_by_this_call"),
-            Failure::NotFound => new(StatusCode::NOT_FOUND, "NOT_FOUND", "no"),
-            Failure::Declined(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "declined", "not_by_this_call"),
-            Failure::TooManyAttempts => new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_ATTEMPTS", "no"),
+            Failure::Refused(refusal) => new(StatusCode::UNPROCESSABLE_ENTITY, refusal.reason, Done::NotByThisCall),
+            Failure::Conflict(reason) => new(StatusCode::CONFLICT, reason, Done::NotByThisCall),
+            Failure::NotFound => new(StatusCode::NOT_FOUND, "NOT_FOUND", Done::No),
+            Failure::Declined(_) => new(StatusCode::UNPROCESSABLE_ENTITY, "declined", Done::NotByThisCall),
+            Failure::TooManyAttempts => new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_ATTEMPTS", Done::No),
             Failure::Contended => unavailable("CONTENDED"),
             Failure::WrongClock => unavailable("WRONG_CLOCK"),
             Failure::Bank(_) | Failure::PartlyDone(_) => unknown(),
             Failure::Unexpected(_) | Failure::WrongSecret | Failure::NotSetUp => {
                 // The detail names ids of the ledger, which no caller may learn.
                 tracing::error!(%detail, "an operation failed");
-                Self::new(StatusCode::INTERNAL_SERVER_ERROR, reason::INTERNAL, "see the log of the service", "perhaps")
+                Self::new(
+                    StatusCode::INTERNAL_SERVER_ERROR,
+                    reason::INTERNAL,
+                    "see the log of the service",
+                    Done::Perhaps,
+                )
             }
             Failure::Ledger(error) => match error {
-                ClientError::InvalidRequest(_) => new(StatusCode::BAD_REQUEST, reason::MALFORMED, "no"),
+                ClientError::InvalidRequest(_) => new(StatusCode::BAD_REQUEST, reason::MALFORMED, Done::No),
                 ClientError::Overloaded { retry_after, .. } => {
-                    new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, "no").retry_after(retry_after)
+                    new(StatusCode::TOO_MANY_REQUESTS, reason::OVERLOADED, Done::No).retry_after(retry_after)
                 }
                 ClientError::Unavailable { reason, .. } | ClientError::NotAllowed { reason, .. } => {
                     unavailable(if reason.is_empty() { "UNAVAILABLE" } else { &reason })
@@ -124,6 +150,7 @@ impl From<Failure> for Problem {
 }
 
 impl IntoResponse for Problem {
+    /// Renders the problem as JSON, with the headers that ask for a token or a later retry.
     fn into_response(self) -> Response {
         let mut body = json!({
             "type": "about:blank",
@@ -139,9 +166,8 @@ impl IntoResponse for Problem {
         }
         if let Some(delay) = self.retry_after {
             body["retry_after_ms"] = (delay.as_millis() as u64).into();
-            response
-                .headers_mut()
-                .insert(RETRY_AFTER, delay.as_secs_f64().ceil().max(1.0).to_string().parse().expect("a number"));
+            let seconds = delay.as_secs_f64().ceil().max(1.0) as u64;
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
         }
         *response.body_mut() = body.to_string().into();
         response

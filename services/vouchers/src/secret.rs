@@ -7,7 +7,7 @@ use ring::{
 
 const BYTES: usize = 32;
 
-/// A key for HMAC-SHA-256. It can't be printed.
+/// A key for HMAC-SHA-256. It implements neither `Debug` nor `Display`, so that it can't get into a log.
 #[derive(Clone)]
 pub struct Secret(hmac::Key);
 

@@ -8,14 +8,19 @@
 //! ```
 //!
 //! Invariants
-//! * Every operation that has an actor checks it before it reads or writes anything. Those without are the operator's commands.
-//! * The service may end between any two steps. What it leaves is in the ledger, and is finished by a repetition or by
-//!   `recovery.rs`.
+//! * Every operation that has an actor checks it before it reads or writes anything. Those without are the operator's
+//!   commands.
+//! * The process may stop between any two steps. What it leaves is in the ledger, and is finished by the caller's retry
+//!   or by `recovery.rs`.
 //! * A purchase or payment that was refused can't be carried out later under the same id and amount.
-//! * Money comes from the wallet that was named, or from nowhere: no other source ever stands in.
+//! * Money comes from the wallet that was named, or from nowhere: no other source ever replaces it.
 //! * A record or a status that the protocol doesn't explain ends the operation, with `Failure::Unexpected`.
 //!
-//! Here is what they share; the operations are in `service/`. Not here: HTTP (`api.rs`).
+//! This file has what the operations in `service/` share. A *chain* is a series of linked transfers, of which all are
+//! made or none. A *mark* is the transfer of 0 that numbers a change of a wallet (`rules.rs`). An id is *burnt* if the
+//! ledger has refused a transfer with it, and will never accept it.
+//!
+//! Not here: HTTP (`api.rs`).
 
 mod clock;
 mod credits;
@@ -30,7 +35,7 @@ mod setup;
 use std::{collections::BTreeMap, slice};
 
 pub(crate) use merchants::authorize_merchant;
-pub use merchants::{Merchant, MerchantBalance};
+pub use merchants::{Merchant, MerchantBalance, Sales};
 pub use paper::{Note, NoteState};
 pub use payments::{Payment, PaymentKey, PaymentState, Receipt};
 pub use purchases::{Purchase, Refunded};
@@ -51,17 +56,21 @@ use crate::{
     terms::Scheme,
 };
 
-/// Purchases and refunds that an instance should have in progress at once: their reads aren't batched.
+/// The default limit of an instance's concurrent purchases and refunds. It is low, as their reads aren't batched.
 pub const PURCHASES_MAX: usize = 16;
 
-/// Each time, another change of the same wallet was made instead; a person at a telephone makes one.
+/// How often an operation tries its chain. Each lost attempt means that another change of the same wallet was made, and
+/// a person makes one change at a time.
 const ATTEMPTS_MAX: usize = 100;
-/// The purchases of a month in one page, for nearly everyone: each has three transfers.
+/// The size of the first page of a wallet's credits. A purchase has three, so it holds most people's month.
 pub(crate) const CREDITS_PAGE: u32 = 30;
-/// Of a command's reads. Two ids for each still fit one lookup.
+/// The page size of a command's reads. Two ids for each item still fit one lookup.
 const PAGE: u32 = 4_000;
-/// A command's concurrent calls. Keeps the ledger busy, and leaves capacity for payments.
+/// The number of a command's concurrent calls. It keeps the ledger busy, and leaves capacity for payments.
 const AT_ONCE: usize = 64;
+
+/// The index of the guard in a chain that begins with one (`Vouchers::guard`).
+const GUARD: usize = 0;
 
 const BUDGET_USED_UP: Refusal = Refusal { reason: "budget_used_up", detail: "the public money for this is used up" };
 const NO_MERCHANT: Refusal = Refusal { reason: "no_such_merchant", detail: "there is no such merchant" };
@@ -89,24 +98,24 @@ pub enum Failure {
     Declined(String),
     #[error("there is no such operation, wallet or merchant")]
     NotFound,
-    /// This call did nothing.
+    /// The actor has sent too many wrong short codes, and this call did nothing.
     #[error("too many wrong short codes in this hour: scan the QR code")]
     TooManyAttempts,
-    /// Many change this wallet at once, and this call did nothing.
+    /// Many calls change this wallet at once, and this call did nothing.
     #[error("too many changes of this wallet at once")]
     Contended,
     /// The operation depends on the day, which this instance doesn't know. This call did nothing.
     #[error("the clocks of this instance and of the ledger differ by more than a minute: correct the wrong one")]
     WrongClock,
-    /// The ledger hasn't answered; whether it has done something, the error knows.
+    /// A call to the ledger has failed. The client's error says whether that call may have had an effect.
     #[error(transparent)]
     Ledger(#[from] ClientError),
     #[error(transparent)]
     Bank(#[from] NoResponse),
-    /// A part of it is done. A repetition or recovery will finish it.
+    /// A part of the operation is done. A retry or recovery will finish it.
     #[error("it has begun, and the next step failed: {0}")]
     PartlyDone(String),
-    /// A bug, a wrong import, or another writer of this ledger.
+    /// The ledger's records are inexplicable. The cause is a bug, a wrong import, or another writer of this ledger.
     #[error("the ledger differs from what the service has written: {0}; run `jangbu-vouchers audit`")]
     Unexpected(String),
     #[error("the ledger was set up with another secret: restore that secret's file from its backup")]
@@ -116,17 +125,17 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// The same failure after a step that had an effect.
+    /// Turns a transient failure into `PartlyDone`. Call it after a step that had an effect.
     fn partly_done(self) -> Failure {
         match self {
             Failure::Ledger(error) => Failure::PartlyDone(error.to_string()),
             Failure::Bank(error) => Failure::PartlyDone(error.to_string()),
             Failure::Contended => Failure::PartlyDone(self.to_string()),
-            final_one => final_one,
+            permanent => permanent,
         }
     }
 
-    /// The failure for a status that the operation has no response of its own for.
+    /// Returns the failure for a status that the operation has no response of its own for.
     fn of_status(transfer: &Transfer, status: Status) -> Failure {
         match status {
             Status::IdAlreadyFailed => Failure::Conflict(status.name()),
@@ -141,13 +150,14 @@ impl Failure {
     }
 }
 
-/// Whether this call did it, or an earlier one with the same id.
+/// Whether this call carried an operation out, or an earlier call with the same id did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Made {
     Now,
     Before,
 }
 
+/// One instance of the voucher service, with its connections to the ledger and the bank.
 pub struct Vouchers<L, B> {
     pub(crate) ledger: L,
     pub(crate) bank: B,
@@ -156,8 +166,8 @@ pub struct Vouchers<L, B> {
     pub(crate) clock: Clock,
     clock_check: clock::ClockCheck,
     nonces: IdGenerator,
-    wrong_codes: paper::WrongCodes,
-    /// Locked for a whole pass of recovery.
+    wrong_codes: std::sync::Mutex<paper::WrongCodes>,
+    /// The progress of recovery. It is locked for a whole pass.
     pub(crate) backlog: tokio::sync::Mutex<Backlog>,
 }
 
@@ -166,14 +176,15 @@ pub struct Vouchers<L, B> {
 pub(crate) struct Backlog {
     /// The time up to which the marks were read.
     pub(crate) read_to: u64,
-    /// Oldest first.
+    /// The marks whose operations couldn't be finished yet, oldest first.
     pub(crate) waiting: Vec<Transfer>,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Call `set_up` or `check_secret` before any operation.
+    /// Creates an instance. Call `set_up` or `check_secret` before any operation.
     pub fn new(ledger: L, bank: B, scheme: Scheme, secret: &Secret, clock: Clock, entropy: Entropy) -> Self {
-        let (chart, nonces) = (Chart::new(scheme.ledger, secret), IdGenerator::new(clock.clone(), entropy));
+        let chart = Chart::new(scheme.ledger, secret);
+        let nonces = IdGenerator::new(clock.clone(), entropy);
         Self {
             ledger,
             bank,
@@ -187,13 +198,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Reads what decisions about a wallet need; opens the wallet if it is new.
+    /// Reads a wallet, and as many of its credits as decisions need. Opens the wallet if it is new. Blocks on a quorum.
     pub async fn read(&self, number: u128) -> Result<Wallet<'_>, Failure> {
         let id = self.chart.wallet(number);
         let mut filter = newest_credits(id);
         let first = self.ledger.account_transfers(&filter).await?;
         let log_time = first.at.timestamp;
-        // After its transfers: see `Credits`.
+
+        // The account is read after its credits, so that a change in between takes the mark that a decision needs.
         let accounts = self.ledger.accounts(&self.with_own_accounts(id)).await?;
         check_unfrozen(&accounts)?;
         let account = match accounts.into_iter().find(|account| account.id == id) {
@@ -204,7 +216,9 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 new
             }
         };
-        let (mut page, mut transfers) = (first.value, Vec::new());
+
+        let mut page = first.value;
+        let mut transfers = Vec::new();
         loop {
             let older = page.next_account_filter(&filter);
             transfers.extend(page.items.into_iter().filter(|credit| !is_foreign(credit)));
@@ -219,30 +233,37 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// The same with one round trip and without a quorum, so perhaps out of date. `None`: that doesn't suffice.
+    /// Reads a wallet and up to `limit` credits in one round trip, without a quorum. Returns `None` if these reads
+    /// don't suffice for a decision.
     ///
-    /// Any read is out of date when its chain arrives, and the mark shows whether that matters. But a refusal has no chain, and
-    /// must not rest on this.
+    /// A chain may be based on the result, because the chain fails at its mark if the wallet has changed. A refusal has
+    /// no mark, so it must not be based on the result.
     pub(crate) async fn read_stale(&self, id: AccountId, limit: u32) -> Result<Option<Wallet<'_>>, Failure> {
-        let (filter, ids) = (AccountFilter { limit, ..newest_credits(id) }, self.with_own_accounts(id));
+        let filter = AccountFilter { limit, ..newest_credits(id) };
+        let ids = self.with_own_accounts(id);
         let (page, found) = tokio::try_join!(biased; self.ledger.statement(&filter), self.ledger.balances(&ids))?;
-        // Not older than its transfers: see `Credits`.
-        let is_usable = found.at.log_index >= page.at.log_index && check_unfrozen(&found.value).is_ok();
-        let Some(account) = found.value.iter().find(|account| is_usable && account.id == id) else {
+
+        // The account must not be older than its credits: see `Credits`.
+        if found.at.log_index < page.at.log_index || check_unfrozen(&found.value).is_err() {
+            return Ok(None);
+        }
+        let Some(account) = found.value.iter().find(|account| account.id == id) else {
             return Ok(None);
         };
+
         let are_all = page.value.next_account_filter(&filter).is_none();
         let credits = Credits { transfers: &page.value.items, are_all, log_time: page.at.timestamp };
         Ok(Wallet::read(&self.chart, &self.checked_wallet(account.clone())?, &credits, self.today()))
     }
 
-    /// A wallet and the service's own accounts that its chains debit. A debit of a frozen one would burn a derived id.
+    /// Returns a wallet, followed by the service's own accounts that the wallet's chains debit.
     fn with_own_accounts(&self, wallet: AccountId) -> [AccountId; 6] {
         let chart = &self.chart;
         [wallet, chart.trust, chart.subsidy, chart.payable, chart.marks, chart.claims]
     }
 
-    /// Fails if one of those own accounts is frozen. Precedes a write with a derived id that reads no wallet.
+    /// Fails if an own account that wallets' chains debit is frozen, because the debit would burn a derived id. Call it
+    /// before a write with a derived id, unless `read` has just made this check.
     async fn check_own_accounts(&self) -> Result<(), Failure> {
         let [_, own @ ..] = self.with_own_accounts(self.chart.nonexistent);
         check_unfrozen(&self.ledger.accounts(&own).await?)
@@ -266,7 +287,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Found { transfers, log_time: read.at.timestamp })
     }
 
-    /// Reads the next page of a filter, without foreign transfers, and advances it. `None`: it has ended.
+    /// Reads a page without foreign transfers, and sets `filter` to the page after it. Returns `None` at the end.
     async fn next_page(&self, filter: &mut Option<AccountFilter>) -> Result<Option<Vec<Transfer>>, ClientError> {
         let Some(asked) = filter.take() else { return Ok(None) };
         let page = self.ledger.account_transfers(&asked).await?.value;
@@ -274,8 +295,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Some(page.items.into_iter().filter(|transfer| !is_foreign(transfer)).collect()))
     }
 
-    /// A transfer of nothing between the same accounts, with a new id. Ahead of `transfer` in a chain it takes the refusal of a
-    /// frozen, closed or missing account, which would burn the derived id.
+    /// Returns a guard: a transfer of 0 between the same accounts, with a new id, to precede `transfer` in a chain. If
+    /// an account is frozen, closed or missing, the ledger refuses the guard, and doesn't burn the id of `transfer`.
     fn guard(&self, transfer: &Transfer) -> Transfer {
         self.chart.transfer(self.new_id(), transfer.debit_account_id, transfer.credit_account_id, 0, code::CHECK)
     }
@@ -286,7 +307,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         match self.create(&refused).await? {
             Status::DebitAccountNotFound => Ok(Burnt::Now),
             Status::IdAlreadyFailed => Ok(Burnt::Before),
-            status if is_taken(status) => Ok(Burnt::No),
+            status if is_taken(status) => Ok(Burnt::Taken),
             status => Err(Failure::unexpected(&refused, status)),
         }
     }
@@ -295,11 +316,11 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     async fn open_accounts(&self, accounts: &[Account]) -> Result<(), Failure> {
         let statuses = self.ledger.create_accounts(accounts).await?;
         for (account, status) in accounts.iter().zip(statuses) {
-            if matches!(
+            let has_other_name_or_trade = matches!(
                 status,
                 CreateAccountStatus::ExistsWithDifferentText | CreateAccountStatus::ExistsWithDifferentUserData32
-            ) && Kind::of(account.id) != Some(Kind::Wallet)
-            {
+            );
+            if has_other_name_or_trade && Kind::of(account.id) != Some(Kind::Wallet) {
                 let number = account.user_data_128;
                 return Err(Failure::Declined(format!(
                     "merchant {number} is open with another name or trade, which can't be changed"
@@ -324,8 +345,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Makes a chain. The inner error is the index of the transfer that failed, and why; then this attempt made none. `exists` may
-    /// also answer the client library's own retry.
+    /// Creates a chain. The inner error has the index and the status of the transfer that failed it.
+    ///
+    /// The client library retries a request whose response was lost. So `exists` for the first transfer may mean that
+    /// this very call has made the chain.
     async fn create_chain(&self, transfers: &[Transfer]) -> Result<Result<(), (usize, Status)>, ClientError> {
         let statuses = self.ledger.create_transfers(transfers).await?;
         if statuses.iter().all(|status| *status == Status::Created) {
@@ -348,11 +371,18 @@ pub(crate) struct Found {
 }
 
 impl Found {
-    /// Returns the transfer under the id of `expected`, if there is one. It must have the same accounts, code, pending transfer and
-    /// operation.
+    /// Returns the transfer under the id of `expected`, if there is one. Fails if it differs in its accounts, code,
+    /// pending transfer or operation. Amounts aren't compared, so callers that don't know the amount pass 0.
     pub(crate) fn get(&self, expected: &Transfer) -> Result<Option<Transfer>, Failure> {
-        let identity =
-            |it: &Transfer| (it.debit_account_id, it.credit_account_id, it.code, it.pending_id, it.user_data_128);
+        let identity = |transfer: &Transfer| {
+            (
+                transfer.debit_account_id,
+                transfer.credit_account_id,
+                transfer.code,
+                transfer.pending_id,
+                transfer.user_data_128,
+            )
+        };
         match self.transfers.get(&expected.id) {
             Some(found) if identity(found) != identity(expected) => {
                 Err(Failure::Unexpected(format!("transfer {} isn't what its id was derived for", found.id)))
@@ -361,23 +391,23 @@ impl Found {
         }
     }
 
-    /// Whether an imported lot has the id of this purchase (`opening.rs`).
+    /// Returns whether an imported lot has the id of this purchase (`opening.rs`).
     pub(crate) fn is_imported(&self, purchase: &Transfer) -> bool {
         matches!(self.get(&Transfer { code: code::OPENING, ..purchase.clone() }), Ok(Some(_)))
     }
 
-    /// The same as `get`, for a transfer that is known to exist.
+    /// Returns a transfer that is known to exist, with the checks of `get`. Fails if it is missing.
     pub(crate) fn require(&self, expected: &Transfer) -> Result<Transfer, Failure> {
         self.get(expected)?.ok_or_else(|| Failure::Unexpected(format!("transfer {} is missing", expected.id)))
     }
 }
 
-/// Whether an id is burnt.
+/// The result of an attempt to burn an id.
 enum Burnt {
     Now,
     Before,
-    /// A transfer has it.
-    No,
+    /// A transfer has the id, so it can't be burnt.
+    Taken,
 }
 
 /// Refuses the call, with the rule that it breaks, unless its actor may make it.
@@ -385,7 +415,7 @@ pub(crate) fn authorize(is_allowed: bool, rule: &'static str) -> Result<(), Fail
     if is_allowed { Ok(()) } else { Err(Failure::Forbidden(rule)) }
 }
 
-/// With larger amounts, the ledger's `overflows_*` would tell a caller the balances of others.
+/// Refuses 0, and amounts beyond 64 bits, for which the ledger's `overflows_*` would reveal the balances of others.
 fn check_amount(amount: u128) -> Result<(), Failure> {
     match u64::try_from(amount) {
         Ok(1..) => Ok(()),
@@ -393,7 +423,7 @@ fn check_amount(amount: u128) -> Result<(), Failure> {
     }
 }
 
-/// Whether a transfer has the id already, with the same body or another.
+/// Returns whether a transfer has the id already, with the same body or another.
 fn is_taken(status: Status) -> bool {
     status.is_id_taken()
 }
@@ -404,10 +434,12 @@ fn is_closed(status: Status) -> bool {
 
 /// Fails if one of the service's own accounts among these is frozen.
 fn check_unfrozen(accounts: &[Account]) -> Result<(), Failure> {
-    match accounts.iter().find(|it| Kind::of(it.id) == Some(Kind::Own) && it.flags.contains(AccountFlags::FROZEN)) {
-        Some(frozen) => Err(Failure::Unexpected(format!("the service's own account {} is frozen", frozen.id))),
-        None => Ok(()),
+    for account in accounts {
+        if Kind::of(account.id) == Some(Kind::Own) && account.flags.contains(AccountFlags::FROZEN) {
+            return Err(Failure::Unexpected(format!("the service's own account {} is frozen", account.id)));
+        }
     }
+    Ok(())
 }
 
 fn newest_credits(account_id: AccountId) -> AccountFilter {

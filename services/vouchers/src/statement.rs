@@ -1,4 +1,5 @@
-//! Balance, vouchers and history of a wallet, and the history of a merchant. All are available without a quorum, and report their staleness.
+//! Balance, vouchers and history of a wallet, and the history of a merchant. All are available without a quorum, and
+//! report their staleness.
 
 use std::{
     cmp::Reverse,
@@ -6,15 +7,15 @@ use std::{
 };
 
 use jangbu_client::{
-    AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, ReadAt, Transfer, TransferFlags, TransferId,
+    AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Page, Read, Transfer, TransferFlags, TransferId,
 };
 
 use crate::{
     actor::Actor,
     bank::Bank,
     chart::{Kind, code, is_foreign},
-    ledger::Ledger,
-    rules::{Lot, Refusal},
+    ledger::{Aged, Ledger},
+    rules::{Lot, Refusal, refund_chain},
     service::{CREDITS_PAGE, Failure, Purchase, Vouchers, authorize, authorize_merchant},
 };
 
@@ -23,16 +24,16 @@ const HISTORY_LIMIT_MAX: u32 = 1_000;
 const TRANSFERS_PER_MOVEMENT: u32 = 3;
 /// The most transfers that a page of history takes from one account. Two ids for each still fit one lookup.
 const TRANSFERS_MAX: u32 = TRANSFERS_PER_MOVEMENT * HISTORY_LIMIT_MAX + 1;
-/// Bounds the time of a history that a freezer has filled with control transfers.
+/// The most reads that fill one page. It bounds the time of a history that a freezer has filled with control transfers.
 const PAGES_MAX: usize = 16;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Balance {
     /// The wallet's own money: 0 if it is overdrawn.
     pub available: u128,
-    /// For card payments.
+    /// The amount that open card payments hold.
     pub held: u128,
-    /// From purchases that the bank hasn't paid yet.
+    /// The amount of the purchases that the bank hasn't paid yet.
     pub arriving: u128,
 }
 
@@ -55,7 +56,7 @@ pub struct Movement {
 pub struct Party {
     pub account: AccountId,
     pub number: u128,
-    /// Of a shop; may be empty.
+    /// The name of a shop. It may be empty.
     pub name: String,
 }
 
@@ -63,7 +64,7 @@ pub struct Party {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Voucher {
     pub lot: Lot,
-    /// `None`: it is no purchase.
+    /// The amount of a refund now, or why there is none. It is `None` if the lot is no purchase.
     pub refund: Option<Result<u128, Refusal>>,
 }
 
@@ -76,31 +77,23 @@ pub struct History {
 }
 
 impl History {
-    /// `reached`: the timestamp down to which `movements` are complete; 0 if they are all.
-    fn page(mut movements: Vec<Movement>, mut reached: u64, limit: u32) -> History {
-        movements.retain(|movement| movement.at >= reached);
+    /// Cuts movements, newest first, to a page. They must be complete down to the timestamp `complete_to`, or
+    /// altogether if that is `None`.
+    fn page(mut movements: Vec<Movement>, mut complete_to: Option<u64>, limit: u32) -> History {
+        if let Some(complete_to) = complete_to {
+            movements.retain(|movement| movement.at >= complete_to);
+        }
         if movements.len() > limit as usize {
             movements.truncate(limit as usize);
-            reached = movements.last().map_or(reached, |oldest| oldest.at);
+            complete_to = movements.last().map(|oldest| oldest.at);
         }
-        History { movements, earlier: (reached > 1).then_some(reached) }
-    }
-}
-
-/// With an upper bound of its age, in milliseconds.
-pub struct Aged<T> {
-    pub age_ms: u64,
-    pub value: T,
-}
-
-impl<T> Aged<T> {
-    pub(crate) fn of(at: &ReadAt, value: T) -> Aged<T> {
-        Aged { age_ms: at.staleness_ns.div_ceil(1_000_000), value }
+        // No transfer is older than the timestamp 1.
+        History { movements, earlier: complete_to.filter(|timestamp| *timestamp > 1) }
     }
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// `None`: there is no such wallet.
+    /// Returns a wallet's balance, or `None` if there is no such wallet.
     pub async fn balance(&self, actor: Actor, wallet: u128) -> Result<Aged<Option<Balance>>, Failure> {
         authorize_reader(actor, wallet)?;
         let read = self.ledger.balances(&[self.chart.wallet(wallet)]).await?;
@@ -117,9 +110,13 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub async fn vouchers(&self, actor: Actor, wallet: u128) -> Result<Aged<Vec<Voucher>>, Failure> {
         let Aged { age_ms, value } = self.balance(actor, wallet).await?;
         value.ok_or(Failure::NotFound)?;
+        // Larger pages of credits are tried until one explains the balance.
         for limit in [CREDITS_PAGE, 16 * CREDITS_PAGE, EVENTS_MAX as u32] {
             let Some(past) = self.read_stale(self.chart.wallet(wallet), limit).await? else { continue };
-            let refund = |id| past.refund(id, &self.scheme, self.today(), self.new_id()).map(|chain| chain[2].amount.0);
+            let refund = |id| {
+                let transfers = past.refund(id, &self.scheme, self.today(), self.new_id());
+                transfers.map(|transfers| transfers[refund_chain::REFUND].amount.0)
+            };
             let value =
                 past.lots.iter().map(|lot| Voucher { lot: lot.clone(), refund: lot.purchase.map(refund) }).collect();
             return Ok(Aged { age_ms, value });
@@ -127,8 +124,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Contended)
     }
 
-    /// Returns up to `limit` movements, from `TRANSFERS_MAX` transfers at most, not counting control transfers. `before`: the
-    /// `earlier` of the previous page.
+    /// Returns up to `limit` movements of a wallet, newest first. `before` is the `earlier` of the previous page.
     pub async fn history(
         &self,
         actor: Actor,
@@ -137,10 +133,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         before: Option<u64>,
     ) -> Result<Aged<History>, Failure> {
         authorize_reader(actor, wallet)?;
-        self.with_parties(self.history_of(self.chart.wallet(wallet), limit, before).await?).await
+        let history = self.history_of(self.chart.wallet(wallet), limit, before).await?;
+        self.with_parties(history).await
     }
 
-    /// The same of a merchant's sales, payouts, and the returns that were advanced for it.
+    /// Returns up to `limit` movements of a merchant's three accounts, newest first: its sales, its payouts, and the
+    /// returns that were advanced for it. `before` is the `earlier` of the previous page.
     pub async fn merchant_history(
         &self,
         actor: Actor,
@@ -149,33 +147,49 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         before: Option<u64>,
     ) -> Result<Aged<History>, Failure> {
         authorize_merchant(actor, number)?;
-        let (mut age_ms, mut reached, mut movements) = (0, 0, Vec::new());
+        let mut age_ms = 0;
+        let mut complete_to = None;
+        let mut movements = Vec::new();
         for kind in Kind::OF_MERCHANT {
             let part = self.history_of(kind.beside(self.chart.merchant(number)), limit, before).await?;
-            (age_ms, reached) = (age_ms.max(part.age_ms), part.value.earlier.unwrap_or(0).max(reached));
-            // A repayment is in two of its accounts.
-            movements.extend(part.value.movements.into_iter().filter(|it| kind != Kind::MerchantDebt || !it.is_credit));
+            age_ms = age_ms.max(part.age_ms);
+            // The merged history is complete only as far back as each of its parts is.
+            complete_to = part.value.earlier.max(complete_to);
+            for movement in part.value.movements {
+                // A repayment is listed already as a debit of the merchant's sales.
+                let is_repayment = kind == Kind::MerchantDebt && movement.is_credit;
+                if !is_repayment {
+                    movements.push(movement);
+                }
+            }
         }
+
         movements.sort_by_key(|movement| Reverse(movement.at));
-        self.with_parties(Aged { age_ms, value: History::page(movements, reached, limit) }).await
+        self.with_parties(Aged { age_ms, value: History::page(movements, complete_to, limit) }).await
     }
 
-    /// Adds the numbers and names that the ids of the parties hide.
+    /// Looks up the number and the name of each movement's party. A party whose account isn't found is left out.
     async fn with_parties(&self, mut history: Aged<History>) -> Result<Aged<History>, Failure> {
         let movements = &mut history.value.movements;
-        let ids: BTreeSet<AccountId> = movements.iter().filter_map(|it| Some(it.party.as_ref()?.account)).collect();
+        let ids: BTreeSet<AccountId> =
+            movements.iter().filter_map(|movement| Some(movement.party.as_ref()?.account)).collect();
         if !ids.is_empty() {
             let found = self.ledger.balances(&Vec::from_iter(ids)).await?.value;
             let found: BTreeMap<AccountId, _> = found.iter().map(|account| (account.id, account)).collect();
             for movement in movements {
                 let found = movement.party.as_ref().and_then(|party| found.get(&party.account));
-                movement.party =
-                    found.map(|it| Party { account: it.id, number: it.user_data_128, name: it.text.memo().into() });
+                movement.party = found.map(|account| Party {
+                    account: account.id,
+                    number: account.user_data_128,
+                    name: account.text.memo().into(),
+                });
             }
         }
         Ok(history)
     }
 
+    /// Returns up to `limit` movements of an account that are older than `before`, without their parties' numbers and
+    /// names. They come from at most `TRANSFERS_MAX` transfers, not counting control transfers.
     async fn history_of(
         &self,
         account_id: AccountId,
@@ -188,6 +202,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if before.is_some_and(|before| !(2..1 << 63).contains(&before)) {
             return Err(Failure::Invalid { field: "before", reason: "must be the `earlier` of a response" });
         }
+
         let flags = [AccountFilterFlags::DEBITS, AccountFilterFlags::CREDITS, AccountFilterFlags::REVERSED];
         let mut filter = AccountFilter {
             account_id,
@@ -202,40 +217,50 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 if before.is_some() { self.resolved_holds(&read.value.items).await? } else { BTreeSet::new() };
             let movements = self.movements(filter.account_id, &read.value.items, resolved, read.at.timestamp);
             let is_page_full = read.value.items.len() == filter.limit as usize;
-            // Holds and purchases that came to nothing fill a page and give no line. The larger page starts at the newest transfer
-            // again, because another replica, with another state, may answer it.
+            // Holds and purchases that came to nothing fill a page and give no line. The larger page starts at the
+            // newest transfer again, because another replica, with another state, may answer it.
             if is_page_full && movements.len() <= limit as usize && filter.limit < TRANSFERS_MAX {
                 filter.limit = (4 * filter.limit).min(TRANSFERS_MAX);
                 continue;
             }
-            let oldest = read.value.items.last().filter(|_| is_page_full);
-            let reached = oldest.map_or(read.value.scanned_to, |oldest| oldest.timestamp);
-            return Ok(Aged::of(&read.at, History::page(movements, reached, limit)));
+
+            let complete_to = match read.value.items.last() {
+                Some(oldest) if is_page_full => Some(oldest.timestamp),
+                // The ledger has ended its scan early.
+                _ if read.value.scanned_to > 0 => Some(read.value.scanned_to),
+                _ => None,
+            };
+            return Ok(Aged::of(&read.at, History::page(movements, complete_to, limit)));
         }
     }
 
     /// Returns the card holds among these transfers that were captured or cancelled, which may be on a newer page.
     async fn resolved_holds(&self, transfers: &[Transfer]) -> Result<BTreeSet<TransferId>, Failure> {
         let mut ids = Vec::new();
-        for hold in transfers.iter().filter(|it| it.code == code::PAYMENT && it.flags.contains(TransferFlags::PENDING))
-        {
-            ids.extend([self.chart.post_id(hold.id), self.chart.void_id(hold.id)]);
+        for transfer in transfers {
+            if transfer.code == code::PAYMENT && transfer.flags.contains(TransferFlags::PENDING) {
+                ids.extend([self.chart.post_id(transfer.id), self.chart.void_id(transfer.id)]);
+            }
         }
         let found = if ids.is_empty() { Vec::new() } else { self.ledger.stale_transfers(&ids).await?.value };
-        Ok(found.iter().map(|it| it.pending_id).collect())
+        Ok(found.iter().map(|resolution| resolution.pending_id).collect())
     }
 
-    /// Reads a page, newest first, and fills the places of its control transfers from older pages.
+    /// Reads a page, newest first, without control transfers such as freezes. Older transfers take their places, from
+    /// up to `PAGES_MAX` reads. If the page stays short, its `scanned_to` says how far back it is complete.
     async fn page_without_controls(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, Failure> {
         let Read { at, value: mut page } = self.ledger.statement(filter).await?;
-        let (mut items, mut limit, mut pages_count) = (Vec::new(), filter.limit, 1);
+        let mut items = Vec::new();
+        let mut limit = filter.limit;
+        let mut pages_count = 1;
         let scanned_to = loop {
             let last_of_full_page = page.items.get(limit as usize - 1).map(|oldest| oldest.timestamp);
-            items.extend(page.items.into_iter().filter(|it| !it.flags.intersects(TransferFlags::CONTROL)));
+            items.extend(page.items.into_iter().filter(|transfer| !transfer.flags.intersects(TransferFlags::CONTROL)));
             let Some(reached) = last_of_full_page else { break page.scanned_to };
             if items.len() >= filter.limit as usize || pages_count == PAGES_MAX {
                 break reached;
             }
+
             limit = (4 * limit).min(EVENTS_MAX as u32);
             let older = self.ledger.statement(&AccountFilter { timestamp_max: reached - 1, limit, ..*filter }).await?;
             // A replica that lags further would leave a gap.
@@ -249,7 +274,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Read { at, value: Page { items, scanned_to } })
     }
 
-    /// `transfers`: newest first. `resolved`: pending transfers that are known to be posted or voided.
+    /// Turns an account's transfers, newest first, into the lines of its history. Marks, voids, and holds that have
+    /// ended give no line. `resolved` has the holds that a newer page has posted or voided.
     fn movements(
         &self,
         account: AccountId,
@@ -270,6 +296,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             if is_void || is_resolved || transfer.debit_account_id == self.chart.marks {
                 continue;
             }
+
             let is_credit = transfer.credit_account_id == account;
             let other = if is_credit { transfer.debit_account_id } else { transfer.credit_account_id };
             let party = match Kind::of(other) {
@@ -277,13 +304,15 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Some(Kind::MerchantDebt) if transfer.code == code::RETURN => Some(Kind::Merchant.beside(other)),
                 _ => None,
             };
+            let is_purchase = transfer.code == code::PURCHASE && !is_foreign(transfer);
             movements.push(Movement {
                 id: transfer.user_data_128,
                 kind,
                 is_credit,
                 amount: transfer.amount.0,
                 at: transfer.timestamp,
-                purchase: (kind == "purchase").then(|| Purchase::of(transfer, false)),
+                purchase: if is_purchase { Some(Purchase::of(transfer, false)) } else { None },
+                // `with_parties` fills in the number and the name.
                 party: party.map(|account| Party { account, number: 0, name: String::new() }),
             });
         }
@@ -296,11 +325,12 @@ fn authorize_reader(actor: Actor, wallet: u128) -> Result<(), Failure> {
     authorize(is_allowed, "only its holder or the operator reads a wallet")
 }
 
+/// Returns the name under which a history shows a transfer, or `None` if it doesn't show the transfer.
 fn kind(transfer: &Transfer, is_pending: bool) -> Option<&'static str> {
     Some(match transfer.code {
         _ if is_foreign(transfer) && transfer.amount.is_zero() => return None,
         _ if is_foreign(transfer) => "correction",
-        // An open one is not the person's money yet.
+        // An open purchase is not the person's money yet.
         code::PURCHASE if is_pending => return None,
         code::PURCHASE => "purchase",
         code::PAYMENT if is_pending => "held",

@@ -1,7 +1,8 @@
 //! Whether each function of the service works on this instance, and the operator's notice.
 //!
-//! Time is cut into rounds. A round's verdict rests on the results of the callers' requests in it, and on one probe, so that an outage
-//! shows without traffic too. Any caller can cause a refusal without the ledger, so refusals count as work only if the probe succeeds.
+//! Time is cut into rounds. A round's verdict rests on the results of the callers' requests in it, and on one probe, so
+//! that an outage shows without traffic too. Any caller can cause a refusal without the ledger, so refusals count as
+//! work only if the probe succeeds.
 //!
 //! Invariants
 //! * Reading the status asks neither the ledger nor the bank.
@@ -13,15 +14,15 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-/// With a probe's two seconds, an outage shows within eight.
+/// The length of a round. With a probe's two seconds, an outage shows within eight seconds.
 pub const ROUND: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Function {
     Payment,
-    /// And refunds, compensations, and sales of paper.
+    /// Purchases, refunds, compensations, and sales of paper.
     Purchase,
-    /// And checks of notes.
+    /// Reads of balances and histories, and checks of notes.
     Inquiry,
     /// Redemptions of notes.
     Paper,
@@ -31,9 +32,9 @@ pub enum Function {
 #[serde(rename_all = "snake_case")]
 pub enum State {
     Ok,
-    /// More than a tenth fails, or the probe does.
+    /// More than a tenth of the requests fail, or the probe fails.
     Degraded,
-    /// At least nine tenths fail.
+    /// At least nine tenths of the requests fail.
     #[default]
     Down,
 }
@@ -41,7 +42,7 @@ pub enum State {
 #[derive(Debug, Clone, Copy)]
 pub enum Outcome {
     Worked,
-    /// By the rules.
+    /// The request was invalid, or the rules said no.
     Refused,
     Failed,
 }
@@ -61,7 +62,7 @@ pub struct Report {
     pub inquiry: State,
     pub paper: State,
     pub notice: Option<Notice>,
-    /// Since the end of the last round.
+    /// The time since the end of the last round.
     pub age_ms: u64,
 }
 
@@ -78,9 +79,9 @@ pub struct Status(Mutex<Rounds>);
 
 #[derive(Default)]
 struct Rounds {
-    /// Of the present round, by function.
+    /// The results of the present round, indexed by `Function`.
     results: [Results; 4],
-    /// Of the last one.
+    /// The verdicts of the last round, indexed by `Function`.
     states: [State; 4],
     ended: Option<Instant>,
     notice: Option<Notice>,
@@ -105,7 +106,9 @@ impl Status {
 
     pub fn end_round(&self, Probes { quorum, replica, bank }: Probes) {
         let mut rounds = self.lock();
-        let (results, probes) = (std::mem::take(&mut rounds.results), [quorum, quorum && bank, replica, quorum]);
+        let results = std::mem::take(&mut rounds.results);
+        // The order is that of `Function`: payment, purchase, inquiry, paper.
+        let probes = [quorum, quorum && bank, replica, quorum];
         rounds.states = std::array::from_fn(|index| results[index].state(probes[index]));
         rounds.ended = Some(Instant::now());
     }
@@ -127,13 +130,17 @@ impl Status {
 }
 
 impl Results {
+    /// Returns a function's verdict. The probe counts as one request, and refusals count only if the probe has worked.
     fn state(self, has_probe_worked: bool) -> State {
         let failed = self.failed + u64::from(!has_probe_worked);
-        let all = failed + self.worked + if has_probe_worked { self.refused + 1 } else { 0 };
-        match 10 * failed {
-            tenths if tenths >= 9 * all => State::Down,
-            tenths if tenths > all || !has_probe_worked => State::Degraded,
-            _ => State::Ok,
+        let worked = if has_probe_worked { self.worked + self.refused + 1 } else { self.worked };
+        let all = failed + worked;
+        if 10 * failed >= 9 * all {
+            State::Down
+        } else if 10 * failed > all || !has_probe_worked {
+            State::Degraded
+        } else {
+            State::Ok
         }
     }
 }

@@ -1,24 +1,17 @@
-//! The scheme's dated terms: discount, limits, refund rules, validity and the calendar of payouts, read from a file that is checked at start.
+//! The scheme's dated terms: discount, limits, refund rules, validity and the calendar of payouts, read from a file
+//! that is checked at start.
 //!
 //! Invariants
 //! * There are terms for each day from the first section on, and a purchase keeps those of its day.
 //!
 //! Not here: what the terms mean for a wallet (`rules.rs`).
 
-use std::{fmt, str::FromStr};
+use serde::Deserialize;
 
-use serde::{Deserialize, Deserializer, de::Error as _};
-use time::{Date, Duration, Month, OffsetDateTime, UtcOffset, Weekday};
-
+pub use crate::day::Day;
 use crate::note::PublicKey;
 
-const KOREA: UtcOffset = time::macros::offset!(+9);
-
-/// A day in Korea, as the number that transfers carry: 20250310.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Day(pub u32);
-
-/// The whole file.
+/// The configuration of a voucher scheme: the whole file of terms.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Scheme {
@@ -34,7 +27,7 @@ pub struct Scheme {
     #[serde(default)]
     pub payment_minimum: u64,
     pub budgets: Vec<Budget>,
-    /// In the order of their dates.
+    /// The sections of terms, oldest first.
     pub terms: Vec<Terms>,
     #[serde(default)]
     pub extensions: Vec<Extension>,
@@ -44,12 +37,13 @@ pub struct Scheme {
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Extension {
-    /// It is in force from this day on.
+    /// The first day on which the extension is in force.
     pub from: Day,
     pub days: u16,
     pub vouchers: Form,
+    /// The first day of purchase that the extension covers. By default there is no such bound.
     pub bought_from: Option<Day>,
-    /// Inclusive. Default: `from`.
+    /// The last day of purchase that the extension covers. The default is `from`.
     pub bought_until: Option<Day>,
 }
 
@@ -69,7 +63,7 @@ pub struct Budget {
     pub amount: u64,
 }
 
-/// What holds from a day on. Amounts are in won.
+/// The terms that apply from a day on. Amounts are in won.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Terms {
@@ -81,13 +75,13 @@ pub struct Terms {
     pub purchase_limit: u64,
     /// The most that a wallet may hold.
     pub holding_cap: u64,
-    /// A note is refused after it. Of digital vouchers the end is only shown.
+    /// The years for which a voucher is valid. An expired note is refused; a digital voucher's expiry is only shown.
     pub valid_years: u8,
-    /// For so many days after its day, an unused purchase is refunded in full.
+    /// The number of days after a purchase in which it is refunded in full, if it is unused.
     pub full_refund_days: u16,
     /// The share of a purchase that must be used before its rest is refunded.
     pub refund_used_percent: u8,
-    /// Up to this amount, the next percentage holds instead.
+    /// The largest purchase to which `small_refund_used_percent` applies instead of `refund_used_percent`.
     pub small_purchase: u64,
     pub small_refund_used_percent: u8,
     pub paper_discount_percent: u8,
@@ -95,74 +89,6 @@ pub struct Terms {
     pub paper_purchase_limit: u64,
     /// The most that a merchant is paid for paper in a calendar month.
     pub paper_payout_cap: u64,
-}
-
-impl Day {
-    /// `at_ns`: nanoseconds since the Unix epoch.
-    pub fn at(at_ns: u64) -> Day {
-        let utc = OffsetDateTime::from_unix_timestamp_nanos(at_ns.into()).expect("64 bits end in the year 2554");
-        Day::of(utc.to_offset(KOREA).date())
-    }
-
-    /// Its first moment, in nanoseconds since the Unix epoch.
-    pub fn start(self) -> u64 {
-        let start = self.date().map_or(0, |date| date.midnight().assume_offset(KOREA).unix_timestamp_nanos());
-        start.clamp(1, i64::MAX.into()) as u64
-    }
-
-    fn of(date: Date) -> Day {
-        Day(date.year() as u32 * 10_000 + u32::from(u8::from(date.month())) * 100 + u32::from(date.day()))
-    }
-
-    fn date(self) -> Option<Date> {
-        let month = Month::try_from((self.0 / 100 % 100) as u8).ok()?;
-        Date::from_calendar_date((self.0 / 10_000) as i32, month, (self.0 % 100) as u8).ok()
-    }
-
-    /// The month, such as 202503.
-    pub fn month(self) -> u32 {
-        self.0 / 100
-    }
-
-    pub fn first_of_month(self) -> Day {
-        Day(self.month() * 100 + 1)
-    }
-
-    fn previous(self) -> Option<Day> {
-        self.date()?.previous_day().filter(|date| date.year() > 0).map(Day::of)
-    }
-
-    pub fn plus_days(self, days: u16) -> Day {
-        self.date().map_or(self, |date| Day::of(date.saturating_add(Duration::days(days.into()))))
-    }
-
-    /// The same day so many years later; 29 February becomes 1 March.
-    pub fn plus_years(self, years: u8) -> Day {
-        let later = Day(self.0.saturating_add(u32::from(years) * 10_000));
-        if later.date().is_some() { later } else { Day(later.0 / 10_000 * 10_000 + 301) }
-    }
-}
-
-impl fmt::Display for Day {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04}-{:02}-{:02}", self.0 / 10_000, self.0 / 100 % 100, self.0 % 100)
-    }
-}
-
-impl FromStr for Day {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Day, &'static str> {
-        let day = text.replace('-', "").parse().ok().map(Day);
-        day.filter(|day| day.date().is_some() && day.to_string() == text).ok_or("must be a date, such as 2025-03-01")
-    }
-}
-
-/// From a date in TOML.
-impl<'de> Deserialize<'de> for Day {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Day, D::Error> {
-        toml::value::Datetime::deserialize(deserializer)?.to_string().parse().map_err(D::Error::custom)
-    }
 }
 
 impl Scheme {
@@ -173,6 +99,7 @@ impl Scheme {
         Ok(scheme)
     }
 
+    /// Fails at the first value that is out of range, out of order or duplicated.
     fn check(&self) -> Result<(), String> {
         if self.ledger == 0 || self.terms.is_empty() {
             return Err("a scheme has a ledger above 0 and at least one section `terms`".into());
@@ -182,6 +109,7 @@ impl Scheme {
                 return Err(format!("the terms from {} come after those from {}", pair[1].from.0, pair[0].from.0));
             }
         }
+
         for terms in &self.terms {
             if terms.valid_years == 0 {
                 return Err(format!("valid_years of the terms from {} is 0", terms.from.0));
@@ -196,58 +124,66 @@ impl Scheme {
                 return Err(format!("a percentage of the terms from {} is above 100", terms.from.0));
             }
         }
+
         if self.settlement_days > 30 {
             return Err("settlement_days is above 30".into());
         }
         for Extension { from, days, bought_from, bought_until, .. } in &self.extensions {
-            if *days == 0 || *bought_from > Some(bought_until.unwrap_or(*from)) {
+            let last_day = bought_until.unwrap_or(*from);
+            let is_period_empty = bought_from.is_some_and(|first_day| first_day > last_day);
+            if *days == 0 || is_period_empty {
                 return Err(format!(
                     "the extension from {from} extends nothing: see its days, bought_from and bought_until"
                 ));
             }
         }
-        let names = self.budgets.iter().enumerate().map(|(index, budget)| (index, &budget.name));
-        if let Some((_, name)) =
-            names.clone().find(|(index, name)| self.budgets[..*index].iter().any(|b| b.name == **name))
-        {
-            return Err(format!("two budgets are called {name}: each is paid in once, by its name"));
+
+        for (index, Budget { name, .. }) in self.budgets.iter().enumerate() {
+            if self.budgets[..index].iter().any(|earlier| earlier.name == *name) {
+                return Err(format!("two budgets are called {name}: each is paid in once, by its name"));
+            }
         }
         Ok(())
     }
 
-    /// The terms of a day; those of the first section also for days before it.
+    /// Returns the terms of a day. The first section also applies to the days before it.
     pub fn on(&self, day: Day) -> &Terms {
         self.terms.iter().rev().find(|terms| terms.from <= day).unwrap_or(&self.terms[0])
     }
 
-    /// The last day of a voucher that was bought on a day, with the extensions that are in force today.
+    /// Returns the last valid day of a voucher that was bought on a day, with the extensions that are in force today.
     pub fn valid_until(&self, form: Form, bought: Day, today: Day) -> Day {
-        let applies = |it: &&Extension| {
-            let period = it.bought_from.unwrap_or(bought)..=it.bought_until.unwrap_or(it.from);
-            it.from <= today && [form, Form::All].contains(&it.vouchers) && period.contains(&bought)
-        };
-        let end = bought.plus_years(self.on(bought).valid_years);
-        self.extensions.iter().filter(applies).fold(end, |end, extension| end.plus_days(extension.days))
+        let mut last_day = bought.plus_years(self.on(bought).valid_years);
+        for extension in &self.extensions {
+            let period = extension.bought_from.unwrap_or(bought)..=extension.bought_until.unwrap_or(extension.from);
+            let covers_form = extension.vouchers == form || extension.vouchers == Form::All;
+            if extension.from <= today && covers_form && period.contains(&bought) {
+                last_day = last_day.plus_days(extension.days);
+            }
+        }
+        last_day
     }
 
-    /// The day on which the sales of a day are paid out.
+    /// Returns the day on which the sales of a day are paid out.
     pub fn payout_day(&self, sold: Day) -> Day {
-        let is_weekend =
-            |day: &Day| day.date().is_some_and(|it| matches!(it.weekday(), Weekday::Saturday | Weekday::Sunday));
+        // The series ends at a day that can't be advanced.
         let days = std::iter::successors(Some(sold), |day| Some(day.plus_days(1)).filter(|next| next > day));
-        let business_days = days.skip(1).filter(|day| !is_weekend(day) && !self.holidays.contains(day));
+        let business_days = days.skip(1).filter(|day| !day.is_weekend() && !self.holidays.contains(day));
         business_days.take(self.settlement_days.into()).last().unwrap_or(sold)
     }
 
-    /// The first day whose sales aren't due yet on a payout day. `None`: it is no payout day.
+    /// Returns the first day whose sales aren't due yet on `day`, or `None` if `day` is no payout day.
     pub fn cut_off(&self, day: Day) -> Option<Day> {
-        let last = std::iter::successors(Some(day), |day| day.previous()).find(|sold| self.payout_day(*sold) <= day)?;
-        (self.payout_day(last) == day).then(|| last.plus_days(1))
+        let mut last_due = day;
+        while self.payout_day(last_due) > day {
+            last_due = last_due.previous()?;
+        }
+        if self.payout_day(last_due) == day { Some(last_due.plus_days(1)) } else { None }
     }
 }
 
 impl Terms {
-    /// What the state pays of a purchase.
+    /// Returns what the state pays of a purchase.
     pub fn subsidy(&self, amount: u128) -> u128 {
         amount * u128::from(self.discount_percent) / 100
     }
@@ -256,7 +192,7 @@ impl Terms {
         amount * u128::from(self.paper_discount_percent) / 100
     }
 
-    /// How much of a purchase must be used before its rest is refunded.
+    /// Returns how much of a purchase must be used before its rest is refunded.
     pub fn used_before_refund(&self, amount: u128) -> u128 {
         let is_small = amount <= self.small_purchase.into();
         let percent = if is_small { self.small_refund_used_percent } else { self.refund_used_percent };

@@ -21,10 +21,10 @@ pub(super) const END_HEADERS: u8 = 4;
 pub(super) const PRIORITY: u8 = 0x20;
 pub(super) const PRIORITY_BYTES: usize = 5;
 
-/// What each frame begins with.
+/// The frame header: the nine bytes with which each frame begins.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Head {
-    /// Bytes of payload.
+    /// The length of the payload, in bytes.
     pub(super) length: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
@@ -32,7 +32,7 @@ pub(super) struct Head {
 }
 
 impl Head {
-    /// `None`: there are too few bytes.
+    /// Parses the head at the start of `bytes`. Returns `None` if there are too few bytes.
     pub(super) fn parse(bytes: &[u8]) -> Option<Self> {
         let &[high, middle, low, kind, flags, a, b, c, d] = bytes.first_chunk::<HEAD_BYTES>()?;
         let length = u32::from_be_bytes([0, high, middle, low]) as usize;
@@ -44,6 +44,7 @@ impl Head {
     }
 }
 
+/// Appends a whole frame to `out`.
 pub(super) fn write(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     out.put_uint(payload.len() as u64, 3);
     out.put_u8(kind);
@@ -52,17 +53,18 @@ pub(super) fn write(out: &mut BytesMut, kind: u8, flags: u8, stream: u32, payloa
     out.put_slice(payload);
 }
 
-/// How far into its current frame a stream of bytes is.
+/// A position in a stream of bytes, relative to the boundaries of its frames.
 #[derive(Debug, Default)]
 pub(super) struct Position {
-    /// The bytes until the next head, unless that has begun.
+    /// The number of bytes before the next head. It is 0 while a head is being read.
     pub(super) left: usize,
+    /// A head that has arrived in part: its first `head_bytes` bytes are valid.
     head: [u8; HEAD_BYTES],
     head_bytes: usize,
 }
 
 impl Position {
-    /// So many bytes before the first frame.
+    /// Returns the position that lies `left` bytes before the first frame.
     pub(super) fn new(left: usize) -> Self {
         Self { left, head: [0; HEAD_BYTES], head_bytes: 0 }
     }
@@ -75,28 +77,31 @@ impl Position {
         self.left == 0 && !self.is_in_head()
     }
 
-    /// Moves on by these bytes. Calls `on_head` for each frame whose head ends among them.
+    /// Moves the position past `bytes`. Calls `on_head` for each frame whose head ends among them.
     pub(super) fn advance(&mut self, mut bytes: &[u8], mut on_head: impl FnMut(Head)) {
         while !bytes.is_empty() {
             if self.left > 0 {
-                let here = self.left.min(bytes.len());
-                self.left -= here;
-                bytes = &bytes[here..];
+                let skipped_bytes = self.left.min(bytes.len());
+                self.left -= skipped_bytes;
+                bytes = &bytes[skipped_bytes..];
                 continue;
             }
-            let here = (HEAD_BYTES - self.head_bytes).min(bytes.len());
-            self.head[self.head_bytes..][..here].copy_from_slice(&bytes[..here]);
-            self.head_bytes += here;
-            bytes = &bytes[here..];
+
+            let copied_bytes = (HEAD_BYTES - self.head_bytes).min(bytes.len());
+            self.head[self.head_bytes..][..copied_bytes].copy_from_slice(&bytes[..copied_bytes]);
+            self.head_bytes += copied_bytes;
+            bytes = &bytes[copied_bytes..];
             if let Some(head) = Head::parse(&self.head[..self.head_bytes]) {
-                (self.left, self.head_bytes) = (head.length, 0);
+                self.left = head.length;
+                self.head_bytes = 0;
                 on_head(head);
             }
         }
     }
 }
 
-/// The payload of a SETTINGS frame with SETTINGS_HEADER_TABLE_SIZE and SETTINGS_MAX_CONCURRENT_STREAMS.
+/// Returns the payload of a SETTINGS frame that sets SETTINGS_HEADER_TABLE_SIZE (1) and SETTINGS_MAX_CONCURRENT_STREAMS
+/// (3).
 pub(super) fn settings(table_bytes: u32, streams_max: u32) -> Vec<u8> {
     [&[0, 1][..], &table_bytes.to_be_bytes(), &[0, 3], &streams_max.to_be_bytes()].concat()
 }

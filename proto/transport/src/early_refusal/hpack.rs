@@ -1,7 +1,8 @@
 //! A subset of HPACK (RFC 7541): decodes the path of a call, and encodes a response.
 //!
-//! A block of headers may refer to a table that earlier blocks have filled. hyper's decoder must see every block that changes this
-//! table, and only the decoder knows what a block takes from it. So a path is found only in blocks that do neither.
+//! A block of headers may refer to the dynamic table, which earlier blocks have filled. hyper's decoder must see every
+//! block that changes this table, and only that decoder knows the table's contents. So a path is found only in blocks
+//! that neither change the dynamic table nor refer to it.
 //!
 //! Invariants
 //! * If a path is found, hyper's decoder can do without the block.
@@ -11,12 +12,12 @@ use http::HeaderMap;
 
 /// The entries of `:path` in the static table.
 const PATHS: [usize; 2] = [4, 5];
-/// The last entry of the static table. Behind it are those of the connection.
+/// The last index of the static table. Higher indexes refer to the connection's dynamic table.
 const STATIC_MAX: usize = 61;
 /// The entry `:status: 200`.
 const STATUS_200: u8 = 0x80 | 8;
 
-/// The calls to be found.
+/// The paths of the calls that may be refused early.
 pub(super) struct Calls {
     paths: Vec<Literal>,
 }
@@ -26,29 +27,36 @@ impl Calls {
         Self { paths: paths.iter().copied().map(Literal::new).collect() }
     }
 
-    /// Returns the index of the path that this block calls. `None`: it is another one, or hyper must see the block. `table_is_off`
-    /// is whether hyper's table has no space, so that insertions don't change it.
+    /// Returns the index of the path that this block of headers calls. Returns `None` if the block calls another path,
+    /// can't be parsed, or must be seen by hyper.
+    ///
+    /// `table_is_off` says whether hyper's dynamic table has the size 0, so that insertions don't change it. It is
+    /// updated if the block resizes the table.
     pub(super) fn find(&self, mut block: &[u8], table_is_off: &mut bool) -> Option<usize> {
-        let (mut path, mut resizes) = (None, false);
+        let mut path = None;
+        let mut resizes = false;
         while let Some(&first) = block.first() {
             match first {
+                // An indexed field (section 6.1).
                 0x80.. => {
                     if integer(&mut block, 7)? > STATIC_MAX {
                         return None;
                     }
                 }
+                // An update of the dynamic table's size (section 6.3).
                 0x20..0x40 => {
                     *table_is_off = integer(&mut block, 5)? == 0;
                     resizes = true;
                 }
+                // A literal field (section 6.2). If the index of its name is 0, the name follows as a string.
                 _ => {
                     let inserts = first >= 0x40;
-                    let name = integer(&mut block, if inserts { 6 } else { 4 })?;
-                    if name > STATIC_MAX || (inserts && !*table_is_off) {
+                    let name_index = integer(&mut block, if inserts { 6 } else { 4 })?;
+                    if name_index > STATIC_MAX || (inserts && !*table_is_off) {
                         return None;
                     }
-                    let mut is_path = PATHS.contains(&name);
-                    if name == 0 {
+                    let mut is_path = PATHS.contains(&name_index);
+                    if name_index == 0 {
                         // gRPC's C core, and so Python, writes even this name in full.
                         is_path = matches!(string(&mut block)?, (false, b":path"));
                     }
@@ -59,6 +67,7 @@ impl Calls {
                 }
             }
         }
+        // hyper must see a block that resizes the table, whichever path it calls.
         path.filter(|_| !resizes)
     }
 }
@@ -74,10 +83,10 @@ pub(super) fn response(headers: &HeaderMap) -> Vec<u8> {
     block
 }
 
-/// Whether a string is in Huffman codes, and its bytes.
+/// A string as a block holds it: whether it is Huffman-coded, and its bytes.
 type Encoded<'a> = (bool, &'a [u8]);
 
-/// A string as it is, and in Huffman codes.
+/// A string in both of its encodings: first plain, then Huffman-coded.
 struct Literal([Vec<u8>; 2]);
 
 impl Literal {
@@ -90,13 +99,14 @@ impl Literal {
     }
 }
 
-/// Reads an integer that starts with the last `bits` of a byte (section 5.1).
+/// Reads an integer that starts in the lowest `bits` of the first byte (section 5.1), and advances `bytes` past it.
+/// Returns `None` if the integer is cut short or too long.
 fn integer(bytes: &mut &[u8], bits: u32) -> Option<usize> {
     let (&first, mut rest) = bytes.split_first()?;
     let mask = (1 << bits) - 1;
     let mut value = usize::from(first) & mask;
     let mut is_complete = value < mask;
-    // hyper accepts no more bytes, either.
+    // At most four more bytes follow, with seven bits each. hyper has the same limit.
     for shift in [0, 7, 14, 21] {
         if is_complete {
             break;
@@ -119,6 +129,7 @@ fn string<'a>(bytes: &mut &'a [u8]) -> Option<Encoded<'a>> {
     Some((is_huffman, string))
 }
 
+/// Appends a string's length and its bytes, without Huffman coding (section 5.2).
 fn write_string(block: &mut Vec<u8>, string: &[u8]) {
     match string.len().checked_sub(0x7f) {
         None => block.push(string.len() as u8),
@@ -134,7 +145,8 @@ fn write_string(block: &mut Vec<u8>, string: &[u8]) {
     block.extend_from_slice(string);
 }
 
-/// The characters with Huffman codes of 5 to 8 bits (appendix B): the first code of each length, and the characters in order.
+/// The Huffman codes of 5 to 8 bits (appendix B). Each row has a length in bits, the first code of that length, and the
+/// characters in the order of their codes.
 const HUFFMAN: [(u32, usize, &str); 4] = [
     (5, 0x00, "012aceiost"),
     (6, 0x14, " %-./3456789=A_bdfghlmnpru"),
@@ -142,8 +154,12 @@ const HUFFMAN: [(u32, usize, &str); 4] = [
     (8, 0xf8, "&*,;XZ"),
 ];
 
+/// Returns the Huffman coding of `text`. Panics on a character that isn't in [`HUFFMAN`].
 fn huffman(text: &str) -> Vec<u8> {
-    let (mut encoded, mut pending, mut pending_bits) = (Vec::new(), 0, 0);
+    let mut encoded = Vec::new();
+    // The lowest `pending_bits` bits of `pending` don't fill a byte yet.
+    let mut pending = 0;
+    let mut pending_bits = 0;
     for character in text.chars() {
         let code = |(bits, first, characters): &(u32, usize, &str)| Some((*bits, first + characters.find(character)?));
         let (bits, code) = HUFFMAN.iter().find_map(code).expect("paths and names of headers have short codes only");

@@ -1,7 +1,7 @@
 //! Delays the refusals of a client that retries without waiting, by the time that it was asked to wait.
 //!
-//! Each quick refusal would bring such a client's next attempt, and multiply the load. It is recognised by sending a refused
-//! message again too early. Its calls are admitted like any others.
+//! Each quick refusal would bring such a client's next attempt, and multiply the load. It is recognised by sending a
+//! refused message again too early. Its calls are admitted like any others.
 
 use std::{
     collections::VecDeque,
@@ -15,27 +15,30 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::{RefusalFrame, STREAMS_UNDER_OVERLOAD};
 
-/// The least that a refusal may ask a client to wait.
+/// The shortest time that a refusal may ask a client to wait.
 pub const RETRY_AFTER_MIN: Duration = Duration::from_secs(1);
 
-/// For how long after an early retry refusals are delayed.
+/// How long a client's refusals are delayed after it has retried too early.
 const PENALTY: Duration = Duration::from_secs(5);
 
-/// One refused message is remembered in this time, and delayed refusals are sent together once in it.
+/// The interval at which refused messages are sampled, and at which delayed refusals are sent together.
 const STEP: Duration = Duration::from_millis(100);
 
-/// Longer messages aren't remembered.
+/// The length of the longest message that is kept as a sample.
 const SAMPLE_BYTES_MAX: usize = 1_024;
 
-/// The client keeps streams for its next calls: they would grow stale if they had to wait for one.
+/// The most refusals that are delayed at once. The client must keep some streams for its next calls, which would grow
+/// stale if they had to wait for a stream.
 const DELAYED_MAX: usize = STREAMS_UNDER_OVERLOAD as usize * 3 / 4;
 
+/// Detects the early retries of one connection, and holds its delayed refusals.
 #[derive(Debug, Default)]
 pub(super) struct Tarpit {
-    /// Refused messages, with the time from which they may be sent again.
+    /// Samples of refused messages, each with the time from which it may be sent again.
     samples: VecDeque<(Instant, Box<[u8]>)>,
+    /// The end of the client's penalty, if it has ever retried too early.
     delays_until: Option<Instant>,
-    /// By stream, and so by time.
+    /// The delayed refusals, sorted by stream, and therefore also by the time at which they are due.
     delayed: VecDeque<Delayed>,
     timer: Option<Pin<Box<Sleep>>>,
 }
@@ -48,7 +51,8 @@ pub(super) struct Delayed {
 }
 
 impl Tarpit {
-    /// Notes a refused message that only a retry would repeat.
+    /// Notes a refused message that only a retry would repeat. If it equals a recent sample, the client's penalty
+    /// begins.
     pub(super) fn observe(&mut self, message: &[u8]) {
         let now = Instant::now();
         self.samples.retain(|(allowed_from, _)| now < *allowed_from);
@@ -62,7 +66,8 @@ impl Tarpit {
         }
     }
 
-    /// Keeps a refusal for later. False: it is to be sent now.
+    /// Keeps a refusal for later if the client has a penalty and there is room. Returns false if the caller must send
+    /// the refusal now.
     pub(super) fn delay(&mut self, stream: u32, response: &Arc<RefusalFrame>) -> bool {
         let delays = self.delays_until.is_some_and(|until| Instant::now() < until) && self.delayed.len() < DELAYED_MAX;
         if delays {
@@ -75,7 +80,7 @@ impl Tarpit {
         delays
     }
 
-    /// Forgets the refusal of a call that was cancelled. False: there is none.
+    /// Forgets the delayed refusal of a call that was cancelled. Returns whether there was such a refusal.
     pub(super) fn cancel(&mut self, stream: u32) -> bool {
         let place = self.delayed.binary_search_by_key(&stream, |delayed| delayed.stream);
         place.map(|place| self.delayed.remove(place)).is_ok()

@@ -691,8 +691,8 @@ fn blocks() -> [Vec<u8>; 2] {
     [[block(PATH), insertions].concat(), [block(PATH), literals].concat()]
 }
 
-/// Prints nanoseconds per call, with both ends on one thread: `cargo test --release -p jangbu-transport refusal_costs -- --ignored
-/// --nocapture`
+/// Prints nanoseconds per call, with both ends on one thread:
+/// `cargo test --release -p jangbu-transport refusal_costs -- --ignored --nocapture`
 #[test]
 #[ignore = "a measurement"]
 fn the_cost_of_a_refusal() {

@@ -4,7 +4,7 @@ use jangbu_proto::{Malformed, identity::Identity};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
-use crate::CertificateInfo;
+use crate::connection_info::CertificateInfo;
 
 /// Parses a certificate's expiry and identity.
 pub(super) fn certificate_info(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {
@@ -13,16 +13,18 @@ pub(super) fn certificate_info(certificate: &CertificateDer<'_>) -> Result<Certi
     Ok(CertificateInfo { identity: identity(&certificate), expires_at_s })
 }
 
+/// Returns the identity that a certificate names. Exactly one of its subject alternative names must be a `jangbu://`
+/// URI.
 fn identity(certificate: &X509Certificate<'_>) -> Result<Identity, Malformed> {
     let names = certificate.extensions().iter().filter_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
         _ => None,
     });
-    let mut ours = names.flatten().filter_map(|name| match name {
+    let mut identity_uris = names.flatten().filter_map(|name| match name {
         GeneralName::URI(uri) if Identity::has_scheme(uri) => Some(*uri),
         _ => None,
     });
-    match (ours.next(), ours.next()) {
+    match (identity_uris.next(), identity_uris.next()) {
         (Some(uri), None) => uri.parse(),
         (None, _) => Err(Malformed::new("certificate", "names no identity: it has no URI jangbu://…")),
         (Some(_), Some(_)) => Err(Malformed::new("certificate", "names more than one identity")),

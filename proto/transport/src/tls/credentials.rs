@@ -3,8 +3,8 @@
 //! Invariants
 //! * Nothing older than TLS 1.3 is accepted: rustls is built without it.
 //! * Sessions are never resumed: each connection is authenticated by the newest keys and authorities.
-//! * Files that are no good never replace good ones: neither unusable ones, nor a certificate that the other ends of
-//!   connections would refuse while they accept the one in use.
+//! * Bad files never replace good ones. Files are bad if they can't be loaded, or if the other ends of connections
+//!   would refuse their certificate for a reason that doesn't apply to the certificate in use.
 
 use std::{
     fmt,
@@ -37,22 +37,23 @@ use super::{
     node_verifier::{ExpectedServer, NodeVerifier},
     server_name,
 };
-use crate::{CertificateInfo, Io};
+use crate::connection_info::CertificateInfo;
 
-/// The protocol inside TLS.
+/// The name of the protocol inside TLS, which is HTTP/2.
 const ALPN: &[u8] = b"h2";
-/// What a server may speak as well.
+/// The name of HTTP/1.1, which a server may offer as well.
 const ALPN_HTTP1: &[u8] = b"http/1.1";
 
-/// PEM files.
+/// The paths of the PEM files of one end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificates of the trusted authorities; two while one replaces the other.
+    /// The file with the certificates of the trusted authorities. It holds two while one authority replaces another.
     pub authority: PathBuf,
     /// This end's own certificate. A server must have one.
     pub own: Option<CertificateFiles>,
 }
 
+/// The paths of a certificate and of its private key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CertificateFiles {
     /// The certificate, followed by any intermediate ones.
@@ -68,10 +69,11 @@ pub enum ClientAuth {
     Optional,
 }
 
-/// What a server's own certificate must name.
+/// The name that a server's own certificate must have.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OwnName {
-    /// This node, which shows it as a client, too. The certificate of another identity isn't loaded.
+    /// The identity of this node, which also shows the certificate as a client. The certificate of another identity
+    /// isn't loaded.
     Node(Identity),
     /// The host of the address (host:port) at which clients connect.
     Address(String),
@@ -92,28 +94,32 @@ pub struct TlsCredentials {
     own_name: Option<OwnName>,
     loaded: RwLock<Arc<Loaded>>,
     last_read: Mutex<LastRead>,
-    /// The reloads that have removed an authority. Raised after `loaded` is replaced.
+    /// The number of reloads that have removed an authority. It is raised after `loaded` is replaced.
     removals_count: AtomicU64,
 }
 
+/// The last attempt to read the files.
 struct LastRead {
     versions: FileVersions,
     /// How many times in a row these versions could not be used.
     failures_count: u32,
 }
 
-/// The first failure may have met files that are being written one after the other.
+/// Which of the consecutive failures to reload is reported. It isn't the first, which may have met files that are being
+/// written one after the other.
 const REPORTED_FAILURE: u32 = 2;
 
+/// The contents of the files, as they were read at one time.
 pub(super) struct Loaded {
     authority: Arc<RootCertStore>,
     own: Option<Own>,
-    /// Built once, for all incoming connections.
+    /// The configuration for all incoming connections, or `None` if this end has no certificate of its own.
     pub(super) server: Option<Arc<ServerConfig>>,
-    /// The same, for servers that also speak HTTP/1.1.
+    /// The configuration for the incoming connections of a server that also speaks HTTP/1.1.
     pub(super) http1_server: Option<Arc<ServerConfig>>,
 }
 
+/// This end's own certificate chain and private key.
 struct Own {
     chain: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
@@ -121,12 +127,23 @@ struct Own {
     validity: Validity,
 }
 
-/// Why other ends refuse a certificate: its time, its chain, its name.
+/// The reasons for which other ends refuse a certificate. There is one place for each check: validity period, chain,
+/// and name.
 type Faults = [Option<String>; 3];
 
-/// Tells a changed file: when it, its owner or its permissions changed (seconds, nanoseconds), its length, and its
-/// inode.
-type FileVersions = Vec<Option<(i64, i64, u64, u64)>>;
+/// The version of each file, or `None` for a file whose metadata can't be read.
+type FileVersions = Vec<Option<FileVersion>>;
+
+/// The metadata by which a changed file is recognised.
+#[derive(PartialEq, Eq)]
+struct FileVersion {
+    /// When the file's contents, owner or permissions last changed, in seconds since the Unix epoch.
+    changed_at_s: i64,
+    /// The nanoseconds to add to `changed_at_s`.
+    changed_at_ns: i64,
+    bytes: u64,
+    inode: u64,
+}
 
 impl TlsCredentials {
     /// Loads the files; blocks on the disk. `client_auth` applies to incoming connections. A certificate that other
@@ -142,10 +159,12 @@ impl TlsCredentials {
     }
 
     /// Reloads the files if they have changed, and returns whether new ones are in use. Open connections go on, unless
-    /// the authority of their other end was removed. To be called about once a second, with the time since the Unix epoch:
-    /// files that can't be used are tried again each time, and reported once, at the second failure.
+    /// the authority of their other end was removed.
+    ///
+    /// Call this about once a second, with the time since the Unix epoch. Files that can't be used are tried again at
+    /// each call, but only their second failure is returned as an error.
     pub fn refresh(&self, now: Duration) -> Result<bool, TlsFileError> {
-        // Taken before the files are read: a change in between is found the next time.
+        // The versions are taken before the files are read, so that the next call finds a change in between.
         let versions = self.files.versions();
         let mut last_read = self.last_read.lock().unwrap_or_else(PoisonError::into_inner);
         if last_read.versions != versions {
@@ -153,12 +172,15 @@ impl TlsCredentials {
         } else if last_read.failures_count == 0 {
             return Ok(false);
         }
+
         match self.read_successor(now) {
             Ok(loaded) => {
                 last_read.failures_count = 0;
                 let keeps_all = self.loaded().authority.roots.iter().all(|root| loaded.authority.roots.contains(root));
                 *self.loaded.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
-                self.removals_count.fetch_add(u64::from(!keeps_all), Ordering::Release);
+                if !keeps_all {
+                    self.removals_count.fetch_add(1, Ordering::Release);
+                }
                 Ok(true)
             }
             Err(error) => {
@@ -168,21 +190,28 @@ impl TlsCredentials {
         }
     }
 
-    /// Fails also if the new certificate has a fault that the one in use doesn't have. One that both have is no reason
-    /// to refuse: clients may know an authority that this end doesn't.
+    /// Reads the files that are to replace those in use. Fails if they can't be loaded, or if the new certificate has a
+    /// kind of fault that the one in use doesn't have.
+    ///
+    /// A fault that both certificates have is no reason to refuse: clients may know an authority that this end doesn't.
     fn read_successor(&self, now: Duration) -> Result<Loaded, TlsFileError> {
         let new = Loaded::read(&self.files, self.client_auth, self.own_name.as_ref())?;
-        let in_use = self.faults_of(&self.loaded(), now);
-        let added =
-            self.faults_of(&new, now).into_iter().zip(in_use).find_map(|(new, old)| new.filter(|_| old.is_none()));
-        match (added, &self.files.own) {
-            (Some(fault), Some(own)) => Err(unusable(&own.certificate, fault)),
-            _ => Ok(new),
+        let Some(own_files) = &self.files.own else { return Ok(new) };
+
+        let old_faults = self.faults_of(&self.loaded(), now);
+        let new_faults = self.faults_of(&new, now);
+        for (new_fault, old_fault) in new_faults.into_iter().zip(old_faults) {
+            if let Some(fault) = new_fault
+                && old_fault.is_none()
+            {
+                return Err(unusable(&own_files.certificate, fault));
+            }
         }
+        Ok(new)
     }
 
-    /// Why other ends refuse the certificate in use at `now`, the time since the Unix epoch. Empty: they don't, if they
-    /// know the same authorities.
+    /// Returns the reasons for which other ends refuse the certificate in use at `now`, the time since the Unix epoch.
+    /// If there are none, every end that knows the same authorities accepts the certificate.
     pub fn faults(&self, now: Duration) -> Vec<TlsFileError> {
         let Some(own) = &self.files.own else { return Vec::new() };
         let faults = self.faults_of(&self.loaded(), now).into_iter().flatten();
@@ -199,6 +228,7 @@ impl TlsCredentials {
         ]
     }
 
+    /// Explains to an operator why this end's own chain can't be verified.
     fn chain_fault(&self, error: TlsError) -> String {
         match error {
             TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
@@ -213,12 +243,12 @@ impl TlsCredentials {
         }
     }
 
-    /// This end's own certificate.
+    /// Returns the identity and the expiry of this end's own certificate, if it has one.
     pub fn own(&self) -> Option<CertificateInfo> {
         self.loaded().own.as_ref().map(|own| own.info.clone())
     }
 
-    /// When that expires, in seconds since the Unix epoch.
+    /// Returns when this end's own certificate expires, in seconds since the Unix epoch.
     pub(super) fn expires_at_s(&self) -> Option<i64> {
         self.loaded().own.as_ref().map(|own| own.info.expires_at_s)
     }
@@ -245,43 +275,60 @@ impl TlsFiles {
     }
 }
 
-fn file_version(path: &Path) -> Option<(i64, i64, u64, u64)> {
+fn file_version(path: &Path) -> Option<FileVersion> {
     use std::os::unix::fs::MetadataExt;
     let metadata = std::fs::metadata(path).ok()?;
-    Some((metadata.ctime(), metadata.ctime_nsec(), metadata.len(), metadata.ino()))
+    Some(FileVersion {
+        changed_at_s: metadata.ctime(),
+        changed_at_ns: metadata.ctime_nsec(),
+        bytes: metadata.len(),
+        inode: metadata.ino(),
+    })
 }
 
 impl Loaded {
+    /// Reads the authorities. If this end has a certificate of its own, also reads that, and builds the server
+    /// configurations.
     fn read(files: &TlsFiles, client_auth: ClientAuth, own_name: Option<&OwnName>) -> Result<Self, TlsFileError> {
         let mut authority = RootCertStore::empty();
         for certificate in certificates(&files.authority)? {
             authority.add(certificate).map_err(|error| unusable(&files.authority, error))?;
         }
         let authority = Arc::new(authority);
-        let own = files.own.as_ref().map(|own| Own::read(own, own_name)).transpose()?;
-        let server = match (&own, &files.own) {
-            (Some(own), Some(at)) => {
-                let config = server_config(own, authority.clone(), client_auth);
-                Some(Arc::new(config.map_err(|message| unusable(&at.certificate, message))?))
-            }
-            _ => None,
+
+        let Some(own_files) = &files.own else {
+            return Ok(Self { authority, own: None, server: None, http1_server: None });
         };
-        let http1_server = server.as_deref().cloned().map(|mut config: ServerConfig| {
-            config.alpn_protocols.push(ALPN_HTTP1.to_vec());
-            Arc::new(config)
-        });
-        Ok(Self { authority, own, server, http1_server })
+        let own = Own::read(own_files, own_name)?;
+
+        let server = server_config(&own, authority.clone(), client_auth)
+            .map_err(|message| unusable(&own_files.certificate, message))?;
+        let mut http1_server = server.clone();
+        http1_server.alpn_protocols.push(ALPN_HTTP1.to_vec());
+        Ok(Self {
+            authority,
+            own: Some(own),
+            server: Some(Arc::new(server)),
+            http1_server: Some(Arc::new(http1_server)),
+        })
     }
 
-    /// Whether a handshake would still accept the chain that the other end has shown, if it has shown one.
-    pub(super) fn verify_other_end(&self, stream: &TlsStream<Io>) -> Result<(), TlsError> {
-        match (stream, stream.get_ref().1.peer_certificates()) {
-            (TlsStream::Client(_), Some(chain @ [_, ..])) => verify_server(chain, &self.authority, UnixTime::now()),
-            (TlsStream::Server(_), Some(chain @ [_, ..])) => verify_client(chain, &self.authority, UnixTime::now()),
-            _ => Ok(()),
+    /// Fails if a handshake would no longer accept the chain that the other end has shown. An end without a certificate
+    /// passes.
+    pub(super) fn verify_other_end<S>(&self, stream: &TlsStream<S>) -> Result<(), TlsError> {
+        let (_, session) = stream.get_ref();
+        let chain = session.peer_certificates().unwrap_or_default();
+        if chain.is_empty() {
+            return Ok(());
+        }
+        match stream {
+            TlsStream::Client(_) => verify_server(chain, &self.authority, UnixTime::now()),
+            TlsStream::Server(_) => verify_client(chain, &self.authority, UnixTime::now()),
         }
     }
 
+    /// Builds the configuration of an outgoing connection. It accepts only the `expected` server, and shows this end's
+    /// certificate if there is one.
     pub(super) fn client_config(&self, expected: &ExpectedServer) -> Result<ClientConfig, TlsError> {
         let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13])?;
         let builder = match expected {
@@ -291,6 +338,7 @@ impl Loaded {
                 builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
             }
         };
+
         let mut config = match &self.own {
             Some(own) => builder.with_client_auth_cert(own.chain.clone(), own.key.clone_key())?,
             None => builder.with_no_client_auth(),
@@ -302,10 +350,13 @@ impl Loaded {
 }
 
 impl Own {
+    /// Reads a chain and its key. Fails if they don't belong together, or if a node's certificate names another
+    /// identity.
     fn read(files: &CertificateFiles, name: Option<&OwnName>) -> Result<Self, TlsFileError> {
         let chain = certificates(&files.certificate)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unusable(&files.key, error))?;
         check_key(&chain, &key, files)?;
+
         let info = certificate_info(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
         if let Some(OwnName::Node(expected)) = name
             && info.identity.as_ref() != Ok(expected)
@@ -313,12 +364,15 @@ impl Own {
             let found = info.identity.as_ref().map_or_else(Malformed::to_string, Identity::to_string);
             return Err(unusable(&files.certificate, format!("must be the certificate of {expected}; it is: {found}")));
         }
+
         let validity = validity(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
         Ok(Self { chain, key, info, validity })
     }
 
+    /// Fails if `now`, the time since the Unix epoch, is outside the certificate's validity period.
     fn check_time(&self, now: Duration) -> Result<(), String> {
-        let (now_s, Validity { not_before, not_after }) = (now.as_secs() as i64, &self.validity);
+        let now_s = now.as_secs() as i64;
+        let Validity { not_before, not_after } = &self.validity;
         if now_s < not_before.timestamp() {
             return Err(format!("it is valid from {not_before} on, and this machine's clock is before that"));
         }
@@ -328,17 +382,20 @@ impl Own {
         Ok(())
     }
 
-    /// Whether an authority has signed it for the use that it is put to; at a time at which this certificate itself is
-    /// valid.
+    /// Fails unless a trusted authority has signed the certificate for use by a server, and a node's certificate also
+    /// for use by a client.
     fn check_chain(
         &self,
         authority: &Arc<RootCertStore>,
         name: Option<&OwnName>,
         now: Duration,
     ) -> Result<(), TlsError> {
-        let (first, last) = (self.validity.not_before.timestamp(), self.validity.not_after.timestamp());
-        let at =
-            UnixTime::since_unix_epoch(Duration::from_secs((now.as_secs() as i64).max(first).min(last).max(0) as u64));
+        // Verify at the nearest time at which the certificate itself is valid: `check_time` reports its expiry.
+        let valid_from_s = self.validity.not_before.timestamp();
+        let valid_until_s = self.validity.not_after.timestamp();
+        let nearest_valid_s = (now.as_secs() as i64).max(valid_from_s).min(valid_until_s);
+        let at = UnixTime::since_unix_epoch(Duration::from_secs(nearest_valid_s.max(0) as u64));
+
         verify_server(&self.chain, authority, at)?;
         if let Some(OwnName::Node(_)) = name {
             verify_client(&self.chain, authority, at)?;
@@ -346,6 +403,7 @@ impl Own {
         Ok(())
     }
 
+    /// Fails if the certificate must name the host at which clients connect, and doesn't.
     fn check_name(&self, name: Option<&OwnName>) -> Result<(), String> {
         let Some(OwnName::Address(address)) = name else { return Ok(()) };
         let host = server_name(address).map_err(|error| format!("{address}: {error}"))?;
@@ -399,13 +457,14 @@ fn validity(certificate: &CertificateDer<'_>) -> Result<Validity, String> {
     Ok(certificate.validity().clone())
 }
 
-/// At least one.
+/// Reads the certificates of a PEM file. Fails if the file has none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    match read {
-        Ok(certificates) if certificates.is_empty() => Err(unusable(path, "contains no certificate (PEM)")),
-        read => read.map_err(|error| unusable(path, error)),
+    let sections = CertificateDer::pem_file_iter(path).map_err(|error| unusable(path, error))?;
+    let certificates = sections.collect::<Result<Vec<_>, _>>().map_err(|error| unusable(path, error))?;
+    if certificates.is_empty() {
+        return Err(unusable(path, "contains no certificate (PEM)"));
     }
+    Ok(certificates)
 }
 
 fn unusable(path: &Path, message: impl fmt::Display) -> TlsFileError {
@@ -418,6 +477,8 @@ fn provider() -> Arc<CryptoProvider> {
     Arc::new(provider)
 }
 
+/// Builds the configuration of incoming connections: TLS 1.3, HTTP/2, client certificates from `authority`, and no
+/// session resumption.
 fn server_config(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<ServerConfig, String> {
     let verifier = WebPkiClientVerifier::builder_with_provider(authority, provider());
     let verifier = match client_auth {
@@ -425,6 +486,7 @@ fn server_config(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAu
         ClientAuth::Optional => verifier.allow_unauthenticated(),
     };
     let verifier = verifier.build().map_err(|error| error.to_string())?;
+
     let text = |error: TlsError| error.to_string();
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(text)?;
     let builder = builder.with_client_cert_verifier(verifier);

@@ -1,4 +1,4 @@
-//! Verifies a node's certificate by the identity in it instead of the address: nodes move.
+//! Verifies a node's certificate by the identity in it instead of the address, because a node's address may change.
 
 use std::{fmt, io, sync::Arc};
 
@@ -19,8 +19,9 @@ use super::certificate::certificate_info;
 /// Which server a connection must reach.
 #[derive(Debug, Clone)]
 pub(super) enum ExpectedServer {
-    /// The one whose certificate names the address that was connected to.
+    /// The server's certificate must name the host that was connected to.
     Host,
+    /// The server's certificate must name this node.
     Node(ExpectedNode),
 }
 
@@ -28,7 +29,7 @@ pub(super) enum ExpectedServer {
 #[derive(Debug, Clone)]
 pub(super) struct ExpectedNode {
     pub(super) cluster: String,
-    /// `None`: any of them.
+    /// The node's id, or `None` if any node of the cluster is accepted.
     pub(super) id: Option<u64>,
 }
 
@@ -55,6 +56,8 @@ impl NodeVerifier {
 }
 
 impl ServerCertVerifier for NodeVerifier {
+    /// Accepts a certificate that a trusted authority has signed and that names the expected node. The host name is
+    /// ignored.
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
@@ -66,6 +69,7 @@ impl ServerCertVerifier for NodeVerifier {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.authority, intermediates, now, algorithms)?;
+
         let ExpectedNode { cluster: expected_cluster, id: expected_id } = &self.expected;
         match certificate_info(end_entity).map_err(TlsError::General)?.identity {
             Ok(Identity::Node { cluster, id })

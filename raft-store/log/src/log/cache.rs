@@ -13,39 +13,45 @@ use crate::type_config::Entry;
 
 #[derive(Default)]
 pub(crate) struct Cache {
-    /// With the bytes that each entry's body takes.
-    entries: VecDeque<(Entry, u32)>,
+    entries: VecDeque<CachedEntry>,
     bytes: u64,
 }
 
+struct CachedEntry {
+    entry: Entry,
+    body_bytes: u32,
+}
+
 impl Cache {
-    /// Of all entries' bodies.
+    /// Returns the total size of the cached entries' bodies.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// The oldest entry's index.
+    /// Returns the index of the oldest cached entry.
     pub(super) fn first(&self) -> Option<u64> {
-        self.entries.front().map(|(entry, _)| entry.log_id.index)
+        self.entries.front().map(|oldest| oldest.entry.log_id.index)
     }
 
     pub(super) fn push(&mut self, entry: Entry, body_bytes: u32) {
-        self.entries.push_back((entry, body_bytes));
+        self.entries.push_back(CachedEntry { entry, body_bytes });
         self.bytes += body_bytes as u64;
     }
 
     /// Drops the oldest entry.
     pub(super) fn evict(&mut self) {
-        if let Some((_, body_bytes)) = self.entries.pop_front() {
-            self.bytes -= body_bytes as u64;
+        if let Some(oldest) = self.entries.pop_front() {
+            self.bytes -= oldest.body_bytes as u64;
         }
     }
 
     /// Drops the entries from `next` on.
     pub(super) fn truncate(&mut self, next: u64) {
-        while self.entries.back().is_some_and(|(entry, _)| entry.log_id.index >= next) {
-            let (_, body_bytes) = self.entries.pop_back().expect("just seen");
-            self.bytes -= body_bytes as u64;
+        while let Some(newest) = self.entries.back()
+            && newest.entry.log_id.index >= next
+        {
+            self.bytes -= newest.body_bytes as u64;
+            self.entries.pop_back();
         }
     }
 
@@ -56,9 +62,13 @@ impl Cache {
         }
     }
 
-    /// Entries that are cached.
+    /// Returns the entries with the indexes `start..end`, which must all be cached.
     pub(super) fn range(&self, start: u64, end: u64) -> Vec<Entry> {
-        let Some(first) = self.first().filter(|_| start < end) else { return Vec::new() };
-        self.entries.range((start - first) as usize..(end - first) as usize).map(|(entry, _)| entry.clone()).collect()
+        if start >= end {
+            return Vec::new();
+        }
+        let Some(first) = self.first() else { return Vec::new() };
+        let offsets = (start - first) as usize..(end - first) as usize;
+        self.entries.range(offsets).map(|cached| cached.entry.clone()).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! The in-memory index of the log: where each entry lies in the stream, and which leader proposed it.
 //!
-//! Sixteen bytes per entry, and one item per change of leader: a log of a million entries costs memory in tens of megabytes, not hundreds.
-//! Recovery replays the stream into it; the running log keeps it up to date.
+//! The index takes sixteen bytes per entry, and one item per change of leader, so a million entries cost tens of
+//! megabytes, not hundreds. Recovery replays the stream into it; the running log keeps it up to date.
 //!
 //! Invariants
 //! * Entries are contiguous: there is never a hole between the first and the last.
@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 use super::record::record_bytes;
 use crate::type_config::{LeaderId, LogId};
 
+/// The place of an entry's record in the stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct EntryLocation {
     pub(super) position: u64,
@@ -19,6 +20,7 @@ pub(crate) struct EntryLocation {
 }
 
 impl EntryLocation {
+    /// Returns the size of the whole record, header and padding included.
     pub(super) fn bytes(&self) -> u64 {
         record_bytes(self.body_bytes as usize)
     }
@@ -28,14 +30,23 @@ impl EntryLocation {
     }
 }
 
+/// Consecutive entries that one leader has proposed.
+#[derive(Debug)]
+struct LeaderRun {
+    first_index: u64,
+    leader_id: LeaderId,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Index {
-    /// The index that the next entry must have; `None` in a log that never had one: any will do.
+    /// The index that the next entry must have. It is `None` in an empty log that was never purged, which accepts any
+    /// index.
     next: Option<u64>,
-    /// Of the entries right before `next`.
+    /// The locations of all entries that the log holds. The last is that of the entry before `next`.
     locations: VecDeque<EntryLocation>,
-    /// The first index of each leader's run of entries; the first run may begin before the first slot.
-    leaders: VecDeque<(u64, LeaderId)>,
+    /// The leaders' runs of entries, oldest first. The first run may begin with entries that are purged.
+    leaders: VecDeque<LeaderRun>,
+    /// The log id of the last purged entry.
     purged: Option<LogId>,
 }
 
@@ -52,17 +63,17 @@ impl Index {
         self.next
     }
 
-    /// The index behind the last entry; 0 in a log that never had one.
+    /// Returns the index after the last entry, or 0 in an empty log that was never purged.
     pub(crate) fn next_or_first(&self) -> u64 {
         self.next.unwrap_or(0)
     }
 
-    /// The first entry's index, or the next one's if there is no entry.
+    /// Returns the first entry's index, or the next entry's index if the log is empty.
     pub(crate) fn first(&self) -> u64 {
         self.next_or_first() - self.locations.len() as u64
     }
 
-    /// The last entry's log id; the last purged one's if there is no entry.
+    /// Returns the last entry's log id, or that of the last purged entry if the log is empty.
     pub(crate) fn last(&self) -> Option<LogId> {
         match self.locations.len() {
             0 => self.purged,
@@ -74,7 +85,7 @@ impl Index {
         self.locations[(index - self.first()) as usize]
     }
 
-    /// The last entry that lies before `position`.
+    /// Returns the index of the last entry that begins before `position`. That entry may be purged.
     pub(super) fn last_before(&self, position: u64) -> Option<u64> {
         let count = self.locations.partition_point(|location| location.position < position) as u64;
         (self.first() + count).checked_sub(1)
@@ -84,47 +95,60 @@ impl Index {
         self.locations.front().map(|location| location.position)
     }
 
-    /// The log id of an entry that the log holds.
+    /// Returns the log id of an entry that the log holds.
     pub(crate) fn log_id(&self, index: u64) -> LogId {
-        let after = self.leaders.partition_point(|(first, _)| *first <= index);
-        LogId { leader_id: self.leaders[after - 1].1, index }
+        let next_run = self.leaders.partition_point(|run| run.first_index <= index);
+        LogId { leader_id: self.leaders[next_run - 1].leader_id, index }
     }
 
-    /// The last log id of each leader from `first` to `last`.
+    /// Returns the last log id of each leader, among the entries `first..=last` that the log holds.
     pub(crate) fn key_log_ids(&self, first: u64, last: u64) -> Vec<LogId> {
-        let (first, last) = (first.max(self.first()), last.min(self.next_or_first().saturating_sub(1)));
+        let first = first.max(self.first());
+        let last = last.min(self.next_or_first().saturating_sub(1));
         if self.locations.is_empty() || first > last {
             return Vec::new();
         }
-        let starts = self.leaders.iter().map(|(start, _)| *start).filter(|start| first < *start && *start <= last);
-        starts.map(|start| start - 1).chain([last]).map(|index| self.log_id(index)).collect()
+
+        let mut log_ids = Vec::new();
+        for run in &self.leaders {
+            if first < run.first_index && run.first_index <= last {
+                // The entry before a run is the last of the previous leader.
+                log_ids.push(self.log_id(run.first_index - 1));
+            }
+        }
+        log_ids.push(self.log_id(last));
+        log_ids
     }
 
-    /// The end of the range from `start` that fits into `bytes_max`, at most `end`; the first entry always fits.
+    /// Shortens the range `start..end` until its entries' bodies fit into `bytes_max`, and returns its new end. The
+    /// first entry is always included.
     pub(super) fn end_within(&self, start: u64, end: u64, bytes_max: u64) -> u64 {
         let mut bytes = 0;
-        (start..end)
-            .find(|index| {
-                bytes += self.location(*index).body_bytes as u64;
-                bytes > bytes_max && *index > start
-            })
-            .unwrap_or(end)
+        for index in start..end {
+            bytes += self.location(index).body_bytes as u64;
+            if bytes > bytes_max && index > start {
+                return index;
+            }
+        }
+        end
     }
 
-    /// The last entry to purge so that at most `entries_kept` of those up to `last` remain, in at most `bytes_kept`; `None` if there is none to
-    /// purge.
+    /// Returns the index up to which to purge, so that the remaining entries up to `last` number at most `entries_kept`
+    /// and take at most `bytes_kept`. Returns `None` if there is nothing to purge, or if the log doesn't hold `last`.
     pub(super) fn last_to_purge(&self, last: u64, entries_kept: u64, bytes_kept: u64) -> Option<u64> {
         let first = self.first();
         if !(first..self.next_or_first()).contains(&last) {
             return None;
         }
+
         let keep_from = self.location(last).end().saturating_sub(bytes_kept);
         let by_bytes = first + self.locations.partition_point(|location| location.position < keep_from) as u64;
         let by_entries = (last + 1).saturating_sub(entries_kept);
-        by_bytes.max(by_entries).checked_sub(1).filter(|upto| *upto >= first)
+        let first_kept = by_bytes.max(by_entries);
+        if first_kept > first { Some(first_kept - 1) } else { None }
     }
 
-    /// `Err` with the reason if `id` can't be appended next.
+    /// Fails with the reason if the entry `id` can't be appended next.
     pub(super) fn check_next(&self, id: LogId) -> Result<(), String> {
         match self.next {
             Some(next) if next != id.index => {
@@ -136,39 +160,48 @@ impl Index {
 
     pub(super) fn append(&mut self, id: LogId, location: EntryLocation) {
         assert!(self.check_next(id).is_ok(), "the caller has checked that {id} is next");
-        if self.leaders.back().is_none_or(|(_, leader)| *leader != id.leader_id) {
-            self.leaders.push_back((id.index, id.leader_id));
+        if self.leaders.back().is_none_or(|run| run.leader_id != id.leader_id) {
+            self.leaders.push_back(LeaderRun { first_index: id.index, leader_id: id.leader_id });
         }
         self.locations.push_back(location);
         self.next = Some(id.index + 1);
     }
 
+    /// Removes the entries after the index `after`, or all entries if it is `None`. The next index never falls back
+    /// into the purged range.
     pub(super) fn truncate_after(&mut self, after: Option<u64>) {
+        // In these comparisons, `None` is less than any index.
         let purged_to = self.purged.map(|purged| purged.index + 1);
         let keep_to = after.map(|after| after + 1).max(purged_to);
         if self.next <= keep_to {
             return;
         }
-        let first = self.first();
-        self.locations.truncate(keep_to.unwrap_or(0).saturating_sub(first) as usize);
-        self.next = keep_to;
+
         let end = keep_to.unwrap_or(0);
-        while self.leaders.back().is_some_and(|(start, _)| *start >= end) {
+        let kept_count = end.saturating_sub(self.first());
+        self.locations.truncate(kept_count as usize);
+        self.next = keep_to;
+        while self.leaders.back().is_some_and(|run| run.first_index >= end) {
             self.leaders.pop_back();
         }
     }
 
+    /// Removes the entries up to `upto`, inclusive. If `upto` lies beyond the last entry, the log continues after
+    /// `upto`.
     pub(super) fn purge(&mut self, upto: LogId) {
         if self.purged.is_some_and(|purged| purged.index >= upto.index) {
             return;
         }
-        let gone = (upto.index + 1).saturating_sub(self.first()).min(self.locations.len() as u64);
-        self.locations.drain(..gone as usize);
+
+        let purged_count = (upto.index + 1).saturating_sub(self.first()).min(self.locations.len() as u64);
+        self.locations.drain(..purged_count as usize);
         if self.locations.is_empty() {
             self.leaders.clear();
             self.next = self.next.max(Some(upto.index + 1));
         }
-        while self.leaders.get(1).is_some_and(|(start, _)| *start <= upto.index + 1) {
+
+        // The oldest run is no longer needed if the run after it begins at or before the first remaining entry.
+        while self.leaders.get(1).is_some_and(|run| run.first_index <= upto.index + 1) {
             self.leaders.pop_front();
         }
         self.purged = Some(upto);

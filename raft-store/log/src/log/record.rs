@@ -10,14 +10,15 @@
 //! 96 body
 //! ```
 //!
-//! All integers are little-endian, checksums are SipHash-1-3 under the log's secret key. The subject is the log id that the record is
-//! about; a vote has 0 or 1 in `index` for granted or committed; all bits set means none.
+//! All integers are little-endian, and checksums are SipHash-1-3 under the log's secret key. The subject is the log id
+//! or the vote that the record is about. A vote's `index` is 1 if the vote is committed, and 0 otherwise. A subject or
+//! a committed log id with all bits set means none.
 //!
 //! Invariants
-//! * A record is valid only in its place: segment, position and group are under its checksum, so what an earlier use of the file left
-//!   behind is never read as new.
-//! * Bytes that a client chose are never taken for a header, or for another record's body, though they remain in reused files and
-//!   recovery searches those: without the key no checksum can be computed.
+//! * A record is valid only in its place: segment, position and group are under its checksum, so what an earlier use of
+//!   the file left behind is never read as new.
+//! * Bytes that a client chose are never taken for a header, or for another record's body, though they remain in reused
+//!   files and recovery searches those: without the key no checksum can be computed.
 //! * `durable` is the position up to which the stream was known to be synced when this record was written, or less.
 //! * Every byte is under a checksum or known to be zero.
 
@@ -36,30 +37,33 @@ pub const ALIGNMENT: u64 = 32;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"JBLR");
 
-/// The format of the log's files; in each segment's header.
+/// The format of the log's files. Each segment's header names it.
 const FORMAT_VERSION: u32 = 2;
 
-/// Where a header has its own checksum.
+/// The bytes of a header that hold its own checksum.
 pub const HEADER_CHECKSUM: Range<usize> = 8..16;
 
-/// The secret key of a log's checksums. Drawn when the log is created; each segment's header has it.
+/// The secret key of a log's checksums. It is drawn when the log is created, and stored in each segment's header.
 ///
-/// Not a salted CRC: that is linear, so a client could change a body and keep its checksum without knowing the salt.
+/// A salted CRC wouldn't do: it is linear, so a client could change a body and keep its checksum without knowing the
+/// salt.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ChecksumKey([u8; 16]);
 
 impl ChecksumKey {
-    /// Where clients choose bodies, `secret` must be random.
+    /// Makes a key from `secret`, which must be random if clients choose the log's bodies.
     pub const fn new(secret: [u8; 16]) -> Self {
         Self(secret)
     }
 
-    /// The checksum of a header: of its segment's number and all its other bytes.
+    /// Returns the checksum of a header. It covers the segment's number and all bytes of the header except the checksum
+    /// itself.
     pub fn of_header(self, segment: u64, header: &[u8; HEADER_BYTES]) -> u64 {
         self.checksum(segment, &[&header[..HEADER_CHECKSUM.start], &header[HEADER_CHECKSUM.end..]])
     }
 
-    /// The checksum of a body, given in pieces. It is never that of a header, as no segment has the number 0.
+    /// Returns the checksum of a body that is given in pieces. It can't be taken for a header's checksum, because it
+    /// covers the segment number 0, which no segment has.
     pub fn of_body(self, pieces: &[&[u8]]) -> u64 {
         self.checksum(0, pieces)
     }
@@ -67,7 +71,9 @@ impl ChecksumKey {
     fn checksum(self, prefix: u64, pieces: &[&[u8]]) -> u64 {
         let mut hasher = SipHasher13::new_with_key(&self.0);
         hasher.write(&prefix.to_le_bytes());
-        pieces.iter().for_each(|piece| hasher.write(piece));
+        for piece in pieces {
+            hasher.write(piece);
+        }
         hasher.finish()
     }
 }
@@ -78,6 +84,7 @@ impl fmt::Debug for ChecksumKey {
     }
 }
 
+/// The kind of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The first record of a segment: what recovery must know without the segments before it.
@@ -88,7 +95,7 @@ pub enum Kind {
     Truncate = 4,
     /// Removes all entries up to the subject.
     Purge = 5,
-    /// Has nothing but what every header has: how far the stream is durable, and what is committed.
+    /// Carries only what every header has: how far the stream is durable, and which entry is committed.
     Mark = 6,
 }
 
@@ -120,18 +127,23 @@ impl LogIdOrVote {
     }
 
     pub fn log_id(self) -> Option<LogId> {
-        (self != Self::NONE).then(|| log_id(self.term, self.node_id, self.index))
+        if self == Self::NONE {
+            return None;
+        }
+        Some(log_id(self.term, self.node_id, self.index))
     }
 
     pub fn vote(self) -> Option<Vote> {
-        (self != Self::NONE).then_some(Vote {
-            leader_id: LeaderId { term: self.term, node_id: self.node_id },
-            committed: self.index == 1,
-        })
+        if self == Self::NONE {
+            return None;
+        }
+        Some(Vote { leader_id: LeaderId { term: self.term, node_id: self.node_id }, committed: self.index == 1 })
     }
 
     fn put(self, bytes: &mut impl BufMut) {
-        [self.term, self.node_id, self.index].into_iter().for_each(|word| bytes.put_u64_le(word));
+        bytes.put_u64_le(self.term);
+        bytes.put_u64_le(self.node_id);
+        bytes.put_u64_le(self.index);
     }
 
     fn get(bytes: &mut &[u8]) -> Self {
@@ -151,17 +163,21 @@ impl From<Vote> for LogIdOrVote {
     }
 }
 
+/// The header of a record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
-    /// Under the checksum, but not stored.
+    /// The number of the record's segment. The checksum covers it, but it isn't stored.
     pub segment: u64,
+    /// The offset of the record's first byte in the log's stream.
     pub position: u64,
+    /// A position up to which the stream was synced when this record was written.
     pub durable: u64,
     pub group: u32,
     pub kind: Kind,
     pub body_bytes: u32,
     pub body_checksum: u64,
     pub subject: LogIdOrVote,
+    /// The last entry that was known to be committed when this record was queued.
     pub committed: LogIdOrVote,
 }
 
@@ -186,12 +202,13 @@ impl Body {
     }
 }
 
-/// The size of a record in the stream, padding included.
+/// Returns the size of a record in the stream, header and padding included.
 pub fn record_bytes(body_bytes: usize) -> u64 {
     (HEADER_BYTES as u64 + body_bytes as u64).next_multiple_of(ALIGNMENT)
 }
 
 impl Header {
+    /// Encodes the header, with its checksum under `key`.
     pub fn encode(&self, key: ChecksumKey) -> [u8; HEADER_BYTES] {
         let mut bytes = [0; HEADER_BYTES];
         let mut rest = &mut bytes[..];
@@ -205,11 +222,13 @@ impl Header {
         rest.put_u64_le(self.body_checksum);
         self.subject.put(&mut rest);
         self.committed.put(&mut rest);
+
         let checksum = key.of_header(self.segment, &bytes);
         bytes[HEADER_CHECKSUM].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 
+    /// Returns the position at which the next record begins.
     pub fn end(&self) -> u64 {
         self.position + record_bytes(self.body_bytes as usize)
     }
@@ -247,13 +266,14 @@ impl<'a> ParsedRecord<'a> {
         &self.bytes[self.body_range()]
     }
 
-    /// Within the bytes that were parsed.
+    /// Returns where the body lies within the bytes that were parsed.
     pub fn body_range(&self) -> Range<usize> {
         HEADER_BYTES..HEADER_BYTES + self.header.body_bytes as usize
     }
 }
 
-/// Parses the header of the record at `position`, without a look at its body.
+/// Parses the header at the start of `bytes`, without a look at its body. Fails unless the header was written for this
+/// key, segment, position and group.
 pub fn parse_header(
     bytes: &[u8],
     key: ChecksumKey,
@@ -266,13 +286,15 @@ pub fn parse_header(
     if rest.get_u32_le() != MAGIC {
         return Err(RecordError::NoRecord);
     }
-    let (its_group, checksum) = (rest.get_u32_le(), rest.get_u64_le());
+    let stored_group = rest.get_u32_le();
+    let checksum = rest.get_u64_le();
     if key.of_header(segment, bytes) != checksum {
         return Err(RecordError::Header("its checksum does not match"));
     }
+
     let header = Header {
         segment,
-        group: its_group,
+        group: stored_group,
         position: rest.get_u64_le(),
         durable: rest.get_u64_le(),
         body_bytes: rest.get_u32_le(),
@@ -284,16 +306,17 @@ pub fn parse_header(
         subject: LogIdOrVote::get(&mut rest),
         committed: LogIdOrVote::get(&mut rest),
     };
-    match header {
-        Header { position: other, .. } if other != position => {
-            Err(RecordError::Header("it belongs to another position"))
-        }
-        Header { group: other, .. } if other != group => Err(RecordError::Header("it belongs to another group")),
-        header => Ok(header),
+    if header.position != position {
+        return Err(RecordError::Header("it belongs to another position"));
     }
+    if header.group != group {
+        return Err(RecordError::Header("it belongs to another group"));
+    }
+    Ok(header)
 }
 
-/// Parses the record at `position`; `bytes` begins there and may be longer.
+/// Parses the record at `position`, and verifies its header, its body and its padding. `bytes` begins with the record,
+/// and may be longer.
 pub fn parse(
     bytes: &[u8],
     key: ChecksumKey,
@@ -305,17 +328,18 @@ pub fn parse(
     let bytes = bytes.get(..record_bytes(header.body_bytes as usize) as usize).ok_or(RecordError::Body)?;
     let found = ParsedRecord { header, bytes };
     let padding = &bytes[found.body_range().end..];
-    let whole = key.of_body(&[found.body()]) == found.header.body_checksum && padding.iter().all(|byte| *byte == 0);
-    whole.then_some(found).ok_or(RecordError::Body)
+    let is_intact = key.of_body(&[found.body()]) == found.header.body_checksum && padding.iter().all(|byte| *byte == 0);
+    if is_intact { Ok(found) } else { Err(RecordError::Body) }
 }
 
-/// The body of a segment's first record; with it, the segments before can be removed.
+/// The body of a segment's first record. It holds the log's state at that point, so that the segments before can be
+/// removed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentHeader {
     pub key: ChecksumKey,
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
-    /// The index that the next entry must have; `None` if any will do.
+    /// The index that the next entry must have, or `None` if any index is accepted.
     pub next: Option<u64>,
 }
 
@@ -333,13 +357,14 @@ impl SegmentHeader {
         bytes.freeze()
     }
 
-    /// The key that a segment's first bytes claim, unchecked: the checksums of that record are computed with it. No client's bytes
-    /// ever lie there.
+    /// Returns the key in a segment's first record, unverified, because that record's checksums can only be computed
+    /// with it. No client's bytes ever lie there.
     pub(super) fn claimed_key(record: &[u8]) -> ChecksumKey {
         ChecksumKey(record[HEADER_BYTES + 8..][..16].try_into().expect("sixteen bytes"))
     }
 
-    /// `Err` with the version if this binary doesn't know it.
+    /// Parses the body of a segment's first record. Fails with the format version if this binary doesn't know it, and
+    /// with 0 if the length is wrong.
     pub fn parse(mut bytes: &[u8]) -> Result<Self, u32> {
         let version = if bytes.len() == Self::BYTES { bytes.get_u32_le() } else { 0 };
         if version != FORMAT_VERSION {
@@ -347,7 +372,8 @@ impl SegmentHeader {
         }
         bytes.advance(4);
         let key = ChecksumKey(bytes.get_u128().to_be_bytes());
-        let (vote, purged) = (LogIdOrVote::get(&mut bytes).vote(), LogIdOrVote::get(&mut bytes).log_id());
+        let vote = LogIdOrVote::get(&mut bytes).vote();
+        let purged = LogIdOrVote::get(&mut bytes).log_id();
         let next = bytes.get_u64_le();
         Ok(Self { key, vote, purged, next: (next != u64::MAX).then_some(next) })
     }

@@ -6,9 +6,12 @@
 //!                                           ^ cut off here, if no record behind it says that this was durable
 //! ```
 //!
-//! A crash may keep any part of what was not synced, so an invalid record followed by valid ones can be an honest torn tail: nothing from
-//! it on was acknowledged. But each record says up to which position the stream was durable when it was written. If a record behind the
-//! invalid one says that this position was, acknowledged data is lost, and this replica must not go on.
+//! A crash may keep any part of what was not synced. So an invalid record followed by valid ones can be a harmless torn
+//! tail, of which nothing was acknowledged. But each record says up to which position the stream was durable when it
+//! was written. If a later record says that the invalid one was durable, acknowledged data is lost, and this replica
+//! must not go on.
+//!
+//! A *position* counts bytes from the beginning of the log's stream, and an *offset* from the beginning of a segment.
 //!
 //! | found                                                                                  | meaning                                     | action                |
 //! |----------------------------------------------------------------------------------------|---------------------------------------------|-----------------------|
@@ -26,10 +29,13 @@
 //! | a second read disagrees on what to remove or cut off                                   | the disk returns wrong data                 | fail                  |
 //!
 //! Invariants
-//! * What was acknowledged is recovered, or recovery fails. The exception is damage that no later record survives (decision 0004).
+//! * What was acknowledged is recovered, or recovery fails. The exception is damage that no later record survives
+//!   (decision 0004).
 //! * Nothing is cut off unless two reads agree on it, and nothing is written back that was not verified as it was read.
-//! * What was cut off never reappears: the records behind an invalid one are overwritten before anything new is written there.
-//! * No bytes that a client chose, in current or earlier bodies, change what is recovered (`testing/hostile_bodies.rs`).
+//! * What was cut off never reappears: the records behind an invalid one are overwritten before anything new is written
+//!   there.
+//! * No bytes that a client chose, in current or earlier bodies, change what is recovered
+//!   (`testing/hostile_bodies.rs`).
 //! * What is recovered is durable before it is used.
 //! * The cost is bounded by the log that was not purged.
 
@@ -60,10 +66,13 @@ use crate::{
     vfs::{OpenMode, Vfs, create_dir_durable, replace_file},
 };
 
-/// How much of a tail is read again at a time: it stays in the CPU's cache.
+/// How many bytes of a tail are read again at a time. They are few enough to stay in the CPU's cache.
 const COMPARED_BYTES: usize = 256 << 10;
 
-/// Blocks on a disk.
+/// Recovers the log in `setup.dir`, or creates it at the first start, and returns it ready for writing. Blocks on a
+/// disk.
+///
+/// Also removes or recycles the segments that were purged, and takes over the spare files.
 pub(super) fn open(
     setup: LogSetup,
     vfs: Arc<dyn Vfs>,
@@ -117,8 +126,11 @@ pub fn inspect(vfs: &dyn Vfs, dir: &Path, group: u32) -> Result<Inspection, Stor
     inspect_part(vfs, dir, group, false, 0..u64::MAX, usize::MAX).map(|(inspection, _)| inspection)
 }
 
-/// The same, with only the entries of `wanted`, at most `entries_max`; also returns the range of all entries. Every record is read and
-/// verified all the same. Memory: one segment, and the entries returned. `must_exist`: as in [`LogSetup`].
+/// Reads the log of a stopped node like [`inspect`], but returns only the first `entries_max` entries within `wanted`.
+/// Also returns the range of all indexes that the log holds.
+///
+/// Every record is still read and verified. Memory holds one segment at a time, and the returned entries. If
+/// `must_exist` is set, a missing log is damage.
 pub fn inspect_part(
     vfs: &dyn Vfs,
     dir: &Path,
@@ -131,10 +143,12 @@ pub fn inspect_part(
     let Scan { files, replay: Replay { vote, committed, index, .. }, .. } =
         directory.scan(&directory.list()?, must_exist, &mut Vec::new())?;
     let held = index.first()..index.next_or_first();
+
     let mut entries = Vec::new();
     let mut indexes = (held.start.max(wanted.start)..held.end.min(wanted.end)).take(entries_max).peekable();
     for (place, file) in files.iter().enumerate() {
         let end = files.get(place + 1).map_or(u64::MAX, SegmentFile::start);
+        // Load only the segments that hold a wanted entry.
         if indexes.peek().is_none_or(|at| index.location(*at).position >= end) {
             continue;
         }
@@ -149,8 +163,9 @@ pub fn inspect_part(
     Ok((Inspection { vote, committed, purged: index.purged(), entries }, held))
 }
 
-/// Replaces an entry of a stopped node's log by another one with the same log id and length. Durable when it returns; after a crash the log
-/// has the old one or the new one. Blocks on a disk.
+/// Replaces an entry of a stopped node's log by another one with the same log id and length. Blocks on a disk.
+///
+/// The change is durable when this returns. After a crash, the log has either the old entry or the new one.
 pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Result<(), StoreError> {
     let directory = Directory { vfs, dir, group };
     let Scan { files, replay: Replay { index, .. }, .. } = directory.scan(&directory.list()?, true, &mut Vec::new())?;
@@ -160,6 +175,7 @@ pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Re
     let mut image = directory.load(file, Vec::new())?;
     let offset = position - file.start();
     let ParsedRecord { header: old, .. } = directory.parse(&image, offset).expect("the scan has just parsed it");
+
     let (header, payload) = type_config::encode_entry(entry);
     let body = Body { header: Some(header), payload };
     assert_eq!(
@@ -167,6 +183,7 @@ pub fn replace_entry(vfs: &dyn Vfs, dir: &Path, group: u32, entry: &Entry) -> Re
         (LogIdOrVote::from(entry.log_id), body.len()),
         "only an entry of the same log id and length leaves the records behind it where they are"
     );
+
     let new = Header { body_checksum: body.checksum(file.key), ..old };
     let record = [&new.encode(file.key)[..], body.header(), &body.payload].concat();
     image.bytes[offset as usize..][..record.len()].copy_from_slice(&record);
@@ -183,6 +200,7 @@ struct Replay {
     durable: u64,
 }
 
+/// A log that is repaired or new, and whose segments are open for writing.
 struct Recovered {
     segments: Vec<Arc<Segment>>,
     replay: Replay,
@@ -193,24 +211,28 @@ struct Recovered {
 /// The contents of the log's directory, verified.
 struct Scan {
     files: Vec<SegmentFile>,
-    /// The newest segment, if a crash left it without a head.
+    /// The newest segment, if a crash left it without a valid header.
     headless: Option<SegmentFile>,
     replay: Replay,
+    /// The position after the last valid record.
     end: u64,
     /// How many bytes behind the end hold records that were never acknowledged, and must not reappear.
     stale: u64,
-    /// Something other than zeros lies behind the end.
+    /// Whether something other than zeros lies behind the end.
     torn: bool,
-    /// The last bytes before the end: no record says that they are durable.
+    /// The last bytes before the end, of which no record says that they are durable.
     unconfirmed: Vec<u8>,
 }
 
+/// The files in the log's directory.
 struct Listing {
-    /// Sequence numbers, ascending.
+    /// The sequence numbers of the segments, ascending.
     segments: Vec<u64>,
+    /// The number and the path of each spare file.
     spares: Vec<(u64, PathBuf)>,
 }
 
+/// The directory of one group's log.
 struct Directory<'a> {
     vfs: &'a dyn Vfs,
     dir: &'a Path,
@@ -221,34 +243,35 @@ struct Directory<'a> {
 struct SegmentFile {
     sequence: u64,
     path: PathBuf,
-    /// The position of its first byte, from its header; `None` if it has no valid one.
+    /// The position of the segment's first byte, or `None` if the segment has no valid header.
     head: Option<u64>,
-    /// From its header; unchecked if that is invalid.
+    /// The checksum key from the segment's header. It is unverified if the header is invalid.
     key: ChecksumKey,
 }
 
 impl SegmentFile {
-    /// The position of its first byte.
+    /// Returns the position of the segment's first byte.
     fn start(&self) -> u64 {
         self.head.expect("a segment without a header is removed or refused before it is used")
     }
 }
 
-/// A segment's file, read whole; one at a time, because a log may be larger than memory.
+/// The whole contents of a segment's file. Only one is held at a time, because a log may be larger than memory.
 struct Image<'a> {
     file: &'a SegmentFile,
     bytes: Vec<u8>,
 }
 
-/// What lies behind the first bad record of a segment.
+/// A summary of the valid record headers from a segment's first invalid record on.
 struct Beyond {
-    /// The highest position that a record there says was durable.
+    /// The highest position that one of these headers says was durable.
     durable: u64,
-    /// The offset behind the last such record.
+    /// The offset at which the last of these headers' records ends.
     end: u64,
 }
 
 impl Directory<'_> {
+    /// Lists the segments and the spares, and warns of any other file.
     fn list(&self) -> Result<Listing, StoreError> {
         let paths = self.vfs.list(self.dir).map_err(|error| StoreError::io("list", self.dir, error))?;
         let mut listing = Listing { segments: Vec::new(), spares: Vec::new() };
@@ -265,14 +288,17 @@ impl Directory<'_> {
         Ok(listing)
     }
 
-    /// Scans; and once more if something would be removed or cut off, as both must agree.
+    /// Scans the log. If something would be removed or cut off, confirms that by a second read, and fails if the two
+    /// reads disagree.
     fn scan_and_confirm(&self, listing: &Listing, must_exist: bool) -> Result<Scan, StoreError> {
         let mut buffer = Vec::new();
         let scan = self.scan(listing, must_exist, &mut buffer)?;
-        // A reused segment always has old records behind its end, so most starts need no more than this.
+        // A reused segment always has old records behind its end. So most starts find a tail, and comparing that tail
+        // saves a second scan.
         if scan.headless.is_none() && (!scan.torn || self.is_tail_unchanged(&scan, &buffer)?) {
             return Ok(scan);
         }
+
         let again = self.scan(listing, must_exist, &mut buffer)?;
         if (again.end, again.headless.is_some()) == (scan.end, scan.headless.is_some()) {
             return Ok(again);
@@ -281,14 +307,16 @@ impl Directory<'_> {
         Err(StoreError::io("read the log's tail", self.dir, error))
     }
 
-    /// Whether a second read finds the same behind the end of the log. `newest`: the newest segment as it was scanned.
+    /// Returns whether a second read finds the same bytes behind the end of the log. `newest` holds the newest segment
+    /// as it was scanned.
     fn is_tail_unchanged(&self, scan: &Scan, newest: &[u8]) -> Result<bool, StoreError> {
         let file = scan.files.last().expect("a torn tail lies in a segment");
         let read = || {
-            let (opened, mut again) = (self.vfs.open(&file.path, OpenMode::Read)?, vec![0; COMPARED_BYTES]);
-            let first = scan.end - file.start();
+            let opened = self.vfs.open(&file.path, OpenMode::Read)?;
+            let mut again = vec![0; COMPARED_BYTES];
+            let tail_offset = scan.end - file.start();
             for (expected, offset) in
-                newest[first as usize..].chunks(COMPARED_BYTES).zip((first..).step_by(COMPARED_BYTES))
+                newest[tail_offset as usize..].chunks(COMPARED_BYTES).zip((tail_offset..).step_by(COMPARED_BYTES))
             {
                 let count = opened.read_at(&mut again, offset)?;
                 if again[..count] != *expected {
@@ -300,15 +328,19 @@ impl Directory<'_> {
         read().map_err(|error| StoreError::io("read", &file.path, error))
     }
 
-    /// Reads and verifies everything, and changes nothing. Leaves the newest segment in `buffer`.
+    /// Verifies and replays the segments in order, to find the end of the log and what lies behind it. Changes nothing
+    /// on disk, and leaves the newest segment's bytes in `buffer`.
     fn scan(&self, listing: &Listing, must_exist: bool, buffer: &mut Vec<u8>) -> Result<Scan, StoreError> {
         let mut files = self.newest_run(&listing.segments)?;
         let headless = self.split_headless(&mut files, must_exist)?;
         if files.is_empty() && must_exist {
             return Err(StoreError::damaged(self.dir, 0, "this node's log is missing: there is no segment"));
         }
+
         let mut replay = Replay::default();
-        let (mut end, mut stale, mut torn) = (0, 0, false);
+        let mut end = 0;
+        let mut stale = 0;
+        let mut torn = false;
         let mut unconfirmed = Vec::new();
         for (place, file) in files.iter().enumerate() {
             let image = self.load(file, std::mem::take(buffer))?;
@@ -316,20 +348,25 @@ impl Directory<'_> {
             let offset = end - file.start();
             stale = self.look_beyond(&image, offset).end.min(image.bytes.len() as u64).saturating_sub(offset);
             if place + 1 == files.len() {
+                // This is the newest segment. Keep the bytes that may not be durable, so that `repair` writes them
+                // again.
                 let durable = replay.durable.clamp(file.start(), end) - file.start();
                 unconfirmed = image.bytes[durable as usize..offset as usize].to_vec();
-                // Unlike `any`, this compiles to vector instructions.
+                // The tail counts as torn if any of its bytes isn't zero. Unlike `any`, `fold` compiles to vector
+                // instructions.
                 torn = image.bytes[offset as usize..].iter().fold(0, |bits, byte| bits | byte) != 0;
             }
             *buffer = image.bytes;
         }
+
         if let Some(oldest) = files.first() {
             self.check_beginning(oldest, &replay.index)?;
         }
         Ok(Scan { files, headless, replay, end, stale, torn, unconfirmed })
     }
 
-    /// Cuts off what was never acknowledged. `None` if there never was a log.
+    /// Removes or cuts off what was never acknowledged, and opens the segments for writing. Returns `None` if there
+    /// never was a log.
     fn repair(&self, scan: Scan) -> Result<Option<Recovered>, StoreError> {
         let Scan { files, headless, replay, end, stale, unconfirmed, .. } = scan;
         if let Some(headless) = headless {
@@ -343,18 +380,21 @@ impl Directory<'_> {
         Ok(Some(Recovered { segments, replay, end }))
     }
 
-    /// The consecutive segments up to the newest. Older ones before a gap were purged, and their removal was not durable; if one was
-    /// needed, `check_beginning` fails.
+    /// Returns the consecutive segments that end with the newest. Segments before a gap were purged, but their removal
+    /// was not durable. If one of them is still needed, `check_beginning` fails.
     fn newest_run(&self, sequences: &[u64]) -> Result<Vec<SegmentFile>, StoreError> {
         let run = sequences.chunk_by(|older, newer| older + 1 == *newer).next_back().unwrap_or_default();
         run.iter().map(|sequence| self.file(*sequence)).collect()
     }
 
+    /// Reads the header of the segment with this number. An invalid header is no error here, but a valid header of an
+    /// unknown format is refused.
     fn file(&self, sequence: u64) -> Result<SegmentFile, StoreError> {
         let path = segment::segment_path(self.dir, sequence);
         let mut bytes = vec![0; record_bytes(SegmentHeader::BYTES) as usize];
         let read = self.vfs.open(&path, OpenMode::Read).and_then(|file| file.read_at(&mut bytes, 0));
         read.map_err(|error| StoreError::io("read", &path, error))?;
+
         let key = SegmentHeader::claimed_key(&bytes);
         let head = claimed_position(&bytes)
             .and_then(|start| parse(&bytes, key, sequence, start, self.group).ok())
@@ -379,8 +419,11 @@ impl Directory<'_> {
         Ok(Image { file, bytes })
     }
 
-    /// Takes off the newest segment if it has no header: a crash came between its creation and the sync of its first write. Any other
-    /// segment was synced whole before the next one was created.
+    /// Takes the newest segment out of `files` and returns it, if it has no valid header. A crash then came between the
+    /// segment's creation and the sync of its first write.
+    ///
+    /// A missing header is damage in three cases: a newer segment exists; no older segment exists, and this isn't the
+    /// first start; or a record in the segment says that the header was durable.
     fn split_headless(
         &self,
         files: &mut Vec<SegmentFile>,
@@ -389,6 +432,7 @@ impl Directory<'_> {
         let Some(place) = files.iter().position(|file| file.head.is_none()) else { return Ok(None) };
         let (older, headless) = files.split_at_mut(place);
         if let Some(before) = older.last() {
+            // The key in an invalid header can't be trusted, and all segments of a log have the same key.
             headless[0].key = before.key;
         }
         let beyond = self.look_beyond(&self.load(&headless[0], Vec::new())?, 0);
@@ -403,7 +447,7 @@ impl Directory<'_> {
         Ok(files.pop())
     }
 
-    /// The offset of the first bad record.
+    /// Returns the offset of a segment's first invalid record.
     fn first_bad(&self, image: &Image<'_>) -> u64 {
         let mut offset = 0;
         while let Ok(found) = self.parse(image, offset) {
@@ -417,7 +461,11 @@ impl Directory<'_> {
         parse(bytes, image.file.key, image.file.sequence, image.file.start() + offset, self.group)
     }
 
-    /// Replays one segment; returns the position where it ends. All but the newest must reach the `next` one's start.
+    /// Applies the records of one segment to `replay`, and returns the position at which they end. `is_first` says
+    /// whether this is the oldest segment.
+    ///
+    /// A segment with a `next` one must be valid up to that segment's start. The newest segment ends at its first
+    /// invalid record, unless a later record proves that the invalid one was durable.
     fn replay(
         &self,
         image: &Image<'_>,
@@ -452,19 +500,24 @@ impl Directory<'_> {
         }
     }
 
-    /// Searches for valid headers of this segment's records behind `offset`, where there is no valid record. Most of what lies
-    /// there was chosen by clients, who can't forge a header without the key.
+    /// Searches a segment for valid record headers from `offset` on, where there is no valid record. Returns how far
+    /// these headers say that the stream was durable, and where their records end.
+    ///
+    /// Most of the searched bytes were chosen by clients, who can't forge a header without the key.
     fn look_beyond(&self, image: &Image<'_>, offset: u64) -> Beyond {
         let mut beyond = Beyond { durable: 0, end: offset };
         let mut offset = offset as usize;
         while offset + HEADER_BYTES <= image.bytes.len() {
             let bytes = &image.bytes[offset..];
             let position = claimed_position(bytes).unwrap_or(u64::MAX);
+            // A header must claim the position at which it lies. That can't be checked if the segment's start is
+            // unknown.
             let in_place = image.file.head.is_none_or(|start| start + offset as u64 == position);
             match in_place.then(|| parse_header(bytes, image.file.key, image.file.sequence, position, self.group)) {
                 Some(Ok(header)) => {
                     beyond.durable = beyond.durable.max(header.durable);
                     beyond.end = beyond.end.max(offset as u64 + record_bytes(header.body_bytes as usize));
+                    // Skip an intact record as a whole, but search on inside a torn one.
                     let whole = parse(bytes, image.file.key, image.file.sequence, position, self.group).is_ok();
                     offset +=
                         if whole { record_bytes(header.body_bytes as usize) as usize } else { ALIGNMENT as usize };
@@ -475,7 +528,7 @@ impl Directory<'_> {
         beyond
     }
 
-    /// Fails unless all entries that were not purged are here.
+    /// Fails if a segment before `first`, the oldest one, is missing and held entries that were not purged.
     fn check_beginning(&self, first: &SegmentFile, index: &Index) -> Result<(), StoreError> {
         let needed = index.purged().map_or(0, |purged| purged.index + 1);
         if first.sequence == 1 || index.first() <= needed {
@@ -488,11 +541,12 @@ impl Directory<'_> {
 
     /// Overwrites what lies behind the end, and makes everything before it durable.
     ///
-    /// Data may be readable and yet never become durable: after a failed sync the kernel marks its pages clean, and the next sync has
-    /// nothing to do. So whatever no record says to be durable is written again. Older segments were synced whole before the next one
-    /// was created.
+    /// Data may be readable and yet never become durable: after a failed sync the kernel marks its pages clean, and the
+    /// next sync has nothing to do. So whatever no record says to be durable is written again. Older segments were
+    /// synced whole before the next one was created.
     fn finish_tail(&self, newest: &SegmentFile, unconfirmed: &[u8], end: u64, stale: u64) -> Result<(), StoreError> {
-        let (path, offset) = (&newest.path, end - newest.start());
+        let path = &newest.path;
+        let offset = end - newest.start();
         let finish = || {
             let file = self.vfs.open(path, OpenMode::Write)?;
             file.write_all_at(unconfirmed, offset - unconfirmed.len() as u64)?;
@@ -513,11 +567,13 @@ impl Directory<'_> {
         Ok(Arc::new(Segment { sequence, start, key, path, file }))
     }
 
-    /// Creates the first segment, durable when this returns.
+    /// Creates the first segment of a new log: fills it with zeros, and writes its header. The segment is durable when
+    /// this returns.
     fn begin(&self, key: ChecksumKey, segment_bytes: u64) -> Result<Recovered, StoreError> {
         let segment = segment::create(self.vfs, self.dir, None, 1, 0, key, segment_bytes)?;
         let filled = segment::fill(&*segment.file, segment_bytes);
         filled.map_err(|error| StoreError::io("fill a log segment", &segment.path, error))?;
+
         let payload = SegmentHeader { key, vote: None, purged: None, next: None }.encode();
         let body = Body { header: None, payload };
         let header = Header {
@@ -531,6 +587,7 @@ impl Directory<'_> {
             subject: LogIdOrVote::NONE,
             committed: LogIdOrVote::NONE,
         };
+
         let written = segment.file.write_all_at(&[&header.encode(key)[..], &body.payload].concat(), 0);
         written.map_err(|error| StoreError::io("write", &segment.path, error))?;
         segment.sync()?;
@@ -551,7 +608,8 @@ impl Directory<'_> {
         remove().map_err(|error| StoreError::io("remove purged log segments", self.dir, error))
     }
 
-    /// The spares to keep, and the highest number among them.
+    /// Removes the spares beyond `spares_max`. Returns the paths of the others, and the highest number that any spare
+    /// had.
     fn adopt_spares(&self, listing: &Listing, spares_max: usize) -> Result<(Vec<PathBuf>, u64), StoreError> {
         let number = listing.spares.iter().map(|(number, _)| *number).max().unwrap_or(0);
         let mut paths: Vec<_> = listing.spares.iter().map(|(_, path)| path.clone()).collect();
@@ -563,7 +621,8 @@ impl Directory<'_> {
 }
 
 impl Replay {
-    /// Applies a record; `Err` with the reason if it contradicts those before it.
+    /// Applies a record. Fails with the reason if the record contradicts those before it. `is_first` says whether it is
+    /// the first record of the oldest segment.
     fn take(&mut self, found: &ParsedRecord<'_>, is_first: bool) -> Result<(), String> {
         let Header { kind, subject, position, body_bytes, committed, durable, .. } = found.header;
         self.durable = self.durable.max(durable);
@@ -583,6 +642,8 @@ impl Replay {
         Ok(())
     }
 
+    /// Applies a segment's header. The oldest segment's header sets the initial state, and any other must agree with
+    /// the records before it.
     fn take_head(&mut self, body: &[u8], is_first: bool) -> Result<(), String> {
         let head = SegmentHeader::parse(body).expect("the version was checked when the segment was read");
         if is_first {
@@ -590,14 +651,14 @@ impl Replay {
             self.index = Index::new(head.next, head.purged);
             return Ok(());
         }
-        let here = SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next(), ..head };
-        (head == here)
+        let replayed = SegmentHeader { vote: self.vote, purged: self.index.purged(), next: self.index.next(), ..head };
+        (head == replayed)
             .then_some(())
-            .ok_or_else(|| format!("the segment's header is {head:?}, the records before it give {here:?}"))
+            .ok_or_else(|| format!("the segment's header is {head:?}, the records before it give {replayed:?}"))
     }
 }
 
-/// The position that a header at the beginning of `bytes` claims, unchecked.
+/// Returns the position that a header at the beginning of `bytes` claims, unverified.
 fn claimed_position(bytes: &[u8]) -> Option<u64> {
     Some(u64::from_le_bytes(bytes.get(16..24)?.try_into().expect("eight bytes")))
 }

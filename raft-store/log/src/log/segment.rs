@@ -5,11 +5,12 @@
 //! spare-000000000003     prepared for reuse: zeros, or an older segment that was purged
 //! ```
 //!
-//! A segment is never truncated or moved. When everything in it is purged it becomes a spare, and later another segment: its blocks are
-//! allocated already, so a sync doesn't wait for the file system's own journal.
+//! A segment is never truncated or moved. When everything in it is purged it becomes a spare, and later another
+//! segment: its blocks are allocated already, so a sync doesn't wait for the file system's own journal.
 //!
 //! Invariants
-//! * A number is used once. Checksums cover the segment's number, so a reused file's old records are never taken for new ones.
+//! * A number is used once. Checksums cover the segment's number, so a reused file's old records are never taken for
+//!   new ones.
 //! * A name is durable before anything is written into the file.
 //! * A file that is being read is not reused.
 
@@ -29,11 +30,12 @@ use crate::{
 /// How much is written at once when a spare is filled with zeros.
 const FILL_BYTES: usize = 1 << 20;
 
+/// An open segment file.
 pub(crate) struct Segment {
     pub(super) sequence: u64,
     /// The position of the file's first byte.
     pub(super) start: u64,
-    /// The same for all segments of a log.
+    /// The checksum key, which is the same for all segments of a log.
     pub(super) key: ChecksumKey,
     pub(super) path: PathBuf,
     pub(super) file: Box<dyn VfsFile>,
@@ -45,12 +47,14 @@ impl Segment {
     }
 }
 
+/// The files that can become segments.
 #[derive(Default)]
 pub(super) struct Spares {
+    /// The spare files that can be used now.
     ready: Vec<PathBuf>,
-    /// Purged, but perhaps still being read.
+    /// The segments that are purged, but perhaps still being read.
     purged: Vec<Arc<Segment>>,
-    /// Of the newest spare.
+    /// The number in the name of the newest spare.
     number: u64,
 }
 
@@ -65,12 +69,17 @@ pub(super) enum Name {
 impl Name {
     pub(super) fn of(path: &Path) -> Self {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let number = |digits: &str| digits.parse().ok();
-        name.strip_suffix(".log")
-            .and_then(number)
-            .map(Self::Segment)
-            .or_else(|| name.strip_prefix("spare-").and_then(number).map(Self::Spare))
-            .unwrap_or(Self::Unknown)
+        if let Some(digits) = name.strip_suffix(".log")
+            && let Ok(sequence) = digits.parse()
+        {
+            return Self::Segment(sequence);
+        }
+        if let Some(digits) = name.strip_prefix("spare-")
+            && let Ok(number) = digits.parse()
+        {
+            return Self::Spare(number);
+        }
+        Self::Unknown
     }
 }
 
@@ -108,7 +117,7 @@ pub(super) fn create(
 }
 
 impl Spares {
-    /// The spares found in the directory at start-up.
+    /// Takes over the spares that were found at start-up. `number` is the highest number in their names.
     pub(super) fn new(ready: Vec<PathBuf>, number: u64) -> Self {
         Self { ready, purged: Vec::new(), number }
     }
@@ -124,19 +133,20 @@ impl Spares {
 }
 
 impl Log {
-    /// Makes spares of purged segments, each once no reader holds it.
+    /// Queues work on the Spare lane that turns purged segments into spares.
     pub(super) fn retire(self: &Arc<Self>, purged: Vec<Arc<Segment>>) {
         self.spares().purged.extend(purged);
         let log = self.clone();
         drop(self.blocking.run(Lane::Spare, Box::new(move || log.recycle())));
     }
 
-    /// Creates a new spare if there is none, before the next segment needs it.
+    /// Queues work on the Spare lane that creates a spare if there is none, before the next segment needs it.
     pub(super) fn replenish(self: &Arc<Self>) {
         let log = self.clone();
         drop(self.blocking.run(Lane::Spare, Box::new(move || log.fill_spare())));
     }
 
+    /// Recycles the purged segments that no reader holds. The others are kept for the next call.
     fn recycle(&self) {
         let purged = std::mem::take(&mut self.spares().purged);
         for segment in purged {
@@ -150,8 +160,10 @@ impl Log {
         }
     }
 
-    /// Not made durable here: a crash only brings back a name that recovery takes away again, and the spare's next name is
-    /// durable before the file is written to (`create`).
+    /// Renames a purged segment to a spare, or removes it if there are enough spares.
+    ///
+    /// The directory isn't synced here. A crash only brings back a name that recovery takes away again, and the spare's
+    /// next name is durable before the file is written to (`create`).
     fn recycle_one(&self, segment: &Segment) -> io::Result<()> {
         if self.spares().ready.len() >= self.config.spares_max {
             return self.vfs.remove_file(&segment.path);
@@ -162,6 +174,7 @@ impl Log {
         Ok(())
     }
 
+    /// Creates a spare full of zeros, unless one is ready or spares are turned off. A failure is only logged.
     fn fill_spare(&self) {
         let path = {
             let mut spares = self.spares();
@@ -187,8 +200,10 @@ impl Log {
     }
 }
 
-/// Writes zeros all over a segment, durable when this returns. Piece by piece past the page cache: all at once, other syncs would wait
-/// for all of them.
+/// Fills a segment's file with zeros, which are durable when this returns.
+///
+/// The zeros are written piece by piece, past the page cache. If they reached the disk all at once, other syncs would
+/// wait for all of them.
 pub(super) fn fill(file: &dyn VfsFile, segment_bytes: u64) -> io::Result<()> {
     file.allocate(segment_bytes)?;
     let zeros = vec![0; FILL_BYTES.min(segment_bytes as usize)];

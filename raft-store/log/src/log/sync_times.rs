@@ -1,6 +1,6 @@
 //! A histogram of how long the log's syncs take: the disk's share of every payment's latency.
 //!
-//! Counted without a lock by the one lane that syncs; read by the metrics.
+//! The one lane that syncs updates the histogram without a lock, and the metrics read it.
 //!
 //! Not here: how it is exported (`node/src/metrics.rs`).
 
@@ -9,23 +9,25 @@ use std::{
     time::Duration,
 };
 
-/// From 62.5 µs, a good disk, to 16 s, a dead one: each bound is twice the one before.
+/// The number of finite bucket bounds. Each is twice the one before, from 62.5 µs for a good disk to 16 s for a dead
+/// one.
 const BOUNDS: usize = 19;
 const FIRST_BOUND: Duration = Duration::from_nanos(62_500);
 
 #[derive(Debug, Default)]
 pub(super) struct SyncTimes {
-    /// How many took at most the bound of that number and more than the one before it; the last: more than any.
+    /// The number of syncs in each bucket. The last bucket counts the syncs that exceeded every bound.
     counts: [AtomicU64; BOUNDS + 1],
     sum_ns: AtomicU64,
 }
 
-/// A copy of the buckets.
+/// A copy of the histogram of sync durations.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct SyncHistogram {
     pub sum: Duration,
     pub count: u64,
-    /// Upper bound in seconds, the last one infinite; and how many lie within it and above the one before.
+    /// Each bucket's upper bound in seconds, and its number of syncs. The counts aren't cumulative, and the last bound
+    /// is infinite.
     pub buckets: Vec<(f64, u64)>,
 }
 

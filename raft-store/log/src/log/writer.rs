@@ -1,6 +1,7 @@
 //! Writes queued records to the disk, with group commit: one sync covers everything that was queued meanwhile.
 //!
-//! A caller that queues a record while the writer is idle starts it; then it repeats three steps until nothing is queued:
+//! A caller that queues a record while the writer is idle starts it; then it repeats three steps until nothing is
+//! queued:
 //!
 //! ```text
 //! write   everything queued, as one write per segment    (a piece of work on the Log lane)
@@ -8,15 +9,16 @@
 //! mark    if nothing is queued: a small record with the position up to which the stream is durable, not synced
 //! ```
 //!
-//! A single append costs one hop to the lane, one write and one sync. Under load, what arrives during a sync is the next write.
-//! The mark lets recovery tell damage to the newest acknowledged records from a torn tail.
+//! A single append costs one hop to the lane, one write and one sync. Under load, what arrives during a sync is the
+//! next write. The mark lets recovery tell damage to the newest acknowledged records from a torn tail.
 //!
 //! Invariants
 //! * A segment is complete and synced before the next one has a byte in it: only the last one can have a torn tail.
 //! * After the first failure nothing is written, and every waiting callback gets the error.
 //! * A purged segment is reused only after the purge itself is durable.
 //!
-//! Not here: limits. The queue is bounded by its callers: by admission on the leader, by the replication window on a follower.
+//! Not here: limits. The queue is bounded by its callers: by admission on the leader, by the replication window on a
+//! follower.
 
 use std::{
     io::{self, IoSlice},
@@ -48,21 +50,23 @@ const SPARE_WANTED_AT: u64 = 4;
 /// Bodies up to this size are copied next to their header: cheaper than another slice in the call.
 const COPIED_BODY_BYTES_MAX: usize = 16 << 10;
 
-/// Called when a record is durable, or can't be.
+/// A callback that is called when its record is durable, or with the error that prevents this.
 pub(crate) type OnDurable = IOFlushed<TypeConfig>;
 
 /// Records that wait to be written, and the positions that the stream has reached.
 pub(crate) struct Queue {
     waiting: Vec<QueuedRecord>,
-    /// Since when the oldest record waits that isn't durable yet. `None`: the writer is idle.
+    /// The time at which the writer started, or last completed a sync. It is `None` while the writer is idle.
     writing_since: Option<Instant>,
     /// The position that the next record gets.
     end: u64,
-    /// The segment that the next record goes to, and where it starts.
+    /// The number of the segment that the next record goes to.
     sequence: u64,
+    /// The position at which the segment `sequence` starts.
     segment_start: u64,
-    /// Written to the operating system, but perhaps not to the disk.
+    /// The position up to which the stream is written to the operating system, but perhaps not to the disk.
     written: u64,
+    /// The position up to which the stream is synced.
     durable: u64,
     /// Nothing before this position is needed once everything queued is durable.
     keep_from: u64,
@@ -88,25 +92,26 @@ struct Round {
     keep_from: u64,
 }
 
-/// What was written and is not synced yet.
+/// A round that is written and not synced yet.
 struct Written {
     end: u64,
     keep_from: u64,
     callbacks: Vec<OnDurable>,
 }
 
-/// Writes to the current segment; used by the Log lane alone.
+/// Writes to the current segment. Only the Log lane uses it.
 pub(super) struct SegmentWriter {
     current: Arc<Segment>,
-    /// The position up to which the stream is synced; written into each header.
+    /// The position up to which the stream is synced. It is written into each header.
     durable: u64,
     gather: Gather,
-    /// A spare for the next segment was requested.
+    /// Whether a spare for the next segment was requested.
     spare_wanted: bool,
 }
 
 impl Queue {
-    /// Continues at `end`, in `segment`; everything before is durable.
+    /// Returns an empty queue that continues the stream at `end`, in `segment`. Everything before `end` must be
+    /// durable.
     pub(super) fn new(segment: &Segment, end: u64) -> Self {
         Self {
             waiting: Vec::new(),
@@ -121,12 +126,12 @@ impl Queue {
         }
     }
 
-    /// Everything that was queued is durable, except perhaps a mark.
+    /// Returns whether everything that was queued is durable, except perhaps a mark.
     pub(super) fn is_idle(&self) -> bool {
         self.writing_since.is_none() && self.waiting.is_empty()
     }
 
-    /// How long the writer has made nothing durable although something waits.
+    /// Returns how long the writer has made nothing durable although records wait.
     pub(super) fn unsynced_for(&self) -> Duration {
         self.writing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -147,14 +152,17 @@ impl Queue {
         self.end
     }
 
+    /// Allows the segments before `keep_from` to be reclaimed, once everything that is queued now is durable.
     pub(super) fn reclaim_to(&mut self, keep_from: u64) {
         self.keep_from = self.keep_from.max(keep_from);
     }
 
-    /// Whether a record with such a body has to be written to the next segment. One larger than a segment gets one of its own.
+    /// Returns whether a record with a body of this size must go to the next segment. A record that is larger than a
+    /// segment gets a segment of its own.
     pub(super) fn is_full(&self, body_bytes: usize, segment_bytes: u64) -> bool {
         let used = self.end - self.segment_start;
-        used > record_bytes(SegmentHeader::BYTES) && used + record_bytes(body_bytes) > segment_bytes
+        let has_records = used > record_bytes(SegmentHeader::BYTES);
+        has_records && used + record_bytes(body_bytes) > segment_bytes
     }
 
     /// Begins the next segment, with `head` as its first record.
@@ -169,7 +177,7 @@ impl Queue {
         Round { records: std::mem::take(&mut self.waiting), end: self.end, keep_from: self.keep_from }
     }
 
-    /// Returns the record's position.
+    /// Queues a record in the current segment, and returns the record's position.
     pub(super) fn push(
         &mut self,
         kind: Kind,
@@ -191,6 +199,7 @@ impl SegmentWriter {
         Self { current, durable, gather: Gather::default(), spare_wanted: false }
     }
 
+    /// Encodes a record, and adds it to the next write.
     fn stage(&mut self, record: &QueuedRecord, group: u32) {
         let header = Header {
             segment: record.segment,
@@ -206,16 +215,23 @@ impl SegmentWriter {
         self.gather.push(&header.encode(self.current.key), record.position, &record.body);
     }
 
-    /// Writes everything that was staged, in one call. A page that it begins is filled up with zeros: to write a part of one that isn't
-    /// cached, the kernel would first read it from the disk.
+    /// Writes everything that was staged, in one call.
+    ///
+    /// If the write begins a new page and ends within it, the page is filled up with zeros. To write only a part of a
+    /// page that isn't cached, the kernel would first read the page from the disk.
     fn write_staged(&mut self, segment_bytes: u64) -> Result<(), StoreError> {
         let Some(positions) = self.gather.positions.clone() else { return Ok(()) };
-        let (offset, end) = (positions.start - self.current.start, positions.end - self.current.start);
-        let page = PAGE_BYTES as u64;
-        if offset <= end / page * page {
-            let zeros = end.next_multiple_of(page).min(segment_bytes).saturating_sub(end);
-            self.gather.copy(&[0; PAGE_BYTES][..zeros as usize]);
+        let offset = positions.start - self.current.start;
+        let end = positions.end - self.current.start;
+
+        let page_bytes = PAGE_BYTES as u64;
+        let last_page_start = end / page_bytes * page_bytes;
+        if offset <= last_page_start {
+            let padded_end = end.next_multiple_of(page_bytes).min(segment_bytes);
+            let zeros_count = padded_end.saturating_sub(end);
+            self.gather.copy(&[0; PAGE_BYTES][..zeros_count as usize]);
         }
+
         let written = self.current.file.write_vectored_at(&self.gather.slices(), offset);
         self.gather.clear();
         written.map_err(|error| StoreError::io("write", &self.current.path, error))
@@ -229,7 +245,8 @@ impl SegmentWriter {
 }
 
 impl Log {
-    /// Starts the writer if it is idle. Takes the lock guard, so that nothing can be queued between the check and the start.
+    /// Starts the writer if it is idle. Takes the lock guard, so that nothing can be queued between the check and the
+    /// start.
     pub(super) fn wake(self: &Arc<Self>, mut memory: MutexGuard<'_, LogMemory>) {
         if memory.queue.writing_since.is_none() && !memory.queue.waiting.is_empty() {
             memory.queue.writing_since = Some(Instant::now());
@@ -246,11 +263,13 @@ impl Log {
         self.writer.lock().expect("a panic on the Log lane ends the process")
     }
 
+    /// Queues a step of the writer on the Log lane, and doesn't wait for it.
     fn next_step(self: &Arc<Self>, step: impl FnOnce(&Arc<Self>) + Send + 'static) {
         let log = self.clone();
         drop(self.blocking.run(Lane::Log, Box::new(move || step(&log))));
     }
 
+    /// Writes everything that is queued, and then schedules its sync.
     fn write_step(self: &Arc<Self>) {
         let round = self.memory().queue.take();
         if let Some(written) = self.write_round(round) {
@@ -258,6 +277,8 @@ impl Log {
         }
     }
 
+    /// Syncs what was written, calls its callbacks in order, and reclaims purged segments. Then the writer starts again
+    /// if more was queued meanwhile, or else writes a mark and becomes idle. A failed sync stops the log.
     fn sync_step(self: &Arc<Self>, written: Written) {
         let began = Instant::now();
         let synced = self.writer().sync(written.end);
@@ -265,25 +286,33 @@ impl Log {
         if let Err(error) = synced {
             return self.stop(written.callbacks, error);
         }
+
         let mut memory = self.memory();
         memory.queue.durable = written.end;
         memory.queue.writing_since = Some(Instant::now());
         drop(memory);
-        written.callbacks.into_iter().for_each(|done| done.io_completed(Ok(())));
+
+        for done in written.callbacks {
+            done.io_completed(Ok(()));
+        }
         self.reclaim(written.keep_from);
-        if self.mark() {
+
+        let is_running = self.mark();
+        if is_running {
             let mut memory = self.memory();
             memory.queue.writing_since = None;
             self.wake(memory);
         }
     }
 
-    /// Records how far the stream is durable, unless the next record is about to. `false` if the log has failed.
+    /// Writes a mark that says how far the stream is durable, unless a queued record is about to say so, or the segment
+    /// is full. Returns false if the write has failed and stopped the log.
     fn mark(self: &Arc<Self>) -> bool {
         let mut memory = self.memory();
         if !memory.queue.waiting.is_empty() || memory.queue.is_full(0, self.config.segment_bytes) {
             return true;
         }
+
         let committed = LogIdOrVote::of(memory.committed);
         let committed_and_synced = memory.queue.committed;
         memory.queue.push(Kind::Mark, LogIdOrVote::NONE, committed, Body::default(), None);
@@ -294,7 +323,7 @@ impl Log {
         self.write_round(round).is_some()
     }
 
-    /// `None` if the log has failed.
+    /// Writes a round's records without the final sync. If that fails, stops the log and returns `None`.
     fn write_round(self: &Arc<Self>, mut round: Round) -> Option<Written> {
         let callbacks = round.records.iter_mut().filter_map(|record| record.done.take()).collect();
         match self.write(&round.records) {
@@ -309,6 +338,8 @@ impl Log {
         }
     }
 
+    /// Writes records, and begins a new segment at each segment header among them. Requests a spare once enough of the
+    /// current segment is used.
     fn write(self: &Arc<Self>, records: &[QueuedRecord]) -> Result<(), StoreError> {
         let mut writer = self.writer();
         for record in records {
@@ -317,8 +348,9 @@ impl Log {
             }
             writer.stage(record, self.group);
         }
-        let is_time = writer.durable - writer.current.start > self.config.segment_bytes / SPARE_WANTED_AT;
-        if !writer.spare_wanted && is_time {
+
+        let used_bytes = writer.durable - writer.current.start;
+        if !writer.spare_wanted && used_bytes > self.config.segment_bytes / SPARE_WANTED_AT {
             writer.spare_wanted = true;
             self.replenish();
         }
@@ -329,6 +361,7 @@ impl Log {
     fn roll(self: &Arc<Self>, writer: &mut SegmentWriter, head: &QueuedRecord) -> Result<(), StoreError> {
         writer.write_staged(self.config.segment_bytes)?;
         writer.sync(head.position)?;
+
         let spare = self.spares().take();
         let bytes = self.config.segment_bytes;
         let next =
@@ -343,6 +376,7 @@ impl Log {
     pub(super) fn reclaim(self: &Arc<Self>, keep_from: u64) {
         let purged: Vec<_> = {
             let mut memory = self.memory();
+            // A segment ends where the next one starts, so the newest segment is never freed.
             let later = memory.segments.iter().skip(1);
             let count = later.take_while(|segment| segment.start <= keep_from).count();
             memory.segments.drain(..count).collect()
@@ -357,27 +391,35 @@ impl Log {
         let cause = self.fatal.raise(error);
         let waiting = std::mem::take(&mut self.memory().queue.waiting);
         let waiting = waiting.into_iter().filter_map(|record| record.done);
-        callbacks.into_iter().chain(waiting).for_each(|done| done.io_completed(Err(io::Error::other(cause.clone()))));
+        for done in callbacks.into_iter().chain(waiting) {
+            done.io_completed(Err(io::Error::other(cause.clone())));
+        }
     }
 }
 
 /// Gathers records for one write: small pieces are copied into one buffer, large bodies are not copied.
 #[derive(Default)]
 struct Gather {
-    /// Of its records.
+    /// The range of the stream that the gathered records take, or `None` if there are no records.
     positions: Option<Range<u64>>,
     copied: Vec<u8>,
     pieces: Vec<Piece>,
 }
 
+/// One slice of a write.
 enum Piece {
+    /// The slice is this range of `Gather::copied`.
     Copied(Range<usize>),
+    /// The slice is a large body, which isn't copied.
     Body(Bytes),
 }
 
 impl Gather {
+    /// Adds a record with its padding. The record must directly follow the one that was added last.
     fn push(&mut self, header: &[u8; HEADER_BYTES], position: u64, body: &Body) {
-        self.positions.get_or_insert(position..position).end = position + record_bytes(body.len());
+        let start = self.positions.as_ref().map_or(position, |positions| positions.start);
+        self.positions = Some(start..position + record_bytes(body.len()));
+
         self.copy(header);
         self.copy(body.header());
         if body.payload.len() <= COPIED_BODY_BYTES_MAX {

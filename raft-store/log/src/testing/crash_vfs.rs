@@ -1,12 +1,13 @@
 //! An in-memory disk that crashes at a chosen operation, and then shows one of the states that a real disk might be in.
 //!
-//! Each change to a file, a name or a length is an operation with a number. At `die_at` that operation does not happen, and all later ones
-//! fail, as they would for a process that has died. [`CrashVfs::restart`] then returns the disk that the next process finds, with one of the
-//! ways in which unsynced data may survive.
+//! Each change to a file, a name or a length is an operation with a number. At `die_at` that operation does not happen,
+//! and all later ones fail, as they would for a process that has died. [`CrashVfs::restart`] then returns the disk that
+//! the next process finds, with one of the ways in which unsynced data may survive.
 //!
 //! Invariants
 //! * What was synced is always there after a restart.
-//! * What was not may be there or not, each write by itself, whole or torn; names reappear in the order in which they were made.
+//! * What was not may be there or not, each write by itself, whole or torn; names reappear in the order in which they
+//!   were made.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

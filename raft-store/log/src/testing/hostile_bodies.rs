@@ -1,10 +1,13 @@
-//! Recovery of a log whose bodies an attacker chose, in reused segments and after a crash: for a test and a fuzz target.
+//! Recovery of a log whose bodies an attacker chose, in reused segments and after a crash: for a test and a fuzz
+//! target.
 //!
-//! The attacker knows everything but the key. A rehearsal with numbered bodies shows which bytes end up where in the newest segment,
-//! behind the end of the log too. In the real run those bytes are record headers with the right segment and position.
+//! The attacker knows everything but the key. A rehearsal with numbered bodies shows which bytes end up where in the
+//! newest segment, behind the end of the log too. In the real run those bytes are record headers with the right segment
+//! and position.
 //!
 //! Invariants
-//! * Recovery succeeds, and returns every acknowledged entry, no other entry than was appended, and no vote, as none was saved.
+//! * Recovery succeeds, and returns every acknowledged entry, no other entry than was appended, and no vote, as none
+//!   was saved.
 
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
@@ -39,8 +42,9 @@ type Piece = [u8; HEADER_BYTES];
 
 /// Writes a log as `input` says, crashes it, and recovers it. `Err`: what recovery got wrong.
 ///
-/// `input`: the disk operation that never happens, what survives the crash, the kind of forged record, then one byte for each entry:
-/// its size, and whether the entries before it are purged. The pieces that aren't forged headers are filled from `input`.
+/// `input`: the disk operation that never happens, what survives the crash, the kind of forged record, then one byte
+/// for each entry: its size, and whether the entries before it are purged. The pieces that aren't forged headers are
+/// filled from `input`.
 pub fn recover_hostile_bodies(key: ChecksumKey, input: &[u8]) -> Result<(), String> {
     let Some((&[die_at, survival, forgery], steps)) = input.split_first_chunk::<3>() else { return Ok(()) };
     let survival = match survival % 4 {

@@ -5,9 +5,9 @@
 //!   |  cached  |   direct, a piece at a time    |    cached    |
 //! ```
 //!
-//! The log is written once and hardly ever read again, so a copy in the page cache costs a page that must be found, cleared and freed, and
-//! displaces one that would be read. Whole pages of a large write go directly to the device; the rest of it at either end, and every small
-//! write, use the page cache.
+//! The log is written once and hardly ever read again, so a copy in the page cache costs a page that must be found,
+//! cleared and freed, and displaces one that would be read. Whole pages of a large write go directly to the device; the
+//! rest of it at either end, and every small write, use the page cache.
 //!
 //! Invariants
 //! * No page is written both ways by one write, and a file's contents are the same either way.
@@ -27,48 +27,55 @@ use rustix::fs::OFlags;
 
 use super::PAGE_BYTES;
 
-/// A direct write waits for the device, and the sync behind it waits once more for the ends that went through the page cache. Below this
-/// that is longer than its copy takes; the largest entry lies above.
+/// The size of the smallest direct write. The largest entry exceeds it.
+///
+/// A direct write waits for the device, and the sync after it waits once more for the two ends that went through the
+/// page cache. For a smaller write, that extra wait takes longer than a copy into the page cache.
 pub(super) const WRITE_BYTES_MIN: usize = 768 << 10;
 
-/// A direct write needs aligned memory, which records don't have: they are copied into a piece of it, small enough for the CPU's cache.
+/// The size of the aligned buffer, which is small enough for the CPU's cache. Records are copied into this buffer,
+/// because a direct write needs aligned memory.
 const PIECE_BYTES: usize = 512 << 10;
 
-/// The same file, opened once more to be written past the page cache.
+/// A second handle on a file, which writes past the page cache.
 pub(super) struct Direct {
     file: fs::File,
     piece: Mutex<Piece>,
 }
 
-/// Page-aligned memory of [`PIECE_BYTES`]; none before the first large write.
+/// A page-aligned buffer of [`PIECE_BYTES`]. It is allocated at the first large write.
 #[derive(Default)]
 struct Piece {
     memory: Vec<u8>,
+    /// The offset of the first page boundary in `memory`.
     start: usize,
 }
 
 impl Direct {
-    /// `None` where the file system doesn't support it.
+    /// Opens a file for direct writes. Returns `None` if that fails, as on a file system without support for them.
     pub(super) fn open(path: &Path) -> Option<Direct> {
         let flags = OFlags::DIRECT.bits() as i32;
         let file = fs::OpenOptions::new().write(true).custom_flags(flags).open(path).ok()?;
         Some(Direct { file, piece: Mutex::default() })
     }
 
-    /// Writes all slices one after the other, the whole pages among them directly; `cached` is the same file.
+    /// Writes all slices one after the other, from `offset` on. Whole pages are written directly, and the two ends
+    /// through `cached`, the ordinary handle on the same file.
     pub(super) fn write_all_at(&self, cached: &fs::File, slices: &[IoSlice<'_>], offset: u64) -> io::Result<()> {
         let mut piece = self.piece.lock().expect("nothing panics while it copies");
         let piece = piece.bytes();
         let mut rest = Rest::of(slices);
         let mut offset = offset;
         while rest.bytes > 0 {
-            let to_border = (offset.next_multiple_of(PAGE_BYTES as u64) - offset) as usize;
+            let bytes_to_boundary = (offset.next_multiple_of(PAGE_BYTES as u64) - offset) as usize;
             // The last page is cached even if it is whole: the next write is likely to change it.
-            let whole_pages = (rest.bytes - 1).min(PIECE_BYTES) / PAGE_BYTES * PAGE_BYTES;
-            let (file, count) = match (to_border, whole_pages) {
-                (0, 0) => (cached, rest.bytes),
-                (0, whole_pages) => (&self.file, whole_pages),
-                (to_border, _) => (cached, to_border.min(rest.bytes)),
+            let whole_pages_bytes = (rest.bytes - 1).min(PIECE_BYTES) / PAGE_BYTES * PAGE_BYTES;
+            let (file, count) = if bytes_to_boundary > 0 {
+                (cached, bytes_to_boundary.min(rest.bytes))
+            } else if whole_pages_bytes > 0 {
+                (&self.file, whole_pages_bytes)
+            } else {
+                (cached, rest.bytes)
             };
             rest.copy_to(&mut piece[..count]);
             write_piece(file, cached, &piece[..count], offset)?;
@@ -78,7 +85,8 @@ impl Direct {
     }
 }
 
-/// Some file systems accept the flag and refuse the write: then it uses the page cache.
+/// Writes to `file`, and falls back to `cached` if the write is refused as invalid. Some file systems accept O_DIRECT
+/// at the opening, and then refuse the writes.
 fn write_piece(file: &fs::File, cached: &fs::File, bytes: &[u8], offset: u64) -> io::Result<()> {
     match file.write_all_at(bytes, offset) {
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => cached.write_all_at(bytes, offset),
@@ -108,7 +116,7 @@ impl<'a> Rest<'a> {
         Self { slices: slices.iter(), current: &[], bytes: slices.iter().map(|slice| slice.len()).sum() }
     }
 
-    /// Fills `out`, which is no longer than the rest.
+    /// Moves the next bytes into `out`, which must not be longer than the rest.
     fn copy_to(&mut self, mut out: &mut [u8]) {
         self.bytes -= out.len();
         while !out.is_empty() {
@@ -118,7 +126,8 @@ impl<'a> Rest<'a> {
             let count = out.len().min(self.current.len());
             let (copied, left) = self.current.split_at(count);
             out[..count].copy_from_slice(copied);
-            (out, self.current) = (&mut out[count..], left);
+            out = &mut out[count..];
+            self.current = left;
         }
     }
 }

@@ -20,23 +20,24 @@ use tokio::time::timeout;
 use super::Listener;
 use crate::{actor::Actor, problem::Problem, secret::Secret};
 
-/// A body is a few numbers.
+/// The largest body on the public listener, where a body is a few numbers.
 const BODY_BYTES_MAX: usize = 1_024;
-/// 10,000 wallets of 39 digits.
+/// The largest body on the operator's listener: a compensation for 10,000 wallets of 39 digits.
 const OPERATOR_BODY_BYTES_MAX: usize = 512 * 1_024;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Who may call a listener.
 pub struct Access {
-    /// True: only the operator. False: only people and merchants.
+    /// Whether the listener admits only the operator. Otherwise it admits only people and merchants.
     pub is_for_operator: bool,
-    /// The gateway's bearer token. `None`: development mode.
+    /// The gateway's bearer token. There is none in development mode.
     pub token: Option<Secret>,
     /// The host names that callers use, besides those of loopback.
     pub hosts: Vec<String>,
 }
 
 impl Access {
+    /// Checks a request's origin and token, and returns the actor that the gateway names.
     fn actor(&self, headers: &HeaderMap) -> Result<Actor, Problem> {
         self.check_origin(headers)?;
         self.check_token(headers)?;
@@ -49,10 +50,10 @@ impl Access {
         Ok(actor)
     }
 
-    /// A browser says from which site a request comes, and by which name it has found this one.
+    /// Refuses a request that a page of another site has made through a browser, or that names an unknown host.
     fn check_origin(&self, headers: &HeaderMap) -> Result<(), Problem> {
         let host = header(headers, "host")?.unwrap_or_default();
-        if !host.parse::<Authority>().is_ok_and(|authority| self.is_own(authority.host())) {
+        if !host.parse::<Authority>().is_ok_and(|authority| self.is_own_host(authority.host())) {
             return Err(Problem::forbidden("the service doesn't answer to this Host: see its option --host"));
         }
         let is_same = |origin: &str| origin.split_once("://").is_some_and(|(_, origin)| origin == host);
@@ -63,21 +64,21 @@ impl Access {
         Ok(())
     }
 
-    fn is_own(&self, name: &str) -> bool {
+    fn is_own_host(&self, name: &str) -> bool {
         let is_loopback = name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
         is_loopback || name == "localhost" || self.hosts.iter().any(|own| own.eq_ignore_ascii_case(name))
     }
 
     fn check_token(&self, headers: &HeaderMap) -> Result<(), Problem> {
         let Some(token) = &self.token else { return Ok(()) };
-        match header(headers, "authorization")?.and_then(|value| value.split_once(' ')) {
-            Some((scheme, sent))
-                if scheme.eq_ignore_ascii_case("bearer") && Secret::parse(sent).is_ok_and(|sent| sent == *token) =>
-            {
-                Ok(())
-            }
-            _ => Err(Problem::unauthenticated("the request lacks the bearer token of this listener's gateway")),
+        if let Some(authorization) = header(headers, "authorization")?
+            && let Some((scheme, sent)) = authorization.split_once(' ')
+            && scheme.eq_ignore_ascii_case("bearer")
+            && Secret::parse(sent).is_ok_and(|sent| sent == *token)
+        {
+            return Ok(());
         }
+        Err(Problem::unauthenticated("the request lacks the bearer token of this listener's gateway"))
     }
 }
 
@@ -115,7 +116,8 @@ impl Call {
     pub(super) fn with_query<T: DeserializeOwned>(self) -> Result<(Actor, T), Problem> {
         self.refuse_body()?;
         let query = Query::<T>::try_from_uri(&self.head.uri);
-        Ok((self.actor, query.map_err(|error| Problem::malformed("query", error.body_text()))?.0))
+        let Query(query) = query.map_err(|error| Problem::malformed("query", error.body_text()))?;
+        Ok((self.actor, query))
     }
 
     pub(super) fn with_body<T: DeserializeOwned>(self) -> Result<(Actor, T), Problem> {
@@ -128,7 +130,8 @@ impl Call {
         if !media_type.is_some_and(|name| name.trim().eq_ignore_ascii_case("application/json")) {
             return Err(Problem::not_json());
         }
-        Ok((self.actor, serde_json::from_slice(&self.body).map_err(|error| Problem::malformed("body", error))?))
+        let body = serde_json::from_slice(&self.body).map_err(|error| Problem::malformed("body", error))?;
+        Ok((self.actor, body))
     }
 
     fn refuse_query(&self) -> Result<(), Problem> {
@@ -143,7 +146,7 @@ impl Call {
     }
 }
 
-/// Returns a header's only value. Of two, one may be the gateway's and one the caller's.
+/// Returns a header's only value. Two values are refused, as one may be the gateway's and one the caller's.
 fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Problem> {
     let mut values = headers.get_all(name).iter();
     match (values.next(), values.next()) {

@@ -10,13 +10,14 @@ use axum::{
 
 use super::Listener;
 
-/// Nothing is loaded from elsewhere, and no other page may show these.
+/// The content security policy: nothing is loaded from elsewhere, and no other page may show these.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; worker-src 'self'; \
     img-src 'self'; form-action 'none'; base-uri 'none'; frame-ancestors 'none'";
 
 const HTML: &str = "text/html; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
+/// The path, the media type and the text of each file.
 const FILES: [(&str, &str, &str); 8] = [
     ("/", HTML, include_str!("../page/index.html")),
     ("/merchant", HTML, include_str!("../page/merchant.html")),
@@ -28,11 +29,13 @@ const FILES: [(&str, &str, &str); 8] = [
     ("/worker.js", SCRIPT, include_str!("../page/worker.js")),
 ];
 
-/// `is_dev`: a page chooses its actor.
+/// Returns a route for each file. In development mode the pages are marked, so that they let the user choose an actor.
 pub(super) fn routes(is_dev: bool) -> Router<Listener> {
-    FILES.into_iter().fold(Router::new(), |router, (path, media_type, text)| {
+    let mut router = Router::new();
+    for (path, media_type, text) in FILES {
         let text = if is_dev && media_type == HTML { text.replace("<body>", "<body data-dev>") } else { text.into() };
         let headers = [(CONTENT_TYPE, media_type), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")];
-        router.route(path, get(move || ready((headers, text))))
-    })
+        router = router.route(path, get(move || ready((headers, text))));
+    }
+    router
 }

@@ -11,16 +11,16 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::{
-    Answer, Call, HISTORY_LIMIT_DEFAULT, HistoryQuery, Listener, Number, answer, history_answer, made_answer, number,
-    operation, purchase_json,
+    Call, HISTORY_LIMIT_DEFAULT, Handled, HistoryQuery, Listener, Number, history_response, json_response,
+    made_response, number, operation_id, purchase_json,
 };
 use crate::{
     actor::Actor,
     chart::Kind,
+    ledger::Aged,
     note::{Code, Serial},
     problem::Problem,
     service::{MerchantBalance, NoteState},
-    statement::Aged,
     status::Function,
     terms::Form,
 };
@@ -45,36 +45,49 @@ struct RedemptionBody {
     code: String,
 }
 
-pub(super) async fn sell(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<SaleBody>()?);
+pub(super) async fn sell(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<SaleBody>()?;
     let serial = |(index, text): (usize, &String)| {
         text.parse().map_err(|error| Problem::malformed(&format!("serials[{index}]"), error))
     };
     let serials: Vec<Serial> = body.serials.iter().enumerate().map(serial).collect::<Result<_, _>>()?;
     let (made, sale) = api.run(Function::Purchase, api.vouchers.sell_notes(actor, id, body.wallet.0, &serials)).await?;
-    Ok(made_answer(made, purchase_json(id, sale, api.valid_until(Form::Paper, sale.day))))
+    Ok(made_response(made, purchase_json(id, sale, api.valid_until(Form::Paper, sale.day))))
 }
 
-pub(super) async fn check(State(Listener { api, .. }): State<Listener>, call: Call) -> Answer {
+/// Responds with a note's state. For a redeemed note it tells when, and whether by the caller, but names no other shop.
+pub(super) async fn check(State(Listener { api, .. }): State<Listener>, call: Call) -> Handled {
     let (actor, body) = call.with_body::<CheckBody>()?;
     let Aged { age_ms, value: note } =
         api.run_within(&api.checks, Function::Inquiry, api.vouchers.check_note(actor, &code(&body.code)?)).await?;
-    let redemption = note.end.filter(|_| note.state == NoteState::Redeemed);
-    let redeemer = redemption.as_ref().map(|it| Kind::Merchant.beside(it.credit_account_id));
+
+    let redemption = if note.state == NoteState::Redeemed { note.end } else { None };
+    let is_redeemed_here = match (&redemption, actor) {
+        (Some(redemption), Actor::Merchant(number)) => {
+            Kind::Merchant.beside(redemption.credit_account_id) == api.vouchers.chart.merchant(number)
+        }
+        _ => false,
+    };
     let body = json!({
         "serial": note.serial.to_string(),
         "amount": note.serial.amount().to_string(),
         "status": note.state.name(),
         "valid_until": note.valid_until.map(|day| day.to_string()),
-        "redeemed_at": redemption.map(|it| it.timestamp.to_string()),
-        "redeemed_here": matches!(actor, Actor::Merchant(number) if redeemer == Some(api.vouchers.chart.merchant(number))),
+        "redeemed_at": redemption.map(|redemption| redemption.timestamp.to_string()),
+        "redeemed_here": is_redeemed_here,
         "age_ms": age_ms,
     });
-    Ok(answer(StatusCode::OK, body))
+    Ok(json_response(StatusCode::OK, body))
 }
 
-pub(super) async fn redeem(State(Listener { api, .. }): State<Listener>, Path(id): Path<String>, call: Call) -> Answer {
-    let (id, (actor, body)) = (operation(&id)?, call.with_body::<RedemptionBody>()?);
+pub(super) async fn redeem(
+    State(Listener { api, .. }): State<Listener>,
+    Path(id): Path<String>,
+    call: Call,
+) -> Handled {
+    let id = operation_id(&id)?;
+    let (actor, body) = call.with_body::<RedemptionBody>()?;
     let (made, note) =
         api.run(Function::Paper, api.vouchers.redeem(actor, id, body.merchant.0, &code(&body.code)?)).await?;
     let body = json!({
@@ -82,35 +95,38 @@ pub(super) async fn redeem(State(Listener { api, .. }): State<Listener>, Path(id
         "status": "paid",
         "serial": note.serial.to_string(),
         "amount": note.serial.amount().to_string(),
-        "at": note.end.map(|it| it.timestamp.to_string()),
+        "at": note.end.map(|redemption| redemption.timestamp.to_string()),
     });
-    Ok(made_answer(made, body))
+    Ok(made_response(made, body))
 }
 
 pub(super) async fn name(
     State(Listener { api, .. }): State<Listener>,
     Path(merchant): Path<String>,
     call: Call,
-) -> Answer {
-    let (merchant, _) = (number("merchant", &merchant)?, call.without_input()?);
+) -> Handled {
+    let merchant = number("merchant", &merchant)?;
+    call.without_input()?;
     let name = api.run(Function::Inquiry, api.vouchers.merchant_name(merchant)).await?;
-    Ok(answer(StatusCode::OK, json!({"merchant": merchant.to_string(), "name": name})))
+    Ok(json_response(StatusCode::OK, json!({"merchant": merchant.to_string(), "name": name})))
 }
 
+/// Responds with a merchant's unpaid sales, its debt and its next payout.
 pub(super) async fn balance(
     State(Listener { api, .. }): State<Listener>,
     Path(merchant): Path<String>,
     call: Call,
-) -> Answer {
-    let (number, actor) = (number("merchant", &merchant)?, call.without_input()?);
+) -> Handled {
+    let number = number("merchant", &merchant)?;
+    let actor = call.without_input()?;
     let found = api.run(Function::Inquiry, api.vouchers.merchant_balance(actor, number)).await?;
     let MerchantBalance { merchant, paper_cap_left, next_payout } = found.value;
-    let [unpaid, paper_unpaid] = merchant.unpaid();
+    let unpaid = merchant.unpaid();
     let body = json!({
         "merchant": number.to_string(),
         "name": merchant.sales.text.memo(),
-        "unpaid": unpaid.to_string(),
-        "paper_unpaid": paper_unpaid.to_string(),
+        "unpaid": unpaid.digital.to_string(),
+        "paper_unpaid": unpaid.paper.to_string(),
         "held": merchant.sales.credits_pending.0.to_string(),
         "debt": merchant.owes().to_string(),
         "paper_cap_left": paper_cap_left.to_string(),
@@ -118,20 +134,19 @@ pub(super) async fn balance(
         "next_payout": next_payout.map(|(day, amount)| json!({"day": day.to_string(), "amount": amount.to_string()})),
         "age_ms": found.age_ms,
     });
-    Ok(answer(StatusCode::OK, body))
+    Ok(json_response(StatusCode::OK, body))
 }
 
 pub(super) async fn history(
     State(Listener { api, .. }): State<Listener>,
     Path(merchant): Path<String>,
     call: Call,
-) -> Answer {
-    let (merchant, (actor, query)) = (number("merchant", &merchant)?, call.with_query::<HistoryQuery>()?);
+) -> Handled {
+    let merchant = number("merchant", &merchant)?;
+    let (actor, query) = call.with_query::<HistoryQuery>()?;
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
-    Ok(history_answer(
-        &api,
-        api.run(Function::Inquiry, api.vouchers.merchant_history(actor, merchant, limit, query.before)).await?,
-    ))
+    let found = api.run(Function::Inquiry, api.vouchers.merchant_history(actor, merchant, limit, query.before)).await?;
+    Ok(history_response(&api, found))
 }
 
 fn code(text: &str) -> Result<Code, Problem> {

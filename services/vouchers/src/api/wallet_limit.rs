@@ -1,6 +1,7 @@
 //! Bounds the concurrent purchases, refunds and cancels of one actor for one wallet.
 //!
-//! They lose the wallet's mark to each other and start again, so without a bound one wallet could hold all shared permits.
+//! Only one of several concurrent changes of a wallet succeeds, and the others start again. So without this bound, the
+//! calls for one wallet could hold all shared permits.
 //!
 //! Invariants
 //! * No actor's calls count against another actor.
@@ -13,7 +14,7 @@ use std::{
 
 use crate::{actor::Actor, problem::Problem};
 
-/// Leaves room for retries that overlap their first attempt.
+/// The most concurrent calls of one actor for one wallet. It leaves room for retries that overlap their first attempt.
 const CALLS_MAX: usize = 4;
 
 /// An actor and the number of a wallet.
@@ -24,7 +25,7 @@ pub(super) struct WalletLimit {
     calls: Mutex<HashMap<Key, usize>>,
 }
 
-/// Counts as a call in progress until it is dropped.
+/// A call in progress, which counts until this value is dropped.
 pub(super) struct WalletPermit<'a> {
     limit: &'a WalletLimit,
     key: Key,
@@ -52,7 +53,9 @@ impl Drop for WalletPermit<'_> {
         let mut calls = self.limit.lock();
         match calls.get_mut(&self.key) {
             Some(count) if *count > 1 => *count -= 1,
-            _ => _ = calls.remove(&self.key),
+            _ => {
+                calls.remove(&self.key);
+            }
         }
     }
 }

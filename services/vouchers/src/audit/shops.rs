@@ -1,5 +1,5 @@
-//! The audit's model of notes and of payouts to merchants. It follows each credit to its payout day, where the service reads balances
-//! as of a cut-off.
+//! The audit's model of notes and of payouts to merchants. It follows each credit to its payout day, where the service
+//! reads balances as of a cut-off.
 
 use std::collections::BTreeMap;
 
@@ -16,61 +16,82 @@ use crate::{
 pub(super) struct Shops {
     /// The wallet of each sale of paper that is open.
     buyers: BTreeMap<TransferId, AccountId>,
-    /// Paper, by wallet and month.
+    /// The amount of paper that was bought, by wallet and month.
     bought: BTreeMap<(AccountId, u32), u128>,
-    /// Of the last sale: what its notes, which follow it, must still add up to.
+    /// The part of the last sale for which no note is issued yet. The issues follow their sale.
     unissued: u128,
-    /// The amount and the day of each note that is sold and hasn't ended, by the id that its end will have.
-    notes: BTreeMap<TransferId, (u128, Day)>,
-    accounts: BTreeMap<AccountId, Takings>,
-    /// The merchant and the amount of each payout without an answer, by the id that this will have.
-    payouts: BTreeMap<TransferId, (AccountId, u128)>,
+    /// The notes that are sold and haven't ended, by the id that each note's end will have.
+    notes: BTreeMap<TransferId, SoldNote>,
+    accounts: BTreeMap<AccountId, SalesAccount>,
+    /// The payouts that the bank hasn't answered, by the id that each answer will have.
+    payouts: BTreeMap<TransferId, OpenPayout>,
+}
+
+struct SoldNote {
+    amount: u128,
+    sold: Day,
+}
+
+struct OpenPayout {
+    /// The account to which the money returns if the bank rejects it.
+    merchant: AccountId,
+    amount: u128,
 }
 
 /// One of a merchant's accounts of sales.
 #[derive(Default)]
-struct Takings {
+struct SalesAccount {
     /// Credits by their payout day.
     due: BTreeMap<Day, u128>,
-    /// By payouts and repayments, by month.
+    /// What payouts and repayments have taken, by month.
     taken: BTreeMap<u32, u128>,
 }
 
 impl Shops {
-    /// Whether a transfer is one that the service makes for paper or settlement.
+    /// Returns whether a transfer is one that the service makes for paper or settlement.
     pub(super) fn is_in_chart(chart: &Chart, transfer: &Transfer) -> bool {
-        let (id, from, to) = (transfer.id, transfer.debit_account_id, transfer.credit_account_id);
-        let (day, is_zero) = (Day(transfer.user_data_32), transfer.amount.is_zero());
+        let id = transfer.id;
+        let from = transfer.debit_account_id;
+        let to = transfer.credit_account_id;
+        let day = Day(transfer.user_data_32);
+        let is_zero = transfer.amount.is_zero();
         let is_issue = || is_zero && id == chart.issue_id(Serial(transfer.user_data_128));
+
         match (Phase::of(transfer), transfer.code) {
-            (Phase::Pending, code::PAPER_SALE) => (from, to) == (chart.trust, chart.paper),
+            (Phase::Pending, code::PAPER_SALE) => from == chart.trust && to == chart.paper,
             (Phase::Post, code::PAPER_SALE) => id == chart.post_id(transfer.pending_id),
             (Phase::Single, code::NOTE) => from == chart.paper && is_issue(),
             (Phase::Single, code::NOTE_CANCELLED) if is_zero => from == chart.paper && is_issue(),
-            (Phase::Single, code::NOTE_CANCELLED | code::NOTE_EXPIRED) => (from, to) == (chart.paper, chart.subsidy),
+            (Phase::Single, code::NOTE_CANCELLED | code::NOTE_EXPIRED) => from == chart.paper && to == chart.subsidy,
             (Phase::Single, code::REDEMPTION) => from == chart.paper && Kind::of(to) == Some(Kind::MerchantPaper),
             (Phase::Single, code::BATCH) => is_zero && id == chart.batch_id(transfer.user_data_128),
             (Phase::Single, code::PAYOUT) => {
                 let is_its_own = Kind::Merchant.beside(from) == chart.merchant(transfer.user_data_128);
-                is_takings(from) && is_its_own && to == chart.settling && id == chart.payout_id(from, day)
+                is_sales_account(from) && is_its_own && to == chart.settling && id == chart.payout_id(from, day)
             }
             (Phase::Single, code::REPAYMENT) => {
                 to == Kind::MerchantDebt.beside(from) && id == chart.repayment_id(from, day)
             }
-            (Phase::Single, code::PAYOUT_PAID) => (from, to) == (chart.settling, chart.trust),
+            (Phase::Single, code::PAYOUT_PAID) => from == chart.settling && to == chart.trust,
             (Phase::Single, code::PAYOUT_REJECTED) => from == chart.settling,
             _ => false,
         }
     }
 
+    /// Applies a transfer to the model, and checks the rules of paper and of settlement.
     pub(super) fn apply(&mut self, chart: &Chart, scheme: &Scheme, transfer: &Transfer) -> Checked {
-        let (from, to, amount) = (transfer.debit_account_id, transfer.credit_account_id, transfer.amount.0);
-        let (phase, day) = (Phase::of(transfer), Day(transfer.user_data_32));
-        if is_takings(to) && matches!(phase, Phase::Single | Phase::Post) {
+        let from = transfer.debit_account_id;
+        let to = transfer.credit_account_id;
+        let amount = transfer.amount.0;
+        let phase = Phase::of(transfer);
+        let day = Day(transfer.user_data_32);
+        if is_sales_account(to) && matches!(phase, Phase::Single | Phase::Post) {
             let payout_day = scheme.payout_day(Day::at(transfer.timestamp));
             *self.accounts.entry(to).or_default().due.entry(payout_day).or_default() += amount;
         }
+
         match (phase, transfer.code) {
+            // This is the mark of a sale, the only one of its transfers that credits the buyer's wallet.
             (Phase::Single, code::PAPER_SALE) => {
                 self.buyers.insert(chart.paper_sale(to, transfer.user_data_128, 0).id, to);
                 Ok(())
@@ -80,7 +101,7 @@ impl Shops {
                 let serial = Serial(transfer.user_data_128);
                 self.unissued =
                     self.unissued.checked_sub(serial.amount()).ok_or("a note is issued that wasn't paid for")?;
-                self.notes.insert(chart.note_end_id(serial), (serial.amount(), day));
+                self.notes.insert(chart.note_end_id(serial), SoldNote { amount: serial.amount(), sold: day });
                 Ok(())
             }
             (Phase::Single, code::REDEMPTION | code::NOTE_CANCELLED | code::NOTE_EXPIRED) if amount > 0 => {
@@ -88,14 +109,15 @@ impl Shops {
             }
             (Phase::Single, code::PAYOUT | code::REPAYMENT) if amount > 0 => {
                 if transfer.code == code::PAYOUT {
-                    self.payouts.insert(chart.answer_id(transfer.id), (Kind::Merchant.beside(from), amount));
+                    let payout = OpenPayout { merchant: Kind::Merchant.beside(from), amount };
+                    self.payouts.insert(chart.answer_id(transfer.id), payout);
                 }
                 self.accounts.entry(from).or_default().take(transfer, scheme)
             }
             (Phase::Single, code::PAYOUT_PAID | code::PAYOUT_REJECTED) => {
-                let (account, paid_out) = self.payouts.remove(&transfer.id).ok_or("the bank's answer has no payout")?;
+                let payout = self.payouts.remove(&transfer.id).ok_or("the bank's answer has no payout")?;
                 rule(
-                    amount == paid_out && [account, chart.trust].contains(&to),
+                    amount == payout.amount && [payout.merchant, chart.trust].contains(&to),
                     "the bank's answer differs from its payout",
                 )
             }
@@ -103,19 +125,24 @@ impl Shops {
         }
     }
 
+    /// Applies the post of a sale of paper, and checks the buyer's monthly limit and the discount.
     fn sell(&mut self, post: &Transfer, scheme: &Scheme) -> Checked {
-        let (day, amount) = (Day(post.user_data_32), post.amount.0);
+        let day = Day(post.user_data_32);
+        let amount = post.amount.0;
         let unissued = std::mem::replace(&mut self.unissued, amount);
         let wallet = self.buyers.remove(&post.pending_id).ok_or("the sale of paper has no buyer")?;
-        let (terms, bought) = (scheme.on(day), self.bought.entry((wallet, day.month())).or_default());
+        let terms = scheme.on(day);
+        let bought = self.bought.entry((wallet, day.month())).or_default();
         *bought += amount;
         rule(unissued == 0, "the sale before this one lacks notes")?;
         rule(*bought <= terms.paper_purchase_limit.into(), "the monthly limit for paper is exceeded")?;
         rule(u128::from(post.user_data_64) == terms.paper_subsidy(amount), "the discount isn't that of the terms")
     }
 
+    /// Applies a note's redemption, cancellation or expiry, and checks its amount and its day.
     fn end_note(&mut self, end: &Transfer, scheme: &Scheme) -> Checked {
-        let (amount, sold) = self.notes.remove(&end.id).ok_or("the money of a note that isn't sold is moved")?;
+        let SoldNote { amount, sold } =
+            self.notes.remove(&end.id).ok_or("the money of a note that isn't sold is moved")?;
         rule(end.amount.0 == amount, "the amount isn't that of the note")?;
         // Clocks differ, so near midnight either day counts.
         let days = [end.timestamp.saturating_sub(DECISION_MAX_NS), end.timestamp + DECISION_MAX_NS].map(Day::at);
@@ -127,20 +154,23 @@ impl Shops {
         }
     }
 
-    /// The sum of the notes that are sold and haven't ended.
+    /// Returns the sum of the notes that are sold and haven't ended.
     pub(super) fn in_circulation(&self) -> u128 {
-        self.notes.values().map(|(amount, _)| amount).sum()
+        self.notes.values().map(|note| note.amount).sum()
     }
 }
 
-impl Takings {
+impl SalesAccount {
+    /// Applies a payout or a repayment. Checks the monthly cap for paper, and that the money was due.
     fn take(&mut self, transfer: &Transfer, scheme: &Scheme) -> Checked {
-        let (day, today) = (Day(transfer.user_data_32), Day::at(transfer.timestamp));
+        let day = Day(transfer.user_data_32);
+        let today = Day::at(transfer.timestamp);
         // A run that is finished in the next month counts there.
         *self.taken.entry(today.month()).or_default() += transfer.amount.0;
         let cap = scheme.on(day).paper_payout_cap.max(scheme.on(today).paper_payout_cap);
         let is_paper = Kind::of(transfer.debit_account_id) == Some(Kind::MerchantPaper);
         rule(!is_paper || self.taken[&today.month()] <= cap.into(), "the monthly cap for paper is exceeded")?;
+
         // Digital sales repay a debt before they are due.
         let may_be_early = !is_paper && transfer.code == code::REPAYMENT;
         let due: u128 = self.due.range(..=day).map(|(_, amount)| amount).sum();
@@ -149,21 +179,25 @@ impl Takings {
     }
 }
 
-/// Whether a transfer of 0 between a merchant's accounts closes its sales or its paper account, or is the void that reopens it.
+/// Returns whether a transfer of 0 between a merchant's accounts closes its sales or its paper account, or is the void
+/// that reopens it.
 pub(super) fn is_closing(transfer: &Transfer) -> bool {
-    let (from, to, flags) = (transfer.debit_account_id, transfer.credit_account_id, transfer.flags);
+    let from = transfer.debit_account_id;
+    let to = transfer.credit_account_id;
+    let flags = transfer.flags;
     let accounts = Kind::OF_MERCHANT.map(|kind| kind.beside(from));
-    let has_effect = match (flags.contains(TransferFlags::CLOSING_DEBIT), flags.contains(TransferFlags::CLOSING_CREDIT))
-    {
-        (true, true) => is_takings(from) && is_takings(to),
-        (true, false) => is_takings(from),
-        (false, true) => is_takings(to),
-        // It has the accounts, amount and code of its pending transfer, which was checked.
+    let closes_from = flags.contains(TransferFlags::CLOSING_DEBIT);
+    let closes_to = flags.contains(TransferFlags::CLOSING_CREDIT);
+    let has_effect = match (closes_from, closes_to) {
+        (true, true) => is_sales_account(from) && is_sales_account(to),
+        (true, false) => is_sales_account(from),
+        (false, true) => is_sales_account(to),
+        // A void has the accounts, amount and code of its pending transfer, which was checked.
         (false, false) => Phase::of(transfer) == Phase::Void,
     };
     transfer.amount.is_zero() && accounts.contains(&from) && accounts.contains(&to) && has_effect
 }
 
-pub(super) fn is_takings(account: AccountId) -> bool {
+pub(super) fn is_sales_account(account: AccountId) -> bool {
     matches!(Kind::of(account), Some(Kind::Merchant | Kind::MerchantPaper))
 }

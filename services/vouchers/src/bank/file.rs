@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Invariants
-//! * A file that is read has each id once, and ends with the count and the sum of its rows. So a truncated one is refused.
+//! * A file that is read has each id once, and ends with the count and the sum of its rows. So a truncated one is
+//!   refused.
 
 use std::{collections::BTreeSet, fmt};
 
@@ -26,10 +27,10 @@ pub struct PayoutFile {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Row {
     pub record: Record,
-    /// That of the payout in the ledger. The bank pays an id once.
+    /// The id of the payout in the ledger. The bank pays an id once.
     pub id: u128,
     pub merchant: u128,
-    /// In won.
+    /// The amount, in won.
     pub amount: u128,
 }
 
@@ -51,7 +52,7 @@ impl Record {
 }
 
 impl PayoutFile {
-    /// The error names the line and the field.
+    /// Parses a payout file or the bank's answer, and checks its total. The error names the line and the field.
     pub fn parse(text: &str) -> Result<PayoutFile, String> {
         let lines: Vec<&str> = text.trim_start_matches('\u{feff}').trim_end().lines().collect();
         let [HEADER, rows @ .., total] = &lines[..] else {
@@ -59,7 +60,9 @@ impl PayoutFile {
         };
         let day = total.strip_prefix("total,").and_then(|rest| rest.split(',').next()?.parse().ok());
         let day = day.ok_or_else(|| format!("line {}: the last line must be the total, with the day", lines.len()))?;
-        let (mut file, mut ids) = (PayoutFile { day, rows: Vec::new() }, BTreeSet::new());
+
+        let mut file = PayoutFile { day, rows: Vec::new() };
+        let mut ids = BTreeSet::new();
         for (line, number) in rows.iter().zip(2..) {
             let row = parse_row(line, day).map_err(|error| format!("line {number}, {error}"))?;
             if !ids.insert(row.id) {
@@ -67,22 +70,23 @@ impl PayoutFile {
             }
             file.rows.push(row);
         }
-        if file.total() != *total {
-            return Err(format!("line {}: the rows add up to {}", lines.len(), file.total()));
+        if file.total_line() != *total {
+            return Err(format!("line {}: the rows add up to {}", lines.len(), file.total_line()));
         }
         Ok(file)
     }
 
-    /// In won.
+    /// Returns the sum of all rows, in won.
     pub fn sum(&self) -> u128 {
         self.rows.iter().map(|row| row.amount).sum()
     }
 
-    fn total(&self) -> String {
+    fn total_line(&self) -> String {
         format!("total,{},,,{},{}", self.day, self.rows.len(), self.sum())
     }
 }
 
+/// Parses a row of the file of `day`. An error begins with its field.
 fn parse_row(line: &str, day: Day) -> Result<Row, String> {
     let [record, row_day, id, merchant, "1", amount] = line.split(',').collect::<Vec<_>>()[..] else {
         return Err("cells: a row has six, without quotes, and the count 1".into());
@@ -90,7 +94,7 @@ fn parse_row(line: &str, day: Day) -> Result<Row, String> {
     if row_day.parse() != Ok(day) {
         return Err("day: it differs from that of the total".into());
     }
-    let record = [Record::Payout, Record::Paid, Record::Rejected].into_iter().find(|it| it.name() == record);
+    let record = [Record::Payout, Record::Paid, Record::Rejected].into_iter().find(|known| known.name() == record);
     let amount = parse_number(amount).ok().filter(|amount| u64::try_from(*amount).is_ok());
     Ok(Row {
         record: record.ok_or("record: must be payout, paid or rejected")?,
@@ -106,6 +110,6 @@ impl fmt::Display for PayoutFile {
         for Row { record, id, merchant, amount } in &self.rows {
             writeln!(f, "{},{},{id},{merchant},1,{amount}", record.name(), self.day)?;
         }
-        writeln!(f, "{}", self.total())
+        writeln!(f, "{}", self.total_line())
     }
 }

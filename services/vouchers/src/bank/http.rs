@@ -36,9 +36,9 @@ use tokio::{
 use super::{Bank, NoResponse, SimulatedBank, Statement, file::PayoutFile};
 use crate::json;
 
-/// A person waits for this response.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Two rows for each of 300,000 merchants.
+/// The deadline of a call to the bank. It is short, because a person waits for the response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The size of the largest payout file: two rows for each of 300,000 merchants.
 const FILE_BYTES_MAX: usize = 64 << 20;
 
 /// How the bank misbehaves. The percentages are of all movements.
@@ -47,9 +47,9 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 pub struct Settings {
     pub delay_ms: u64,
     pub refuse_percent: u8,
-    /// Does nothing and never answers.
+    /// The share of movements that the bank neither makes nor responds to.
     pub silent_percent: u8,
-    /// Does it and never answers.
+    /// The share of movements that the bank makes, but never responds to.
     pub late_percent: u8,
 }
 
@@ -96,6 +96,7 @@ async fn pay_merchants(State(server): State<Arc<Server>>, body: String) -> Resul
     Ok(server.books.pay_merchants(file, || (server.entropy)() % 100 < percent.into()).to_string())
 }
 
+/// Handles the order of one movement, with the delay and the random faults of the settings.
 async fn move_money(
     State(server): State<Arc<Server>>,
     Path((id, what)): Path<(String, String)>,
@@ -108,16 +109,17 @@ async fn move_money(
     if settings.delay_ms > 0 {
         sleep(Duration::from_millis(settings.delay_ms)).await;
     }
-    let mut percent = ((server.entropy)() % 100) as u8;
-    let mut falls_below = |share: u8| {
-        let is_below = percent < share;
-        percent = percent.saturating_sub(share);
-        is_below
-    };
-    if falls_below(settings.silent_percent) {
+
+    // The faults take consecutive ranges of one random number: silent, late, refused. A late movement also counts as
+    // refused, unless `refuse_percent` is 0.
+    let random = ((server.entropy)() % 100) as u8;
+    if random < settings.silent_percent {
         return pending().await;
     }
-    let (is_late, is_refused) = (falls_below(settings.late_percent), falls_below(settings.refuse_percent));
+    let random = random - settings.silent_percent;
+    let is_late = random < settings.late_percent;
+    let is_refused = random.saturating_sub(settings.late_percent) < settings.refuse_percent;
+
     let is_done = match what.as_str() {
         "take" => server.books.take(id, wallet, amount, is_refused),
         "give_back" => {
@@ -139,7 +141,7 @@ fn bad_request(error: impl ToString) -> (StatusCode, String) {
 
 /// A connection to the simulated bank.
 pub struct HttpBank {
-    /// host:port
+    /// The bank's address, as `host:port`.
     address: String,
     client: Client<HttpConnector, Full<Bytes>>,
 }
@@ -149,13 +151,14 @@ impl HttpBank {
         Self { address, client: Client::builder(TokioExecutor::new()).build_http() }
     }
 
+    /// Orders a movement, and returns whether the bank has made it.
     async fn ask(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<bool, NoResponse> {
         let body = serde_json::to_vec(&Movement { wallet, amount }).expect("the value is serializable");
         let request = Request::put(format!("http://{}/movements/{id}/{what}", self.address));
         self.call(request.body(Full::new(body.into())).map_err(|_| NoResponse)?).await
     }
 
-    /// Asks for a movement that is owed. After a refusal it still is, and recovery asks again.
+    /// Asks for a movement that is owed. After a refusal it stays owed, and recovery asks again.
     async fn pay(&self, id: u128, what: &str, wallet: u128, amount: u128) -> Result<(), NoResponse> {
         if self.ask(id, what, wallet, amount).await? {
             return Ok(());
@@ -175,15 +178,15 @@ impl HttpBank {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: Request<Full<Bytes>>) -> Result<T, NoResponse> {
-        let answer = async {
-            let answer = self.client.request(request).await.map_err(|_| NoResponse)?;
-            if answer.status() != StatusCode::OK {
+        let exchange = async {
+            let response = self.client.request(request).await.map_err(|_| NoResponse)?;
+            if response.status() != StatusCode::OK {
                 return Err(NoResponse);
             }
-            let body = answer.into_body().collect().await.map_err(|_| NoResponse)?.to_bytes();
+            let body = response.into_body().collect().await.map_err(|_| NoResponse)?.to_bytes();
             serde_json::from_slice(&body).map_err(|_| NoResponse)
         };
-        timeout(ANSWER_TIMEOUT, answer).await.map_err(|_| NoResponse)?
+        timeout(RESPONSE_TIMEOUT, exchange).await.map_err(|_| NoResponse)?
     }
 }
 

@@ -1,11 +1,12 @@
 // What both pages share: language, calls, the service's status, and operations that are done exactly once.
 //
-// A page keeps its state in variables, and `draw` shows all of it. Texts stand where they are used, in both languages: `t(ko, en)`
-// here, `data-en` in the HTML. The gateway in front of the service knows who the user is; only in development mode is a number typed.
+// A page keeps its state in variables, and `draw` shows all of it. Texts are written where they are used, in both
+// languages: `t(ko, en)` here, `data-en` in the HTML. The gateway in front of the service knows who the user is. Only
+// in development mode does the user type a number.
 
 const REFRESH_MS = 5_000
 const STATUS_MS = 3_000
-/** A till's page stays open for days, and must have a new series' key before the next outage. */
+/** How often the terms are reloaded. A shop's page stays open for days, and needs a new key before the next outage. */
 const TERMS_MS = 600_000
 /** A balance is called up to date while it is no older than this, and while its refresh takes no longer. */
 const FRESH_MS = 2_000
@@ -17,10 +18,17 @@ export const TILL_MS = 4_000
 export const isDev = 'dev' in document.body.dataset
 export const read = (key) => JSON.parse(localStorage.getItem(key))
 export const write = (key, value) => localStorage.setItem(key, JSON.stringify(value))
-/** `number`: of the wallet or the merchant. `isDenied`: the gateway doesn't take the user for it. */
+/**
+ * The page's user. `number` is that of the wallet or the merchant. `isDenied` says that the gateway has refused the
+ * user.
+ */
 export const user = { role: '', number: undefined, isDenied: false }
-/** `status` is undefined before the first response, and null while the service can't be reached. `terms` outlast an outage. */
+/**
+ * What is known about the service. `status` is undefined before the first response, and null while the service can't be
+ * reached. `terms` are stored, so that they outlast an outage.
+ */
 export const service = { status: undefined, terms: read('terms') }
+/** The definition of the running page: see `start`. */
 let page
 
 // Text
@@ -29,11 +37,13 @@ let language = localStorage.language ?? (navigator.language.startsWith('ko') ? '
 export const t = (ko, en) => (language === 'ko' ? ko : en)
 const inKorea = (date, options) => date.toLocaleString(language, { timeZone: 'Asia/Seoul', ...options })
 export const day = (text) => inKorea(new Date(text), { dateStyle: t('long', 'medium') })
-export const time = (ns) => inKorea(new Date(Number(BigInt(ns) / 1_000_000n)), { dateStyle: 'medium', timeStyle: 'short' })
+export const time = (ns) =>
+  inKorea(new Date(Number(BigInt(ns) / 1_000_000n)), { dateStyle: 'medium', timeStyle: 'short' })
 export const sum = (items) => items.reduce((total, { amount }) => total + BigInt(amount), 0n)
 export const signedOut = () => t('다시 로그인한 뒤 페이지를 새로 고쳐 주세요', 'Sign in again, then reload this page')
 export const notDone = () => t('처리되지 않았습니다', 'It was refused')
 
+/** Formats an amount as `1,000원` or `₩1,000`. */
 export function won(amount) {
   const digits = BigInt(amount).toLocaleString('en')
   return t(`${digits}원`, digits.replace(/\d/, '₩$&')).replace('-', '−')
@@ -43,7 +53,10 @@ export function won(amount) {
 
 export const find = (id) => document.getElementById(id)
 
-/** Creates an element from `tag.class.class`. Children that are false or empty are left out; text is never parsed as HTML. */
+/**
+ * Creates an element from `tag.class.class`. Children that are false or empty are left out; text is never parsed as
+ * HTML.
+ */
 export function h(name, ...children) {
   const [tag, ...classes] = name.split('.')
   const element = document.createElement(tag)
@@ -58,21 +71,39 @@ export function fill(id, ...children) {
   if (next.innerHTML !== find(id).innerHTML) find(id).replaceChildren(...next.childNodes)
 }
 
-/** `value` must identify what `onclick` acts on: `fill` keeps a button that looks the same. */
+/**
+ * Creates a button. `properties.value` must identify what `onclick` acts on, as `fill` keeps a button that looks the
+ * same.
+ */
 export const button = (label, onclick, properties) => Object.assign(h('button', label), { onclick }, properties)
-export const message = (tone, title, ...parts) => h(`div.message.${tone}`, h('strong', title), parts.map((part) => (part && typeof part === 'string' ? h('p', part) : part)))
+
+/** Creates a message box. `tone` is `well`, `held`, `bad` or empty. Each part that is a text becomes a paragraph. */
+export function message(tone, title, ...parts) {
+  const children = parts.map((part) => (part && typeof part === 'string' ? h('p', part) : part))
+  return h(`div.message.${tone}`, h('strong', title), children)
+}
+
+/** Creates the entries of a description list from pairs of a name and a value. */
 export const facts = (...pairs) => pairs.filter(Boolean).map(([name, value]) => h('div', h('dt', name), h('dd', value)))
 export const remark = (text) => h('li', h('small', text))
 
-/** Resolves to whether the user has confirmed. */
+/**
+ * Asks a question in a dialog, and resolves to whether the user has confirmed. `action` labels the confirming button.
+ */
 export function confirm(question, action, ...details) {
   const dialog = find('dialog')
   if (dialog.open) return false
-  const actions = h('div.actions', button(t('닫기', 'Back'), () => dialog.close()), button(action, () => dialog.close('yes'), { className: 'primary' }))
-  dialog.replaceChildren(Object.assign(h('h2', question), { id: 'question' }), ...details.filter(Boolean), actions)
+
+  const heading = h('h2', question)
+  heading.id = 'question'
+  const back = button(t('닫기', 'Back'), () => dialog.close())
+  const proceed = button(action, () => dialog.close('yes'), { className: 'primary' })
+  dialog.replaceChildren(heading, ...details.filter(Boolean), h('div.actions', back, proceed))
   dialog.returnValue = ''
   dialog.showModal()
-  return new Promise((resolve) => (dialog.onclose = () => resolve(dialog.returnValue === 'yes')))
+  return new Promise((resolve) => {
+    dialog.onclose = () => resolve(dialog.returnValue === 'yes')
+  })
 }
 
 export function onSubmit(id, handle) {
@@ -85,24 +116,32 @@ export function onSubmit(id, handle) {
 // Calls
 
 export const isDenied = ({ code }) => code === 401 || code === 403
-/** Whether the response tells an operation's outcome, whatever became of earlier attempts. */
+/** Returns whether the response tells an operation's outcome, whatever became of earlier attempts. */
 export const isFinal = ({ code, done }) => [200, 201, 400].includes(code) || done === 'not_by_this_call'
 
 /** Returns the response's fields and its HTTP status as `code`; `{}` if there is no response from the service. */
 export async function call(method, path, body, timeoutMs = 15_000) {
   const headers = body ? { 'content-type': 'application/json' } : {}
   if (isDev && user.number) headers['voucher-actor'] = `${user.role}:${user.number}`
-  const response = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) }).catch(() => {})
+  const request = { method, headers, body: body && JSON.stringify(body), signal: AbortSignal.timeout(timeoutMs) }
+  const response = await fetch(path, request).catch(() => {})
   if (!response) return {}
+
   const code = response.status
-  // A gateway's own denial may not be JSON.
-  return response.json().then((fields) => ({ ...fields, code }), () => (isDenied({ code }) ? { code } : {}))
+  try {
+    const fields = await response.json()
+    return { ...fields, code }
+  } catch {
+    // A gateway's own denial may not be JSON.
+    return isDenied({ code }) ? { code } : {}
+  }
 }
 
-/** 48 bits of time, 79 random ones. */
+/** Returns a new id for an operation: 48 bits of time, a zero bit, and 79 random bits. */
 export function newId() {
-  const random = crypto.getRandomValues(new BigUint64Array(2))
-  return ((BigInt(Date.now()) << 80n) | (((random[0] << 64n) | random[1]) & ((1n << 79n) - 1n))).toString()
+  const [high, low] = crypto.getRandomValues(new BigUint64Array(2))
+  const random = BigInt.asUintN(79, (high << 64n) | low)
+  return ((BigInt(Date.now()) << 80n) | random).toString()
 }
 
 let termsDueAt = 0
@@ -110,58 +149,85 @@ let termsDueAt = 0
 export async function loadTerms() {
   const terms = await call('GET', '/v1/terms', undefined, TILL_MS)
   if (terms.code !== 200) return
-  write('terms', (service.terms = terms))
+  service.terms = terms
+  write('terms', terms)
   termsDueAt = Date.now() + TERMS_MS
 }
 
 // Balance and history
 
-/** `age` returns the text that says how old `balance` is. `before`: the cursor of the history's page, unless it is the newest. */
+/**
+ * The user's account as it was last loaded. `age` returns the text that says how old `balance` is. `before` is the
+ * cursor of the history's page, or null for the newest page.
+ */
 export const account = { balance: null, history: null, before: null, age: () => '' }
-const old = () => t('잔액이 최신이 아닐 수 있습니다', 'This balance may be out of date')
+const outdated = () => t('잔액이 최신이 아닐 수 있습니다', 'This balance may be out of date')
 
-function clear(age) {
+function disconnected() {
+  const text = t('연결할 수 없습니다', 'No connection')
+  return account.balance ? `${text} · ${outdated()}` : text
+}
+
+function describeAge(seconds) {
+  if (seconds * 1_000 <= FRESH_MS) return t('최신 잔액', 'Up to date')
+  if (seconds > 86_400) return outdated()
+  return t(`${seconds}초 전 잔액`, `As of ${seconds} s ago`)
+}
+
+function showOutdated() {
+  account.age = outdated
+  draw()
+}
+
+function clearAccount(age) {
   Object.assign(account, { balance: null, history: null, before: null, age })
 }
 
 /** Asks whom the gateway has authenticated. Returns whether that is a user of this page. */
 async function signIn() {
-  const answer = await call('GET', '/v1/actor', undefined, TILL_MS)
-  const [role, number] = answer.actor?.split(':') ?? []
+  const response = await call('GET', '/v1/actor', undefined, TILL_MS)
+  const [role, number] = response.actor?.split(':') ?? []
   if (role === user.role) enter(number)
-  else if (role || isDenied(answer)) deny()
+  else if (role || isDenied(response)) deny()
   return role === user.role
 }
 
+/** Makes a wallet or a merchant the page's user, and resumes that user's open operation. */
 function enter(number) {
   Object.assign(user, { number, isDenied: false })
   // A shop's page must know its number without a network.
   if (isDev || user.role === 'merchant') localStorage[user.role] = number
   page.entered()
-  repeat()
+  finishOperation()
 }
 
 export function deny() {
   user.isDenied = true
   localStorage.removeItem(user.role)
-  clear(signedOut)
+  clearAccount(signedOut)
 }
 
+/** Loads the balance, and then a page of the history. While a response is overdue, the balance is shown as outdated. */
 async function loadAccount() {
   const paths = page.paths(user.number)
   const askedAt = Date.now()
-  const overdue = setTimeout(() => ((account.age = old), draw()), FRESH_MS)
+  const overdue = setTimeout(showOutdated, FRESH_MS)
   const found = await call('GET', paths.balance)
   clearTimeout(overdue)
   if (isDenied(found)) return deny()
-  if (found.code === 404) return clear(page.noAccount)
-  if (found.code !== 200) return (account.age = found.code ? old : () => t('연결할 수 없습니다', 'No connection') + (account.balance ? ` · ${old()}` : ''))
+  if (found.code === 404) return clearAccount(page.noAccount)
+  if (found.code !== 200) {
+    account.age = found.code ? outdated : disconnected
+    return
+  }
+
   const seconds = Math.ceil((found.age_ms + Date.now() - askedAt) / 1_000)
   if (user.isDenied) enter(user.number)
   account.balance = found
-  account.age = () => (seconds * 1_000 <= FRESH_MS ? t('최신 잔액', 'Up to date') : seconds > 86_400 ? old() : t(`${seconds}초 전 잔액`, `As of ${seconds} s ago`))
+  account.age = () => describeAge(seconds)
   draw()
-  const late = setTimeout(() => ((account.age = old), draw()), REFRESH_MS)
+
+  const late = setTimeout(showOutdated, REFRESH_MS)
   const history = await call('GET', paths.history + (account.before ? `&before=${account.before}` : ''))
   clearTimeout(late)
   if (isDenied(history)) deny()
@@ -173,43 +239,63 @@ let isSignedIn = isDev
 let refreshing = Promise.resolve()
 
 export function refresh() {
-  return (refreshing = refreshing.then(async () => {
-    if (!isSignedIn) isSignedIn = await signIn()
-    if (user.number) await loadAccount()
-    if (user.number) page.refreshed()
-    // A tab that was closed may have left an operation in doubt.
-    if (read(operationKey())?.inDoubt) repeat()
-    draw()
-  }).catch(reportError))
+  refreshing = refreshing.then(refreshNow).catch(reportError)
+  return refreshing
 }
 
-/** Shows a page of the history. `describe` returns a line's title, its details and perhaps buttons. */
+async function refreshNow() {
+  if (!isSignedIn) isSignedIn = await signIn()
+  if (user.number) await loadAccount()
+  if (user.number) page.refreshed()
+  // A tab that was closed may have left an operation in doubt.
+  if (read(operationKey())?.inDoubt) finishOperation()
+  draw()
+}
+
+/** Shows a page of the history. `describe` returns a line's `title`, and perhaps its `detail` and `action`. */
 export function drawHistory(describe) {
   const { transactions, earlier } = account.history ?? {}
   const lines = transactions?.map((line) => {
-    const [title, detail, action] = describe(line)
-    const amount = line.amount.startsWith('-') || line.kind === 'held' ? h('span.amount', won(line.amount)) : h('span.amount.in', `+${won(line.amount)}`)
+    const { title, detail, action } = describe(line)
+    const isIncome = !line.amount.startsWith('-') && line.kind !== 'held'
+    const amount = isIncome ? h('span.amount.in', `+${won(line.amount)}`) : h('span.amount', won(line.amount))
     return h('li', h('div', title, h('small', time(line.at)), detail && h('small', detail)), action, amount)
   })
-  const turn = (label, before) => h('li', button(label, () => ((account.before = before), refresh()), { value: before ?? '' }))
-  fill('history', account.before && turn(t('최근 내역으로', 'Back to the newest'), null), lines,
-    lines?.length === 0 && !earlier && !account.before && remark(t('내역이 없습니다', 'Nothing yet')), earlier && turn(t('이전 내역', 'Earlier'), earlier))
+  const isEmpty = lines?.length === 0 && !earlier && !account.before
+  fill(
+    'history',
+    account.before && pageButton(t('최근 내역으로', 'Back to the newest'), null),
+    lines,
+    isEmpty && remark(t('내역이 없습니다', 'Nothing yet')),
+    earlier && pageButton(t('이전 내역', 'Earlier'), earlier),
+  )
+}
+
+/** Creates the line with the button that loads the history's page at the cursor `before`. */
+function pageButton(label, before) {
+  const load = () => {
+    account.before = before
+    refresh()
+  }
+  return h('li', button(label, load, { value: before ?? '' }))
 }
 
 // Operations
 //
-// An operation is stored with its id before it is sent, and repeated until its outcome is known, also after the page was closed.
-// So it is done once, whatever fails in between. If every attempt was definitely not done, only the page on which it was submitted
-// repeats it, for a short time; then it is forgotten. A user has one open operation, in all tabs; users may share a device.
+// An operation is stored with its id before it is sent, and repeated until its outcome is known, also after the page
+// was closed. So it is done once, whatever fails in between. If every attempt was definitely not done, only the page on
+// which it was submitted repeats it, for a short time; then it is forgotten. A user has one open operation, in all
+// tabs; users may share a device.
 
 const operationKey = () => (user.role === 'person' ? `operation ${user.number}` : `operation merchant ${user.number}`)
 export const isBusy = () => Boolean(read(operationKey()))
-/** Until when an operation that is definitely not done is sent again. Not stored, so it ends with the page. */
+/** The time until which an operation that is definitely not done is sent again. A reload resets it. */
 let giveUpAt = 0
 let isRepeating = false
 /** Returns the message about the last operation. */
 let outcome = () => ''
 
+/** Shows the message that `describe` returns. It is a function, so that the message follows a change of language. */
 export function tell(describe) {
   outcome = describe
   draw()
@@ -222,33 +308,44 @@ export function submit(operation) {
   write(operationKey(), { ...operation, inDoubt: 0 })
   giveUpAt = Date.now() + GIVE_UP_MS
   tell(() => '')
-  repeat()
+  finishOperation()
   return true
 }
 
-/** Sends what is stored under `key`, and counts there the attempts that may have been done. Another tab may replace it meanwhile. */
+/**
+ * Sends the operation that is stored under `key` once, and returns the response. The stored `inDoubt` counts the
+ * attempts that may have been done. It is raised before the call, because the page may be closed during the call.
+ */
 export async function attempt(key, { method = 'PUT', path, body }, timeoutMs) {
   const count = (change) => {
     const stored = read(key)
+    // Another tab may have replaced the operation meanwhile.
     if (stored?.path === path) write(key, { ...stored, inDoubt: stored.inDoubt + change })
   }
   count(1)
-  const answer = await call(method, path, body, timeoutMs)
-  if (answer.done === 'no') count(-1)
-  return answer
+  const response = await call(method, path, body, timeoutMs)
+  if (response.done === 'no') count(-1)
+  return response
 }
 
-async function repeat() {
+/** Sends the user's open operation until its outcome is known or it is given up, and then shows the outcome. */
+async function finishOperation() {
   if (isRepeating) return
   isRepeating = true
-  for (let key, operation; (operation = read((key = operationKey()))); ) {
+  while (true) {
+    const key = operationKey()
+    const operation = read(key)
+    if (!operation) break
+
     const isGivenUp = operation.inDoubt === 0 && Date.now() > giveUpAt
-    const answer = isGivenUp ? {} : await attempt(key, operation)
-    if (isGivenUp || isFinal(answer)) {
+    const response = isGivenUp ? {} : await attempt(key, operation)
+    if (isGivenUp || isFinal(response)) {
       if (read(key)?.path === operation.path) localStorage.removeItem(key)
-      tell(page.outcome(operation, answer))
+      tell(page.outcome(operation, response))
       refresh()
-    } else await pause(REPEAT_MS)
+    } else {
+      await pause(REPEAT_MS)
+    }
   }
   isRepeating = false
   draw()
@@ -259,25 +356,56 @@ async function repeat() {
 async function loadStatus() {
   const status = await call('GET', '/v1/status', undefined, TILL_MS)
   service.status = status.code === 200 ? status : null
-  if (service.status) write('notice', status.notice)
-  if (service.status && Date.now() > termsDueAt) loadTerms().then(draw)
+  if (service.status) {
+    write('notice', status.notice)
+    if (Date.now() > termsDueAt) loadTerms().then(draw)
+  }
   draw()
 }
 
+/** Shows the operator's notice, and which functions of the service are disrupted, with advice. */
 function drawStatus() {
   const { status } = service
-  const names = { payment: t('결제', 'Payments'), paper: t('지류 상품권', 'Paper vouchers'), purchase: t('구매·환불', 'Purchases and refunds'), inquiry: t('조회', 'Inquiries') }
+  const names = {
+    payment: t('결제', 'Payments'),
+    paper: t('지류 상품권', 'Paper vouchers'),
+    purchase: t('구매·환불', 'Purchases and refunds'),
+    inquiry: t('조회', 'Inquiries'),
+  }
   const troubled = status ? Object.keys(names).filter((name) => status[name] !== 'ok') : []
-  const working = Object.keys(names).filter((name) => !troubled.includes(name)).map((name) => names[name])
+  const working = Object.keys(names)
+    .filter((name) => !troubled.includes(name))
+    .map((name) => names[name])
   const advice = page.advice()
-  const line = (name) => status[name] === 'down'
-    ? h('p', h('b', t(`${names[name]} 중단. `, `${names[name]}: down. `)), advice[name])
-    : h('p', h('b', t(`${names[name]} 지연. `, `${names[name]}: disrupted. `)), t('평소보다 오래 걸릴 수 있습니다.', 'It may take longer than usual.'))
+  const line = (name) =>
+    status[name] === 'down'
+      ? h('p', h('b', t(`${names[name]} 중단. `, `${names[name]}: down. `)), advice[name])
+      : h(
+          'p',
+          h('b', t(`${names[name]} 지연. `, `${names[name]}: disrupted. `)),
+          t('평소보다 오래 걸릴 수 있습니다.', 'It may take longer than usual.'),
+        )
+
   const notice = read('notice')
-  fill('status',
-    notice && message('', status ? t('공지', 'Notice') : t('마지막으로 받은 공지', 'Last notice received'), h('p.notice', t(notice.ko || notice.en, notice.en || notice.ko))),
-    status === null && message('held', t('서비스에 연결할 수 없습니다', 'The service can’t be reached'), advice.unreachable),
-    troubled.length > 0 && message('held', t('서비스 장애', 'Service disruption'), ...troubled.map(line), working.length > 0 && `${t('정상', 'Working')}: ${working.join(', ')}`))
+  const noticeBox =
+    notice &&
+    message(
+      '',
+      status ? t('공지', 'Notice') : t('마지막으로 받은 공지', 'Last notice received'),
+      h('p.notice', t(notice.ko || notice.en, notice.en || notice.ko)),
+    )
+  const unreachableBox =
+    status === null &&
+    message('held', t('서비스에 연결할 수 없습니다', 'The service can’t be reached'), advice.unreachable)
+  const disruptionBox =
+    troubled.length > 0 &&
+    message(
+      'held',
+      t('서비스 장애', 'Service disruption'),
+      ...troubled.map(line),
+      working.length > 0 && `${t('정상', 'Working')}: ${working.join(', ')}`,
+    )
+  fill('status', noticeBox, unreachableBox, disruptionBox)
   find('working').hidden = !status || troubled.length > 0
 }
 
@@ -286,15 +414,22 @@ function drawStatus() {
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms))
 
 async function poll(load, intervalMs) {
-  for (;; await pause(intervalMs)) await load().catch(reportError)
+  while (true) {
+    await load().catch(reportError)
+    await pause(intervalMs)
+  }
 }
 
+/** Shows the whole state, in the chosen language. Call it after each change. */
 export function draw() {
   document.documentElement.lang = language
   for (const element of document.querySelectorAll('[data-en]')) {
-    const text = t((element.dataset.ko ??= element.textContent), element.dataset.en)
+    // The HTML has the Korean text, which is saved before it is first replaced.
+    element.dataset.ko ??= element.textContent
+    const text = t(element.dataset.ko, element.dataset.en)
     if (element.textContent !== text) element.textContent = text
   }
+
   find('language').lang = t('en', 'ko')
   find('enter').hidden = !isDev || Boolean(user.number)
   find('leave').hidden = !isDev || !user.number
@@ -303,22 +438,50 @@ export function draw() {
   drawStatus()
   if (!user.number) return
   fill('age', account.age())
-  fill('outcome', isBusy() ? message('held', t('결과를 확인하고 있습니다', 'Waiting for the outcome'), t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It is done only once.')) : outcome())
+  fill(
+    'outcome',
+    isBusy()
+      ? message(
+          'held',
+          t('결과를 확인하고 있습니다', 'Waiting for the outcome'),
+          t('다시 하지 않아도 됩니다. 한 번만 처리됩니다.', 'No need to try again. It is done only once.'),
+        )
+      : outcome(),
+  )
   page.draw()
 }
 
 /**
- * Runs a page. It gives its `role`, its `paths(number)`, the texts `noAccount()` and `advice()`, and `draw()`; it is told when its user
- * has `entered()` and when the account was `refreshed()`; `outcome(operation, response)` returns the function that gives the message.
+ * Runs a page. Its definition has:
+ * - `role`: `person` or `merchant`.
+ * - `paths(number)`: returns the paths of the user's balance and history.
+ * - `noAccount()`, `advice()`: return the texts for a missing account, and for each function that is down.
+ * - `draw()`: shows the page's own state.
+ * - `entered()`, `refreshed()`: are called when the user is known, and after each refresh of the account.
+ * - `outcome(operation, response)`: returns the function that creates the message about a finished operation.
  */
 export function start(definition) {
   page = definition
   user.role = page.role
-  find('language').onclick = () => ((localStorage.language = language = t('en', 'ko')), draw())
-  find('leave').onclick = () => (localStorage.removeItem(user.role), location.reload())
-  onSubmit('enter', ({ number }) => (enter(number), refresh()))
+
+  find('language').onclick = () => {
+    language = language === 'ko' ? 'en' : 'ko'
+    localStorage.language = language
+    draw()
+  }
+  find('leave').onclick = () => {
+    localStorage.removeItem(user.role)
+    location.reload()
+  }
+  onSubmit('enter', ({ number }) => {
+    enter(number)
+    refresh()
+  })
   addEventListener('storage', draw)
-  document.addEventListener('visibilitychange', () => document.hidden || refresh())
+  document.addEventListener('visibilitychange', () => {
+    if (!document.hidden) refresh()
+  })
+
   if (localStorage[user.role] && (isDev || user.role === 'merchant')) enter(localStorage[user.role])
   draw()
   poll(refresh, REFRESH_MS)

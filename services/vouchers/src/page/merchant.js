@@ -1,4 +1,5 @@
-// The page of a shop: accepts paper notes, also without a network; shows sales and payouts; captures and cancels payments.
+// The page of a shop: accepts paper notes, also without a network; shows sales and payouts; captures and cancels
+// payments.
 //
 // A note's QR code is this page's address with `#CODE`. Opening it only checks the note: it takes a tap to redeem.
 //
@@ -6,50 +7,106 @@
 //                 │ ╰─ definitely not done ──► forgotten
 //   "Accept provisionally" ──► provisional ── response ──► paid, or refused
 //
+// From `common.js`: `t(ko, en)` chooses a text, `h` creates an element, and `fill` replaces an element's children.
+// `read` and `write` access local storage.
+//
 // Invariants
-// * A redemption is stored with its id before it is sent, under a key of its own, so that tabs don't overwrite each other's.
+// * A redemption is stored with its id before it is sent, under a key of its own, so that tabs don't overwrite each
+//   other's.
 // * The status never keeps a shop from trying a redemption: a flood of requests can turn it to `down`.
-// * One that is provisional, or may have been done, is repeated until its outcome is known.
-// * Only a note with a valid signature, of which nothing bad is known, is accepted provisionally, and only up to `offline_cap`.
-//   The signature proves the print, not that the note is sold or unspent: a photocopy passes.
+// * A redemption that is provisional, or may have been done, is repeated until its outcome is known.
+// * Only a note with a valid signature, of which nothing bad is known, is accepted provisionally, and only up to
+//   `offline_cap`. The signature proves the print, not that the note is sold or unspent: a photocopy passes.
 
 import {
-  TILL_MS, account, attempt, button, call, confirm, day, deny, draw, drawHistory, facts, fill, find, h, isBusy, isDenied, isFinal, message,
-  newId, notDone, onSubmit, read, refresh, service, signedOut, start, submit, sum, t, time, user, won, write,
+  TILL_MS,
+  account,
+  attempt,
+  button,
+  call,
+  confirm,
+  day,
+  deny,
+  draw,
+  drawHistory,
+  facts,
+  fill,
+  find,
+  h,
+  isBusy,
+  isDenied,
+  isFinal,
+  message,
+  newId,
+  notDone,
+  onSubmit,
+  read,
+  refresh,
+  service,
+  signedOut,
+  start,
+  submit,
+  sum,
+  t,
+  time,
+  user,
+  won,
+  write,
 } from '/common.js'
 
-/** So many finished redemptions are remembered, to recognise a copy of their notes without a network. */
+/** How many finished redemptions are remembered, to recognise a copy of their notes without a network. */
 const REMEMBERED_MAX = 1_000
 
-/** The note on the screen: `code`, `serial`, `amount`, `proof`; then `signature`, the response `check`, and the `key` of its redemption. */
+/**
+ * The note on the screen. `parse` gives it `code`, `serial`, `amount` and `proof`, and `present` adds:
+ * - `key`: where its redemption is stored, if it has one.
+ * - `isRepeated`: whether that redemption was already open when the note was presented.
+ * - `failure`: the response to an attempt to redeem it that told no outcome.
+ * - `check`: the service's response to its check.
+ * - `signature`: the result of `verify`.
+ *
+ * Until the user is known, a note from the page's address has only its `fragment`.
+ */
 let note
 /** The keys of the redemptions that this tab is sending. */
 const sending = new Set()
-/** The payments that are known to be cancelled, as `wallet id`: a return may be on a newer page of the history than its payment. */
+/**
+ * The payments that are known to be cancelled, as `wallet id`: a return may be on a newer page of the history than its
+ * payment.
+ */
 const cancelled = new Set()
 let isSendingQueue = false
 let isLinkCopied = false
 
 // Notes
 
-/** Reads a code, a short code, or a QR code's address. */
+/** Reads a code, a short code, or a QR code's address. Returns `{}` if the text is none of these. */
 function parse(text) {
-  const [, serial, amount, proof] = text.split('#').at(-1).trim().match(/^([a-z\d-]{1,8}-([1-9]\d*)-\d{7})[.\s]+(\d{8}|[\w-]{86})$/i) ?? []
-  return serial ? { code: `${serial.toUpperCase()}.${proof}`, serial: serial.toUpperCase(), amount, proof } : {}
+  const code = text.split('#').at(-1).trim()
+  // SERIES-AMOUNT-NUMBER, a separator, and 8 digits or a signature in base64url.
+  const match = code.match(/^([a-z\d-]{1,8}-([1-9]\d*)-\d{7})[.\s]+(\d{8}|[\w-]{86})$/i)
+  if (!match) return {}
+  const [, typedSerial, amount, proof] = match
+  const serial = typedSerial.toUpperCase()
+  return { code: `${serial}.${proof}`, serial, amount, proof }
 }
 
-/** Returns `genuine`, `forged`, `short` (only the service can verify it), or `unknown` (no keys, or no Ed25519 in this browser). */
+/**
+ * Checks a note's signature without a network. Returns `genuine`, `forged`, `short` (only the service can verify it),
+ * or `unknown` (no keys, or no Ed25519 in this browser).
+ */
 async function verify({ serial, proof }) {
   if (proof.length === 8) return 'short'
   // The last character has four spare bits, which `atob` ignores and the service doesn't.
   if (!/[AQgw]$/.test(proof)) return 'forged'
-  const bytes = (text) => Uint8Array.from(atob(text.replaceAll('-', '+').replaceAll('_', '/')), (char) => char.charCodeAt(0))
+  const decodeBase64Url = (text) =>
+    Uint8Array.from(atob(text.replaceAll('-', '+').replaceAll('_', '/')), (char) => char.charCodeAt(0))
   try {
     const { ledger, paper_keys } = service.terms
     const signed = new TextEncoder().encode(`jangbu-vouchers note\n${ledger}\n${serial}`)
     for (const text of paper_keys) {
-      const key = await crypto.subtle.importKey('raw', bytes(text), 'Ed25519', false, ['verify'])
-      if (await crypto.subtle.verify('Ed25519', key, bytes(proof), signed)) return 'genuine'
+      const key = await crypto.subtle.importKey('raw', decodeBase64Url(text), 'Ed25519', false, ['verify'])
+      if (await crypto.subtle.verify('Ed25519', key, decodeBase64Url(proof), signed)) return 'genuine'
     }
     return paper_keys.length > 0 ? 'forged' : 'unknown'
   } catch {
@@ -58,17 +115,26 @@ async function verify({ serial, proof }) {
 }
 
 const check = (code) => call('POST', '/v1/notes/check', { code }, TILL_MS)
-/** A redemption sent now would get no response, and stay in doubt. */
+/** Returns whether a redemption sent now would get no response, and stay in doubt. */
 const isUnreachable = () => service.status === null || !navigator.onLine
 
-/** Shows a note, and checks or redeems it. */
+/**
+ * Shows a note, and redeems it if `action` is `redeem`. Unless that gives an outcome, checks the note with the service
+ * and by its signature.
+ */
 async function present(text, action) {
-  const shown = (note = parse(text))
-  const show = () => (draw(), find('verdict').scrollIntoView({ block: 'nearest' }))
+  // Another note may replace `note` while this function waits.
+  const shown = parse(text)
+  note = shown
+  const show = () => {
+    draw()
+    find('verdict').scrollIntoView({ block: 'nearest' })
+  }
   if (!shown.code) return show()
   shown.key = unfinished().find(({ serial }) => serial === shown.serial)?.key
   shown.isRepeated = Boolean(shown.key)
   show()
+
   if (action === 'redeem' && !shown.key) {
     shown.key = store(shown)
     draw()
@@ -77,56 +143,86 @@ async function present(text, action) {
     if (read(shown.key)?.result && note === shown && !document.hidden) change(shown.key, { isSeen: true })
     if (read(shown.key)?.result) return show()
   }
+
   shown.check = await check(shown.code)
   shown.signature = await verify(shown)
   if (isDenied(shown.check)) deny()
   if (note === shown) show()
 }
 
+/** Takes a note's code from the page's address. A signed code is checked; a short code is only put into the form. */
 function presentFragment() {
   if (!location.hash) return
   // A code is money: it stays out of the address bar, and of what is shared from it.
   const fragment = location.hash
   history.replaceState(null, '', location.pathname)
+
   // Any site can open a link, and wrong short codes use up the shop's attempts.
   const { code, proof } = parse(fragment)
   const isShort = proof?.length === 8
-  note = isShort ? undefined : { fragment }
-  if (isShort) find('note').elements.code.value = code
-  if (user.number) isShort ? draw() : present(fragment)
+  if (isShort) {
+    note = undefined
+    find('note').elements.code.value = code
+    if (user.number) draw()
+  } else {
+    note = { fragment }
+    if (user.number) present(fragment)
+  }
 }
 
 // Redemptions
 
 const prefix = () => `redemption ${user.number} `
-/** Oldest first. */
-const redemptions = () => Object.keys(localStorage).filter((key) => key.startsWith(prefix())).sort().map((key) => ({ ...read(key), key }))
+/**
+ * Returns this shop's stored redemptions, oldest first. A finished one has a `result`: `paid` or a refusal's reason.
+ */
+const redemptions = () =>
+  Object.keys(localStorage)
+    .filter((key) => key.startsWith(prefix()))
+    .sort()
+    .map((key) => ({ ...read(key), key }))
 const unfinished = () => redemptions().filter(({ result }) => !result)
 const provisional = () => unfinished().filter(({ isProvisional }) => isProvisional)
-const change = (key, fields) => read(key) && write(key, { ...read(key), ...fields })
 
+function change(key, fields) {
+  const stored = read(key)
+  if (stored) write(key, { ...stored, ...fields })
+}
+
+/** Stores a new redemption, and returns its key. Forgets the oldest finished ones beyond `REMEMBERED_MAX`. */
 function store({ code, serial, amount }) {
   const id = newId()
-  write(prefix() + id, { path: `/v1/redemptions/${id}`, body: { merchant: user.number, code }, serial, amount, at: `${Date.now()}000000`, inDoubt: 0 })
-  for (const { key } of redemptions().filter(({ isSeen }) => isSeen).slice(0, -REMEMBERED_MAX)) localStorage.removeItem(key)
+  write(prefix() + id, {
+    path: `/v1/redemptions/${id}`,
+    body: { merchant: user.number, code },
+    serial,
+    amount,
+    at: `${Date.now()}000000`,
+    inDoubt: 0,
+  })
+  const seen = redemptions().filter(({ isSeen }) => isSeen)
+  for (const { key } of seen.slice(0, -REMEMBERED_MAX)) localStorage.removeItem(key)
   return prefix() + id
 }
 
-/** Makes one attempt. Returns the response unless it tells the outcome. */
+/** Makes one attempt of a stored redemption, and stores its outcome. Returns the response if it tells no outcome. */
 async function send(key, timeoutMs) {
   const redemption = read(key)
   if (!redemption || redemption.result || sending.has(key)) return
   sending.add(key)
-  const answer = await attempt(key, redemption, timeoutMs)
+  const response = await attempt(key, redemption, timeoutMs)
   sending.delete(key)
-  const now = read(key)
-  if (!isFinal(answer)) {
-    if (now?.inDoubt === 0 && !now.isProvisional && !now.result) localStorage.removeItem(key)
-    return answer
+
+  // The user or another tab may have changed the redemption during the call.
+  const latest = read(key)
+  if (!isFinal(response)) {
+    // A redemption that is definitely not done is forgotten, unless the shop has accepted the note provisionally.
+    if (latest?.inDoubt === 0 && !latest.isProvisional && !latest.result) localStorage.removeItem(key)
+    return response
   }
   // The refusal is of a code that was replaced meanwhile.
-  if (answer.status !== 'paid' && now && now.body.code !== redemption.body.code) return answer
-  write(key, { ...redemption, ...now, result: answer.status === 'paid' ? 'paid' : answer.reason })
+  if (response.status !== 'paid' && latest && latest.body.code !== redemption.body.code) return response
+  write(key, { ...redemption, ...latest, result: response.status === 'paid' ? 'paid' : response.reason })
   draw()
   await findUse(key)
   refresh()
@@ -140,11 +236,16 @@ async function findUse(key) {
   if (redeemed_at) change(key, { use: { redeemed_at, redeemed_here } })
 }
 
+/** Sends each unfinished redemption once, and completes the details of refusals that the shop hasn't seen. */
 async function sendQueue() {
   if (isSendingQueue) return
   isSendingQueue = true
   try {
-    for (const { key, result } of redemptions().filter(({ isSeen }) => !isSeen)) await (result ? findUse(key) : send(key))
+    const unseen = redemptions().filter(({ isSeen }) => !isSeen)
+    for (const { key, result } of unseen) {
+      if (result) await findUse(key)
+      else await send(key)
+    }
   } finally {
     isSendingQueue = false
     draw()
@@ -157,16 +258,36 @@ function obstacle() {
   if (user.isDenied) return signedOut()
   if (refusal(note.check)) return why(refusal(note.check), note.check)
   if (note.signature === 'forged') return why('note_not_genuine')
-  if (earlier.some(({ result }) => !result)) return t('이미 이 휴대전화에서 접수한 상품권입니다.', 'This voucher is already waiting on this phone.')
-  if (earlier.some(({ result }) => result === 'paid')) return t('이 가맹점에서 이미 사용된 상품권입니다.', 'It was already redeemed in this shop.')
+  if (earlier.some(({ result }) => !result)) {
+    return t('이미 이 휴대전화에서 접수한 상품권입니다.', 'This voucher is already waiting on this phone.')
+  }
+  if (earlier.some(({ result }) => result === 'paid')) {
+    return t('이 가맹점에서 이미 사용된 상품권입니다.', 'It was already redeemed in this shop.')
+  }
   const ended = earlier.find(({ result }) => ['note_redeemed', 'note_cancelled', 'note_expired'].includes(result))
   if (ended) return why(ended.result, ended.use)
-  if (note.signature === 'short') return t('숫자 8자리 코드는 서비스 없이 확인할 수 없습니다. QR 코드를 찍으세요.', 'A short code can’t be verified without the service. Scan the QR code.')
-  if (note.signature !== 'genuine') return t('이 휴대전화에서는 서비스 없이 진위를 확인할 수 없습니다.', 'This phone can’t verify it without the service.')
+  if (note.signature === 'short') {
+    return t(
+      '숫자 8자리 코드는 서비스 없이 확인할 수 없습니다. QR 코드를 찍으세요.',
+      'A short code can’t be verified without the service. Scan the QR code.',
+    )
+  }
+  if (note.signature !== 'genuine') {
+    return t(
+      '이 휴대전화에서는 서비스 없이 진위를 확인할 수 없습니다.',
+      'This phone can’t verify it without the service.',
+    )
+  }
   const cap = service.terms.offline_cap
-  if (sum([...provisional(), note]) > BigInt(cap)) return t(`임시 접수 한도 ${won(cap)}을 넘습니다.`, `It would exceed the limit of ${won(cap)} for provisional acceptance.`)
+  if (sum([...provisional(), note]) > BigInt(cap)) {
+    return t(
+      `임시 접수 한도 ${won(cap)}을 넘습니다.`,
+      `It would exceed the limit of ${won(cap)} for provisional acceptance.`,
+    )
+  }
 }
 
+/** Queues the redemption of the note on the screen, to be sent until the service tells its outcome. */
 function acceptProvisionally() {
   // Another tab may have changed the queue since the button was drawn.
   if (!obstacle()) {
@@ -180,157 +301,374 @@ function acceptProvisionally() {
   draw()
 }
 
-/** The reason against a note in the response of a check, if it has one. */
-const refusal = (found) => (found.code === 200 ? found.status !== 'valid' && `note_${found.status}` : isFinal(found) && found.reason)
+/** Returns the reason against a note in the response to its check, or false if there is none. */
+function refusal(response) {
+  if (response.code !== 200) return isFinal(response) && response.reason
+  return response.status !== 'valid' && `note_${response.status}`
+}
 
+/** Returns the text for the reason why a note is refused. */
 function why(reason, { redeemed_at: at, redeemed_here: isHere } = {}) {
   const where = isHere ? t('이 가맹점', 'this shop') : t('다른 가맹점', 'another shop')
-  return {
-    note_redeemed: at ? t(`${time(at)}에 ${where}에서 이미 사용되었습니다.`, `It was already used in ${where}, on ${time(at)}.`) : t('이미 사용된 상품권입니다.', 'It was already used.'),
+  const texts = {
+    note_redeemed: at
+      ? t(`${time(at)}에 ${where}에서 이미 사용되었습니다.`, `It was already used in ${where}, on ${time(at)}.`)
+      : t('이미 사용된 상품권입니다.', 'It was already used.'),
     note_unsold: t('판매되지 않은 상품권입니다.', 'It hasn’t been sold.'),
     note_cancelled: t('분실·도난 등으로 취소된 상품권입니다.', 'It was cancelled, for example as lost or stolen.'),
     note_expired: t('유효기간이 지났습니다.', 'It has expired.'),
     note_not_genuine: t('진품이 아니거나 코드가 틀립니다.', 'It isn’t genuine, or the code is wrong.'),
     no_such_merchant: noAccount(),
     account_closed: t('가맹점 계좌가 해지되었습니다.', 'Your shop’s account is closed.'),
-  }[reason] ?? notDone()
+  }
+  return texts[reason] ?? notDone()
 }
 
+// The verdict on the note on the screen
+
+function noteMessage(tone, title, text, buttons) {
+  const actions = buttons && h('div.actions', buttons)
+  return message(tone, title, h('p.sum', won(note.amount)), h('small', note.serial), text, actions)
+}
+
+const refusalMessage = (text, buttons) => noteMessage('bad', t('받지 마세요', 'Don’t accept it'), text, buttons)
+const noteButton = (label, onclick, className = 'primary') => button(label, onclick, { className, value: note.code })
+const acceptButton = () => noteButton(t('임시 접수', 'Accept provisionally'), acceptProvisionally)
+const genuineText = () => t('진품, 미확정', 'Genuine, not confirmed')
+const riskText = () =>
+  t('복사본이거나 이미 쓴 상품권이면 대금을 받지 못합니다.', 'If it is a copy or already used, you won’t be paid.')
+
+function redeemButton(className) {
+  const label = t(`${won(note.amount)} 사용 처리`, `Redeem ${won(note.amount)}`)
+  return noteButton(label, () => present(note.code, 'redeem'), className)
+}
+
+/** Returns the message that tells the shop what to do with the note on the screen. */
 function verdict() {
   if (!note || note.fragment) return ''
-  if (!note.code) return message('bad', t('코드 형식이 맞지 않습니다', 'This is no voucher’s code'), t('일련번호, 마침표, 숫자 8자리를 입력하세요.', 'Enter the serial, a full stop and the 8 digits.'))
-  const say = (tone, title, text, action) => message(tone, title, h('p.sum', won(note.amount)), h('small', note.serial), text, action && h('div.actions', action))
-  const act = (label, onclick, className = 'primary') => button(label, onclick, { className, value: note.code })
-  const refuse = (text, action) => say('bad', t('받지 마세요', 'Don’t accept it'), text, action)
-  const offer = () => act(t('임시 접수', 'Accept provisionally'), acceptProvisionally)
-  const own = note.key && read(note.key)
+  if (!note.code) {
+    return message(
+      'bad',
+      t('코드 형식이 맞지 않습니다', 'This is no voucher’s code'),
+      t('일련번호, 마침표, 숫자 8자리를 입력하세요.', 'Enter the serial, a full stop and the 8 digits.'),
+    )
+  }
 
-  // It may be a copy that another customer holds: the result of the first is no reason to hand over goods again.
-  if (note.isRepeated && (own?.isProvisional || own?.result)) {
-    return say('bad', t('이미 접수한 상품권입니다', 'Already taken on this phone'), t('다시 받지 마세요.', 'Don’t accept it a second time.'))
-  }
-  if (own?.result === 'paid') return say('well', t('사용 처리되었습니다', 'Redeemed'), t('상품권은 가맹점에서 보관하세요.', 'The amount is yours. Keep the paper.'))
-  if (own?.result) return say('bad', t('거절되었습니다', 'Refused'), why(own.result, own.use))
-  if (own?.isProvisional) return say('held', t('임시 접수했습니다', 'Accepted provisionally'), t('아직 확정되지 않았습니다. 복구되면 자동으로 전송합니다.', 'Not confirmed yet. It is sent when the service is back.'))
-  if (!note.signature) return say('', t('확인 중…', 'One moment…'))
-  const genuine = t('진품, 미확정', 'Genuine, not confirmed')
-  const risk = t('복사본이거나 이미 쓴 상품권이면 대금을 받지 못합니다.', 'If it is a copy or already used, you won’t be paid.')
-  if (own) {
-    const unknown = t('사용 처리되었을 수 있으니 상품권을 돌려주지 마세요. 결과를 계속 확인합니다.', 'It may have been redeemed, so don’t hand it back. This page keeps asking.')
-    return say('held', t('아직 결과를 알 수 없습니다', 'Outcome not known yet'), obstacle() ? unknown : `${unknown} ${genuine}. ${risk}`, !obstacle() && offer())
-  }
-  if (refusal(note.check)) return refuse(why(refusal(note.check), note.check))
-  if ([note.check, note.failure].some((answer) => answer?.reason === 'TOO_MANY_ATTEMPTS')) {
-    return refuse(t('틀린 코드가 너무 많아 한동안 숫자 코드를 쓸 수 없습니다. QR 코드를 찍으세요.', 'Too many wrong short codes: they are blocked for a while. Scan the QR code.'))
-  }
-  const redeem = (className) => act(t(`${won(note.amount)} 사용 처리`, `Redeem ${won(note.amount)}`), () => present(note.code, 'redeem'), className)
-  if (note.check.code === 200 && !note.failure && !isUnreachable() && service.status?.paper !== 'down') {
-    const text = t(`${day(note.check.valid_until)}까지 유효합니다. 조회만으로는 대금을 받지 못합니다.`, `Valid until ${day(note.check.valid_until)}. A check reserves nothing: redeem it to be paid.`)
-    return say('', t('유효, 아직 사용 처리 전', 'Valid, not redeemed yet'), text, redeem())
-  }
-  const mayRedeem = note.check.code || !isUnreachable()
-  const again = mayRedeem ? redeem('') : act(t('다시 조회', 'Check again'), () => present(note.code), '')
-  if (!obstacle()) return say('held', genuine, risk, [offer(), again])
-  if (!mayRedeem || user.isDenied || (note.signature === 'forged' && note.check.code !== 200)) return refuse(obstacle(), again)
-  return say('held', t('사용 처리된 뒤에만 받으세요', 'Accept it only once it is redeemed'), obstacle(), redeem())
+  const redemption = note.key && read(note.key)
+  if (redemption?.result || redemption?.isProvisional) return verdictOfRedemption(redemption)
+  if (!note.signature) return noteMessage('', t('확인 중…', 'One moment…'))
+  return redemption ? verdictInDoubt() : verdictOfCheck()
 }
 
-function drawRedemptions() {
-  const dismiss = (items) => h('div.actions', button(t('확인', 'Dismiss'), () => {
-    for (const { key } of items) change(key, { isSeen: true })
-    draw()
-  }, { value: items.map(({ key }) => key).join() }))
-  const results = redemptions().filter(({ result, isSeen, key }) => result && !isSeen && !(key === note?.key && !note.signature))
-  const paid = results.filter(({ result }) => result === 'paid')
-  fill('results',
-    results.filter(({ result }) => result !== 'paid').map((item) => message('bad', t(`대금을 받지 못했습니다: ${won(item.amount)}`, `Not paid: ${won(item.amount)}`),
-      why(item.result, item.use), h('small', item.serial), h('small', t(`접수 ${time(item.at)}`, `Taken here on ${time(item.at)}`)), dismiss([item]))),
-    paid.length > 0 && message('well', t(`확정되었습니다: ${won(sum(paid))}`, `Confirmed and paid: ${won(sum(paid))}`), ...paid.map(({ serial }) => h('small', serial)), dismiss(paid)))
+/** Returns the verdict on a note whose redemption is finished or provisional. */
+function verdictOfRedemption({ result, use }) {
+  // The note may be another customer's copy: the first result is no reason to hand over goods again.
+  if (note.isRepeated) {
+    return noteMessage(
+      'bad',
+      t('이미 접수한 상품권입니다', 'Already taken on this phone'),
+      t('다시 받지 마세요.', 'Don’t accept it a second time.'),
+    )
+  }
+  if (result === 'paid') {
+    return noteMessage(
+      'well',
+      t('사용 처리되었습니다', 'Redeemed'),
+      t('상품권은 가맹점에서 보관하세요.', 'The amount is yours. Keep the paper.'),
+    )
+  }
+  if (result) return noteMessage('bad', t('거절되었습니다', 'Refused'), why(result, use))
+  return noteMessage(
+    'held',
+    t('임시 접수했습니다', 'Accepted provisionally'),
+    t(
+      '아직 확정되지 않았습니다. 복구되면 자동으로 전송합니다.',
+      'Not confirmed yet. It is sent when the service is back.',
+    ),
+  )
+}
 
-  const [queue, used, cap] = [unfinished(), won(sum(provisional())), service.terms?.offline_cap]
+/** Returns the verdict on a note whose redemption was sent, and has no known outcome. */
+function verdictInDoubt() {
+  const title = t('아직 결과를 알 수 없습니다', 'Outcome not known yet')
+  const text = t(
+    '사용 처리되었을 수 있으니 상품권을 돌려주지 마세요. 결과를 계속 확인합니다.',
+    'It may have been redeemed, so don’t hand it back. This page keeps asking.',
+  )
+  if (obstacle()) return noteMessage('held', title, text)
+  return noteMessage('held', title, `${text} ${genuineText()}. ${riskText()}`, acceptButton())
+}
+
+/** Returns the verdict on a note that has no redemption, from the service's response to its check. */
+function verdictOfCheck() {
+  if (refusal(note.check)) return refusalMessage(why(refusal(note.check), note.check))
+  if ([note.check, note.failure].some((response) => response?.reason === 'TOO_MANY_ATTEMPTS')) {
+    return refusalMessage(
+      t(
+        '틀린 코드가 너무 많아 한동안 숫자 코드를 쓸 수 없습니다. QR 코드를 찍으세요.',
+        'Too many wrong short codes: they are blocked for a while. Scan the QR code.',
+      ),
+    )
+  }
+  const isDisrupted = note.check.code !== 200 || note.failure || isUnreachable() || service.status?.paper === 'down'
+  if (isDisrupted) return verdictInOutage()
+
+  const text = t(
+    `${day(note.check.valid_until)}까지 유효합니다. 조회만으로는 대금을 받지 못합니다.`,
+    `Valid until ${day(note.check.valid_until)}. A check reserves nothing: redeem it to be paid.`,
+  )
+  return noteMessage('', t('유효, 아직 사용 처리 전', 'Valid, not redeemed yet'), text, redeemButton())
+}
+
+/** Returns the verdict on a note while a redemption will probably fail. It offers provisional acceptance if it can. */
+function verdictInOutage() {
+  const mayRedeem = note.check.code || !isUnreachable()
+  const retry = mayRedeem ? redeemButton('') : noteButton(t('다시 조회', 'Check again'), () => present(note.code), '')
+  if (!obstacle()) return noteMessage('held', genuineText(), riskText(), [acceptButton(), retry])
+
+  // The service may know a key that this page lacks, so its check overrules the signature.
+  const isForged = note.signature === 'forged' && note.check.code !== 200
+  if (!mayRedeem || user.isDenied || isForged) return refusalMessage(obstacle(), retry)
+  return noteMessage(
+    'held',
+    t('사용 처리된 뒤에만 받으세요', 'Accept it only once it is redeemed'),
+    obstacle(),
+    redeemButton(),
+  )
+}
+
+// The lists of redemptions
+
+/** Creates the button that marks these redemptions as seen. */
+function dismissButton(items) {
+  const keys = items.map(({ key }) => key)
+  const dismiss = () => {
+    for (const key of keys) change(key, { isSeen: true })
+    draw()
+  }
+  return h('div.actions', button(t('확인', 'Dismiss'), dismiss, { value: keys.join() }))
+}
+
+function notPaidMessage(item) {
+  const title = t(`대금을 받지 못했습니다: ${won(item.amount)}`, `Not paid: ${won(item.amount)}`)
+  const taken = h('small', t(`접수 ${time(item.at)}`, `Taken here on ${time(item.at)}`))
+  return message('bad', title, why(item.result, item.use), h('small', item.serial), taken, dismissButton([item]))
+}
+
+function paidMessage(items) {
+  const title = t(`확정되었습니다: ${won(sum(items))}`, `Confirmed and paid: ${won(sum(items))}`)
+  return message('well', title, ...items.map(({ serial }) => h('small', serial)), dismissButton(items))
+}
+
+/** Shows the outcomes that the shop hasn't seen: each refusal by itself, and all paid notes together. */
+function drawResults() {
+  const isInVerdict = (key) => key === note?.key && !note.signature
+  const results = redemptions().filter(({ result, isSeen, key }) => result && !isSeen && !isInVerdict(key))
+  const refused = results.filter(({ result }) => result !== 'paid')
+  const paid = results.filter(({ result }) => result === 'paid')
+  fill('results', refused.map(notPaidMessage), paid.length > 0 && paidMessage(paid))
+}
+
+/** Shows the unfinished redemptions, and how much of the limit for provisional acceptance they use. */
+function drawQueue() {
+  const queue = unfinished()
+  const used = won(sum(provisional()))
+  const cap = service.terms?.offline_cap
   find('waiting').hidden = queue.length === 0
   fill('allowance', cap && t(`임시 접수 ${used} / 한도 ${won(cap)}`, `Accepted provisionally: ${used} of ${won(cap)}`))
-  fill('queue', queue.map(({ serial, amount, at, isProvisional }) =>
-    h('li', h('div', serial, h('small', time(at), !isProvisional && t(' · 결과 확인 중', ' · outcome not known yet'))), h('span.amount', won(amount)))))
+  fill(
+    'queue',
+    queue.map(({ serial, amount, at, isProvisional }) =>
+      h(
+        'li',
+        h('div', serial, h('small', time(at), !isProvisional && t(' · 결과 확인 중', ' · outcome not known yet'))),
+        h('span.amount', won(amount)),
+      ),
+    ),
+  )
 }
 
 // Sales
 
 const noAccount = () => t('등록되지 않은 가맹점입니다.', 'Your shop isn’t registered.')
 
+/** Lets the user confirm, and then submits the cancel of a payment. */
 async function cancel({ id, wallet, amount, at }) {
-  const isConfirmed = await confirm(t('이 결제를 취소할까요?', 'Cancel this payment?'), t('결제 취소', 'Cancel the payment'), h('small', time(at)), h('p.sum', won(amount)),
-    h('p', t('금액이 고객의 지갑으로 돌아갑니다. 되돌릴 수 없습니다.', 'The amount returns to the customer’s wallet. This can’t be undone.')))
-  if (isConfirmed) submit({ amount, payment: `${wallet} ${id}`, method: 'POST', path: `/v1/payments/${id}/cancel`, body: { wallet, merchant: user.number } })
+  const isConfirmed = await confirm(
+    t('이 결제를 취소할까요?', 'Cancel this payment?'),
+    t('결제 취소', 'Cancel the payment'),
+    h('small', time(at)),
+    h('p.sum', won(amount)),
+    h(
+      'p',
+      t(
+        '금액이 고객의 지갑으로 돌아갑니다. 되돌릴 수 없습니다.',
+        'The amount returns to the customer’s wallet. This can’t be undone.',
+      ),
+    ),
+  )
+  if (isConfirmed) {
+    submit({
+      amount,
+      payment: `${wallet} ${id}`,
+      method: 'POST',
+      path: `/v1/payments/${id}/cancel`,
+      body: { wallet, merchant: user.number },
+    })
+  }
 }
 
-const capture = ({ id, wallet, amount }) => submit({ amount, isCapture: true, method: 'POST', path: `/v1/payments/${id}/capture`, body: { wallet, merchant: user.number } })
+const capture = ({ id, wallet, amount }) =>
+  submit({
+    amount,
+    isCapture: true,
+    method: 'POST',
+    path: `/v1/payments/${id}/capture`,
+    body: { wallet, merchant: user.number },
+  })
 
-const outcome = ({ amount, payment, isCapture }, { status, reason }) => () => {
+const outcome = (operation, response) => () => outcomeMessage(operation, response)
+
+/** Returns the message about a finished capture or cancel, and remembers a payment that is cancelled. */
+function outcomeMessage({ amount, payment, isCapture }, { status, reason }) {
   if (status === 'cancelled') cancelled.add(payment)
-  if (isCapture && status === 'paid') return message('well', `${t('매입했습니다', 'Captured and paid')}: ${won(amount)}`)
-  if (isCapture) return message('bad', `${t('매입되지 않았습니다', 'Not captured')}: ${won(amount)}`, status === 'cancelled' && t('취소되었거나 기한이 지난 결제입니다.', 'It was cancelled or has expired.'))
+  if (isCapture && status === 'paid') {
+    return message('well', `${t('매입했습니다', 'Captured and paid')}: ${won(amount)}`)
+  }
+  if (isCapture) {
+    return message(
+      'bad',
+      `${t('매입되지 않았습니다', 'Not captured')}: ${won(amount)}`,
+      status === 'cancelled' && t('취소되었거나 기한이 지난 결제입니다.', 'It was cancelled or has expired.'),
+    )
+  }
   if (status === 'cancelled') return message('well', `${t('취소했습니다', 'Cancelled')}: ${won(amount)}`)
+
   const cause = {
-    merchant_balance: t('정산 전 디지털 매출보다 큰 금액이거나, 미수금이 있고 정산일이 된 결제입니다.', 'It exceeds your digital sales that aren’t paid out yet, or you have a debt and its payout day has come.'),
+    merchant_balance: t(
+      '정산 전 디지털 매출보다 큰 금액이거나, 미수금이 있고 정산일이 된 결제입니다.',
+      'It exceeds your digital sales that aren’t paid out yet, or you have a debt and its payout day has come.',
+    ),
     account_frozen: t('가맹점 계좌가 동결되었습니다.', 'Your account is frozen.'),
   }[reason]
-  return message('bad', `${t('취소되지 않았습니다', 'Not cancelled')}: ${won(amount)}`, cause,
-    cause && t('운영기관에 취소를 요청하세요. 그 금액은 이후 정산에서 차감됩니다.', 'Ask the operator to cancel it. The amount is then deducted from later payouts.'))
+  return message(
+    'bad',
+    `${t('취소되지 않았습니다', 'Not cancelled')}: ${won(amount)}`,
+    cause,
+    cause &&
+      t(
+        '운영기관에 취소를 요청하세요. 그 금액은 이후 정산에서 차감됩니다.',
+        'Ask the operator to cancel it. The amount is then deducted from later payouts.',
+      ),
+  )
 }
 
+/**
+ * Returns the title, the detail and the buttons of a line of the history. Call it with the newest line first: it
+ * remembers each return, so that the returned payment gets no button.
+ */
 function describe(line) {
   const { kind, id, wallet } = line
-  const name = {
-    payment: t('디지털 결제', 'Payment'), held: t('카드 승인, 아직 미결제', 'Card hold, not paid yet'), return: t('결제 취소', 'Payment returned'), paper: t('지류 상품권', 'Paper voucher'),
-    payout: t('정산', 'Payout'), payout_rejected: t('은행이 정산을 반려함', 'Payout rejected by the bank'), debt_repaid: t('미수금 상환', 'Debt repaid'),
-    opening_balance: t('이전 잔액', 'Opening balance'), correction: t('정정', 'Correction'),
-  }[kind] ?? kind
+  const titles = {
+    payment: t('디지털 결제', 'Payment'),
+    held: t('카드 승인, 아직 미결제', 'Card hold, not paid yet'),
+    return: t('결제 취소', 'Payment returned'),
+    paper: t('지류 상품권', 'Paper voucher'),
+    payout: t('정산', 'Payout'),
+    payout_rejected: t('은행이 정산을 반려함', 'Payout rejected by the bank'),
+    debt_repaid: t('미수금 상환', 'Debt repaid'),
+    opening_balance: t('이전 잔액', 'Opening balance'),
+    correction: t('정정', 'Correction'),
+  }
+  const title = titles[kind] ?? kind
+
   if (kind === 'return') cancelled.add(`${wallet} ${id}`)
-  if (kind !== 'payment' && kind !== 'held') return [name]
-  if (cancelled.has(`${wallet} ${id}`)) return [name, t('취소됨', 'Cancelled')]
+  if (kind !== 'payment' && kind !== 'held') return { title }
+  if (cancelled.has(`${wallet} ${id}`)) return { title, detail: t('취소됨', 'Cancelled') }
   const act = (label, action) => button(label, () => action(line), { value: `${wallet} ${id}`, disabled: isBusy() })
-  if (kind === 'payment') return [name, '', act(t('취소', 'Cancel'), cancel)]
-  const warning = t('7일 안에 매입하지 않으면 고객에게 돌아갑니다.', 'Capture it within 7 days, or it returns to the customer.')
-  return [name, warning, h('div.stack', act(t('매입', 'Capture'), capture), act(t('취소', 'Cancel'), cancel))]
+  if (kind === 'payment') return { title, action: act(t('취소', 'Cancel'), cancel) }
+  const warning = t(
+    '7일 안에 매입하지 않으면 고객에게 돌아갑니다.',
+    'Capture it within 7 days, or it returns to the customer.',
+  )
+  return {
+    title,
+    detail: warning,
+    action: h('div.stack', act(t('매입', 'Capture'), capture), act(t('취소', 'Cancel'), cancel)),
+  }
 }
 
 function paymentLink() {
   const amount = find('ask').elements.amount
-  return `${location.origin}/?merchant=${user.number}${amount.value && amount.validity.valid ? `&amount=${amount.value}` : ''}`
+  const link = `${location.origin}/?merchant=${user.number}`
+  return amount.value && amount.validity.valid ? `${link}&amount=${amount.value}` : link
 }
 
 async function share() {
   if (navigator.share) return navigator.share({ url: paymentLink() }).catch(() => {})
-  isLinkCopied = await navigator.clipboard?.writeText(paymentLink()).then(() => true, () => false)
+  isLinkCopied = await navigator.clipboard?.writeText(paymentLink()).then(
+    () => true,
+    () => false,
+  )
   draw()
 }
 
+/** Shows the note, the redemptions, the shop's figures, its history and its payment link. */
 function drawPage() {
   const { name, unpaid, paper_unpaid, held, debt, paper_cap_left, frozen, next_payout } = account.balance ?? {}
   fill('verdict', verdict())
-  drawRedemptions()
+  drawResults()
+  drawQueue()
+
   fill('number', [name, t(`가맹점 ${user.number}`, `Shop ${user.number}`)].filter(Boolean).join(' · '))
   fill('balance', unpaid && won(BigInt(unpaid) + BigInt(paper_unpaid)))
-  fill('figures', unpaid && facts(
-    [t('그중 지류', 'Of which paper'), won(paper_unpaid)],
-    [t('다음 정산', 'Next payout'), next_payout ? `${won(next_payout.amount)} · ${day(next_payout.day)}` : t('없음', 'None')],
-    [t('이번 달 남은 지류 정산 한도', 'Paper cap left this month'), won(paper_cap_left)],
-    held > 0 && [t('매입해야 할 카드 승인', 'Card holds to capture'), won(held)],
-    debt !== '0' && [t('정산에서 차감될 미수금', 'Debt, deducted from payouts'), won(debt)]))
-  fill('frozen', frozen && message('bad', t('가맹점 계좌가 동결되었습니다', 'Your account is frozen'),
-    t('판매는 계속할 수 있지만 정산과 결제 취소는 되지 않습니다. 운영기관에 문의하세요.', 'You can go on selling, but get no payouts and can’t cancel payments. Contact the operator.')))
+  fill(
+    'figures',
+    unpaid &&
+      facts(
+        [t('그중 지류', 'Of which paper'), won(paper_unpaid)],
+        [
+          t('다음 정산', 'Next payout'),
+          next_payout ? `${won(next_payout.amount)} · ${day(next_payout.day)}` : t('없음', 'None'),
+        ],
+        [t('이번 달 남은 지류 정산 한도', 'Paper cap left this month'), won(paper_cap_left)],
+        held > 0 && [t('매입해야 할 카드 승인', 'Card holds to capture'), won(held)],
+        debt !== '0' && [t('정산에서 차감될 미수금', 'Debt, deducted from payouts'), won(debt)],
+      ),
+  )
+  fill(
+    'frozen',
+    frozen &&
+      message(
+        'bad',
+        t('가맹점 계좌가 동결되었습니다', 'Your account is frozen'),
+        t(
+          '판매는 계속할 수 있지만 정산과 결제 취소는 되지 않습니다. 운영기관에 문의하세요.',
+          'You can go on selling, but get no payouts and can’t cancel payments. Contact the operator.',
+        ),
+      ),
+  )
   drawHistory(describe)
-  fill('link', (find('link').href = paymentLink()))
-  fill('share', navigator.share ? t('링크 공유', 'Share the link') : isLinkCopied ? t('복사했습니다', 'Copied') : t('링크 복사', 'Copy the link'))
+
+  const link = paymentLink()
+  find('link').href = link
+  fill('link', link)
+  const copyLabel = isLinkCopied ? t('복사했습니다', 'Copied') : t('링크 복사', 'Copy the link')
+  fill('share', navigator.share ? t('링크 공유', 'Share the link') : copyLabel)
 }
 
 const advice = () => ({
   payment: t('지류 상품권이나 다른 수단으로 받으세요.', 'Ask for paper vouchers or other means.'),
-  paper: t('QR 코드를 찍어 사용 처리를 시도하거나 임시 접수하세요.', 'Scan the QR code, then try to redeem or accept provisionally.'),
+  paper: t(
+    'QR 코드를 찍어 사용 처리를 시도하거나 임시 접수하세요.',
+    'Scan the QR code, then try to redeem or accept provisionally.',
+  ),
   purchase: t('고객이 상품권을 살 수 없습니다.', 'Customers can’t buy vouchers.'),
   inquiry: t('매출과 내역이 최신이 아닐 수 있습니다.', 'Your figures may be out of date.'),
-  unreachable: t('지류 상품권은 QR 코드를 찍어 임시 접수할 수 있습니다. 디지털 결제는 확인할 수 없습니다.', 'Scan a paper voucher’s QR code to accept it provisionally. Digital payments can’t be confirmed.'),
+  unreachable: t(
+    '지류 상품권은 QR 코드를 찍어 임시 접수할 수 있습니다. 디지털 결제는 확인할 수 없습니다.',
+    'Scan a paper voucher’s QR code to accept it provisionally. Digital payments can’t be confirmed.',
+  ),
 })
 
 onSubmit('note', ({ code }, action) => {
@@ -338,15 +676,25 @@ onSubmit('note', ({ code }, action) => {
   present(code, isUnreachable() ? 'check' : action)
 })
 onSubmit('ask', share)
-find('ask').oninput = () => ((isLinkCopied = false), draw())
+find('ask').oninput = () => {
+  isLinkCopied = false
+  draw()
+}
 addEventListener('hashchange', presentFragment)
 addEventListener('online', sendQueue)
 presentFragment()
 start({
   role: 'merchant',
-  paths: (number) => ({ balance: `/v1/merchants/${number}/balance`, history: `/v1/merchants/${number}/transactions?limit=20` }),
-  entered: () => note?.fragment && present(note.fragment),
+  paths: (number) => ({
+    balance: `/v1/merchants/${number}/balance`,
+    history: `/v1/merchants/${number}/transactions?limit=20`,
+  }),
+  entered: () => {
+    if (note?.fragment) present(note.fragment)
+  },
   refreshed: sendQueue,
   draw: drawPage,
-  noAccount, advice, outcome,
+  noAccount,
+  advice,
+  outcome,
 })

@@ -1,63 +1,124 @@
 // The page of a person: balance, paying, buying, vouchers with their refunds, and history.
 //
 // The code that a merchant shows is this page's address with `?merchant=12&amount=3000`.
+//
+// From `common.js`: `t(ko, en)` chooses a text, `h` creates an element, and `fill` replaces an element's children. Both
+// leave out children that are false. `submit` stores an operation, and sends it until its outcome is known.
 
 import {
-  TILL_MS, account, button, call, confirm, day, deny, draw, drawHistory, facts, fill, find, h, isBusy, isDenied, loadTerms, message, newId,
-  notDone, onSubmit, remark, service, start, submit, t, tell, user, won,
+  TILL_MS,
+  account,
+  button,
+  call,
+  confirm,
+  day,
+  deny,
+  draw,
+  drawHistory,
+  facts,
+  fill,
+  find,
+  h,
+  isBusy,
+  isDenied,
+  loadTerms,
+  message,
+  newId,
+  notDone,
+  onSubmit,
+  remark,
+  service,
+  start,
+  submit,
+  t,
+  tell,
+  user,
+  won,
 } from '/common.js'
 
 let tab = 'pay'
 /** The response about the merchant whose number is in the form. */
 let shop = {}
-/** The response with the vouchers, and the balance for which they were asked: the call is costly. */
+/** The response with the wallet's vouchers. */
 let vouchers = {}
+/** The balance for which the vouchers were last requested. */
 let vouchersAskedFor
 
 const noAccount = () => t('아직 구매한 상품권이 없습니다', 'No vouchers bought yet')
 const shopName = (number, name) => name || t(`가맹점 ${number}`, `Shop ${number}`)
 
-const why = (reason) => ({
-  account_frozen: t('지갑이 동결되었습니다', 'Your wallet is frozen'),
-  insufficient_balance: t('잔액이 부족합니다', 'Your balance is too low'),
-  no_such_merchant: t('없는 가맹점입니다', 'There is no such shop'),
-  no_such_wallet: noAccount(),
-  holding_cap: t('보유 한도를 넘습니다', 'You would hold more than is allowed'),
-  purchase_limit: t('이번 달 구매 한도를 넘습니다', 'You would buy more than is allowed this month'),
-  purchase_minimum: t('최소 구매 금액보다 적습니다', 'The amount is below the smallest purchase'),
-  payment_minimum: t('최소 결제 금액보다 적습니다', 'The amount is below the smallest payment'),
-  budget_used_up: t('할인 예산이 모두 소진되었습니다', 'The budget for discounts is used up'),
-  bank_refused: t('은행에서 출금되지 않았습니다', 'Your bank hasn’t paid'),
-  cancelled: t('결제가 취소되었습니다', 'The payment was cancelled'),
-  refunded: t('이미 환불된 구매입니다', 'The purchase was refunded'),
-  in_progress: t('진행 중인 구매나 카드 결제가 끝난 뒤 환불할 수 있습니다', 'No refund until your open purchase or card payment is complete'),
-  overdraft_limit: t('마이너스 한도가 있는 지갑은 환불할 수 없습니다', 'No refund from a wallet with an overdraft limit'),
-  not_refundable: refundRule(),
-})[reason]
+/** Returns the text for the reason of a refusal, or undefined for an unknown reason. */
+const why = (reason) =>
+  ({
+    account_frozen: t('지갑이 동결되었습니다', 'Your wallet is frozen'),
+    insufficient_balance: t('잔액이 부족합니다', 'Your balance is too low'),
+    no_such_merchant: t('없는 가맹점입니다', 'There is no such shop'),
+    no_such_wallet: noAccount(),
+    holding_cap: t('보유 한도를 넘습니다', 'You would hold more than is allowed'),
+    purchase_limit: t('이번 달 구매 한도를 넘습니다', 'You would buy more than is allowed this month'),
+    purchase_minimum: t('최소 구매 금액보다 적습니다', 'The amount is below the smallest purchase'),
+    payment_minimum: t('최소 결제 금액보다 적습니다', 'The amount is below the smallest payment'),
+    budget_used_up: t('할인 예산이 모두 소진되었습니다', 'The budget for discounts is used up'),
+    bank_refused: t('은행에서 출금되지 않았습니다', 'Your bank hasn’t paid'),
+    cancelled: t('결제가 취소되었습니다', 'The payment was cancelled'),
+    refunded: t('이미 환불된 구매입니다', 'The purchase was refunded'),
+    in_progress: t(
+      '진행 중인 구매나 카드 결제가 끝난 뒤 환불할 수 있습니다',
+      'No refund until your open purchase or card payment is complete',
+    ),
+    overdraft_limit: t(
+      '마이너스 한도가 있는 지갑은 환불할 수 없습니다',
+      'No refund from a wallet with an overdraft limit',
+    ),
+    not_refundable: refundRule(),
+  })[reason]
 
 function refundRule() {
   if (!service.terms) return t('지금은 환불할 수 없습니다', 'Not refundable now')
   const { full_refund_days: days, refund_used_percent: percent } = service.terms
-  return t(`구매 후 ${days}일 안에 쓰지 않았거나 ${percent}% 이상(소액권은 그 이상) 쓴 경우에 환불됩니다`, `Refundable if unused within ${days} days, or once ${percent}% is used (more for small vouchers)`)
+  return t(
+    `구매 후 ${days}일 안에 쓰지 않았거나 ${percent}% 이상(소액권은 그 이상) 쓴 경우에 환불됩니다`,
+    `Refundable if unused within ${days} days, or once ${percent}% is used (more for small vouchers)`,
+  )
 }
 
 // Paying
 
-async function lookUp(number) {
+/** Looks up a shop, and shows its name if its number is still in the form. Returns the response. */
+async function lookUpShop(number) {
   const found = /^\d+$/.test(number) ? await call('GET', `/v1/merchants/${number}`, undefined, TILL_MS) : {}
   if (find('pay').elements.merchant.value === number) shop = found
   draw()
   return found
 }
 
+/** Lets the user confirm the shop and the amount, and then submits the payment. */
 async function pay({ merchant, amount }) {
-  const { code, name } = await lookUp(merchant)
+  const { code, name } = await lookUpShop(merchant)
   if (code === 404) return tell(() => message('bad', why('no_such_merchant'), shopName(merchant)))
-  const isConfirmed = await confirm(shopName(merchant, name), t(`${won(amount)} 결제`, `Pay ${won(amount)}`),
+  const isConfirmed = await confirm(
+    shopName(merchant, name),
+    t(`${won(amount)} 결제`, `Pay ${won(amount)}`),
     h('small', t(`가맹점 번호 ${merchant}`, `Shop number ${merchant}`)),
     h('p.sum', won(amount)),
-    code !== 200 && h('p', t('지금은 가맹점 이름을 확인할 수 없습니다. 번호가 맞는지 확인하세요.', 'The shop’s name can’t be looked up now. Make sure of its number.')))
-  if (!isConfirmed || !submit({ what: 'pay', name, path: `/v1/payments/${newId()}`, body: { wallet: user.number, merchant, amount } })) return
+    code !== 200 &&
+      h(
+        'p',
+        t(
+          '지금은 가맹점 이름을 확인할 수 없습니다. 번호가 맞는지 확인하세요.',
+          'The shop’s name can’t be looked up now. Make sure of its number.',
+        ),
+      ),
+  )
+  if (!isConfirmed) return
+
+  const isSubmitted = submit({
+    what: 'pay',
+    name,
+    path: `/v1/payments/${newId()}`,
+    body: { wallet: user.number, merchant, amount },
+  })
+  if (!isSubmitted) return
   // A reload doesn't offer the same payment again.
   history.replaceState(null, '', '/')
   find('pay').reset()
@@ -67,30 +128,54 @@ async function pay({ merchant, amount }) {
 
 // Buying
 
+/** Returns an element with the discount and the price of a purchase, or with the terms while the amount is invalid. */
 function quote(amount) {
   if (!service.terms) return ''
   const { discount_percent: percent, purchase_minimum: minimum, purchase_limit: limit, valid_until } = service.terms
   if (!/^\d+$/.test(amount) || BigInt(amount) < BigInt(minimum)) {
-    return h('small', t(`${percent}% 할인 · ${won(minimum)}부터, 월 ${won(limit)}까지`, `${percent}% off · from ${won(minimum)}, up to ${won(limit)} a month`))
+    return h(
+      'small',
+      t(
+        `${percent}% 할인 · ${won(minimum)}부터, 월 ${won(limit)}까지`,
+        `${percent}% off · from ${won(minimum)}, up to ${won(limit)} a month`,
+      ),
+    )
   }
   const discount = (BigInt(amount) * BigInt(percent)) / 100n
-  return h('dl', facts(
-    [t(`할인 ${percent}%`, `Discount, ${percent}%`), won(-discount)],
-    [t('계좌에서 출금', 'From your bank account'), won(BigInt(amount) - discount)],
-    [t('유효기간', 'Valid until'), day(valid_until)]))
+  return h(
+    'dl',
+    facts(
+      [t(`할인 ${percent}%`, `Discount, ${percent}%`), won(-discount)],
+      [t('계좌에서 출금', 'From your bank account'), won(BigInt(amount) - discount)],
+      [t('유효기간', 'Valid until'), day(valid_until)],
+    ),
+  )
 }
 
+/** Lets the user confirm the price under the newest terms, and then submits the purchase. */
 async function buy({ amount }) {
   await loadTerms()
-  if (!service.terms) return tell(() => message('bad', t('지금은 가격을 확인할 수 없습니다', 'The price can’t be looked up now')))
-  if (BigInt(amount) < BigInt(service.terms.purchase_minimum)) return tell(() => message('bad', why('purchase_minimum')))
-  const isConfirmed = await confirm(t(`상품권 ${won(amount)}을 구매할까요?`, `Buy ${won(amount)} in vouchers?`), t('구매', 'Buy'), quote(amount))
-  if (isConfirmed && submit({ what: 'buy', path: `/v1/purchases/${newId()}`, body: { wallet: user.number, amount } })) find('buy').reset()
+  if (!service.terms) {
+    return tell(() => message('bad', t('지금은 가격을 확인할 수 없습니다', 'The price can’t be looked up now')))
+  }
+  if (BigInt(amount) < BigInt(service.terms.purchase_minimum)) {
+    return tell(() => message('bad', why('purchase_minimum')))
+  }
+  const isConfirmed = await confirm(
+    t(`상품권 ${won(amount)}을 구매할까요?`, `Buy ${won(amount)} in vouchers?`),
+    t('구매', 'Buy'),
+    quote(amount),
+  )
+  if (isConfirmed) {
+    const isSubmitted = submit({ what: 'buy', path: `/v1/purchases/${newId()}`, body: { wallet: user.number, amount } })
+    if (isSubmitted) find('buy').reset()
+  }
   draw()
 }
 
 // Vouchers
 
+/** Loads the wallet's vouchers. The call is costly, so it is made only if the balance has changed. */
 async function loadVouchers() {
   const balance = account.balance && ['balance', 'held', 'arriving'].map((field) => account.balance[field]).join()
   if (balance === vouchersAskedFor) return
@@ -106,61 +191,129 @@ function reloadVouchers() {
   loadVouchers()
 }
 
+/** Lets the user confirm what a voucher's refund pays, and then submits the refund. */
 async function refund({ purchase, rest, refund: amount }) {
-  const isConfirmed = await confirm(t('이 상품권을 환불할까요?', 'Refund this voucher?'), t(`${won(amount)} 환불`, `Refund ${won(amount)}`), h('dl', facts(
-    [t('남은 금액', 'Left on the voucher'), won(rest)],
-    [t('할인받은 금액 반환', 'Discount returned'), won(BigInt(amount) - BigInt(rest))],
-    [t('계좌로 입금', 'To your bank account'), won(amount)])),
-    h('p.quiet', t('환불해도 이번 달 구매 한도는 돌아오지 않습니다.', 'A refund doesn’t restore your monthly purchase limit.')))
+  const isConfirmed = await confirm(
+    t('이 상품권을 환불할까요?', 'Refund this voucher?'),
+    t(`${won(amount)} 환불`, `Refund ${won(amount)}`),
+    h(
+      'dl',
+      facts(
+        [t('남은 금액', 'Left on the voucher'), won(rest)],
+        [t('할인받은 금액 반환', 'Discount returned'), won(BigInt(amount) - BigInt(rest))],
+        [t('계좌로 입금', 'To your bank account'), won(amount)],
+      ),
+    ),
+    h(
+      'p.quiet',
+      t('환불해도 이번 달 구매 한도는 돌아오지 않습니다.', 'A refund doesn’t restore your monthly purchase limit.'),
+    ),
+  )
   if (isConfirmed) submit({ what: 'refund', method: 'POST', path: `/v1/purchases/${purchase}/refund` })
 }
 
+/** Creates a voucher's line, with a button for its refund or the reason why there is none. */
 function voucherLine(voucher) {
   const { purchase, amount, rest, valid_until, refund: refundable, refund_refusal } = voucher
-  const refusal = purchase ? (why(refund_refusal) ?? refundRule()) : t('구매한 상품권이 아니어서 환불되지 않습니다', 'Not refundable, as it isn’t a purchase')
-  return h('li',
-    h('div', h('strong', won(rest)), rest !== amount && ` / ${won(amount)}`,
+  const refusal = purchase
+    ? (why(refund_refusal) ?? refundRule())
+    : t('구매한 상품권이 아니어서 환불되지 않습니다', 'Not refundable, as it isn’t a purchase')
+  return h(
+    'li',
+    h(
+      'div',
+      h('strong', won(rest)),
+      rest !== amount && ` / ${won(amount)}`,
       valid_until && h('small', t(`${day(valid_until)}까지`, `Valid until ${day(valid_until)}`)),
-      !refundable && h('small', refusal)),
-    refundable && button(t(`${won(refundable)} 환불`, `Refund ${won(refundable)}`), () => refund(voucher), { value: purchase, disabled: isBusy() }))
+      !refundable && h('small', refusal),
+    ),
+    refundable &&
+      button(t(`${won(refundable)} 환불`, `Refund ${won(refundable)}`), () => refund(voucher), {
+        value: purchase,
+        disabled: isBusy(),
+      }),
+  )
 }
 
 // The page
 
-function outcome({ what, name, body }, answer) {
+/** Reacts to a finished operation, and returns the function that creates its message. */
+function outcome({ what, name, body }, response) {
   if (what === 'refund') {
-    if (answer.code !== 200) reloadVouchers()
-    return () => answer.code !== 200 ? message('bad', t('환불되지 않았습니다', 'Not refunded'), why(answer.reason))
-      : answer.status === 'owed' ? message('well', `${t('환불이 접수되었습니다', 'Refund accepted')}: ${won(answer.amount)}`, t('은행 처리가 끝나면 입금됩니다.', 'It is paid as soon as your bank responds.'))
-      : message('well', `${t('환불했습니다', 'Refunded')}: ${won(answer.amount)}`)
+    if (response.code !== 200) reloadVouchers()
+    return () => refundMessage(response)
   }
   // A refused operation can be corrected without typing all of it again.
-  if (answer.reason) for (const input of find(what).querySelectorAll('input')) input.value ||= body[input.name]
+  if (response.reason) {
+    for (const input of find(what).querySelectorAll('input')) input.value ||= body[input.name]
+  }
   return () => {
     const to = body.merchant && shopName(body.merchant, name)
-    if (answer.status === 'paid') return message('well', `${t('결제했습니다', 'Paid')}: ${won(body.amount)}`, to)
-    if (answer.status === 'done') return message('well', `${t('구매했습니다', 'Bought')}: ${won(body.amount)}`, t(`${won(answer.price)} 출금 · ${day(answer.valid_until)}까지`, `For ${won(answer.price)} · valid until ${day(answer.valid_until)}`))
+    if (response.status === 'paid') return message('well', `${t('결제했습니다', 'Paid')}: ${won(body.amount)}`, to)
+    if (response.status === 'done') {
+      return message(
+        'well',
+        `${t('구매했습니다', 'Bought')}: ${won(body.amount)}`,
+        t(
+          `${won(response.price)} 출금 · ${day(response.valid_until)}까지`,
+          `For ${won(response.price)} · valid until ${day(response.valid_until)}`,
+        ),
+      )
+    }
     // A repetition reports the present state, which may be `cancelled` or `refunded`.
-    return message('bad', why(answer.reason ?? answer.status) ?? notDone(), to)
+    return message('bad', why(response.reason ?? response.status) ?? notDone(), to)
   }
 }
 
-function describe({ kind, merchant, subsidy }) {
-  const name = {
-    purchase: t('구매', 'Purchase'), payment: t('결제', 'Payment'), held: t('카드 결제 대기', 'Held for a card payment'), return: t('결제 취소', 'Payment returned'),
-    refund: t('환불', 'Refund'), discount_returned: t('할인 반환', 'Discount returned'), compensation: t('지원금', 'Compensation'),
-    opening_balance: t('이전 잔액', 'Opening balance'), correction: t('정정', 'Correction'),
-  }[kind] ?? kind
-  if (merchant) return [shopName(merchant.number, merchant.name), kind !== 'payment' && name]
-  return [name, subsidy && t(`${won(subsidy)} 할인`, `${won(subsidy)} discount`)]
+function refundMessage({ code, reason, status, amount }) {
+  if (code !== 200) return message('bad', t('환불되지 않았습니다', 'Not refunded'), why(reason))
+  if (status === 'owed') {
+    return message(
+      'well',
+      `${t('환불이 접수되었습니다', 'Refund accepted')}: ${won(amount)}`,
+      t('은행 처리가 끝나면 입금됩니다.', 'It is paid as soon as your bank responds.'),
+    )
+  }
+  return message('well', `${t('환불했습니다', 'Refunded')}: ${won(amount)}`)
 }
 
+/** Returns the title and the detail of a line of the history. */
+function describe({ kind, merchant, subsidy }) {
+  const names = {
+    purchase: t('구매', 'Purchase'),
+    payment: t('결제', 'Payment'),
+    held: t('카드 결제 대기', 'Held for a card payment'),
+    return: t('결제 취소', 'Payment returned'),
+    refund: t('환불', 'Refund'),
+    discount_returned: t('할인 반환', 'Discount returned'),
+    compensation: t('지원금', 'Compensation'),
+    opening_balance: t('이전 잔액', 'Opening balance'),
+    correction: t('정정', 'Correction'),
+  }
+  const name = names[kind] ?? kind
+  if (merchant) return { title: shopName(merchant.number, merchant.name), detail: kind !== 'payment' && name }
+  return { title: name, detail: subsidy && t(`${won(subsidy)} 할인`, `${won(subsidy)} discount`) }
+}
+
+/** Shows the balance, the chosen form, the vouchers and the history. */
 function drawPage() {
   const { balance } = account
-  const open = [['held', t('카드 결제 대기', 'Held for card payments')], ['arriving', t('구매 처리 중', 'Purchases in progress')]]
+  const hasNoWallet = account.age === noAccount
+  const open = [
+    ['held', t('카드 결제 대기', 'Held for card payments')],
+    ['arriving', t('구매 처리 중', 'Purchases in progress')],
+  ]
   fill('number', t(`지갑 ${user.number}`, `Wallet ${user.number}`))
-  fill('balance', balance ? won(balance.balance) : account.age === noAccount && won(0))
-  fill('open', balance && open.filter(([field]) => balance[field] !== '0').map(([field, name]) => `${name} ${won(balance[field])}`).join(' · '))
+  fill('balance', balance ? won(balance.balance) : hasNoWallet && won(0))
+  fill(
+    'open',
+    balance &&
+      open
+        .filter(([field]) => balance[field] !== '0')
+        .map(([field, name]) => `${name} ${won(balance[field])}`)
+        .join(' · '),
+  )
+
   for (const choice of document.querySelectorAll('.tabs button')) {
     choice.setAttribute('aria-pressed', choice.value === tab)
     find(choice.value).hidden = choice.value !== tab
@@ -168,33 +321,63 @@ function drawPage() {
   }
   fill('shop', shop.code === 404 ? why('no_such_merchant') : shop.name && h('strong', shop.name))
   fill('quote', quote(find('buy').elements.amount.value))
-  const isEmpty = account.age === noAccount || (balance && vouchers.vouchers?.length === 0)
-  fill('vouchers', balance && vouchers.vouchers?.map(voucherLine), isEmpty && remark(t('남은 상품권이 없습니다', 'You hold no vouchers')),
-    balance && vouchers.hasFailed && h('li', h('small', t('지금은 목록을 불러올 수 없습니다', 'The list can’t be loaded now')), button(t('다시 시도', 'Try again'), reloadVouchers)))
+
+  const isEmpty = hasNoWallet || (balance && vouchers.vouchers?.length === 0)
+  fill(
+    'vouchers',
+    balance && vouchers.vouchers?.map(voucherLine),
+    isEmpty && remark(t('남은 상품권이 없습니다', 'You hold no vouchers')),
+    balance &&
+      vouchers.hasFailed &&
+      h(
+        'li',
+        h('small', t('지금은 목록을 불러올 수 없습니다', 'The list can’t be loaded now')),
+        button(t('다시 시도', 'Try again'), reloadVouchers),
+      ),
+  )
   drawHistory(describe)
 }
 
 const advice = () => ({
-  payment: t('지류 상품권이나 다른 수단으로 결제하세요. 잔액은 그대로 있습니다.', 'Pay with paper vouchers or by other means. Your balance is kept.'),
-  paper: t('가맹점이 QR 코드로 임시 접수할 수 있습니다.', 'Shops can still accept them provisionally, by their QR code.'),
+  payment: t(
+    '지류 상품권이나 다른 수단으로 결제하세요. 잔액은 그대로 있습니다.',
+    'Pay with paper vouchers or by other means. Your balance is kept.',
+  ),
+  paper: t(
+    '가맹점이 QR 코드로 임시 접수할 수 있습니다.',
+    'Shops can still accept them provisionally, by their QR code.',
+  ),
   purchase: t('나중에 다시 시도하세요.', 'Try again later.'),
   inquiry: t('잔액과 내역이 최신이 아닐 수 있습니다.', 'Balance and history may be out of date.'),
-  unreachable: t('인터넷 연결을 확인하세요. 그동안 지류 상품권이나 다른 수단으로 결제하세요. 잔액은 그대로 있습니다.', 'Check your connection. Meanwhile, pay with paper vouchers or by other means. Your balance is kept.'),
+  unreachable: t(
+    '인터넷 연결을 확인하세요. 그동안 지류 상품권이나 다른 수단으로 결제하세요. 잔액은 그대로 있습니다.',
+    'Check your connection. Meanwhile, pay with paper vouchers or by other means. Your balance is kept.',
+  ),
 })
 
 const { merchant, amount } = find('pay').elements
 for (const input of [merchant, amount]) input.value = new URLSearchParams(location.search).get(input.name) ?? ''
-for (const choice of document.querySelectorAll('.tabs button')) choice.onclick = () => ((tab = choice.value), draw())
-merchant.oninput = () => ((shop = {}), draw())
-merchant.onchange = () => lookUp(merchant.value)
+for (const choice of document.querySelectorAll('.tabs button')) {
+  choice.onclick = () => {
+    tab = choice.value
+    draw()
+  }
+}
+merchant.oninput = () => {
+  shop = {}
+  draw()
+}
+merchant.onchange = () => lookUpShop(merchant.value)
 find('buy').oninput = draw
 onSubmit('pay', pay)
 onSubmit('buy', buy)
 start({
   role: 'person',
   paths: (number) => ({ balance: `/v1/wallets/${number}`, history: `/v1/wallets/${number}/transactions?limit=50` }),
-  entered: () => lookUp(merchant.value),
+  entered: () => lookUpShop(merchant.value),
   refreshed: loadVouchers,
   draw: drawPage,
-  noAccount, advice, outcome,
+  noAccount,
+  advice,
+  outcome,
 })

@@ -1,7 +1,7 @@
 //! Compares an instance's clock with the cluster's.
 //!
 //! The instance's clock decides the day, and so the monthly limit, the discount, the refund period and a note's expiry.
-//! The cluster's time is taken from a fresh write. A read wouldn't do, as log time stands still on an idle cluster.
+//! The cluster's time is taken from a fresh write. A read wouldn't do, as log time doesn't advance on an idle cluster.
 //!
 //! Invariants
 //! * An operation that depends on the day calls `check_clock` before it changes anything. No inquiry calls it.
@@ -71,6 +71,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if comparison.clocks_agree { Ok(()) } else { Err(Failure::WrongClock) }
     }
 
+    /// Compares the instance's clock with the cluster's, and stores the result for reuse. Blocks on a quorum.
     async fn compare_clocks(&self) -> Result<Comparison, Failure> {
         let cluster_ns = match self.ledger_time().await {
             // The caller's operation hasn't begun, so its outcome is known.
@@ -79,6 +80,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             }
             time => time?,
         };
+
         // The calls' deadlines are short beside the allowed skew.
         let instance_ns = (self.clock)();
         let is_close = instance_ns.abs_diff(cluster_ns) <= SKEW_NS_MAX;
@@ -89,6 +91,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let ahead_s = (i128::from(instance_ns) - i128::from(cluster_ns)) / i128::from(SECOND_NS);
             tracing::error!(%ahead_s, "operations that depend on the day are refused: {}", Failure::WrongClock);
         }
+
         let comparison = Comparison { at: instance_ns, clocks_agree };
         *self.clock_check.last() = Some(comparison);
         Ok(comparison)

@@ -1,4 +1,7 @@
 //! Credits to a wallet other than purchases: compensations, and payments that are returned.
+//!
+//! A credit is a chain of three transfers. The *claim* has a derived id, so the credit is made once. The money has a
+//! new id in each attempt. The wallet's next *mark* fails the chain if the wallet has changed since it was read.
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jangbu_client::CreateTransferStatus as Status;
@@ -9,10 +12,13 @@ use crate::{
     bank::Bank,
     chart::code,
     ledger::Ledger,
-    rules::{Credit, Refusal},
+    rules::{
+        Credit, Refusal,
+        credit_chain::{CLAIM, MARK, MONEY},
+    },
 };
 
-/// Bounds the time of one call.
+/// The most wallets of one compensation. It bounds the time of the call.
 const WALLETS_MAX: usize = 10_000;
 
 const MERCHANT_SHORT: Refusal = Refusal {
@@ -21,7 +27,8 @@ const MERCHANT_SHORT: Refusal = Refusal {
 };
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Pays people from the public budget, each once for this id. Returns the wallets that were refused; a repetition tries them again.
+    /// Pays people from the public budget, each once for this id. Returns the wallets that were refused; a repetition
+    /// tries them again.
     pub async fn compensate(
         &self,
         actor: Actor,
@@ -33,7 +40,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         check_amount(amount)?;
         self.check_clock().await?;
         self.claim_campaign(id, wallets, amount).await?;
-        let paid = stream::iter(wallets.iter().copied()).map(async |wallet| {
+
+        let refusals = stream::iter(wallets.iter().copied()).map(async |wallet| {
             let claim = self.chart.claim(self.chart.compensation_id(self.chart.wallet(wallet), id), id);
             let credit = Credit { from: self.chart.subsidy, amount, code: code::COMPENSATION, claim };
             match self.credit(wallet, &credit).await {
@@ -42,16 +50,17 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 Err(Failure::Conflict(reason)) => {
                     Ok(Some((wallet, Refusal { reason, detail: "this wallet needs a compensation with a new id" })))
                 }
-                // Others may be paid.
+                // Other wallets may have been paid.
                 Err(error) => Err(error.partly_done()),
             }
         });
-        paid.buffer_unordered(AT_ONCE).try_filter_map(async |refused| Ok(refused)).try_collect().await
+        refusals.buffer_unordered(AT_ONCE).try_filter_map(async |refused| Ok(refused)).try_collect().await
     }
 
     /// Binds the id of a compensation to its amount and its set of wallets.
     async fn claim_campaign(&self, id: u128, wallets: &[u128], amount: u128) -> Result<(), Failure> {
-        let claim = self.chart.claim(self.chart.campaign_id(id), self.chart.digest("body", &body(wallets, amount)?));
+        let digest = self.chart.digest("body", &encode_campaign(wallets, amount)?);
+        let claim = self.chart.claim(self.chart.campaign_id(id), digest);
         self.check_own_accounts().await?;
         match self.create(&claim).await? {
             Status::Created | Status::Exists => Ok(()),
@@ -61,7 +70,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
-    /// Credits a wallet once.
+    /// Credits a wallet, unless the credit was made before. Decides again whenever the wallet has changed meanwhile.
     pub(super) async fn credit(&self, wallet: u128, credit: &Credit) -> Result<(), Failure> {
         for _ in 0..ATTEMPTS_MAX {
             let past = self.read(wallet).await?;
@@ -69,21 +78,24 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let transfers = match past.credit(credit, self.scheme.on(today), today, self.new_id()) {
                 Ok(transfers) => transfers,
                 Err(refusal) => {
-                    // Perhaps because it was made already.
+                    // The wallet may be at its cap because an earlier call has made this very credit.
                     let made = self.look_up(std::slice::from_ref(&credit.claim)).await?.get(&credit.claim)?;
-                    return made.map(drop).ok_or(refusal.into());
+                    return if made.is_some() { Ok(()) } else { Err(refusal.into()) };
                 }
             };
+
             match self.create_chain(&transfers).await? {
-                Ok(()) | Err((0, Status::Exists)) => return Ok(()),
-                Err((0, status @ Status::IdAlreadyFailed)) => return Err(Failure::Conflict(status.name())),
-                Err((1, Status::ExceedsCredits)) if credit.code == code::RETURN => return Err(MERCHANT_SHORT.into()),
-                Err((1, Status::ExceedsCredits)) => return Err(BUDGET_USED_UP.into()),
+                Ok(()) | Err((CLAIM, Status::Exists)) => return Ok(()),
+                Err((CLAIM, status @ Status::IdAlreadyFailed)) => return Err(Failure::Conflict(status.name())),
+                Err((MONEY, Status::ExceedsCredits)) if credit.code == code::RETURN => {
+                    return Err(MERCHANT_SHORT.into());
+                }
+                Err((MONEY, Status::ExceedsCredits)) => return Err(BUDGET_USED_UP.into()),
                 // The client library has retried a refusal; the next attempt learns its reason.
-                Err((1, Status::IdAlreadyFailed)) => {}
-                Err((1, status)) => return Err(Failure::of_status(&transfers[1], status)),
+                Err((MONEY, Status::IdAlreadyFailed)) => {}
+                Err((MONEY, status)) => return Err(Failure::of_status(&transfers[MONEY], status)),
                 // Another chain took the mark.
-                Err((2, status)) if is_taken(status) => {}
+                Err((MARK, status)) if is_taken(status) => {}
                 Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
             }
         }
@@ -92,7 +104,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 }
 
 /// Checks the wallets of a compensation, and encodes its body so that their order doesn't matter.
-fn body(wallets: &[u128], amount: u128) -> Result<Vec<u8>, Failure> {
+fn encode_campaign(wallets: &[u128], amount: u128) -> Result<Vec<u8>, Failure> {
     let invalid = |reason| Err(Failure::Invalid { field: "wallets", reason });
     if !(1..=WALLETS_MAX).contains(&wallets.len()) {
         return invalid("must name 1 to 10,000 wallets");

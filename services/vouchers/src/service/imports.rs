@@ -8,10 +8,12 @@ use super::Vouchers;
 use crate::{bank::Bank, ledger::Ledger, opening::Import};
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Names each lot that would lift its wallet above the holding cap, by line. Blocks on a quorum.
+    /// Returns a message for each lot that isn't imported yet and would lift its wallet above the holding cap. Blocks
+    /// on a quorum.
     pub async fn lots_above_cap(&self, import: &Import) -> Result<Vec<String>, ClientError> {
-        // Lots before wallets: one that is imported in between then counts twice, and is never missed.
-        let (mut imported, mut holdings) = (BTreeSet::new(), BTreeMap::new());
+        // The lots are read before the wallets. A lot that is imported in between counts twice, and is never missed.
+        let mut imported = BTreeSet::new();
+        let mut holdings = BTreeMap::new();
         for lots in import.transfers.chunks(EVENTS_MAX) {
             let ids: Vec<_> = lots.iter().map(|lot| lot.id).collect();
             imported.extend(self.ledger.transfers(&ids).await?.value.iter().map(|lot| lot.id));
@@ -23,6 +25,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
                 holdings.insert(wallet.id.0, credits.saturating_sub(wallet.debits_posted.0));
             }
         }
+
         let cap = u128::from(self.scheme.on(self.today()).holding_cap);
         let mut problems = Vec::new();
         for lot in import.transfers.iter().filter(|lot| !imported.contains(&lot.id)) {
@@ -31,7 +34,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             if *holding > cap {
                 let line = import.lines[&lot.id];
                 problems.push(format!(
-                    "line {line}, remaining: with its balance the wallet would hold {holding}, and the holding cap is {cap}"
+                    "line {line}, remaining: with its balance the wallet would hold {holding}, \
+                     and the holding cap is {cap}"
                 ));
             }
         }

@@ -1,7 +1,8 @@
 //! What a merchant is owed, and when: the one calculation behind its page and its payouts.
 //!
 //! Invariants
-//! * What is due on a day are the credits up to that day's cut-off, less all debits so far.
+//! * What is due on a day are the credits before its *cut-off*, less all debits so far. The cut-off is the first day
+//!   whose sales are paid out later.
 //! * What leaves a merchant's paper account in a calendar month is at most the cap; the rest waits.
 
 use jangbu_client::{Account, AccountFlags};
@@ -11,32 +12,59 @@ use crate::{
     actor::Actor,
     bank::Bank,
     chart::Kind,
-    ledger::{Freshness, Ledger},
-    statement::Aged,
+    ledger::{Aged, Freshness, Ledger},
     terms::Day,
 };
 
 /// A merchant's three accounts.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Merchant {
-    /// Has its number and its name.
+    /// The account of digital sales. It also has the merchant's number and name.
     pub sales: Account,
     pub paper: Account,
     pub debt: Account,
 }
 
-/// Amounts are in won.
+/// A merchant's accounts and its next payout. Amounts are in won.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MerchantBalance {
     pub merchant: Merchant,
-    /// For this month.
+    /// How much more paper can be paid out in this month.
     pub paper_cap_left: u128,
-    /// The first day with a payout of the sales so far, and its amount. `None` also while the merchant is frozen.
+    /// The day and the amount of the next payout of the sales so far. A frozen merchant has none.
     pub next_payout: Option<(Day, u128)>,
 }
 
+/// An amount of a merchant's sales for each form of voucher, in won.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Sales {
+    pub digital: u128,
+    pub paper: u128,
+}
+
+impl Sales {
+    pub(super) fn is_zero(self) -> bool {
+        self.digital == 0 && self.paper == 0
+    }
+}
+
+/// What a settlement takes from a merchant's sales.
+pub(super) struct Split {
+    /// The part that repays the merchant's debt.
+    pub(super) repaid: Sales,
+    /// The part that is paid out.
+    pub(super) paid: Sales,
+}
+
+/// The posted sums of an account.
+#[derive(Default)]
+struct Posted {
+    debits: u128,
+    credits: u128,
+}
+
 impl Merchant {
-    /// Finds the accounts of a merchant among others.
+    /// Collects a merchant's three accounts with `find`. Fails if one is missing.
     pub(super) fn among(sales: &Account, find: impl Fn(Kind) -> Option<Account>) -> Result<Merchant, Failure> {
         let lacks =
             || Failure::Unexpected(format!("merchant {} lacks an account: repeat `setup`", sales.user_data_128));
@@ -44,29 +72,33 @@ impl Merchant {
         Ok(Merchant { sales: sales?, paper: paper?, debt: debt? })
     }
 
-    /// Whether it isn't paid out.
+    /// Returns whether the merchant's payouts are withheld, because an account that they need is frozen or closed.
     pub fn is_frozen(&self) -> bool {
         let stopped = AccountFlags::FROZEN.with(AccountFlags::CLOSED);
         let cannot_repay = self.debt.flags.contains(AccountFlags::CLOSED) && self.owes() > 0;
-        cannot_repay || [&self.sales, &self.paper].iter().any(|it| it.flags.intersects(stopped))
+        cannot_repay || self.sales.flags.intersects(stopped) || self.paper.flags.intersects(stopped)
     }
 
-    /// Its digital and its paper sales that aren't paid out yet.
-    pub fn unpaid(&self) -> [u128; 2] {
-        [&self.sales, &self.paper].map(|it| it.credits_posted.0.saturating_sub(it.debits_posted.0))
+    /// Returns the sales that aren't paid out yet.
+    pub fn unpaid(&self) -> Sales {
+        let balance = |account: &Account| account.credits_posted.0.saturating_sub(account.debits_posted.0);
+        Sales { digital: balance(&self.sales), paper: balance(&self.paper) }
     }
 
     pub fn owes(&self) -> u128 {
         self.debt.debits_posted.0.saturating_sub(self.debt.credits_posted.0)
     }
 
-    /// Returns what a settlement takes from its digital and from its paper sales, each as the repayment and the payout.
+    /// Splits the sales that are due into the repayment of the merchant's debt and the payout.
     ///
-    /// Digital sales repay the debt before they are due: cancels are deducted at once, so a merchant can keep what is due at 0.
-    pub(super) fn repaid_and_paid(&self, due: [u128; 2]) -> [(u128, u128); 2] {
-        let digital = self.owes().min(self.unpaid()[0]);
-        let paper = (self.owes() - digital).min(due[1]);
-        [(digital, due[0].saturating_sub(digital)), (paper, due[1] - paper)]
+    /// Digital sales repay the debt even before they are due. Cancels are deducted at once, so a merchant could
+    /// otherwise keep what is due at 0, and never repay.
+    pub(super) fn split(&self, due: Sales) -> Split {
+        let digital = self.owes().min(self.unpaid().digital);
+        let paper = (self.owes() - digital).min(due.paper);
+        let repaid = Sales { digital, paper };
+        let paid = Sales { digital: due.digital.saturating_sub(repaid.digital), paper: due.paper - repaid.paper };
+        Split { repaid, paid }
     }
 }
 
@@ -77,44 +109,68 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(found.ok_or(Failure::NotFound)?.text.memo().into())
     }
 
-    /// Needs no quorum.
+    /// Reads a merchant's accounts, and forecasts its next payout. Needs no quorum.
     pub async fn merchant_balance(&self, actor: Actor, number: u128) -> Result<Aged<MerchantBalance>, Failure> {
         authorize_merchant(actor, number)?;
         let id = self.chart.merchant(number);
         let read = self.ledger.balances(&Kind::OF_MERCHANT.map(|kind| kind.beside(id))).await?;
-        let find = |kind: Kind| read.value.iter().find(|it| it.id == kind.beside(id)).cloned();
+        let find = |kind: Kind| read.value.iter().find(|account| account.id == kind.beside(id)).cloned();
         let merchant = Merchant::among(&find(Kind::Merchant).ok_or(Failure::NotFound)?, find)?;
-        let (today, log_time) = (self.today(), read.at.timestamp);
-        let (mut day, mut next_payout) = (today, None);
-        while next_payout.is_none() && !merchant.is_frozen() && day <= self.scheme.payout_day(today) {
-            let due = self.due(&merchant, day, log_time, Freshness::Stale).await?;
-            let [(_, digital), (_, paper)] = merchant.repaid_and_paid(due);
-            next_payout = Some((day, digital + paper)).filter(|it| it.1 > 0);
-            day = day.plus_days(1);
-        }
+
+        let today = self.today();
+        let log_time = read.at.timestamp;
+        let next_payout = self.next_payout(&merchant, today, log_time).await?;
         let paper_cap_left = self.paper_cap_left(&merchant, today, log_time, Freshness::Stale).await?;
         Ok(Aged::of(&read.at, MerchantBalance { merchant, paper_cap_left, next_payout }))
     }
 
-    /// The digital and the paper sales that are due on a day, before the debt is deducted. `log_time`: no earlier than the accounts' read.
+    /// Returns the first day from today on which some of the sales so far are paid out, and that payout's amount.
+    async fn next_payout(
+        &self,
+        merchant: &Merchant,
+        today: Day,
+        log_time: u64,
+    ) -> Result<Option<(Day, u128)>, Failure> {
+        if merchant.is_frozen() {
+            return Ok(None);
+        }
+        let mut day = today;
+        while day <= self.scheme.payout_day(today) {
+            let due = self.due(merchant, day, log_time, Freshness::Stale).await?;
+            let paid = merchant.split(due).paid;
+            if !paid.is_zero() {
+                return Ok(Some((day, paid.digital + paid.paper)));
+            }
+            day = day.plus_days(1);
+        }
+        Ok(None)
+    }
+
+    /// Returns the sales that are due on a day, before the debt is deducted. Nothing is due unless it is a payout day.
+    /// `log_time` must be no earlier than the read of the merchant's accounts.
     pub(super) async fn due(
         &self,
         merchant: &Merchant,
         day: Day,
         log_time: u64,
         freshness: Freshness,
-    ) -> Result<[u128; 2], Failure> {
-        let (mut due, Some(cut_off)) = (merchant.unpaid(), self.scheme.cut_off(day)) else { return Ok([0, 0]) };
-        for (due, account) in due.iter_mut().zip([&merchant.sales, &merchant.paper]).filter(|(due, _)| **due > 0) {
-            let [_, credits] = self.posted_before(account, cut_off, log_time, freshness).await?;
-            *due = credits.saturating_sub(account.debits_posted.0).min(*due);
+    ) -> Result<Sales, Failure> {
+        let Some(cut_off) = self.scheme.cut_off(day) else { return Ok(Sales::default()) };
+
+        let mut due = merchant.unpaid();
+        for (amount, account) in [(&mut due.digital, &merchant.sales), (&mut due.paper, &merchant.paper)] {
+            if *amount > 0 {
+                let at_cut_off = self.posted_before(account, cut_off, log_time, freshness).await?;
+                *amount = at_cut_off.credits.saturating_sub(account.debits_posted.0).min(*amount);
+            }
         }
-        if due[1] > 0 {
-            due[1] = due[1].min(self.paper_cap_left(merchant, day, log_time, freshness).await?);
+        if due.paper > 0 {
+            due.paper = due.paper.min(self.paper_cap_left(merchant, day, log_time, freshness).await?);
         }
         Ok(due)
     }
 
+    /// Returns how much more may leave a merchant's paper account in the month of `day`.
     async fn paper_cap_left(
         &self,
         merchant: &Merchant,
@@ -122,27 +178,31 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         log_time: u64,
         freshness: Freshness,
     ) -> Result<u128, Failure> {
-        let (cap, debits) = (u128::from(self.scheme.on(day).paper_payout_cap), merchant.paper.debits_posted.0);
+        let cap = u128::from(self.scheme.on(day).paper_payout_cap);
+        let debits = merchant.paper.debits_posted.0;
         if debits == 0 {
             return Ok(cap);
         }
-        let [earlier, _] = self.posted_before(&merchant.paper, day.first_of_month(), log_time, freshness).await?;
-        Ok(cap.saturating_sub(debits.saturating_sub(earlier)))
+        let earlier = self.posted_before(&merchant.paper, day.first_of_month(), log_time, freshness).await?;
+        let debits_in_month = debits.saturating_sub(earlier.debits);
+        Ok(cap.saturating_sub(debits_in_month))
     }
 
-    /// An account's posted debits and credits when a day began.
+    /// Returns an account's posted sums at the start of a day, or its present sums if the log hasn't reached that day.
     async fn posted_before(
         &self,
         account: &Account,
         day: Day,
         log_time: u64,
         freshness: Freshness,
-    ) -> Result<[u128; 2], Failure> {
+    ) -> Result<Posted, Failure> {
         if day.start() > log_time {
-            return Ok([account.debits_posted.0, account.credits_posted.0]);
+            return Ok(Posted { debits: account.debits_posted.0, credits: account.credits_posted.0 });
         }
-        let found = self.ledger.balance_at(account.id, day.start() - 1, freshness).await?;
-        Ok(found.map_or([0, 0], |it| [it.debits_posted.0, it.credits_posted.0]))
+        match self.ledger.balance_at(account.id, day.start() - 1, freshness).await? {
+            Some(balance) => Ok(Posted { debits: balance.debits_posted.0, credits: balance.credits_posted.0 }),
+            None => Ok(Posted::default()),
+        }
     }
 }
 

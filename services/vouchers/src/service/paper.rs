@@ -7,42 +7,42 @@
 //!    └───────────────cancel────────────► cancelled     no money
 //! ```
 //!
-//! A note is two ids that are derived from its serial. Its *issue* records the sale, or that it was cancelled unsold. Its *end* moves
-//! its money. The ledger takes an id once, so a note is sold once and paid once; and it takes no memory, as an account or a timeout would.
+//! A note is two ids that are derived from its serial. Its *issue* records the sale, or that it was cancelled unsold.
+//! Its *end* moves its money. The ledger takes an id once, so a note is sold once and paid once. Unlike an account or a
+//! pending transfer, the two take none of a node's memory.
 //!
 //! Invariants
 //! * The paper account holds the amounts of the notes that are sold and haven't ended.
 //! * Each instance checks at most `WRONG_CODES_MAX` wrong short codes of an actor in a clock hour.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::PoisonError};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{
     AccountFilter, AccountFilterFlags, CreateTransferStatus as Status, Read, Text, Transfer, TransferId,
 };
 
-use super::{AT_ONCE, ATTEMPTS_MAX, Failure, Made, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken};
+use super::{
+    AT_ONCE, ATTEMPTS_MAX, Failure, GUARD, Made, NO_MERCHANT, PAGE, Purchase, Vouchers, authorize, is_taken,
+    purchases::NOTE_UNAVAILABLE,
+};
 use crate::{
     actor::Actor,
     bank::Bank,
     chart::{Kind, chain, code, is_foreign},
-    ledger::Ledger,
+    ledger::{Aged, Ledger},
     note::{Code, Serial},
     rules::{PURCHASE_LIMIT, Refusal, Wallet, refusal},
-    statement::Aged,
     terms::{Day, Form},
 };
 
-/// The monthly limit in the smallest notes.
+/// The most notes of one sale: the monthly limit, in the smallest notes.
 const SERIALS_MAX: usize = 100;
-/// Leaves room for slips at the telephone. Guessing one code then takes a thousand years for each merchant and instance.
+/// The most wrong short codes of an actor in an hour. It leaves room for typing errors. Guessing one code then takes a
+/// thousand years for each merchant and instance.
 const WRONG_CODES_MAX: u32 = 10;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
-pub(super) const UNAVAILABLE: Refusal = refusal("note_unavailable", "one of the notes is sold already, or cancelled");
 const NOT_GENUINE: Refusal = refusal("note_not_genuine", "the code isn't that of a printed note");
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,13 +66,13 @@ impl NoteState {
     }
 
     fn require_valid(self) -> Result<(), Refusal> {
-        Err(match self {
-            NoteState::Valid => return Ok(()),
-            NoteState::Unsold => refusal("note_unsold", "the note was never sold"),
-            NoteState::Redeemed => refusal("note_redeemed", "the note was used before"),
-            NoteState::Cancelled => refusal("note_cancelled", "the note was cancelled"),
-            NoteState::Expired => refusal("note_expired", "the note has expired"),
-        })
+        match self {
+            NoteState::Valid => Ok(()),
+            NoteState::Unsold => Err(refusal("note_unsold", "the note was never sold")),
+            NoteState::Redeemed => Err(refusal("note_redeemed", "the note was used before")),
+            NoteState::Cancelled => Err(refusal("note_cancelled", "the note was cancelled")),
+            NoteState::Expired => Err(refusal("note_expired", "the note has expired")),
+        }
     }
 }
 
@@ -80,15 +80,19 @@ impl NoteState {
 pub struct Note {
     pub serial: Serial,
     pub state: NoteState,
-    /// The last day, if it was sold.
+    /// The note's last valid day, if the note was sold.
     pub valid_until: Option<Day>,
-    /// The transfer of its money. That of a redemption has the merchant's id for it in `user_data_128`.
+    /// The transfer that has moved the note's money. A redemption has the caller's id in `user_data_128`.
     pub end: Option<Transfer>,
 }
 
-/// The present hour, and the wrong short codes of each actor in it.
+/// The wrong short codes of each actor in one clock hour.
 #[derive(Default)]
-pub(super) struct WrongCodes(Mutex<(u64, BTreeMap<Actor, u32>)>);
+pub(super) struct WrongCodes {
+    /// The hour, counted from the Unix epoch.
+    hour: u64,
+    counts: BTreeMap<Actor, u32>,
+}
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Sells notes to a person, as a purchase through the bank. A repetition returns the present state.
@@ -102,19 +106,23 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         authorize(actor == Actor::Operator, "only the operator's counters sell paper")?;
         let asked = self.paper_sale(id, wallet, serials)?;
         self.check_clock().await?;
+
         let issues: Vec<TransferId> = serials.iter().map(|serial| self.chart.issue_id(*serial)).collect();
         for _ in 0..ATTEMPTS_MAX {
-            // Spares the buyer a withdrawal and its reversal. The ids decide a race.
+            // This early check spares the buyer a withdrawal and its reversal. In a race, the issues' ids decide.
             if !self.ledger.transfers(&issues).await?.value.is_empty() {
-                return match self.refuse_purchase(&asked, wallet, serials, UNAVAILABLE).await {
+                return match self.refuse_purchase(&asked, wallet, serials, NOTE_UNAVAILABLE).await {
                     // A sale that lost a race was given up, like one that the bank refused.
-                    Err(Failure::Refused(_)) => Err(UNAVAILABLE.into()),
+                    Err(Failure::Refused(_)) => Err(NOTE_UNAVAILABLE.into()),
                     other => other,
                 };
             }
-            let (past, today) = (self.read(wallet).await?, self.today());
+
+            let past = self.read(wallet).await?;
+            let today = self.today();
             let terms = self.scheme.on(today);
-            if self.paper_bought(&past, wallet, today).await? + asked.amount.0 > terms.paper_purchase_limit.into() {
+            let bought = self.paper_bought(&past, wallet, today).await?;
+            if bought + asked.amount.0 > terms.paper_purchase_limit.into() {
                 return self.refuse_purchase(&asked, wallet, serials, PURCHASE_LIMIT).await;
             }
             let transfers = past.reserve(&asked, terms.paper_subsidy(asked.amount.0), today);
@@ -125,7 +133,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Contended)
     }
 
-    /// The transfer of a sale. Its reference binds the id to the set of serials.
+    /// Checks the serials, and returns the transfer of their sale. Its reference binds the id to the set of serials.
     fn paper_sale(&self, id: u128, wallet: u128, serials: &[Serial]) -> Result<Transfer, Failure> {
         let mut sorted: Vec<[u8; 16]> = serials.iter().map(|serial| serial.0.to_be_bytes()).collect();
         sorted.sort_unstable();
@@ -139,9 +147,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Transfer { text, ..self.chart.paper_sale(self.chart.wallet(wallet), id, amount) })
     }
 
-    /// Sums a person's paper of this month, with the sales that are still open. Blocks on a quorum.
+    /// Sums the paper that a person has bought this month, including the sales that are still open. Blocks on a quorum.
     async fn paper_bought(&self, past: &Wallet<'_>, wallet: u128, today: Day) -> Result<u128, Failure> {
-        let (chart, mut bought) = (&self.chart, 0);
+        let chart = &self.chart;
+        let mut bought = 0;
         for ids in past.paper_sales.chunks(PAGE as usize) {
             let sales = ids.iter().map(|id| chart.paper_sale(chart.wallet(wallet), *id, 0));
             let expected: Vec<[Transfer; 2]> = sales.map(|sale| [chart.pay_out(&sale, 0), sale]).collect();
@@ -164,15 +173,19 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Aged::of(&read.at, self.note(serial, &read)?))
     }
 
-    /// Pays a valid note to a merchant, whole. A repetition with the same id returns the same; any other use is refused.
+    /// Pays a valid note to a merchant, whole. A repetition with the same id returns the same; any other use is
+    /// refused.
     pub async fn redeem(&self, actor: Actor, id: u128, merchant: u128, code: &Code) -> Result<(Made, Note), Failure> {
         authorize(actor == Actor::Merchant(merchant), "only a merchant redeems a note, for itself")?;
         let serial = self.verify(actor, code)?;
         self.check_clock().await?;
+
         let to = Kind::MerchantPaper.beside(self.chart.merchant(merchant));
         let end = Transfer { user_data_128: id, ..self.chart.note_end(serial, to, code::REDEMPTION) };
         let (made, note) = self.end_note(serial, NoteState::Valid, &end).await?;
-        if note.end.as_ref().is_none_or(|it| (it.credit_account_id, it.user_data_128) != (to, id)) {
+        let is_this_redemption =
+            note.end.as_ref().is_some_and(|end| end.credit_account_id == to && end.user_data_128 == id);
+        if !is_this_redemption {
             note.state.require_valid()?;
             return Err(Failure::Unexpected(format!("note {serial} is valid after its redemption")));
         }
@@ -181,53 +194,72 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
 
     /// Makes sure that a note is neither sold nor redeemed from now on. Returns its state.
     pub async fn cancel_note(&self, serial: Serial) -> Result<NoteState, Failure> {
+        // Taking the id of the issue prevents a sale. If the note is sold, the id is taken already.
         let unsold = Transfer { code: code::NOTE_CANCELLED, ..self.chart.issue(serial, self.today()) };
-        match self.create_guarded(&unsold).await? {
-            status if status == Status::Created || is_taken(status) => {}
-            status => return Err(Failure::unexpected(&unsold, status)),
+        let status = self.create_guarded(&unsold).await?;
+        if status != Status::Created && !is_taken(status) {
+            return Err(Failure::unexpected(&unsold, status));
         }
+
         let end = self.chart.note_end(serial, self.chart.subsidy, code::NOTE_CANCELLED);
-        // An expired note too, as an extension could make it valid again.
         self.end_note(serial, NoteState::Valid, &end).await?;
-        Ok(self.end_note(serial, NoteState::Expired, &end).await?.1.state)
+        // An expired note is cancelled too, as an extension could make it valid again.
+        let (_, note) = self.end_note(serial, NoteState::Expired, &end).await?;
+        Ok(note.state)
     }
 
-    /// Moves the money of all expired notes to the budget. Returns the count and the sum of those that this call has ended.
+    /// Moves the money of all expired notes to the budget. Returns the count and the sum of those that this call has
+    /// ended.
     pub async fn expire_notes(&self) -> Result<(u64, u128), Failure> {
-        let (today, mut ended) = (self.ledger_today().await?, (0, 0));
+        let today = self.ledger_today().await?;
         let years_min = self.scheme.terms.iter().map(|terms| terms.valid_years).min().unwrap_or_default();
-        let (account_id, flags) = (self.chart.paper, AccountFilterFlags::DEBITS);
-        let mut filter = Some(AccountFilter { account_id, flags, code: code::NOTE, limit: PAGE, ..Default::default() });
+        let mut filter = Some(AccountFilter {
+            account_id: self.chart.paper,
+            flags: AccountFilterFlags::DEBITS,
+            code: code::NOTE,
+            limit: PAGE,
+            ..Default::default()
+        });
+
+        let mut ended_count = 0;
+        let mut ended_sum = 0;
         while let Some(issues) = self.next_page(&mut filter).await? {
+            // Issues come oldest first. If the last one is too new to have expired, no further page is needed.
             if issues.last().is_some_and(|last| Day::at(last.timestamp).plus_years(years_min) > today.plus_days(1)) {
                 filter = None;
             }
-            let expired =
-                issues.iter().filter(|it| self.scheme.valid_until(Form::Paper, Day(it.user_data_32), today) < today);
+            let expired = issues
+                .iter()
+                .filter(|issue| self.scheme.valid_until(Form::Paper, Day(issue.user_data_32), today) < today);
             let ends = stream::iter(expired).map(async |issue| {
                 let serial = Serial(issue.user_data_128);
                 let end = self.chart.note_end(serial, self.chart.subsidy, code::NOTE_EXPIRED);
                 self.end_note(serial, NoteState::Expired, &end).await
             });
-            for (_, note) in ends.buffered(AT_ONCE).try_collect::<Vec<_>>().await?.iter().filter(|it| it.0 == Made::Now)
-            {
-                ended = (ended.0 + 1, ended.1 + note.serial.amount());
+            let results: Vec<(Made, Note)> = ends.buffered(AT_ONCE).try_collect().await?;
+            for (made, note) in results {
+                if made == Made::Now {
+                    ended_count += 1;
+                    ended_sum += note.serial.amount();
+                }
             }
         }
-        Ok(ended)
+        Ok((ended_count, ended_sum))
     }
 
-    /// Blocks on a quorum.
+    /// Reads a note's present state. Blocks on a quorum.
     pub async fn read_note(&self, serial: Serial) -> Result<Note, Failure> {
         self.note(serial, &self.ledger.transfers(&self.note_ids(serial)).await?)
     }
 
-    /// Creates `end`, if the note is in this state and hasn't ended. Returns the note as it is afterwards.
+    /// Creates `end`, if the note is in this state and hasn't ended. Returns the note as it is afterwards, with
+    /// `Made::Now` only if this call has ended it.
     async fn end_note(&self, serial: Serial, state: NoteState, end: &Transfer) -> Result<(Made, Note), Failure> {
         let note = self.read_note(serial).await?;
         if note.state != state || note.end.is_some() {
             return Ok((Made::Before, note));
         }
+
         let made = match self.create_guarded(end).await? {
             Status::Created => Made::Now,
             status if is_taken(status) => Made::Before,
@@ -239,13 +271,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok((made, self.read_note(serial).await.map_err(Failure::partly_done)?))
     }
 
-    /// Creates a transfer behind its guard. Returns its status, or the guard's refusal.
+    /// Creates a transfer behind a guard, so that a frozen, closed or missing account doesn't burn its id. Returns the
+    /// transfer's status, or the guard's refusal.
     pub(super) async fn create_guarded(&self, transfer: &Transfer) -> Result<Status, Failure> {
         for _ in 0..ATTEMPTS_MAX {
             match self.create_chain(&chain([self.guard(transfer), transfer.clone()])).await? {
-                Ok(()) | Err((0, Status::Exists)) => return Ok(Status::Created),
+                Ok(()) | Err((GUARD, Status::Exists)) => return Ok(Status::Created),
                 // The client library has retried a refusal; the next attempt learns its reason.
-                Err((0, Status::IdAlreadyFailed)) => {}
+                Err((GUARD, Status::IdAlreadyFailed)) => {}
                 Err((_, status)) => return Ok(status),
             }
         }
@@ -256,16 +289,18 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         [self.chart.issue_id(serial), self.chart.note_end_id(serial)]
     }
 
-    /// Interprets what was found under a note's ids.
+    /// Derives a note's state from the transfers that were found under its two ids.
     fn note(&self, serial: Serial, read: &Read<Vec<Transfer>>) -> Result<Note, Failure> {
         let differs = || Failure::Unexpected(format!("the transfers of note {serial} aren't those of a note"));
-        if read.value.iter().any(|it| it.debit_account_id != self.chart.paper || is_foreign(it)) {
+        if read.value.iter().any(|found| found.debit_account_id != self.chart.paper || is_foreign(found)) {
             return Err(differs());
         }
-        let [issue, end] = self.note_ids(serial).map(|id| read.value.iter().find(|it| it.id == id));
-        let (today, sale) = (self.today(), issue.filter(|issue| issue.code == code::NOTE));
+
+        let [issue, end] = self.note_ids(serial).map(|id| read.value.iter().find(|found| found.id == id));
+        let today = self.today();
+        let sale = issue.filter(|issue| issue.code == code::NOTE);
         let valid_until = sale.map(|issue| self.scheme.valid_until(Form::Paper, Day(issue.user_data_32), today));
-        let state = match (issue.map(|it| it.code), end.map(|it| it.code)) {
+        let state = match (issue.map(|issue| issue.code), end.map(|end| end.code)) {
             (None, None) => NoteState::Unsold,
             (Some(code::NOTE), None) if valid_until >= Some(today) => NoteState::Valid,
             (Some(code::NOTE), None | Some(code::NOTE_EXPIRED)) => NoteState::Expired,
@@ -276,20 +311,21 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Note { serial, state, valid_until, end: end.cloned() })
     }
 
-    /// Returns the serial of a genuine note.
+    /// Returns the serial of a genuine note. Counts wrong short codes, and refuses all short codes of an actor that has
+    /// sent too many wrong ones in this hour.
     fn verify(&self, actor: Actor, code: &Code) -> Result<Serial, Failure> {
         let verified = code.verify(&self.chart, &self.scheme.paper_keys).ok_or(NOT_GENUINE);
         if code.is_short() {
-            let (hour, mut wrong) =
-                ((self.clock)() / HOUR_NS, self.wrong_codes.0.lock().unwrap_or_else(PoisonError::into_inner));
-            if wrong.0 < hour {
-                *wrong = (hour, BTreeMap::new());
+            let hour = (self.clock)() / HOUR_NS;
+            let mut wrong = self.wrong_codes.lock().unwrap_or_else(PoisonError::into_inner);
+            if wrong.hour < hour {
+                *wrong = WrongCodes { hour, counts: BTreeMap::new() };
             }
-            if wrong.1.get(&actor).is_some_and(|count| *count >= WRONG_CODES_MAX) {
+            if wrong.counts.get(&actor).is_some_and(|count| *count >= WRONG_CODES_MAX) {
                 return Err(Failure::TooManyAttempts);
             }
             if verified.is_err() {
-                *wrong.1.entry(actor).or_default() += 1;
+                *wrong.counts.entry(actor).or_default() += 1;
             }
         }
         Ok(verified?)

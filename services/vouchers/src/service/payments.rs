@@ -6,9 +6,10 @@
 //!             └──────────── cancel: voided; or expired ──────┘
 //! ```
 //!
-//! A payment is a chain of two transfers. The id of the money is derived from the wallet and the caller's id, so a person uses an id
-//! once. The id of the *claim* before it is also derived from the merchant. A cancel burns or finds only the claim: so it stops a
-//! payment that is still on its way, and a merchant can neither block nor see a payment to another.
+//! A payment is a chain of two transfers. The id of the money is derived from the wallet and the caller's id, so a
+//! person uses an id once. The id of the *claim* before it is also derived from the merchant. A cancel burns or finds
+//! only the claim: so it stops a payment that is still on its way, and a merchant can neither block nor see a payment
+//! to another.
 
 use jangbu_client::{AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags};
 
@@ -22,8 +23,10 @@ use crate::{
     terms::Day,
 };
 
-/// A card payment is captured within days; after a week its money is free again. In seconds.
+/// The timeout of a card hold, in seconds. A card payment is captured within days, so a week suffices.
 const CARD_TIMEOUT: u32 = 7 * 24 * 3_600;
+/// The index of the claim in a payment's chain.
+const CLAIM: usize = 0;
 
 const NO_MONEY: Refusal = Refusal { reason: "insufficient_balance", detail: "the wallet holds less than that" };
 const PAYMENT_MINIMUM: Refusal =
@@ -42,11 +45,11 @@ pub struct Payment {
     pub wallet: u128,
     pub merchant: u128,
     pub amount: u128,
-    /// Only held, until it is captured.
+    /// Whether the money is only held, until the merchant captures it.
     pub is_by_card: bool,
 }
 
-/// Names a payment.
+/// The values that identify a payment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PaymentKey {
     pub id: u128,
@@ -58,7 +61,7 @@ pub struct PaymentKey {
 pub enum PaymentState {
     Held,
     Paid,
-    /// It doesn't stand and never will; also a hold that has expired.
+    /// The payment was prevented, voided or returned, or its hold has expired. This state is final.
     Cancelled,
 }
 
@@ -92,22 +95,26 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     pub async fn pay(&self, actor: Actor, payment: &Payment) -> Result<(Made, PaymentState), Failure> {
         authorize(actor == Actor::Person(payment.wallet), "only the holder of a wallet pays from it")?;
         check_amount(payment.amount)?;
-        let [claim, money] = self.payment_transfers(payment.key(), payment.amount);
+
+        let [claim, mut money] = self.payment_transfers(payment.key(), payment.amount);
         // If the id was used before, perhaps under a lower minimum, the chain below makes nothing and reports that use.
         if payment.amount < u128::from(self.scheme.payment_minimum)
             && let Burnt::Now = self.burn(money.id).await?
         {
             return Err(PAYMENT_MINIMUM.into());
         }
-        let (money, state) = match payment.is_by_card {
-            true => (Transfer { flags: TransferFlags::PENDING, timeout: CARD_TIMEOUT, ..money }, PaymentState::Held),
-            false => (money, PaymentState::Paid),
-        };
+        if payment.is_by_card {
+            money.flags = TransferFlags::PENDING;
+            money.timeout = CARD_TIMEOUT;
+        }
+
         match self.create_chain(&chain([claim.clone(), money.clone()])).await? {
-            Ok(()) => Ok((Made::Now, state)),
-            Err((0, Status::IdAlreadyFailed)) => Ok((Made::Before, PaymentState::Cancelled)),
-            Err((0, Status::Exists)) => self.repeat_payment(payment, &money).await,
-            Err((0, status)) => Err(Failure::unexpected(&claim, status)),
+            Ok(()) if payment.is_by_card => Ok((Made::Now, PaymentState::Held)),
+            Ok(()) => Ok((Made::Now, PaymentState::Paid)),
+            // A cancel has come first, and has burnt the claim.
+            Err((CLAIM, Status::IdAlreadyFailed)) => Ok((Made::Before, PaymentState::Cancelled)),
+            Err((CLAIM, Status::Exists)) => self.repeat_payment(payment, &money).await,
+            Err((CLAIM, status)) => Err(Failure::unexpected(&claim, status)),
             Err((_, Status::ExceedsCredits)) => Err(NO_MONEY.into()),
             Err((_, Status::DebitAccountNotFound)) => Err(NO_WALLET.into()),
             Err((_, Status::CreditAccountNotFound)) => Err(NO_MERCHANT.into()),
@@ -116,11 +123,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
     }
 
+    /// Returns the state of a payment that exists. Fails with a conflict if it has another amount or method.
     async fn repeat_payment(&self, payment: &Payment, money: &Transfer) -> Result<(Made, PaymentState), Failure> {
-        // The payment stands, perhaps by this call: no error may say that nothing was done.
+        // The payment exists, perhaps by this call: no error may say that nothing was done.
         let found = self.find_payment(payment.key()).await.map_err(Failure::partly_done)?;
         let (found, state) = found.ok_or_else(|| Failure::unexpected(money, Status::Exists))?;
-        if (found.amount, found.flags) != (money.amount, money.flags) {
+        if found.amount != money.amount || found.flags != money.flags {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
         Ok((Made::Before, state))
@@ -144,6 +152,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Receipt { state, amount: money.amount.0, at: money.timestamp })
     }
 
+    /// Posts a card hold, and returns the payment's state afterwards.
     async fn post_hold(&self, key: PaymentKey, money: &Transfer) -> Result<PaymentState, Failure> {
         let post = self.chart.post(money);
         match self.create(&post).await? {
@@ -151,14 +160,16 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired => Ok(PaymentState::Cancelled),
             // Another call was faster, and a cancel may have followed it.
             Status::Exists => {
-                Ok(self.find_payment(key).await.map_err(Failure::partly_done)?.ok_or(Failure::NotFound)?.1)
+                let found = self.find_payment(key).await.map_err(Failure::partly_done)?;
+                let (_, state) = found.ok_or(Failure::NotFound)?;
+                Ok(state)
             }
             status => Err(Failure::of_status(&post, status)),
         }
     }
 
-    /// Makes sure that a payment doesn't stand: it is never made, or its money is released or given back. For the operator, what a
-    /// merchant can't give back is advanced, and is its debt.
+    /// Cancels a payment in any state. A payment that hasn't arrived is prevented, a hold is voided, and money that was
+    /// paid is returned.
     pub async fn cancel_payment(&self, actor: Actor, key: PaymentKey) -> Result<(), Failure> {
         authorize_payee(actor, key)?;
         let [claim, _] = self.payment_transfers(key, 0);
@@ -174,39 +185,48 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             let void = self.chart.void(&money);
             match self.create(&void).await? {
                 Status::Created | Status::Exists | Status::PendingTransferExpired => return Ok(()),
+                // A capture has come in between.
                 Status::PendingTransferAlreadyPosted => {}
                 status => return Err(Failure::unexpected(&void, status)),
             }
         }
-        let (merchant, amount) = (money.credit_account_id, money.amount.0);
-        let from = |from| Credit { from, amount, code: code::RETURN, claim: self.return_claim(&money) };
-        let returned = match self.check_return(&money).await {
-            Ok(()) => self.credit(key.wallet, &from(merchant)).await,
+        self.return_payment(actor, key.wallet, &money).await
+    }
+
+    /// Returns a paid payment to its wallet, from the merchant's sales. If that is refused and the actor is the
+    /// operator, the money is advanced, and becomes the merchant's debt.
+    async fn return_payment(&self, actor: Actor, wallet: u128, money: &Transfer) -> Result<(), Failure> {
+        let merchant = money.credit_account_id;
+        let credit_from =
+            |from| Credit { from, amount: money.amount.0, code: code::RETURN, claim: self.return_claim(money) };
+        let returned = match self.check_return(money).await {
+            Ok(()) => self.credit(wallet, &credit_from(merchant)).await,
             refused => refused,
         };
         match returned {
-            // Never for the merchant itself: with a customer it could keep the money twice.
+            // A merchant can't ask for an advance itself: together with a customer, it could get the money twice.
             Err(Failure::Refused(_)) if actor == Actor::Operator => {
-                self.credit(key.wallet, &from(Kind::MerchantDebt.beside(merchant))).await
+                self.credit(wallet, &credit_from(Kind::MerchantDebt.beside(merchant))).await
             }
             returned => returned,
         }
     }
 
-    /// Checks what the ledger doesn't when a merchant gives a payment back.
+    /// Refuses a return from a merchant's sales in the cases that the ledger wouldn't refuse. Blocks on a quorum.
     async fn check_return(&self, money: &Transfer) -> Result<(), Failure> {
-        let ids =
-            [Kind::MerchantPaper, Kind::MerchantDebt, Kind::Merchant].map(|kind| kind.beside(money.credit_account_id));
-        for account in self.ledger.accounts(&ids).await? {
-            if account.id == ids[0] && account.flags.contains(AccountFlags::FROZEN) {
+        let sales = money.credit_account_id;
+        let paper = Kind::MerchantPaper.beside(sales);
+        let debt = Kind::MerchantDebt.beside(sales);
+        for account in self.ledger.accounts(&[paper, debt, sales]).await? {
+            if account.id == paper && account.flags.contains(AccountFlags::FROZEN) {
                 return Err(FROZEN.into());
             }
-            // The ledger would let it give back what was paid out, and no debt would be booked.
-            if account.id == ids[2] && !account.limit.is_zero() {
+            // With an overdraft limit, a merchant could return what was paid out, and no debt would be booked.
+            if account.id == sales && !account.limit.is_zero() {
                 return Err(HAS_LIMIT.into());
             }
-            // Its new sales would go to a friend, and never repay the debt.
-            let is_in_debt = account.id == ids[1] && account.debits_posted > account.credits_posted;
+            // By cancelling a friend's old payments, a merchant could pass on the new sales that should repay its debt.
+            let is_in_debt = account.id == debt && account.debits_posted > account.credits_posted;
             if is_in_debt && self.was_due(money).await? {
                 return Err(IN_DEBT.into());
             }
@@ -220,26 +240,32 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(self.scheme.payout_day(self.day_of_sale(money).await?) <= self.today())
     }
 
-    /// The day from which a paid payment counts for settlement: for a card payment that of its capture. May block on a quorum.
+    /// Returns the day from which a paid payment counts for settlement: for a card payment that of its capture. May
+    /// block on a quorum.
     async fn day_of_sale(&self, money: &Transfer) -> Result<Day, Failure> {
         if !money.flags.contains(TransferFlags::PENDING) {
             return Ok(Day::at(money.timestamp));
         }
         let post = [self.chart.post(money)];
-        Ok(Day::at(self.look_up(&post).await?.require(&post[0])?.timestamp))
+        let capture = self.look_up(&post).await?.require(&post[0])?;
+        Ok(Day::at(capture.timestamp))
     }
 
     /// Returns the money of a payment and its state, if the payment was made to this merchant.
     async fn find_payment(&self, key: PaymentKey) -> Result<Option<(Transfer, PaymentState)>, Failure> {
         let [claim, money] = self.payment_transfers(key, 0);
-        let (post, void, returned) = (self.chart.post(&money), self.chart.void(&money), self.return_claim(&money));
+        let post = self.chart.post(&money);
+        let void = self.chart.void(&money);
+        let returned = self.return_claim(&money);
         let expected = [claim, money, post, void, returned];
         let found = self.look_up(&expected).await?;
         let [claim, money, post, void, returned] = expected;
+
         if found.get(&claim)?.is_none() {
             return Ok(None);
         }
         let money = found.require(&money)?;
+
         let state = if found.get(&void)?.is_some() || found.get(&returned)?.is_some() {
             PaymentState::Cancelled
         } else if found.get(&post)?.is_some() || !money.flags.contains(TransferFlags::PENDING) {
@@ -252,9 +278,10 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(Some((money, state)))
     }
 
-    /// The claim and the money of a payment.
+    /// Returns the claim and the money of a payment.
     fn payment_transfers(&self, key: PaymentKey, amount: u128) -> [Transfer; 2] {
-        let (wallet, merchant) = (self.chart.wallet(key.wallet), self.chart.merchant(key.merchant));
+        let wallet = self.chart.wallet(key.wallet);
+        let merchant = self.chart.merchant(key.merchant);
         let money = self.chart.payment(wallet, merchant, key.id, amount);
         [self.chart.claim(self.chart.claim_id(money.id, merchant), key.id), money]
     }
@@ -264,7 +291,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     }
 }
 
-/// Never the payer, who would keep the goods and take the money back.
+/// Admits a payment's merchant and the operator. The payer would keep the goods and take the money back.
 fn authorize_payee(actor: Actor, key: PaymentKey) -> Result<(), Failure> {
     let is_allowed = actor == Actor::Merchant(key.merchant) || actor == Actor::Operator;
     authorize(is_allowed, "only its merchant or the operator captures or cancels a payment")

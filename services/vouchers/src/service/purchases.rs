@@ -4,12 +4,15 @@
 //! purchase  reserved ─► the bank takes the price ─► posted      refund  owed ─► the bank pays ─► paid out
 //!                  └──► refused, or no response ────► given up
 //! ```
+//!
+//! A chain that changes a wallet ends with the wallet's next *mark* (`rules.rs`). If another chain has taken that mark,
+//! the operation reads the wallet and decides again. A refusal *burns* the purchase's id, so no retry can succeed.
 
 use jangbu_client::{CreateTransferStatus as Status, Transfer};
 
 use super::{
     ATTEMPTS_MAX, BUDGET_USED_UP, Burnt, CREDITS_PAGE, Failure, Made, Vouchers, authorize, check_amount, is_closed,
-    is_taken, paper,
+    is_taken,
 };
 use crate::{
     actor::Actor,
@@ -17,10 +20,12 @@ use crate::{
     chart::chain,
     ledger::Ledger,
     note::Serial,
-    rules::{PURCHASE_MINIMUM, Refusal},
+    rules::{PURCHASE_MINIMUM, Refusal, purchase_chain, refund_chain},
     terms::Day,
 };
 
+pub(super) const NOTE_UNAVAILABLE: Refusal =
+    Refusal { reason: "note_unavailable", detail: "one of the notes is sold already, or cancelled" };
 const BANK_REFUSED: Refusal =
     Refusal { reason: "bank_refused", detail: "the bank hasn't paid, and nothing is charged" };
 
@@ -38,17 +43,21 @@ pub struct Purchase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refunded {
     pub amount: u128,
-    /// False: it is owed, until the bank answers.
+    /// Whether the bank has confirmed the payment. Until then the amount is owed.
     pub is_paid_out: bool,
 }
 
 impl Purchase {
     pub(crate) fn of(transfer: &Transfer, is_refunded: bool) -> Purchase {
-        let (amount, subsidy, day) = (transfer.amount.0, transfer.user_data_64.into(), Day(transfer.user_data_32));
-        Purchase { amount, subsidy, day, is_refunded }
+        Purchase {
+            amount: transfer.amount.0,
+            subsidy: transfer.user_data_64.into(),
+            day: Day(transfer.user_data_32),
+            is_refunded,
+        }
     }
 
-    /// What the person pays.
+    /// Returns what the person pays.
     pub fn price(&self) -> u128 {
         self.amount - self.subsidy
     }
@@ -65,21 +74,25 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     ) -> Result<(Made, Purchase), Failure> {
         authorize(actor == Actor::Person(wallet), "only the holder of a wallet buys for it")?;
         check_amount(amount)?;
-        // No terms allow it, so it is no repetition of a purchase that was made, and its id needn't be burnt.
+        // An amount that no terms ever allowed can't be the retry of a purchase, so its id needn't be burnt.
         if self.scheme.terms.iter().all(|terms| amount < terms.purchase_minimum.into()) {
             return Err(PURCHASE_MINIMUM.into());
         }
         self.check_clock().await?;
+
         let asked = self.chart.purchase(self.chart.wallet(wallet), id, amount);
+        // The first attempt uses a stale read, which is faster.
         let mut stale = self.read_stale(asked.credit_account_id, CREDITS_PAGE).await?;
         for _ in 0..ATTEMPTS_MAX {
-            let (past, is_stale) = match stale.take() {
-                Some(past) => (past, true),
-                None => (self.read(wallet).await?, false),
+            let is_stale = stale.is_some();
+            let past = match stale.take() {
+                Some(past) => past,
+                None => self.read(wallet).await?,
             };
             let today = self.today();
             let transfers = match past.purchase(id, amount, self.scheme.on(today), today) {
                 Ok(transfers) => transfers,
+                // A refusal is final, so it needs a fresh read.
                 Err(_) if is_stale => continue,
                 Err(refusal) => return self.refuse_purchase(&asked, wallet, &[], refusal).await,
             };
@@ -90,7 +103,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Err(Failure::Contended)
     }
 
-    /// Sends the chain that reserves a purchase, and finishes it. `None`: another chain took the mark, so decide again.
+    /// Sends the chain that reserves a purchase, and finishes the purchase. Returns `None` if another chain took the
+    /// mark: the caller must then decide again. `notes` is empty for a digital purchase.
     pub(super) async fn attempt_purchase(
         &self,
         asked: &Transfer,
@@ -98,23 +112,29 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         notes: &[Serial],
         transfers: &[Transfer],
     ) -> Result<Option<(Made, Purchase)>, Failure> {
+        use purchase_chain::{DISCOUNT, MARK, PURCHASE};
+
         let bought = match self.create_chain(transfers).await? {
             Ok(()) => {
-                self.finish_purchase(&transfers[1], wallet, notes).await.map_err(Failure::partly_done)?;
-                (Made::Now, Purchase::of(&transfers[1], false))
+                let reserved = &transfers[PURCHASE];
+                self.finish_purchase(reserved, wallet, notes).await.map_err(Failure::partly_done)?;
+                (Made::Now, Purchase::of(reserved, false))
             }
-            Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
+            Err((DISCOUNT, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {
                 self.refuse_purchase(asked, wallet, notes, BUDGET_USED_UP).await?
             }
-            Err((0 | 1, status)) if is_taken(status) => self.repeat_purchase(asked, wallet, notes).await?,
-            Err((1, status)) => return Err(Failure::of_status(asked, status)),
-            Err((2, status)) if is_taken(status) => return Ok(None),
+            Err((DISCOUNT | PURCHASE, status)) if is_taken(status) => {
+                self.repeat_purchase(asked, wallet, notes).await?
+            }
+            Err((PURCHASE, status)) => return Err(Failure::of_status(asked, status)),
+            Err((MARK, status)) if is_taken(status) => return Ok(None),
             Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
         };
         Ok(Some(bought))
     }
 
-    /// Makes a refusal final, unless the purchase was made by an earlier call. `notes`: those that are bought, if it is paper.
+    /// Makes a refusal final by burning the purchase's id. If an earlier call has reserved the purchase, continues that
+    /// purchase instead. `notes` is empty for a digital purchase.
     pub(super) async fn refuse_purchase(
         &self,
         asked: &Transfer,
@@ -125,116 +145,149 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         match self.burn(asked.id).await? {
             Burnt::Now => Err(refusal.into()),
             Burnt::Before => Err(Failure::Conflict(Status::IdAlreadyFailed.name())),
-            Burnt::No => self.repeat_purchase(asked, wallet, notes).await,
+            Burnt::Taken => self.repeat_purchase(asked, wallet, notes).await,
         }
     }
 
-    /// Continues a purchase that was reserved before.
+    /// Continues a purchase that was reserved before. Fails with a conflict if it has another amount or other notes.
     async fn repeat_purchase(
         &self,
         asked: &Transfer,
         wallet: u128,
         notes: &[Serial],
     ) -> Result<(Made, Purchase), Failure> {
-        let (post, refund) =
-            (self.chart.post(asked), self.chart.refund(asked.credit_account_id, asked.user_data_128, 0));
+        let post = self.chart.post(asked);
+        let refund = self.chart.refund(asked.credit_account_id, asked.user_data_128, 0);
         let expected = [asked.clone(), post, refund];
         let found = self.look_up(&expected).await.map_err(|error| Failure::from(error).partly_done())?;
         let [_, post, refund] = expected;
+
         if found.is_imported(asked) {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
         let purchase = found.require(asked)?;
-        if (purchase.amount, &purchase.text) != (asked.amount, &asked.text) {
+        if purchase.amount != asked.amount || purchase.text != asked.text {
             return Err(Failure::Conflict("exists_with_different_fields"));
         }
         if found.get(&post)?.is_none() {
             self.finish_purchase(&purchase, wallet, notes).await.map_err(Failure::partly_done)?;
         }
-        Ok((Made::Before, Purchase::of(&purchase, found.get(&refund)?.is_some())))
+        let is_refunded = found.get(&refund)?.is_some();
+        Ok((Made::Before, Purchase::of(&purchase, is_refunded)))
     }
 
-    /// Lets the bank pay for a reserved purchase, and issues its notes.
+    /// Asks the bank for the price of a reserved purchase, and posts the purchase. Gives it up if either is refused.
     async fn finish_purchase(&self, purchase: &Transfer, wallet: u128, notes: &[Serial]) -> Result<(), Failure> {
-        let (bought, mut refusal) = (Purchase::of(purchase, false), BANK_REFUSED);
-        if self.bank.take(purchase.id.0, wallet, bought.price()).await? {
-            let mut all = vec![self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)];
-            let issues: Vec<Transfer> = notes.iter().map(|serial| self.chart.issue(*serial, bought.day)).collect();
-            all.extend(issues.first().map(|first| self.guard(first)).into_iter().chain(issues));
-            let all = chain(all);
-            match self.create_chain(&all).await? {
-                Ok(()) | Err((0, Status::Exists)) => return Ok(()),
-                // It was given up in the meantime, or has expired.
-                Err((_, Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired)) => {}
-                // The wallet was closed in the meantime, which also burns the id of the post.
-                Err((1, status)) if is_closed(status) || status == Status::IdAlreadyFailed => {}
-                Err((3.., status)) if is_taken(status) => refusal = paper::UNAVAILABLE,
-                Err((index, status)) => return Err(Failure::unexpected(&all[index], status)),
-            }
+        let price = Purchase::of(purchase, false).price();
+        let has_paid = self.bank.take(purchase.id.0, wallet, price).await?;
+        let posted = if has_paid { self.post_purchase(purchase, notes).await } else { Err(BANK_REFUSED.into()) };
+        if matches!(posted, Err(Failure::Refused(_))) {
+            self.give_up_purchase(purchase, wallet).await?;
         }
-        self.give_up_purchase(purchase, wallet).await?;
-        Err(refusal.into())
+        posted
     }
 
-    /// Releases what is reserved for a purchase, and makes sure that the bank keeps nothing. Leaves one that is complete.
-    pub(crate) async fn give_up_purchase(&self, purchase: &Transfer, wallet: u128) -> Result<(), Failure> {
-        let both = chain([self.chart.void(&self.chart.discount(purchase)), self.chart.void(purchase)]);
-        match self.create_chain(&both).await? {
-            Ok(()) | Err((0, Status::Exists | Status::PendingTransferExpired)) => {}
-            Err((0, Status::PendingTransferAlreadyPosted)) => return Ok(()),
-            Err((index, status)) => return Err(Failure::unexpected(&both[index], status)),
+    /// Posts a reserved purchase and issues its notes, in one chain. A refusal means that it can never be posted.
+    async fn post_purchase(&self, purchase: &Transfer, notes: &[Serial]) -> Result<(), Failure> {
+        const DISCOUNT: usize = 0;
+        const PURCHASE: usize = 1;
+        const FIRST_ISSUE: usize = 3;
+
+        let day = Day(purchase.user_data_32);
+        let mut transfers = vec![self.chart.post(&self.chart.discount(purchase)), self.chart.post(purchase)];
+        let issues: Vec<Transfer> = notes.iter().map(|serial| self.chart.issue(*serial, day)).collect();
+        if let Some(first) = issues.first() {
+            transfers.push(self.guard(first));
         }
+        transfers.extend(issues);
+        let transfers = chain(transfers);
+
+        match self.create_chain(&transfers).await? {
+            Ok(()) | Err((DISCOUNT, Status::Exists)) => Ok(()),
+            // The purchase was given up in the meantime, or has expired.
+            Err((_, Status::PendingTransferAlreadyVoided | Status::PendingTransferExpired)) => Err(BANK_REFUSED.into()),
+            // The wallet was closed in the meantime, which also burns the id of the post.
+            Err((PURCHASE, status)) if is_closed(status) || status == Status::IdAlreadyFailed => {
+                Err(BANK_REFUSED.into())
+            }
+            Err((FIRST_ISSUE.., status)) if is_taken(status) => Err(NOTE_UNAVAILABLE.into()),
+            Err((index, status)) => Err(Failure::unexpected(&transfers[index], status)),
+        }
+    }
+
+    /// Releases what is reserved for a purchase, and makes sure that the bank keeps nothing. Does nothing if the
+    /// purchase is posted.
+    pub(crate) async fn give_up_purchase(&self, purchase: &Transfer, wallet: u128) -> Result<(), Failure> {
+        const DISCOUNT: usize = 0;
+
+        let voids = chain([self.chart.void(&self.chart.discount(purchase)), self.chart.void(purchase)]);
+        match self.create_chain(&voids).await? {
+            Ok(()) | Err((DISCOUNT, Status::Exists | Status::PendingTransferExpired)) => {}
+            Err((DISCOUNT, Status::PendingTransferAlreadyPosted)) => return Ok(()),
+            Err((index, status)) => return Err(Failure::unexpected(&voids[index], status)),
+        }
+
         self.bank.give_back(purchase.id.0, wallet, Purchase::of(purchase, false).price()).await?;
         self.check_own_accounts().await?;
+        // This transfer tells recovery that the purchase has ended.
         self.record(self.chart.pay_out(purchase, 0)).await
     }
 
-    /// Takes back what is left of one of the actor's purchases, by the terms of its day.
+    /// Takes back what is left of one of the actor's purchases, by the terms of its day, and asks the bank to pay the
+    /// refund. A repetition continues the refund, or returns its result.
     pub async fn refund(&self, actor: Actor, id: u128) -> Result<Refunded, Failure> {
+        use refund_chain::{CHECK, MARK, REFUND};
+
         let Actor::Person(wallet) = actor else {
             return Err(Failure::Forbidden("only the person who made a purchase has it refunded"));
         };
         self.check_clock().await?;
+
         let account = self.chart.wallet(wallet);
-        let (purchase, refund) = (self.chart.purchase(account, id, 0), self.chart.refund(account, id, 0));
+        let purchase = self.chart.purchase(account, id, 0);
+        let refund = self.chart.refund(account, id, 0);
         let paid_out = self.chart.pay_out(&refund, 0);
         let expected = [purchase, refund, paid_out];
         let [purchase, refund, paid_out] = &expected;
         for _ in 0..ATTEMPTS_MAX {
             let found = self.look_up(&expected).await?;
-            if !found.is_imported(purchase) {
-                found.get(purchase)?.ok_or(Failure::NotFound)?;
+            if !found.is_imported(purchase) && found.get(purchase)?.is_none() {
+                return Err(Failure::NotFound);
             }
             match (found.get(refund)?, found.get(paid_out)?) {
                 (Some(refund), Some(_)) => return Ok(Refunded { amount: refund.amount.0, is_paid_out: true }),
                 (Some(refund), None) => return self.pay_out(&refund, wallet).await.map_err(Failure::partly_done),
                 (None, _) => {}
             }
+
             let past = self.read(wallet).await?;
             let transfers = match past.refund(id, &self.scheme, self.today(), self.new_id()) {
                 Ok(transfers) => transfers,
-                // A refusal has no chain that would notice a concurrent change, such as this very refund by another call.
-                Err(refusal) => match self.ledger.transfers(&[refund.id, past.next_mark_id()]).await?.value[..] {
-                    [] => return Err(refusal.into()),
-                    _ => continue,
-                },
+                Err(refusal) => {
+                    // A refusal has no mark that would notice a concurrent change, such as this refund by another call.
+                    let changes = self.ledger.transfers(&[refund.id, past.next_mark_id()]).await?.value;
+                    if changes.is_empty() {
+                        return Err(refusal.into());
+                    }
+                    continue;
+                }
             };
             match self.create_chain(&transfers).await? {
-                Ok(()) | Err((0, Status::Exists)) => {
-                    return self.pay_out(&transfers[2], wallet).await.map_err(Failure::partly_done);
+                Ok(()) | Err((CHECK, Status::Exists)) => {
+                    return self.pay_out(&transfers[REFUND], wallet).await.map_err(Failure::partly_done);
                 }
                 // A payment came in between.
-                Err((0, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {}
-                Err((0, status)) => return Err(Failure::of_status(&transfers[0], status)),
+                Err((CHECK, Status::ExceedsCredits | Status::IdAlreadyFailed)) => {}
+                Err((CHECK, status)) => return Err(Failure::of_status(&transfers[CHECK], status)),
                 // Another chain has made the refund, or taken the mark.
-                Err((2 | 4, status)) if is_taken(status) => {}
+                Err((REFUND | MARK, status)) if is_taken(status) => {}
                 Err((index, status)) => return Err(Failure::unexpected(&transfers[index], status)),
             }
         }
         Err(Failure::Contended)
     }
 
-    /// Lets the bank pay what is owed for a refund.
+    /// Asks the bank to pay a refund, and records the payment. Without the bank's confirmation the refund stays owed.
     pub(crate) async fn pay_out(&self, refund: &Transfer, wallet: u128) -> Result<Refunded, Failure> {
         let amount = refund.amount.0;
         if self.bank.pay_out(refund.id.0, wallet, amount).await.is_err() {

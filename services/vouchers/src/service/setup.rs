@@ -1,7 +1,8 @@
 //! Prepares the ledger, and checks that the secret is the one that it was prepared with.
 //!
-//! With another secret, every retry would get new ids and pay again. The check value is the id of the oldest account with the code
-//! `Kind::SecretCheck`. It is found by ledger and code, not by a known id, so no writer of another ledger can take its place.
+//! With another secret, every retry would get new ids and pay again. The check value is the id of the oldest account
+//! with the code `Kind::SecretCheck`. It is found by ledger and code, not by a known id, so no writer of another ledger
+//! can take its place.
 
 use jangbu_client::{Account, CreateTransferStatus as Status, Text};
 
@@ -16,14 +17,16 @@ use crate::{
 #[derive(Default)]
 pub struct Shop {
     pub number: u128,
-    /// The `user_data_32` of its accounts, by which fraud detection compares it with others.
+    /// The number of the merchant's trade, by which fraud detection compares it with others. It is stored in
+    /// `user_data_32`.
     pub trade: u32,
-    /// The memo of its first account.
+    /// The shop's name, which becomes the memo of its account of digital sales.
     pub name: Text,
 }
 
 impl<L: Ledger, B: Bank> Vouchers<L, B> {
-    /// Records the check value, opens the service's accounts and those of merchants, and pays the budgets in. May be repeated.
+    /// Records the check value, opens the service's accounts and those of merchants, and pays the budgets in. May be
+    /// repeated.
     pub async fn set_up(&self, merchants: &[u128]) -> Result<(), Failure> {
         match self.check_secret().await {
             Err(Failure::NotSetUp) => {
@@ -33,12 +36,12 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
             }
             checked => checked?,
         }
+
         let chart = &self.chart;
         self.open_accounts(&chart.own_accounts().collect::<Vec<_>>()).await?;
-        self.open_merchants(
-            &merchants.iter().map(|number| Shop { number: *number, ..Shop::default() }).collect::<Vec<_>>(),
-        )
-        .await?;
+        let shops: Vec<Shop> = merchants.iter().map(|number| Shop { number: *number, ..Shop::default() }).collect();
+        self.open_merchants(&shops).await?;
+
         self.check_own_accounts().await?;
         for budget in &self.scheme.budgets {
             let id = chart.budget_id(&budget.name);
@@ -69,7 +72,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         Ok(())
     }
 
-    /// Compares the secret with the check value in the ledger. Needs no quorum if there is one.
+    /// Compares the secret with the check value in the ledger. Needs no quorum if the ledger is set up.
     pub async fn check_secret(&self) -> Result<(), Failure> {
         let expected = self.secret_check();
         match self.ledger.oldest_account(expected.ledger, expected.code).await? {

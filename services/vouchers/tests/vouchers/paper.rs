@@ -1,4 +1,5 @@
-//! Paper notes: their codes, and races for one note. Their rules are in `tests/scripts/`, their interruptions in `interruptions.rs`.
+//! Paper notes: their codes, and races for one note. Their rules are in `tests/scripts/`, their interruptions in
+//! `interruptions.rs`.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,9 +1,9 @@
 //! Runs the golden scripts in `tests/scripts/`: each shows one rule of the scheme, as `terms.toml` has it.
 //! Only the minimum payment is lowered, to 1 won.
 //!
-//! A script is a list of commands, and the expected output below `---`. It begins on 1 March 2025; `Script::command` describes the
-//! commands. `UPDATE_GOLDENFILES=1 cargo test -p jangbu-vouchers` writes the output into the scripts. Check it against the
-//! published terms before you commit it.
+//! A script is a list of commands, and the expected output below `---`. It begins on 1 March 2025; `Script::command`
+//! describes the commands. `UPDATE_GOLDENFILES=1 cargo test -p jangbu-vouchers` writes the output into the scripts.
+//! Check it against the published terms before you commit it.
 
 use std::{error::Error, fmt::Write as _, path::Path, time::Duration};
 
@@ -14,7 +14,7 @@ use jangbu_vouchers::{
     note::Serial,
     opening::{HEADER, Import},
     recovery::ABANDONED_AFTER,
-    service::{Failure, Made, Payment, PaymentKey},
+    service::{Failure, Made, Payment, PaymentKey, Sales},
     statement::{History, Movement},
     terms::{Extension, Form},
 };
@@ -66,7 +66,8 @@ impl Script {
                     false => format!("{}paid {}, discount {}", again(made), purchase.price(), purchase.subsidy),
                 }))
             }
-            // import L1 ann 40000; with its purchase's amount, subsidy and day: import L1 ann 40000 100000 15000 20250115
+            // import L1 ann 40000
+            // With its purchase's amount, subsidy and day: import L1 ann 40000 100000 15000 20250115
             "import" => {
                 let (lot, wallet, remaining) = (name(&mut words)?, name(&mut words)?, number(&mut words)?);
                 let mut purchase = ",,".to_string();
@@ -217,7 +218,8 @@ impl Script {
             // shop: the merchant's balance
             "shop" => {
                 let balance = service.merchant_balance(shop, SHOP).await?.value;
-                let ([digital, paper], debt) = (balance.merchant.unpaid(), balance.merchant.owes());
+                let Sales { digital, paper } = balance.merchant.unpaid();
+                let debt = balance.merchant.owes();
                 let next = balance.next_payout.map_or("none".into(), |(day, amount)| format!("{amount} on {day}"));
                 format!("digital {digital}, paper {paper}, debt {debt}, next payout {next}")
             }

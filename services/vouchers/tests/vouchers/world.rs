@@ -1,6 +1,7 @@
 //! The test environment of the service: a ledger in memory, the bank, and time.
 //!
-//! Each call crosses to the other side and back. On each crossing time passes, a response can be lost, and the service can end.
+//! Each call crosses to the other side and back. On each crossing time passes, a response can be lost, and the service
+//! can end.
 
 use std::{
     future::pending,

@@ -1,13 +1,14 @@
 //! HTTP client for S3-compatible services, on hyper and rustls.
 //!
-//! `object_store` signs requests, parses responses and retries. Its own HTTP client would link TLS 1.2 into every binary of the
-//! workspace, so it is given this one.
+//! `object_store` signs requests, parses responses and retries. Its own HTTP client would link TLS 1.2 into every
+//! binary of the workspace, so it is given this one.
 //!
-//! Configured by the usual variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN, AWS_REGION, AWS_ENDPOINT, or
-//! by the machine's role.
+//! The client is configured by the usual variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
+//! AWS_REGION, AWS_ENDPOINT, or by the machine's role.
 //!
 //! Invariants
-//! * TLS 1.3 with the system's certificate authorities. Plain text only if AWS_ALLOW_HTTP=true.
+//! * Connections use TLS 1.3 with the system's certificate authorities. Plain text is allowed only if
+//!   AWS_ALLOW_HTTP=true.
 //!
 //! Not here: the connections (`dialer.rs`).
 
@@ -25,20 +26,19 @@ use object_store::{
 };
 use tokio::time::timeout;
 
-use crate::{
-    dialer::{Dialer, root_cause},
-    storage::Storage,
-};
+use super::Storage;
+use crate::dialer::{Dialer, root_cause};
 
-/// For a call with its whole response: 8 MiB at 140 KB/s.
+/// The timeout of a call with its whole response. It allows for 8 MiB at 140 KB/s.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
 
-/// Above the largest object of a backup (64 MiB). A response is held in memory, and the service may be another party's.
+/// The size of the largest response, just above the largest object of a backup (64 MiB). A limit is needed because a
+/// response is held in memory, and the service may be another party's.
 const RESPONSE_BYTES_MAX: usize = 65 << 20;
 
-/// `named`: BUCKET, or BUCKET/PREFIX.
-pub(crate) fn bucket(named: &str) -> Result<Storage, object_store::Error> {
-    let (bucket, prefix) = named.split_once('/').unwrap_or((named, ""));
+/// Returns the storage at `location`, which is BUCKET or BUCKET/PREFIX.
+pub(super) fn bucket(location: &str) -> Result<Storage, object_store::Error> {
+    let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
     let prefix = path::Path::parse(prefix)?;
     let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_http_connector(Connector);
     // Not every service that speaks S3 can delete many objects in one call.
@@ -52,7 +52,8 @@ struct Connector;
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let plain_allowed = options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true");
-        let dialer = Dialer::new((!plain_allowed).then_some("set AWS_ALLOW_HTTP=true"));
+        let plain_text_advice = if plain_allowed { None } else { Some("set AWS_ALLOW_HTTP=true") };
+        let dialer = Dialer::new(plain_text_advice);
         let dialer = dialer.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
         Ok(HttpClient::new(HttpClientService(dialer.client())))
     }

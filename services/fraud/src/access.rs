@@ -1,0 +1,42 @@
+//! The options that give access to the watched ledger and to the alerts' ledger.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jangbu_client::Client;
+use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials, small_file};
+use ring::hmac;
+
+/// The cluster, and the credentials and the secret for both ledgers.
+#[derive(Args)]
+pub(crate) struct Access {
+    /// A file with at least 32 random characters, as from `openssl rand -hex 32`. The ids of alerts and freezes are
+    /// derived from it: back it up.
+    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_SECRET_FILE")]
+    secret_file: Option<PathBuf>,
+    /// A file with the token for the alerts' ledger. Default: the credential for the watched ledger.
+    #[arg(long, value_name = "FILE", env = "JANGBU_FRAUD_ALERTS_TOKEN_FILE")]
+    alerts_token_file: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) cluster: Cluster,
+}
+
+impl Access {
+    /// Returns a client with the credential for the alerts' ledger.
+    pub(crate) fn alerts_client(&self) -> Result<Client, Failure> {
+        let Some(token_file) = self.alerts_token_file.clone() else { return self.cluster.client() };
+        let credentials =
+            Credentials { ca: self.cluster.credentials.ca.clone(), token_file: Some(token_file), ..Default::default() };
+        Cluster { credentials, ..self.cluster.clone() }.client()
+    }
+
+    /// Reads the secret from which the ids of records and freezes are derived.
+    pub(crate) fn key(&self) -> Result<hmac::Key, Failure> {
+        let path =
+            self.secret_file.as_ref().ok_or_else(|| Failure::usage("--secret-file is needed to read the alerts"))?;
+        small_file::read_secret(path, |secret| match secret.len() {
+            32.. => Ok(hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes())),
+            _ => Err("a secret has at least 32 characters"),
+        })
+    }
+}
