@@ -97,8 +97,8 @@ scripts_python() {
     planted python src/jangbu/_cluster.py 's/in_doubt |= failed/in_doubt = failed/' 04
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
     planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30
-    planted python src/jangbu/_calls.py 's/return not is_open and/return/' 31
-    planted python src/jangbu/_dispatcher.py 's/ticket.call.kind, ticket.is_sent = _RESENT, False/&; ticket.in_doubt = False/' 32
+    planted python src/jangbu/_calls.py 's/return not is_chain_open/return True/' 31
+    planted python src/jangbu/_dispatcher.py 's/ticket.call.lane = Lane.RESENT/&; ticket.in_doubt = False/' 32
 }
 
 scripts_typescript() {
@@ -110,7 +110,7 @@ scripts_typescript() {
     planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
     planted typescript src/queue.js 's/offset += call.events.length/offset = 0/' 30
     planted typescript src/client.js 's/ && !has(events.at(-1), "linked")//' 31
-    planted typescript src/queue.js 's/{ lane, flight: undefined/&, inDoubt: false/' 32
+    planted typescript src/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
 }
 
 scripts_java() {

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Pays through nginx with ops/deploy/nginx/jangbu.conf, in front of the real cluster (cluster.py), also with a node down."""
+"""Pays through nginx with ops/deploy/nginx/jangbu.conf, in front of the real cluster, also with a node down."""
 
 import os
 import contextlib
@@ -20,7 +20,7 @@ CERTS = Path(os.environ["CLUSTER"]) / "certs"
 
 
 def configuration(address, inner_address, directory):
-    """The shipped file with this cluster's names and paths, for an unprivileged nginx that writes only to `directory`."""
+    """Returns the shipped file, adapted to this cluster and an unprivileged nginx that writes only to `directory`."""
     text = (Path(__file__).parent / "../../ops/deploy/nginx/jangbu.conf").read_text()
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     paths = "".join(f"{kind}_temp_path {directory}/{kind} 1;" for kind in kinds)

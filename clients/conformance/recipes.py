@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Runs the `python` and `sh` blocks of docs/guides/recipes on the real cluster, as one program in the order of the index."""
+"""Runs the `python` and `sh` blocks of docs/guides/recipes on the real cluster, as one program, in index order."""
 
 import os
 import re

@@ -1,7 +1,8 @@
 //! The account record: its fields, flags, balances and 128-byte encoding.
 //!
 //! Invariants
-//! * `decode` and `encode` are inverses over all 128-byte strings: no byte is lost or made up. Limit and text are stored beside them.
+//! * `decode` and `encode` are inverses over all 128-byte strings: no byte is lost or made up. Limit and text are
+//!   stored beside them.
 //! * `Balances` are only changed by amounts that were checked to fit.
 //!
 //! Not here: when a balance changes (`rules.rs`).
@@ -52,15 +53,15 @@ flags! {
         HISTORY = 3 "history",
         /// The timestamp is the client's.
         IMPORTED = 4 "imported",
-        /// Takes part in no transfer, except control transfers and the void of a pending one.
+        /// The account takes part in no transfer, except control transfers and the void of a pending one.
         CLOSED = 5 "closed",
-        /// No new transfer can debit it. Set and cleared by control transfers, never at creation.
+        /// No new transfer can debit the account. Only control transfers set and clear this flag.
         FROZEN = 14 "frozen",
     }
 }
 
 impl AccountFlags {
-    /// An account with one of these has a limit. None has both.
+    /// An account with one of these flags has a limit. No account has both flags.
     pub const LIMITED: AccountFlags =
         AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS.with(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS);
 }
@@ -90,25 +91,27 @@ pub struct Account {
     pub debits_posted: Amount,
     pub credits_pending: Amount,
     pub credits_posted: Amount,
-    /// For the client's use; the ledger only compares and filters them.
+    /// The three `user_data` fields are for the client's use. The ledger only compares them and filters by them.
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
-    /// Zero.
+    /// This field must be zero.
     pub reserved: u32,
     /// The currency, asset or unit. No transfer crosses ledgers. Not zero.
     pub ledger: u32,
     /// The kind of account, numbered by the client. Not zero.
     pub code: u16,
     pub flags: AccountFlags,
-    /// Nanoseconds since the Unix epoch. Unique over all accounts and transfers.
+    /// The time of creation, in nanoseconds since the Unix epoch. It is unique over all accounts and transfers.
     pub timestamp: u64,
-    /// The overdraft limit: how far the limited side may exceed the other. Zero at creation; a control transfer sets it.
+    /// The overdraft limit: how far the limited side may exceed the other. Zero at creation; a control transfer sets
+    /// it.
     pub limit: Amount,
     pub text: Text,
 }
 
-/// The fields of an [`Account`] that every account has: 128 bytes, in memory as on disk. Limits and text are in tables beside them.
+/// The fields of an [`Account`] that every account has: 128 bytes, in memory as on disk. Limits and text are in tables
+/// beside them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(C)]
 pub struct AccountRecord {
@@ -184,6 +187,7 @@ impl Account {
 }
 
 impl AccountRecord {
+    /// Returns the whole account, given the two parts that are stored beside its record.
     #[inline]
     pub fn with(&self, limit: Amount, text: Text) -> Account {
         from_shared_fields!(Account, self, limit, text)
@@ -236,7 +240,7 @@ impl AccountRecord {
         }
     }
 
-    /// Sets flags and balances to what it was after that event.
+    /// Sets the account's flags and balances to those that it had after a change event.
     #[inline]
     pub fn set_side(&mut self, side: &Side) {
         self.flags = side.flags;

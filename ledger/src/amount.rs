@@ -14,7 +14,7 @@ pub struct Amount(pub u128);
 
 impl Amount {
     pub const ZERO: Amount = Amount(0);
-    /// In a post it means the whole reserved amount, in a refund all that is not refunded yet.
+    /// The largest amount. In a post it means the whole reserved amount, and in a refund all that is not refunded yet.
     pub const MAX: Amount = Amount(u128::MAX);
 
     pub fn is_zero(self) -> bool {

@@ -1,25 +1,28 @@
-//! Keeps the ledger's state in memory: all accounts, the change events since the last freeze, and what was loaded for the
+//! Keeps the ledger's state in memory: all accounts, the change events since the last seal, and what was loaded for the
 //! current request.
 //!
-//! The store calls it for one request after the other, in log order:
+//! New change events gather in a write buffer (`recent.rs`). To seal the buffer is to make it read-only, so that the
+//! store can flush it to disk while a new buffer fills.
+//!
+//! The store calls `Books` for one request after the other, in log order:
 //!
 //! ```text
 //! unresolved_ids / unresolved_timestamps / due   returns what memory doesn't hold
 //!   -> load_*                                    the store reads that from disk and adds what exists
 //!   -> create_accounts / create_transfers / expire
 //!   -> unload
-//! freeze -> (flush) -> forget_frozen             from time to time
+//! seal -> (flush) -> forget_sealed               from time to time
 //! ```
 //!
 //! Invariants
-//! * A result never depends on what happens to be in memory: what is not recent, not frozen and not loaded does not exist. For
-//!   that, the store loads everything that was returned as unresolved, freezes and forgets nothing between that call and the
-//!   decision, and unloads before the next request.
+//! * A result never depends on what happens to be in memory: what is not recent, not sealed and not loaded does not
+//!   exist. For that, the store loads everything that was returned as unresolved, seals and forgets nothing between
+//!   that call and the decision, and unloads before the next request.
 //! * A failed chain leaves no trace (`Savepoint`), except one burnt id.
 //! * `head`, `next_expiry` and `usage` are exact after each request.
 //!
-//! Not here: whether an event is accepted (`rules.rs`, with `create_accounts`, `create_transfers` and `expire`); anything that
-//! blocks.
+//! Not here: whether an event is accepted (`rules.rs`, with `create_accounts`, `create_transfers` and `expire`);
+//! anything that blocks.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -31,14 +34,17 @@ use hashbrown::{HashMap, HashSet};
 use crate::index::Index;
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
 use crate::{
-    Account, AccountFlags, AccountId, AccountRecord, Amount, EventKind, EventNumber, Frozen, HashKey, Head, IdHash,
-    IdState, Indexes, JournalEvent, PendingState, RecordKind, Side, Slot, Text, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, AccountRecord, Amount, EventKind, EventNumber, HashKey, Head, IdHash, IdState,
+    Indexes, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, Text, Transfer, TransferFlags, TransferId,
     Usage,
 };
 
-/// How many accounts are prefetched before the first of them is used: enough that their cache misses overlap, and few enough
-/// that they are still in the cache when their turn comes.
+/// How many accounts are prefetched before the first of them is used: enough that their cache misses overlap, and few
+/// enough that they are still in the cache when their turn comes.
 pub(crate) const PREFETCHED_AT_ONCE: usize = 64;
+
+/// The ledger number under which references are indexed for searches in all ledgers.
+const ALL_LEDGERS: u32 = 0;
 
 /// The highest timestamp: the 64th bit is left to the store.
 pub const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
@@ -46,20 +52,24 @@ pub const TIMESTAMP_MAX: u64 = (1 << 63) - 1;
 /// The ledger's state in memory. The head of this file shows the order of calls.
 pub struct Books {
     key: HashKey,
-    /// By slot, and so by timestamp as well.
+    /// All accounts, indexed by slot. That is also the order of their timestamps.
     accounts: Vec<AccountRecord>,
     /// The overdraft limits that aren't zero.
     limits: BTreeMap<Slot, Amount>,
-    /// By slot, up to the last account that has text.
+    /// The accounts' texts, indexed by slot. The list may end at the last account that has text.
     account_texts: Vec<Text>,
-    /// By slot: the last event that changed the account, in memory or on disk.
+    /// The last event that changed each account since the books were restored, indexed by slot. That event may no
+    /// longer be in memory.
     last_events: Vec<Link>,
+    /// The index from account ids to slots.
     slots: Index,
     head: Head,
+    /// The write buffer that takes new events.
     recent: Recent,
-    frozen: Option<Arc<Frozen>>,
-    /// What was frozen and is on disk now. It answers queries for histories until the next `Recent` takes over its lists.
-    flushed: Option<Arc<Frozen>>,
+    /// The write buffer that the store is flushing.
+    sealed: Option<Arc<Sealed>>,
+    /// The write buffer that was flushed last. It serves queries for histories until the next seal reuses its memory.
+    flushed: Option<Arc<Sealed>>,
     loaded: Loaded,
     /// The open pending transfers with a timeout, by the time at which they expire.
     expiries: BTreeSet<(u64, EventNumber)>,
@@ -71,17 +81,24 @@ pub struct Books {
     /// The accounts that the open chain changed, as they were before; newest last.
     undo_accounts: Vec<(Slot, AccountRecord)>,
     undo_changes: Vec<Change>,
-    /// Whether a chain is open.
-    undo_is_on: bool,
+    /// Whether a linked chain is open. Changes are logged for undoing only then.
+    is_chain_open: bool,
 }
 
 /// What the store loaded for the current request.
 struct Loaded {
     ids: HashMap<TransferId, IdState, HashKey>,
-    transfers: HashMap<EventNumber, (Transfer, Option<PendingState>), HashKey>,
+    transfers: HashMap<EventNumber, LoadedTransfer, HashKey>,
     transfer_timestamps: HashSet<u64, HashKey>,
-    /// By original: the sum of its refunds on disk.
+    /// The sum of the refunds on disk, keyed by the event of their original.
     refunded: BTreeMap<EventNumber, Amount>,
+}
+
+/// A transfer that the store has read from disk.
+struct LoadedTransfer {
+    transfer: Transfer,
+    /// The state on disk, which only a pending transfer has.
+    state: Option<PendingState>,
 }
 
 /// The state to return to when a chain fails.
@@ -94,18 +111,21 @@ pub(crate) struct Savepoint {
 
 /// A change of a table that the open chain made.
 enum Change {
-    /// With the ledger of the pending transfer.
+    /// An entry was added to `expiries`, for a pending transfer of this ledger.
     ExpiryAdded((u64, EventNumber), u32),
+    /// An entry was removed from `expiries`, for a pending transfer of this ledger.
     ExpiryRemoved((u64, EventNumber), u32),
-    /// With the limit before it.
+    /// An account's overdraft limit was changed from this amount.
     Limit(Slot, Amount),
+    /// This key was added to the index of refunds.
     RefundAdded((EventNumber, EventNumber)),
+    /// This entry was added to the index of references.
     ReferenceAdded((u64, u64)),
 }
 
 /// Restores the state at start-up.
 impl Books {
-    /// Empty books. No result depends on `key`.
+    /// Creates empty books. No result depends on `key`.
     pub fn new(key: HashKey) -> Books {
         Books {
             key,
@@ -116,7 +136,7 @@ impl Books {
             slots: Index::default(),
             head: Head::START,
             recent: Recent::new(EventNumber(0), Buffers::default(), key),
-            frozen: None,
+            sealed: None,
             flushed: None,
             loaded: Loaded {
                 ids: HashMap::with_hasher(key),
@@ -130,18 +150,18 @@ impl Books {
             request_touched: Vec::new(),
             undo_accounts: Vec::new(),
             undo_changes: Vec::new(),
-            undo_is_on: false,
+            is_chain_open: false,
         }
     }
 
-    /// Begins to restore books by indexing the hashes of their accounts' ids, in the order of slots. Needs no balances, so the store
-    /// can bring those up to date meanwhile. Call `restore_accounts` next.
+    /// Begins to restore books by indexing the hashes of their accounts' ids, in the order of slots. Needs no balances,
+    /// so the store can bring those up to date meanwhile. Call `restore_accounts` next.
     pub fn with_account_ids(key: HashKey, ids: &[IdHash]) -> Books {
         let slots = Index::of(ids);
         Books { slots, last_events: Link::none(ids.len()), ..Books::new(key) }
     }
 
-    /// Adds the accounts of those ids.
+    /// Adds the accounts whose ids were given to [`Self::with_account_ids`], in the same order.
     pub fn restore_accounts(&mut self, accounts: Vec<AccountRecord>) {
         assert_eq!(accounts.len(), self.last_events.len(), "the accounts restored are those that were indexed");
         for run in accounts.chunk_by(|one, next| one.ledger == next.ledger) {
@@ -154,7 +174,7 @@ impl Books {
         self.store_limit(slot, limit);
     }
 
-    /// Call it in the order of slots.
+    /// Sets an account's text. Calls must be in ascending order of slots.
     pub fn restore_account_text(&mut self, slot: Slot, text: Text) {
         assert!(self.account_texts.len() <= slot.index(), "accounts get their text in the order of slots");
         self.account_texts.resize(slot.index(), Text::NONE);
@@ -165,9 +185,9 @@ impl Books {
         self.index_expiry((expires_at, pending), ledger);
     }
 
-    /// Sets the head. Call it last.
+    /// Sets the head, which is the last step of restoring the books.
     pub fn restore_head(&mut self, head: Head) {
-        assert!(self.recent.events.is_empty() && self.frozen.is_none(), "books are restored before anything happens");
+        assert!(self.recent.events.is_empty() && self.sealed.is_none(), "books are restored before anything happens");
         let last_account = self.accounts.last().map_or(0, |account| account.timestamp);
         assert_eq!(head.last_account_timestamp, last_account, "the accounts restored are those of the head");
         self.recent = Recent::new(head.next_event, Buffers::default(), self.key);
@@ -181,7 +201,8 @@ impl Books {
 
 /// Loads what a request needs and memory doesn't hold.
 impl Books {
-    /// Adds the transfer ids that memory doesn't hold, with their hashes: those of the events, and of the transfers that they name.
+    /// Adds to `out` the transfer ids that the store must look up on disk, with their hashes. These are the ids of the
+    /// events, and of the transfers that the events post, void or refund, unless memory holds them.
     pub fn unresolved_ids(&self, events: &[Transfer], out: &mut Vec<(TransferId, IdHash)>) {
         for event in events {
             self.push_unresolved(event.id, out);
@@ -198,11 +219,13 @@ impl Books {
         }
     }
 
-    /// Adds the timestamps of imported accounts that a transfer on disk may have.
+    /// Adds to `out` the timestamps of imported accounts that the store must look up, because a transfer on disk may
+    /// have the same timestamp.
     pub fn unresolved_timestamps(&self, events: &[Account], out: &mut Vec<u64>) {
         for event in events {
             let imported = event.flags.contains(AccountFlags::IMPORTED);
-            // No transfer is later than the last one, and an account that isn't later than the last account is refused anyway.
+            // No transfer is later than the last one, and an account that isn't later than the last account is refused
+            // anyway.
             let in_doubt = self.head.last_account_timestamp < event.timestamp
                 && event.timestamp <= self.head.last_transfer_timestamp;
             if imported && in_doubt && !self.has_recent_transfer_timestamp(event.timestamp) {
@@ -211,13 +234,14 @@ impl Books {
         }
     }
 
-    /// Adds the pending transfers that `expire(now, limit)` would expire, in order. Those before `recent_first` must be loaded.
+    /// Adds to `out` the pending transfers that `expire(now, limit)` would expire, in order. The store must load those
+    /// that are older than [`Self::recent_first`].
     pub fn due(&self, now: u64, limit: usize, out: &mut Vec<EventNumber>) {
         let due = self.expiries.range(..=(now, EventNumber(u64::MAX)));
         out.extend(due.take(limit).map(|(_, pending)| *pending));
     }
 
-    /// `state` is that of a pending transfer, and `None` for any other.
+    /// Adds a transfer that the store has read from disk. A pending transfer has a `state`, and no other transfer has.
     pub fn load_transfer(&mut self, number: EventNumber, transfer: Transfer, state: Option<PendingState>) {
         assert_eq!(
             transfer.flags.contains(TransferFlags::PENDING),
@@ -226,10 +250,11 @@ impl Books {
         );
         assert!(number < self.recent_first(), "what is in memory is not loaded");
         self.loaded.ids.insert(transfer.id, IdState::Event(number));
-        self.loaded.transfers.insert(number, (transfer, state));
+        self.loaded.transfers.insert(number, LoadedTransfer { transfer, state });
     }
 
-    /// Adds the sum of the refunds on disk, zero too, of a loaded transfer that a refund of the request names.
+    /// Notes the sum of the refunds on disk of a loaded transfer. The store must call this for each loaded transfer
+    /// that the request refunds, even if the sum is zero.
     pub fn load_refunded(&mut self, original: EventNumber, sum: Amount) {
         self.loaded.refunded.insert(original, sum);
     }
@@ -243,6 +268,7 @@ impl Books {
         self.loaded.transfer_timestamps.insert(timestamp);
     }
 
+    /// Forgets all that was loaded for the last request.
     pub fn unload(&mut self) {
         self.loaded.ids.clear();
         self.loaded.transfers.clear();
@@ -253,8 +279,8 @@ impl Books {
 
 /// Requests that are skipped.
 impl Books {
-    /// Burns the ids of transfers that are not executed, so that a retry can't execute them later. Ids that were used before keep their
-    /// meaning; the store has loaded those that memory doesn't hold.
+    /// Burns the ids of transfers that are not executed, so that a retry can't execute them later. Ids that were used
+    /// before keep their meaning; the store has loaded those that memory doesn't hold.
     pub fn burn_unused(&mut self, ids: impl IntoIterator<Item = TransferId>) {
         for id in ids {
             if id != TransferId::ZERO && id != TransferId::MAX && self.find_transfer_id(id).is_none() {
@@ -314,16 +340,19 @@ impl Books {
         &self.usage
     }
 
-    /// In the order of slots, which is that of timestamps.
+    /// Returns the records of all accounts in the order of slots, which is also the order of their timestamps.
     pub fn records(&self) -> &[AccountRecord] {
         &self.accounts
     }
 
-    /// In the order of slots.
+    /// Iterates over all accounts with their limits and texts, in the order of slots.
     pub fn accounts(&self) -> impl ExactSizeIterator<Item = Account> {
         let mut limits = self.limits.iter().peekable();
         (0..self.next_slot().0).map(Slot).map(move |slot| {
-            let limit = limits.next_if(|(limited, _)| **limited == slot).map_or(Amount::ZERO, |(_, limit)| *limit);
+            let limit = match limits.next_if(|(limited, _)| **limited == slot) {
+                Some((_, limit)) => *limit,
+                None => Amount::ZERO,
+            };
             self.record_at(slot).with(limit, self.account_text(slot))
         })
     }
@@ -334,7 +363,7 @@ impl Books {
     }
 
     fn find_recent(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
-        self.recent.find(id, hash).or_else(|| self.frozen.as_ref()?.find(id, hash))
+        self.recent.find(id, hash).or_else(|| self.sealed.as_ref()?.find(id, hash))
     }
 
     /// Looks a change event up in memory.
@@ -343,12 +372,12 @@ impl Books {
     }
 
     fn recent_event_and_links(&self, number: EventNumber) -> Option<(&JournalEvent, &Links)> {
-        self.recent.event(number).or_else(|| self.frozen.as_ref()?.event(number))
+        self.recent.event(number).or_else(|| self.sealed.as_ref()?.event(number))
     }
 
     /// Returns the oldest change event in memory, or the next one if there is none.
     pub fn recent_first(&self) -> EventNumber {
-        self.frozen.as_ref().map_or(self.recent.first, |frozen| frozen.first)
+        self.sealed.as_ref().map_or(self.recent.first, |sealed| sealed.first)
     }
 
     /// Returns the oldest change event that [`Self::history`] can return. It may be on disk, too.
@@ -358,7 +387,8 @@ impl Books {
 
     /// Iterates over the change events of an account that are in memory, newest first.
     pub fn history(&self, slot: Slot) -> impl Iterator<Item = (EventNumber, &JournalEvent)> {
-        self.history_from(slot, self.last_events.get(slot.index()).copied().unwrap_or(Link::NONE).number())
+        let last_event = self.last_events.get(slot.index()).copied().unwrap_or(Link::NONE);
+        self.history_from(slot, last_event.number())
     }
 
     /// Continues [`Self::history`] at an event of that account. Empty if the event is no longer in memory.
@@ -377,61 +407,67 @@ impl Books {
         })
     }
 
-    /// Iterates over the refunds of an original since the last flush, newest first: each one's event, and the sum up to and with it.
+    /// Iterates over the refunds of an original since the last flush, newest first. Each item is the refund's event,
+    /// and the sum of the original's refunds up to and including that refund.
     pub fn recent_refunds(&self, original: EventNumber) -> impl Iterator<Item = (EventNumber, Amount)> {
         let all = (original, EventNumber(0))..=(original, EventNumber(u64::MAX));
         let refunds = self.recent_indexes().flat_map(move |indexes| indexes.refunds.range(all.clone()));
         refunds.rev().map(|((_, refund), sum)| (*refund, *sum))
     }
 
-    /// Iterates over the event numbers or slots within a range that were indexed under a reference's key since the last flush, ascending.
+    /// Iterates over the event numbers or slots within a range that were indexed under a reference's key since the last
+    /// flush, ascending.
     pub fn recent_references(&self, key: u64, within: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
         let within = (key, within.start)..(key, within.end.max(within.start));
         self.recent_indexes().flat_map(move |indexes| indexes.references.range(within.clone())).map(|(_, value)| *value)
     }
 
-    /// The older first.
+    /// Iterates over the indexes that are not on disk yet: first those of the sealed buffer, then the recent ones.
     fn recent_indexes(&self) -> impl DoubleEndedIterator<Item = &Indexes> {
-        self.frozen.iter().map(|frozen| &frozen.indexes).chain([&self.recent.indexes])
+        self.sealed.iter().map(|sealed| &sealed.indexes).chain([&self.recent.indexes])
     }
 
-    /// Returns the state of a pending transfer if memory holds it: the transfer was resolved since the last flush, or is itself
-    /// in memory.
+    /// Returns the state of a pending transfer if memory holds it: the transfer was resolved since the last flush, or
+    /// is itself in memory.
     pub fn recent_pending_state(&self, pending: EventNumber) -> Option<PendingState> {
-        let resolved = self.recent.pending_state(pending).or_else(|| self.frozen.as_ref()?.pending_state(pending));
-        resolved.or_else(|| {
-            let event = self.recent_event(pending)?;
-            (event.kind == EventKind::Pending).then_some(PendingState::Open)
-        })
+        let resolved = self.recent.pending_state(pending).or_else(|| self.sealed.as_ref()?.pending_state(pending));
+        if resolved.is_some() {
+            return resolved;
+        }
+        let event = self.recent_event(pending)?;
+        if event.kind == EventKind::Pending { Some(PendingState::Open) } else { None }
     }
 }
 
 /// Hands change events over to the store.
 impl Books {
-    /// Returns how many change events the next freeze would hand over.
+    /// Returns how many change events the next seal would hand over.
     pub fn recent_events_count(&self) -> usize {
         self.recent.events.len()
     }
 
-    /// Returns how many burnt ids the next freeze would hand over.
+    /// Returns how many burnt ids the next seal would hand over.
     pub fn recent_burnt_count(&self) -> usize {
         self.recent.burnt.len()
     }
 
-    /// Returns everything since the last freeze. Lookups still find it until `forget_frozen`.
-    pub fn freeze(&mut self) -> Arc<Frozen> {
-        assert!(self.frozen.is_none(), "one flush after the other");
-        // New lists, if the store still holds a reference.
-        let spare = self.flushed.take().and_then(Arc::into_inner).map(Frozen::into_buffers);
+    /// Seals the write buffer, starts a new one, and returns the sealed buffer for the store to flush. Lookups still
+    /// search the sealed buffer until [`Self::forget_sealed`].
+    pub fn seal(&mut self) -> Arc<Sealed> {
+        assert!(self.sealed.is_none(), "one flush after the other");
+        // The memory of the last flushed buffer is reused, unless the store still holds a reference to that buffer.
+        let spare = self.flushed.take().and_then(Arc::into_inner).map(Sealed::into_buffers);
         let next = Recent::new(self.head.next_event, spare.unwrap_or_default(), self.key);
-        let frozen = Arc::new(mem::replace(&mut self.recent, next).freeze(self.head.clone()));
-        self.frozen = Some(Arc::clone(&frozen));
-        frozen
+        let full = mem::replace(&mut self.recent, next);
+
+        let sealed = Arc::new(full.seal(self.head.clone()));
+        self.sealed = Some(Arc::clone(&sealed));
+        sealed
     }
 
-    /// Ends lookups in what was frozen. Call it when the store has it on disk.
-    pub fn forget_frozen(&mut self) {
-        self.flushed = self.frozen.take();
+    /// Ends lookups in what was sealed. Call it when the store has it on disk.
+    pub fn forget_sealed(&mut self) {
+        self.flushed = self.sealed.take();
     }
 }
 
@@ -440,8 +476,9 @@ pub(crate) struct Decision<'a> {
     pub(crate) timestamp: u64,
     pub(crate) kind: EventKind,
     pub(crate) transfer: &'a Transfer,
-    /// Of the transfer's id; `None` for an expiry, which records no transfer.
+    /// The hash of the transfer's id. An expiry has none, because it records no transfer.
     pub(crate) id_hash: Option<IdHash>,
+    /// The event of the pending transfer that is posted, voided or expired.
     pub(crate) pending: Option<EventNumber>,
     pub(crate) debit: Slot,
     pub(crate) credit: Slot,
@@ -472,6 +509,7 @@ impl Books {
         self.find_hashed_id(id, self.hash(id))
     }
 
+    /// Looks a transfer id up in the write buffers, and then among the ids that the store has loaded.
     pub(crate) fn find_hashed_id(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
         let found = self.find_recent(id, hash);
         if found.is_some() || self.loaded.ids.is_empty() {
@@ -483,12 +521,12 @@ impl Books {
     pub(crate) fn transfer_at(&self, number: EventNumber) -> &Transfer {
         match self.recent_event(number) {
             Some(event) => &event.transfer,
-            None => &self.loaded.transfers.get(&number).expect("the store loads what a request names").0,
+            None => &self.loaded.transfers.get(&number).expect("the store loads what a request names").transfer,
         }
     }
 
     pub(crate) fn pending_state_at(&self, pending: EventNumber) -> PendingState {
-        let loaded = || self.loaded.transfers.get(&pending).and_then(|(_, state)| *state);
+        let loaded = || self.loaded.transfers.get(&pending).and_then(|loaded| loaded.state);
         let state = self.recent_pending_state(pending).or_else(loaded);
         state.expect("a pending transfer has a state, in memory or loaded")
     }
@@ -511,8 +549,8 @@ impl Books {
     }
 
     fn has_recent_transfer_timestamp(&self, timestamp: u64) -> bool {
-        let frozen = || self.frozen.as_ref().is_some_and(|frozen| frozen.has_transfer_timestamp(timestamp));
-        self.recent.has_transfer_timestamp(timestamp) || frozen()
+        let sealed = || self.sealed.as_ref().is_some_and(|sealed| sealed.has_transfer_timestamp(timestamp));
+        self.recent.has_transfer_timestamp(timestamp) || sealed()
     }
 
     pub(crate) fn last_account_timestamp(&self) -> u64 {
@@ -530,6 +568,7 @@ impl Books {
 
 /// Writes for the rules. What was decided always succeeds.
 impl Books {
+    /// Begins a request whose last event has the log time `time`. Panics unless each event gets a new log time.
     pub(crate) fn begin_request(&mut self, time: u64, events_count: usize) {
         assert!(time <= TIMESTAMP_MAX, "log time fits in 63 bits");
         let before = time.checked_sub(events_count as u64);
@@ -540,11 +579,16 @@ impl Books {
         self.request_first = self.head.next_event;
     }
 
+    /// Adds the accounts that the request changed to the digest again, and moves log time on to `time`.
     pub(crate) fn end_request(&mut self, time: u64) {
-        assert!(!self.undo_is_on, "each chain ends in its request");
+        assert!(!self.is_chain_open, "each chain ends in its request");
         for slots in self.request_touched.chunks(PREFETCHED_AT_ONCE) {
-            slots.iter().for_each(|slot| self.prefetch_account(*slot));
-            slots.iter().for_each(|slot| self.head.digest.add_record(&self.accounts[slot.index()]));
+            for slot in slots {
+                self.prefetch_account(*slot);
+            }
+            for slot in slots {
+                self.head.digest.add_record(&self.accounts[slot.index()]);
+            }
         }
         self.request_touched.clear();
         self.head.last_timestamp = time;
@@ -562,12 +606,13 @@ impl Books {
         }
     }
 
-    /// Indexes a record for searches in its ledger and in all ledgers.
+    /// Indexes a record by its reference, for searches in its ledger and in all ledgers. `value` is an account's slot,
+    /// or a transfer's event number.
     fn index_reference(&mut self, kind: RecordKind, ledger: u32, reference: &str, value: u64) {
         if reference.is_empty() {
             return;
         }
-        for ledger in [ledger, 0] {
+        for ledger in [ledger, ALL_LEDGERS] {
             let entry = (self.key.reference_key(kind, ledger, reference), value);
             self.recent.indexes.references.insert(entry);
             self.note_change(Change::ReferenceAdded(entry));
@@ -580,7 +625,7 @@ impl Books {
         self.note_change(Change::Limit(slot, before));
     }
 
-    /// Returns the limit before.
+    /// Stores an account's overdraft limit without updating the digest, and returns the previous limit.
     fn store_limit(&mut self, slot: Slot, limit: Amount) -> Amount {
         let before = if limit.is_zero() { self.limits.remove(&slot) } else { self.limits.insert(slot, limit) };
         before.unwrap_or_default()
@@ -593,8 +638,9 @@ impl Books {
         self.note_change(Change::RefundAdded(events));
     }
 
+    /// Logs a change so that it can be undone, if a chain is open.
     fn note_change(&mut self, change: Change) {
-        if self.undo_is_on {
+        if self.is_chain_open {
             self.undo_changes.push(change);
         }
     }
@@ -617,6 +663,7 @@ impl Books {
         let number = self.head.next_event;
         let (debit, debit_link) = self.change_account(decision.debit, number, change_debit);
         let (credit, credit_link) = self.change_account(decision.credit, number, change_credit);
+
         let Decision { timestamp, kind, transfer, id_hash, pending, .. } = decision;
         let event = JournalEvent { timestamp, kind, transfer: transfer.clone(), pending, debit, credit };
         self.update_head(&event);
@@ -629,10 +676,13 @@ impl Books {
                 number.0,
             );
         }
+
         self.head.next_event = EventNumber(number.0 + 1);
         self.recent.push(event, id_hash, Links { debit_slot: debit.slot, debit: debit_link, credit: credit_link });
     }
 
+    /// Applies `change` to an account as part of event `number`. Returns the account's new flags and balances, and the
+    /// link to the previous event that changed the account.
     #[inline(always)]
     fn change_account(
         &mut self,
@@ -642,17 +692,21 @@ impl Books {
     ) -> (Side, Link) {
         let account = &mut self.accounts[slot.index()];
         let last = mem::replace(&mut self.last_events[slot.index()], Link::to(number));
+        // The request's first change of an account takes the account out of the digest. `end_request` adds it again.
         if last.is_before(self.request_first) {
             self.head.digest.remove_record(account);
             self.request_touched.push(slot);
         }
-        if self.undo_is_on {
+        if self.is_chain_open {
             self.undo_accounts.push((slot, *account));
         }
+
         change(account);
         (Side { slot, flags: account.flags, balances: account.balances() }, last)
     }
 
+    /// Updates the last transfer's timestamp, the count of open pending transfers and the index of expiries for a new
+    /// event. `head.next_event` must still be that event's number.
     fn update_head(&mut self, event: &JournalEvent) {
         if event.kind.records_transfer() {
             self.head.last_transfer_timestamp = event.transfer.timestamp;
@@ -663,6 +717,7 @@ impl Books {
                 self.add_expiry((expires_at, self.head.next_event), event.transfer.ledger);
             }
         }
+
         if let Some(pending) = event.pending {
             self.head.pendings_open -= 1;
             let transfer = self.transfer_at(pending);
@@ -706,8 +761,8 @@ impl Books {
 /// Chains for the rules: all events succeed, or none.
 impl Books {
     pub(crate) fn open_chain(&mut self) -> Savepoint {
-        assert!(!self.undo_is_on, "chains follow each other");
-        self.undo_is_on = true;
+        assert!(!self.is_chain_open, "chains follow each other");
+        self.is_chain_open = true;
         Savepoint {
             head: self.head.clone(),
             accounts: self.accounts.len(),
@@ -718,14 +773,14 @@ impl Books {
 
     /// Keeps what the chain did.
     pub(crate) fn keep_chain(&mut self) {
-        self.undo_is_on = false;
+        self.is_chain_open = false;
         self.undo_accounts.clear();
         self.undo_changes.clear();
     }
 
     /// Returns to the state at the savepoint.
     pub(crate) fn undo_chain(&mut self, savepoint: Savepoint) {
-        self.undo_is_on = false;
+        self.is_chain_open = false;
         self.undo_events(&savepoint);
         self.undo_account_creations(savepoint.accounts);
         while let Some(change) = self.undo_changes.pop() {
@@ -741,10 +796,12 @@ impl Books {
         self.head = savepoint.head;
     }
 
+    /// Removes the events since the savepoint, and gives their accounts the earlier balances, flags and last events.
     fn undo_events(&mut self, savepoint: &Savepoint) {
         while let Some((slot, account)) = self.undo_accounts.pop() {
             self.accounts[slot.index()] = account;
         }
+
         let first = savepoint.head.next_event.0;
         for number in (first..self.head.next_event.0).rev() {
             let (event, links) = self.recent.event(EventNumber(number)).expect("a chain's events are recent");
@@ -754,6 +811,7 @@ impl Books {
         self.recent.truncate(savepoint.recent);
     }
 
+    /// Removes all accounts but the first `count`.
     fn undo_account_creations(&mut self, count: usize) {
         for slot in count..self.accounts.len() {
             self.usage.change(self.accounts[slot].ledger, |counts| counts.accounts -= 1);

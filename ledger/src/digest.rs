@@ -1,14 +1,15 @@
-//! A running digest of the ledger's state: equal on all replicas that applied the same entries, and cheap enough to be always on.
+//! A running digest of the ledger's state: equal on all replicas that applied the same entries, and cheap enough to be
+//! always on.
 //!
-//! It is two sums modulo 2^128: one of the hashes of all accounts as they are now, one of the hashes of the whole history (change
-//! events with their numbers, burnt ids). When an account changes, its old hash is subtracted and its new one added. The sums can be
-//! recomputed from disk, in any order, to check them.
+//! It is two sums modulo 2^128: one of the hashes of all accounts as they are now, one of the hashes of the whole
+//! history (change events with their numbers, burnt ids). When an account changes, its old hash is subtracted and its
+//! new one added. The sums can be recomputed from disk, in any order, to check them.
 //!
 //! Invariants
-//! * The running digest equals the recomputed one (tests/invariants.rs).
+//! * The running digest equals the recomputed one (`tests/invariants/`).
 //!
-//! Not here: protection against forgery. The hash is fast, not cryptographic: it finds faults, not fraud. It chooses no bucket, and all
-//! replicas hash the same bytes, so no input makes it slow or raises a false alarm.
+//! Not here: protection against forgery. The hash is fast, not cryptographic: it finds faults, not fraud. It chooses no
+//! bucket, and all replicas hash the same bytes, so no input makes it slow or raises a false alarm.
 
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
@@ -36,7 +37,8 @@ impl Digest {
     /// The digest of an empty ledger.
     pub const EMPTY: Digest = Digest { accounts: 0, journal: 0 };
 
-    /// The sum over an account's record, limit and text. A limit of zero and an empty text add nothing.
+    /// Returns the sum of the hashes of an account's record, limit and text. A limit of zero and an empty text add
+    /// nothing.
     pub fn of_account(account: &Account) -> u128 {
         let record = Digest::of_record(&account.record());
         record.wrapping_add(of_limit(account.id, account.limit)).wrapping_add(of_text(&account.text, account.timestamp))
@@ -48,8 +50,9 @@ impl Digest {
         xxh3_128(&bytes)
     }
 
+    /// Returns the hash of a change event: of its number, its transfer, and the state of both accounts after it.
     pub fn of_event(number: EventNumber, event: &JournalEvent) -> u128 {
-        // In two parts, because this hash is fastest below 241 bytes.
+        // The balances are hashed separately, because this hash function is fastest below 241 bytes.
         let balances = of_balances(number, &event.debit.balances, &event.credit.balances);
         let mut bytes = [0; 2 + 8 + 8 + 2 + 8 + Transfer::BYTES + 6 + 6 + 16];
         let mut out = Writer(&mut bytes);
@@ -128,7 +131,8 @@ fn of_limit(account: AccountId, limit: Amount) -> u128 {
     xxh3_128(&bytes)
 }
 
-/// `owner` is unique to the account or event, so that two of them can't swap their text unnoticed.
+/// Returns the hash of a text, or 0 if the text is empty. `owner` is unique to the account or event, so that two of
+/// them can't swap their texts unnoticed.
 #[inline]
 fn of_text(text: &Text, owner: u64) -> u128 {
     text.as_bytes().map_or(0, |bytes| xxh3_128_with_seed(bytes, owner))

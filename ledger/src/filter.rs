@@ -13,38 +13,24 @@ use core::{fmt, str::FromStr};
 use crate::flags::flags;
 use crate::text::check_reference;
 use crate::{
-    Account, AccountFlags, AccountId, AccountRecord, Balances, JournalEvent, Slot, TIMESTAMP_MAX, Transfer,
+    Account, AccountFlags, AccountId, AccountRecord, Balances, Invalid, JournalEvent, Slot, TIMESTAMP_MAX, Transfer,
     TransferFlags, TransferId,
 };
 
-/// The most events of one request, and the most results of one answer: what fits in 1 MiB of 128-byte records beside a header.
+/// The most events of one request, and the most results of one answer: what fits in 1 MiB of 128-byte records beside a
+/// header.
 pub const EVENTS_MAX: usize = 8_189;
-
-/// The reason why a filter or a text is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Invalid {
-    pub field: &'static str,
-    pub reason: &'static str,
-}
-
-impl fmt::Display for Invalid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.field, self.reason)
-    }
-}
-
-impl core::error::Error for Invalid {}
 
 flags! {
     /// The flags of an account filter. It selects debits, credits or both.
     AccountFilterFlags(u32) {
-        /// Transfers that debit the account.
+        /// Selects transfers that debit the account.
         DEBITS = 0 "debits",
-        /// Transfers that credit the account.
+        /// Selects transfers that credit the account.
         CREDITS = 1 "credits",
-        /// Newest first.
+        /// Returns the newest results first.
         REVERSED = 2 "reversed",
-        /// Only control transfers. Those among the debits are the account's own freezes and limits.
+        /// Selects only control transfers. Those among the debits are the account's own freezes and limits.
         CONTROL = 3 "control",
     }
 }
@@ -52,7 +38,7 @@ flags! {
 flags! {
     /// The flags of a query filter.
     QueryFilterFlags(u32) {
-        /// Newest first.
+        /// Returns the newest results first.
         REVERSED = 0 "reversed",
     }
 }
@@ -65,11 +51,11 @@ pub struct AccountFilter {
     pub user_data_64: u64,
     pub user_data_32: u32,
     pub code: u16,
-    /// Inclusive.
+    /// The earliest timestamp that matches.
     pub timestamp_min: u64,
-    /// Inclusive.
+    /// The latest timestamp that matches. Zero sets no bound.
     pub timestamp_max: u64,
-    /// 1 to `EVENTS_MAX`.
+    /// The most results of a page, from 1 to `EVENTS_MAX`.
     pub limit: u32,
     pub flags: AccountFilterFlags,
 }
@@ -87,7 +73,7 @@ impl AccountFilter {
         if self.flags.0 & !AccountFilterFlags::ALL.0 != 0 {
             return invalid("flags", "has an undefined flag");
         }
-        if self.flags.0 & AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS).0 == 0 {
+        if !self.flags.intersects(AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS)) {
             return invalid("flags", "must have debits, credits or both");
         }
         Ok(())
@@ -113,18 +99,19 @@ impl AccountFilter {
 /// Selects accounts or transfers by their attributes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueryFilter {
-    /// The whole reference, byte for byte. With it a query uses an index; without, it scans.
+    /// The reference that a record must have, byte for byte. A query with a reference uses an index, and any other
+    /// query scans.
     pub reference: String,
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
     pub ledger: u32,
     pub code: u16,
-    /// Inclusive.
+    /// The earliest timestamp that matches.
     pub timestamp_min: u64,
-    /// Inclusive.
+    /// The latest timestamp that matches. Zero sets no bound.
     pub timestamp_max: u64,
-    /// 1 to `EVENTS_MAX`.
+    /// The most results of a page, from 1 to `EVENTS_MAX`.
     pub limit: u32,
     pub flags: QueryFilterFlags,
 }
@@ -159,7 +146,7 @@ impl QueryFilter {
             && (self.reference.is_empty() || self.reference == account.text.reference())
     }
 
-    /// Compares all but the reference.
+    /// Returns whether an account matches in all fields but the reference, which its record doesn't hold.
     pub fn matches_record(&self, account: &AccountRecord) -> bool {
         within(account.timestamp, self.timestamp_min, self.timestamp_max)
             && unset_or_equal(self.user_data_128, account.user_data_128)
@@ -172,8 +159,8 @@ impl QueryFilter {
 
 /// A position in the change events: behind the event with this number and timestamp. Written `NUMBER-TIMESTAMP`.
 ///
-/// After a restore that lost events their numbers are used again, but with other timestamps, so a node can tell that a cursor
-/// isn't of its history.
+/// After a restore that lost events their numbers are used again, but with other timestamps, so a node can tell that a
+/// cursor isn't of its history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Cursor {
     /// The events of all ledgers are numbered together, from 0.
@@ -182,10 +169,10 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    /// Before the first event: `0-0`.
+    /// The cursor before the first event: `0-0`.
     pub const START: Cursor = Cursor { number: 0, timestamp: 0 };
 
-    /// The number of the next event, and so the count of events up to here.
+    /// Returns the number of the next event, and so the count of events up to here.
     pub fn next_number(self) -> u64 {
         if self == Cursor::START { 0 } else { self.number.saturating_add(1) }
     }
@@ -205,10 +192,16 @@ impl FromStr for Cursor {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Cursor, Self::Err> {
-        let number = |digits: &str| digits.parse().ok().filter(|_| !digits.starts_with('+'));
-        let parts = text.split_once('-').and_then(|(first, second)| number(first).zip(number(second)));
-        let cursor = parts.map(|(number, timestamp)| Cursor { number, timestamp });
-        cursor.filter(|cursor| cursor.is_valid()).ok_or(NO_CURSOR)
+        // The parser of integers would accept a leading plus sign.
+        if text.contains('+') {
+            return Err(NO_CURSOR);
+        }
+        let (number, timestamp) = text.split_once('-').ok_or(NO_CURSOR)?;
+        let number = number.parse().map_err(|_| NO_CURSOR)?;
+        let timestamp = timestamp.parse().map_err(|_| NO_CURSOR)?;
+
+        let cursor = Cursor { number, timestamp };
+        if cursor.is_valid() { Ok(cursor) } else { Err(NO_CURSOR) }
     }
 }
 
@@ -217,11 +210,11 @@ const NO_CURSOR: &str = "is no cursor: NUMBER-TIMESTAMP as a response or an even
 /// Where a read of change events begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventsStart {
-    /// Behind this cursor, which must be of the cluster's history.
+    /// The read begins behind this cursor, which must be of the cluster's history.
     After(Cursor),
-    /// At the event with this number. All before it must exist.
+    /// The read begins at the event with this number. All before it must exist.
     Number(u64),
-    /// At the event that recorded this transfer, which must exist.
+    /// The read begins at the event that recorded this transfer, which must exist.
     Transfer(TransferId),
 }
 
@@ -233,22 +226,22 @@ impl Default for EventsStart {
 
 /// Selects change events, oldest first.
 ///
-/// The time range takes or leaves a linked chain as a whole, by the chain's first event. So continue a read at its
-/// cursor, and not at a timestamp.
+/// The time range applies to the time of the event, not of its transfer. It takes or leaves a linked chain as a whole,
+/// by the chain's first event. So continue a read at its cursor, and not at a timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChangeEventsFilter {
     pub start: EventsStart,
-    /// Inclusive; the time of the event, not of the transfer.
+    /// The earliest timestamp that matches.
     pub timestamp_min: u64,
-    /// Inclusive; the time of the event, not of the transfer.
+    /// The latest timestamp that matches. Zero sets no bound.
     pub timestamp_max: u64,
     pub ledger: u32,
-    /// 1 to `EVENTS_MAX`. A page has more events only to complete its first chain.
+    /// The most results of a page, from 1 to `EVENTS_MAX`. A page has more events only to complete its first chain.
     pub limit: u32,
 }
 
 impl ChangeEventsFilter {
-    /// All events behind a cursor, in pages of the largest size.
+    /// Returns a filter for all events behind a cursor, in pages of the largest size.
     pub fn after(cursor: Cursor) -> ChangeEventsFilter {
         ChangeEventsFilter { start: EventsStart::After(cursor), limit: EVENTS_MAX as u32, ..Default::default() }
     }
@@ -266,17 +259,19 @@ impl ChangeEventsFilter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AccountBalance {
     pub balances: Balances,
-    /// The transfer's.
+    /// The timestamp of the transfer.
     pub timestamp: u64,
 }
 
 impl AccountBalance {
-    /// Returns the balance that `event` adds to the history of the account at `slot`, if any: only accounts with the flag
-    /// `history` have one, and an expiry adds nothing to it.
+    /// Returns the balance that `event` adds to the history of the account at `slot`, if any: only accounts with the
+    /// flag `history` have one, and an expiry adds nothing to it.
     pub fn after(event: &JournalEvent, slot: Slot) -> Option<AccountBalance> {
         let side = [&event.debit, &event.credit].into_iter().find(|side| side.slot == slot)?;
-        let has_row = side.flags.contains(AccountFlags::HISTORY) && event.kind.records_transfer();
-        has_row.then_some(AccountBalance { balances: side.balances, timestamp: event.transfer.timestamp })
+        if !side.flags.contains(AccountFlags::HISTORY) || !event.kind.records_transfer() {
+            return None;
+        }
+        Some(AccountBalance { balances: side.balances, timestamp: event.transfer.timestamp })
     }
 }
 

@@ -1,7 +1,10 @@
 //! Defines the flags of records and filters: sets of named bits.
 
 macro_rules! flags {
-    ($(#[$doc:meta])* $type:ident($bits:ty) { $($(#[$flag_doc:meta])* $flag:ident = $bit:literal $name:literal,)+ }) => {
+    (
+        $(#[$doc:meta])*
+        $type:ident($bits:ty) { $($(#[$flag_doc:meta])* $flag:ident = $bit:literal $name:literal,)+ }
+    ) => {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
         #[repr(transparent)]
@@ -13,7 +16,7 @@ macro_rules! flags {
             /// All defined flags. Other bits must be 0.
             pub const ALL: $type = $type(0 $(| 1 << $bit)+);
 
-            /// Their names in text, in the order of their bits.
+            /// The flags with their names, in the order of their bits.
             pub const NAMES: [(&str, $type); [$($bit),+].len()] = [$(($name, $type::$flag)),+];
 
             pub fn named(name: &str) -> Option<$type> {
@@ -28,7 +31,7 @@ macro_rules! flags {
                 self.0 & flags.0 == flags.0
             }
 
-            /// Whether at least one of `flags` is set.
+            /// Returns whether at least one of `flags` is set.
             pub const fn intersects(self, flags: $type) -> bool {
                 self.0 & flags.0 != 0
             }

@@ -1,7 +1,7 @@
 //! The keyed hash (SipHash-1-3) of every table and filter that is indexed by a value that a client chose.
 //!
-//! With a public hash function a client can compute ids that share a bucket, and then each lookup compares all of them, on every
-//! replica. Without the key it can't.
+//! With a public hash function a client can compute ids that share a bucket, and then each lookup compares all of them,
+//! on every replica. Without the key it can't.
 //!
 //! Invariants
 //! * No result, change event or digest depends on the key: replicas may have different ones.
@@ -29,7 +29,7 @@ pub enum RecordKind {
 }
 
 impl HashKey {
-    /// Where clients choose ids, `secret` must be random.
+    /// Creates a key. Where clients choose ids, `secret` must be random.
     pub fn new(secret: [u8; 16]) -> HashKey {
         HashKey(SipHasher13::new_with_key(&secret))
     }
@@ -38,14 +38,15 @@ impl HashKey {
         self.0.key()
     }
 
-    /// The same on every machine: the store's files hold these hashes.
+    /// Returns the hash of an id. With one key it is the same on every machine, because the store's files hold these
+    /// hashes.
     #[inline]
     pub fn hash(&self, id: u128) -> IdHash {
         IdHash(self.0.hash(&id.to_le_bytes()))
     }
 
-    /// Returns the key under which the records of one ledger with this reference are indexed; for ledger 0, those of all ledgers. So
-    /// a search in one ledger never passes the records of another.
+    /// Returns the index key of the records that have this reference in this ledger. Ledger 0 means all ledgers. Each
+    /// ledger has its own keys, so that a search in one ledger never scans the records of another.
     pub fn reference_key(&self, kind: RecordKind, ledger: u32, reference: &str) -> u64 {
         let reference = self.0.hash(reference.as_bytes());
         self.hash(u128::from(reference) << 64 | u128::from(ledger) << 32 | kind as u128).0

@@ -8,9 +8,9 @@ pub struct Head {
     pub next_event: EventNumber,
     /// The log time of the last event, accepted or refused.
     pub last_timestamp: u64,
-    /// The highest timestamp of an account; after imports it may be behind log time. 0: there is none.
+    /// The highest timestamp of an account; after imports it may be behind log time. It is 0 if there is none.
     pub last_account_timestamp: u64,
-    /// The highest timestamp of a transfer; after imports it may be behind log time. 0: there is none.
+    /// The highest timestamp of a transfer; after imports it may be behind log time. It is 0 if there is none.
     pub last_transfer_timestamp: u64,
     /// How many pending transfers are neither posted, voided nor expired.
     pub pendings_open: u64,

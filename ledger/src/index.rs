@@ -1,8 +1,8 @@
 //! A hash table from 128-bit ids to the position of their record in a list.
 //!
-//! An entry takes eight bytes: the position, and 32 bits of the id's hash. The id itself is only in the record, which is read when
-//! those 32 bits agree. Deduplication nearly always looks for an id that doesn't exist, and then almost never reads a record. The
-//! table also grows without reading any record.
+//! An entry takes eight bytes: the position, and 32 bits of the id's hash. The id itself is only in the record, which
+//! is read when those 32 bits agree. Deduplication nearly always looks for an id that doesn't exist, and then almost
+//! never reads a record. The table also grows without reading any record.
 //!
 //! Invariants
 //! * It is never iterated: no result depends on the order of a hash table.
@@ -38,8 +38,9 @@ fn spread(hash: u32) -> u64 {
 impl Index {
     /// Creates the index of distinct ids, each at its place in the list.
     ///
-    /// Fills the table region by region: in the order of the list, each of millions of ids would wait for main memory. Only the
-    /// speed depends on how the table chooses its buckets.
+    /// The ids are first grouped by the region of the table that they fall into, and then inserted region by region. In
+    /// the order of the list, each of millions of insertions would miss the CPU cache. The grouping assumes how the
+    /// table chooses its buckets, but only the speed depends on that.
     pub(crate) fn of(ids: &[IdHash]) -> Index {
         let mut index = Index { table: HashTable::with_capacity(ids.len()) };
         let regions_count = index.table.capacity().div_ceil(REGION_BUCKETS).next_power_of_two();
@@ -51,15 +52,20 @@ impl Index {
             let region = (spread(entry.hash) as usize / REGION_BUCKETS) & (regions_count - 1);
             regions[region].push(entry);
         }
-        regions.into_iter().flatten().for_each(|entry| index.insert_entry(entry));
+
+        for region in regions {
+            for entry in region {
+                index.insert_entry(entry);
+            }
+        }
         index
     }
 
-    /// Returns the place whose record has the id; `is_it` compares the record at a place.
+    /// Returns the place whose record has the id; `has_id` compares the record at a place.
     #[inline]
-    pub(crate) fn find(&self, hash: IdHash, is_it: impl Fn(u32) -> bool) -> Option<u32> {
+    pub(crate) fn find(&self, hash: IdHash, has_id: impl Fn(u32) -> bool) -> Option<u32> {
         let hash = hash.0 as u32;
-        let found = self.table.find(spread(hash), |entry| entry.hash == hash && is_it(entry.place));
+        let found = self.table.find(spread(hash), |entry| entry.hash == hash && has_id(entry.place));
         found.map(|entry| entry.place)
     }
 

@@ -10,7 +10,7 @@ use crate::{Account, AccountFlags, AccountRecord, Amount, Books};
 /// A sum of amounts, which may be larger than any amount: there are up to 2^32 accounts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sum {
-    /// How many times 2^128 is contained.
+    /// The bits of the sum above the lowest 128.
     high: u32,
     low: u128,
 }
@@ -24,7 +24,7 @@ impl Sum {
 
     /// Returns `None` if the sum is larger than any amount.
     pub fn amount(self) -> Option<Amount> {
-        (self.high == 0).then_some(Amount(self.low))
+        if self.high == 0 { Some(Amount(self.low)) } else { None }
     }
 }
 
@@ -56,23 +56,25 @@ impl Totals {
         self.credits_posted.add(account.credits_posted);
     }
 
-    /// Whether debits equal credits.
+    /// Returns whether debits equal credits.
     pub fn balance(&self) -> bool {
         self.debits_pending == self.credits_pending && self.debits_posted == self.credits_posted
     }
 }
 
 impl Account {
-    /// Whether the account exceeds the limit that its flags and its overdraft set. Pending amounts count on the limited side only.
+    /// Returns whether the account exceeds the limit that its flags and its overdraft set. Pending amounts count on the
+    /// limited side only.
     pub fn is_over_limit(&self) -> bool {
         self.record().is_over(self.limit)
     }
 }
 
 impl AccountRecord {
+    /// Returns whether the account would exceed its limit if it had this overdraft limit.
     pub(crate) fn is_over(&self, overdraft: Amount) -> bool {
-        let over = |pending: Amount, posted: Amount, limit: Amount| match pending.checked_add(posted) {
-            Some(sum) => sum > limit.saturating_add(overdraft),
+        let over = |pending: Amount, posted: Amount, other_side: Amount| match pending.checked_add(posted) {
+            Some(sum) => sum > other_side.saturating_add(overdraft),
             None => true,
         };
         (self.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)

@@ -1,6 +1,7 @@
 //! Change events: the record of every balance change, their numbers, and the states of pending transfers.
 //!
-//! The journal is the only part of the ledger that grows with history. Balances, open pending transfers and used ids follow from it.
+//! The journal is the only part of the ledger that grows with history. Balances, open pending transfers and used ids
+//! follow from it.
 //!
 //! Invariants
 //! * Event numbers are dense and start at 0; timestamps of events strictly increase with them.
@@ -52,7 +53,7 @@ impl EventKind {
         }
     }
 
-    /// Whether an event of this kind records a new transfer. An expiry repeats the pending one.
+    /// Returns whether an event of this kind records a new transfer. An expiry repeats the pending one.
     pub const fn records_transfer(self) -> bool {
         !matches!(self, EventKind::Expired)
     }
@@ -87,7 +88,8 @@ impl PendingState {
 /// A change event: one transfer's effect on the balances of its two accounts. Accounts are named by their slots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalEvent {
-    /// Log time. An imported transfer's own timestamp is before the time of its request, so it may be up to 8,187 ns later than this.
+    /// The log time of the event. An imported transfer's own timestamp is before the time of its request, so it may be
+    /// up to 8,187 ns later than this.
     pub timestamp: u64,
     pub kind: EventKind,
     /// The transfer that was created; for an expiry the pending transfer that expired.

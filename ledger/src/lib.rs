@@ -15,15 +15,16 @@
 //! * No account exceeds its limit, pending amounts and its overdraft included (`invariants.rs`).
 //! * The debits of a frozen account, pending plus posted, never grow.
 //! * The refunds of a transfer never exceed its amount.
-//! * A transfer id has at most one effect, ever. The same id with the same body always gets the same result, once it has had an
-//!   effect or was burnt.
+//! * A transfer id has at most one effect, ever. The same id with the same body always gets the same result, once it
+//!   has had an effect or was burnt.
 //! * A refused event leaves no trace, except a burnt id.
 //! * A pending transfer is posted, voided or expired: exactly one of them, and expiry depends on log time alone.
 //! * Amounts neither wrap nor round: no input makes a sum overflow, and none makes this crate panic.
-//! * The same requests at the same times give the same results, balances, change events and digest, on every machine and
-//!   whatever part of the history is in memory, and whatever the key of the hash tables (`hash.rs`).
+//! * The same requests at the same times give the same results, balances, change events and digest, on every machine
+//!   and whatever part of the history is in memory, and whatever the key of the hash tables (`hash.rs`).
 //!
-//! Not here: clocks, disks, networks, threads, randomness. The compiler keeps most of them out (`no_std`); time is an argument.
+//! Not here: clocks, disks, networks, threads, randomness. The compiler keeps most of them out (`no_std`); time is an
+//! argument.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -39,6 +40,7 @@ mod flags;
 mod hash;
 mod head;
 mod index;
+mod invalid;
 mod invariants;
 mod journal;
 mod recent;
@@ -54,14 +56,15 @@ pub use amount::Amount;
 pub use books::{Books, TIMESTAMP_MAX};
 pub use digest::Digest;
 pub use filter::{
-    AccountBalance, AccountFilter, AccountFilterFlags, ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, Invalid,
+    AccountBalance, AccountFilter, AccountFilterFlags, ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart,
     QueryFilter, QueryFilterFlags,
 };
 pub use hash::{HashKey, IdHash, RecordKind};
 pub use head::Head;
+pub use invalid::Invalid;
 pub use invariants::{Sum, Totals};
 pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState};
-pub use recent::{Frozen, Indexes};
+pub use recent::{Indexes, Sealed};
 pub use shared_fields::SharedFields;
 pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
 pub use text::Text;

@@ -1,12 +1,12 @@
-//! Keeps the change events since the last freeze, and those that are being flushed to disk.
+//! The write buffers: `Recent` takes new change events, and `Sealed` holds those that are being flushed to disk.
 //!
 //! ```text
-//! Recent  --freeze-->  Arc<Frozen>  --flush-->  the store
+//! Recent  ---seal--->  Arc<Sealed>  --flush-->  the store
 //! (grows)              (read only)              (immutable runs)
 //! ```
 //!
-//! Both hold the events by number, a hash table from transfer ids to events, and for each event links to the previous event of
-//! both accounts. So an account's history can be walked backwards without an index per account.
+//! Both hold the events by number, a hash table from transfer ids to events, and for each event links to the previous
+//! event of both accounts. So an account's history can be walked backwards without an index per account.
 //!
 //! Invariants
 //! * Nothing here is ever iterated in the order of a hash table.
@@ -20,14 +20,15 @@ use alloc::vec::Vec;
 use crate::index::Index;
 use crate::{Amount, EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, TransferId};
 
-/// The previous event of the same account: its number plus one, or 0 for none. So "before n" is one comparison.
+/// A link to the previous event of the same account. It holds the event's number plus one, or 0 if there is no such
+/// event, so that `is_before` takes one comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Link(u64);
 
 impl Link {
     pub(crate) const NONE: Link = Link(0);
 
-    /// So many of `NONE`, in zeroed memory: the system provides its pages when they are used.
+    /// Returns `count` empty links. They are in zeroed memory, whose pages the system provides only when they are used.
     pub(crate) fn none(count: usize) -> Vec<Link> {
         alloc::vec![0; count].into_iter().map(Link).collect()
     }
@@ -36,6 +37,7 @@ impl Link {
         Link(number.0 + 1)
     }
 
+    /// Returns whether the link is empty, or leads to an event before `number`.
     pub(crate) fn is_before(self, number: EventNumber) -> bool {
         self.0 <= number.0
     }
@@ -48,13 +50,14 @@ impl Link {
 /// The previous events of an event's debit and credit account.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Links {
-    /// As in the event, so that following the links never waits for an event to be loaded from main memory.
+    /// A copy of the event's debit slot, so that following the links never has to load an event from main memory.
     pub(crate) debit_slot: Slot,
     pub(crate) debit: Link,
     pub(crate) credit: Link,
 }
 
-/// If this bit of a place is set, it is an index into the burnt ids, otherwise into the events.
+/// The table of ids maps each id to a place. A place with this bit is an index into the burnt ids, and any other place
+/// is an index into the events.
 const BURNT: u32 = 1 << 31;
 
 fn id_at(place: u32, events: &[JournalEvent], burnt: &[TransferId]) -> TransferId {
@@ -71,16 +74,17 @@ fn state_at(place: u32, first: EventNumber) -> IdState {
     }
 }
 
-/// The indexes of refunds and references between two freezes. The store appends them to its own.
+/// The indexes of refunds and references between two seals. The store appends them to its own.
 #[derive(Default)]
 pub struct Indexes {
-    /// By the events of an original and of one of its refunds: the sum of the original's refunds up to and with that one.
+    /// The running sum of each original's refunds. The key is the event of the original, and the event of the last
+    /// refund that the sum includes.
     pub refunds: BTreeMap<(EventNumber, EventNumber), Amount>,
-    /// [`HashKey::reference_key`], and the transfer's event number or the account's slot.
+    /// Each entry is a [`HashKey::reference_key`], and the transfer's event number or the account's slot.
     pub references: BTreeSet<(u64, u64)>,
 }
 
-/// Everything since the last freeze.
+/// The write buffer that holds all changes since the last seal.
 pub(crate) struct Recent {
     pub(crate) first: EventNumber,
     pub(crate) events: Vec<JournalEvent>,
@@ -88,18 +92,19 @@ pub(crate) struct Recent {
     ids: Index,
     /// The timestamps of the recorded transfers, ascending.
     transfer_timestamps: Vec<u64>,
-    /// The hashes of their ids, in the same order.
+    /// The hashes of the recorded transfers' ids, in the order of `transfer_timestamps`.
     id_hashes: Vec<IdHash>,
     pub(crate) burnt: Vec<TransferId>,
-    /// In log order; each pending transfer at most once.
+    /// The pending transfers that were posted, voided or expired, in log order. Each is listed at most once.
     resolutions: Vec<(EventNumber, PendingState)>,
+    /// The entries of `resolutions`, for lookups.
     resolved: hashbrown::HashMap<EventNumber, PendingState, HashKey>,
     pub(crate) expiries_added: Vec<(u64, EventNumber)>,
     pub(crate) expiries_removed: Vec<(u64, EventNumber)>,
     pub(crate) indexes: Indexes,
 }
 
-/// The large lists and the table, emptied for reuse: growing new ones after each freeze would cost page faults.
+/// The large lists and the table, emptied for reuse: growing new ones after each seal would cost page faults.
 #[derive(Default)]
 pub(crate) struct Buffers {
     events: Vec<JournalEvent>,
@@ -141,8 +146,8 @@ impl Recent {
 
     #[inline]
     pub(crate) fn find(&self, id: TransferId, hash: IdHash) -> Option<IdState> {
-        // The slices are made inside the closure: reading a length that was written a moment ago would stall until the whole
-        // last event has reached the cache, which takes a third of a transfer's time.
+        // The slices are made inside the closure: reading a length that was written a moment ago would stall until the
+        // whole last event has reached the cache, which takes a third of a transfer's time.
         let place = self.ids.find(hash, |place| id_at(place, &self.events, &self.burnt) == id)?;
         Some(state_at(place, self.first))
     }
@@ -160,7 +165,8 @@ impl Recent {
         self.resolved.get(&pending).copied()
     }
 
-    /// `id_hash` is that of the transfer, if the event records one.
+    /// Appends a change event, indexes the transfer that it records, and notes the pending transfer that it resolves.
+    /// `id_hash` must be given if the event records a transfer.
     #[inline]
     pub(crate) fn push(&mut self, event: JournalEvent, id_hash: Option<IdHash>, links: Links) {
         let place = self.events.len();
@@ -171,12 +177,14 @@ impl Recent {
             self.id_hashes.push(hash);
             self.ids.insert(hash, place as u32);
         }
+
         if let Some(state) = event.kind.resolves_to() {
             let pending = event.pending.expect("an event that resolves names what it resolves");
             self.resolutions.push((pending, state));
             let earlier = self.resolved.insert(pending, state);
             assert!(earlier.is_none(), "a pending transfer is resolved once");
         }
+
         self.events.push(event);
         self.links.push(links);
     }
@@ -209,6 +217,7 @@ impl Recent {
         for (pending, _) in self.resolutions.drain(mark.resolutions..) {
             self.resolved.remove(&pending);
         }
+
         self.events.truncate(mark.events);
         self.links.truncate(mark.events);
         self.transfer_timestamps.truncate(mark.transfers);
@@ -216,15 +225,17 @@ impl Recent {
         self.expiries_removed.truncate(mark.expiries_removed);
     }
 
-    pub(crate) fn freeze(self, head: Head) -> Frozen {
+    /// Makes this buffer read-only, in the form in which the store flushes it. `head` is the ledger's current head.
+    pub(crate) fn seal(self, head: Head) -> Sealed {
         let Recent { first, expiries_added, expiries_removed, mut resolutions, resolved, .. } = self;
-        // An expiry that was added and removed since the last freeze was never on disk.
+        // An expiry that was added and removed since the last seal was never on disk.
         let still_open = |(_, pending): &(u64, EventNumber)| !resolved.contains_key(pending);
-        let seen_before = |(_, pending): &(u64, EventNumber)| *pending < first;
+        let is_from_earlier_seal = |(_, pending): &(u64, EventNumber)| *pending < first;
         let expiries_added = expiries_added.into_iter().filter(still_open).collect();
-        let expiries_removed = expiries_removed.into_iter().filter(seen_before).collect();
+        let expiries_removed = expiries_removed.into_iter().filter(is_from_earlier_seal).collect();
+
         resolutions.sort_unstable_by_key(|(pending, _)| *pending);
-        Frozen {
+        Sealed {
             head,
             first,
             events: self.events,
@@ -241,20 +252,23 @@ impl Recent {
     }
 }
 
-/// Everything between two freezes, to be flushed. Together with what was flushed before it is the state at `head`. New accounts
-/// are in `Books::accounts`; the changes of all accounts, and of their limits, are in the events.
-pub struct Frozen {
+/// A read-only write buffer, with all changes between two seals. Together with what was flushed before, it is the state
+/// at `head`.
+///
+/// New accounts are not in it, but in `Books::accounts`. The changes of accounts and of their limits are in the events.
+pub struct Sealed {
     pub head: Head,
     /// The number of `events[0]`.
     pub first: EventNumber,
     pub events: Vec<JournalEvent>,
-    /// One for each event that records a transfer: the hash of its id.
+    /// The hash of the transfer's id, for each event that records a transfer.
     pub id_hashes: Vec<IdHash>,
-    /// Ascending by pending event.
+    /// The pending transfers that were posted, voided or expired, in ascending order of their events.
     pub resolutions: Vec<(EventNumber, PendingState)>,
-    /// In log order.
+    /// The ids that were burnt, in log order.
     pub burnt: Vec<TransferId>,
-    /// In log order. What was both added and removed since the last freeze is in neither list.
+    /// The new entries of the index of expiries, in log order. An entry that was both added and removed in this buffer
+    /// is neither here nor in `expiries_removed`.
     pub expiries_added: Vec<(u64, EventNumber)>,
     pub expiries_removed: Vec<(u64, EventNumber)>,
     pub indexes: Indexes,
@@ -263,9 +277,10 @@ pub struct Frozen {
     transfer_timestamps: Vec<u64>,
 }
 
-impl Frozen {
+impl Sealed {
+    /// Empties the large lists and the table, and returns them for reuse.
     pub(crate) fn into_buffers(self) -> Buffers {
-        let Frozen { mut events, mut links, mut ids, mut transfer_timestamps, mut id_hashes, .. } = self;
+        let Sealed { mut events, mut links, mut ids, mut transfer_timestamps, mut id_hashes, .. } = self;
         events.clear();
         links.clear();
         ids.clear();

@@ -6,16 +6,19 @@
 //! request           runs a request: each event, and each chain as one
 //!   imported          which timestamp an event gets
 //!   create_account
-//!   create_transfer   an ordinary or pending transfer
-//!     post_or_void      …or what becomes of a pending one
-//!     refund            …or the return of an earlier one
-//!     control           …or a freeze or an overdraft limit
+//!   create_transfer   checks a transfer's id, and chooses its rule
+//!     move_or_reserve   an ordinary or a pending transfer
+//!     post_or_void      the post or void of a pending transfer
+//!     refund            the return of an earlier transfer
+//!     control           a freeze or an overdraft limit
 //! expire            pending transfers that timed out
 //! ```
 //!
 //! Invariants
-//! * The result is the first status in the list of `status.rs` that applies: the checks in these files are in that order.
-//! * The ledger of an existing record is compared before its other fields: an event of another ledger learns only that the id is used.
+//! * The result is the first status in the list of `status.rs` that applies: the checks in these files are in that
+//!   order.
+//! * The ledger of an existing record is compared before its other fields: an event of another ledger learns only that
+//!   the id is used.
 //!
 //! Not here: balances, ids and how a chain is undone (`books.rs`).
 
@@ -29,12 +32,15 @@ mod create_transfer;
 mod event;
 mod expire;
 mod imported;
+mod move_or_reserve;
 mod post_or_void;
 mod refund;
 mod request;
 
 impl Books {
-    /// Event i of n gets the log time `time` - n + i + 1. Adds one result per event to `results`, in order.
+    /// Executes a request to create accounts, and adds one result for each event to `results`, in order.
+    ///
+    /// The last event gets the log time `time`, and each other event is one nanosecond before the next.
     pub fn create_accounts(
         &mut self,
         time: u64,
@@ -46,7 +52,9 @@ impl Books {
         self.end_request(time);
     }
 
-    /// Event i of n gets the log time `time` - n + i + 1. Adds one result per event to `results`, in order.
+    /// Executes a request to create transfers, and adds one result for each event to `results`, in order.
+    ///
+    /// The last event gets the log time `time`, and each other event is one nanosecond before the next.
     pub fn create_transfers(
         &mut self,
         time: u64,
@@ -58,8 +66,10 @@ impl Books {
         self.end_request(time);
     }
 
-    /// Expires the pending transfers that are due at `time`, at most `limit`, in the order of expiry, then creation. Returns
-    /// how many; number j of k gets the log time `time` - k + j + 1.
+    /// Expires at most `limit` of the pending transfers that are due at `time`, and returns how many it expired.
+    ///
+    /// They are ordered by their time of expiry, then by creation. The last expiry gets the log time `time`, and each
+    /// other expiry is one nanosecond before the next.
     pub fn expire(&mut self, time: u64, limit: usize) -> usize {
         let mut due = Vec::new();
         self.due(time, limit, &mut due);
@@ -72,12 +82,12 @@ impl Books {
     }
 }
 
-/// The log time of event `index` of `count` in a request at `time`.
+/// Returns the log time of event `index` of `count` in a request at `time`.
 fn log_time(time: u64, count: usize, index: usize) -> u64 {
     time - (count - index - 1) as u64
 }
 
-/// Returns this status if the check fails.
+/// Returns `Err(status)` from the enclosing function if the condition is true.
 macro_rules! refuse_if {
     ($condition:expr, $status:expr) => {
         if $condition {

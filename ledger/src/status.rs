@@ -1,11 +1,11 @@
 //! The status codes of results, listed in order of precedence.
 //!
-//! If several apply, the first in the list is returned. Numbers and names are TigerBeetle's, so that its users know ours; those
-//! from 1,000 on are our own. The number is the wire value.
+//! If several apply, the first in the list is returned. Numbers and names are TigerBeetle's, so that its users know
+//! ours; those from 1,000 on are our own. The number is the wire value.
 //!
 //! Invariants
 //! * A number never changes its meaning and is never reused (18 of the transfers' is retired).
-//! * Only `created` and `exists` mean that the event stands; a new status is always a refusal.
+//! * Only `created` and `exists` mean that the event's record exists as it was sent; a new status is always a refusal.
 //! * A status of the rules depends on the ledger's state and the request alone, never on the machine. No rule returns
 //!   `quota_exceeded` or `low_disk_space`: a node sets them for events that it didn't admit, and they are in no log.
 //!
@@ -20,7 +20,8 @@ use crate::{AccountId, Transfer};
 /// The result of one event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreateResult<S> {
-    /// For `created` the new record's timestamp, for `exists` the existing record's, otherwise the log time of the event.
+    /// The timestamp of the new record for `created`, and of the existing record for `exists`. With any other status it
+    /// is the log time of the event.
     pub timestamp: u64,
     pub status: S,
 }
@@ -58,18 +59,20 @@ macro_rules! statuses {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum $type {
             $($status,)+
-            /// Not admitted: it would exceed a quota. This attempt did nothing, and the id remains usable.
+            /// The event was not admitted, because it would exceed a quota. This attempt did nothing, and the id
+            /// remains usable.
             QuotaExceeded,
-            /// Not admitted: no quorum has disk space. This attempt did nothing, and the id remains usable.
+            /// The event was not admitted, because no quorum has disk space. This attempt did nothing, and the id
+            /// remains usable.
             LowDiskSpace,
             /// The event took effect.
             Created,
-            /// Refused by a newer node, with a code that this version doesn't know. No rule returns it.
+            /// The event was refused by a newer node, with a code that this version doesn't know. No rule returns it.
             Unknown(u32),
         }
 
         impl $type {
-            /// Those of the rules, in order of precedence; `Created` last.
+            /// The statuses that the rules return, in order of precedence. `Created` is the last.
             pub const ALL: &'static [$type] = &[$($type::$status,)+ $type::Created];
 
             pub const fn code(self) -> u32 {
@@ -260,8 +263,8 @@ statuses! {
 }
 
 impl CreateTransferStatus {
-    /// Whether the same event could succeed later. Then its id is burnt, so that a delayed copy of the request can't move money
-    /// after the client was told that none moved.
+    /// Returns whether the same event could succeed later. Then its id is burnt, so that a delayed copy of the request
+    /// can't move money after the client was told that none moved.
     pub const fn is_transient(self) -> bool {
         matches!(self.class(), Transient | TransientFor(_))
     }

@@ -15,20 +15,22 @@ use crate::Invalid;
 /// A reference and a memo, each of which may be empty. Immutable, and cheap to clone.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Text(
-    /// The reference's length as one ASCII character, the reference, the memo. `None`: both are empty.
+    /// The string holds the reference's length as one ASCII character, then the reference, then the memo. There is no
+    /// string if both are empty.
     Option<Arc<str>>,
 );
 
 impl Text {
     pub const NONE: Text = Text(None);
-    /// Enough for a UUID with a prefix, or a SHA-256 in hexadecimal.
+    /// The longest reference is enough for a UUID with a prefix, or a SHA-256 in hexadecimal.
     pub const REFERENCE_BYTES_MAX: usize = 64;
-    /// The length fits in a byte: 85 Korean characters.
+    /// The longest memo has a length that fits in a byte. It holds 85 Korean characters.
     pub const MEMO_BYTES_MAX: usize = 255;
-    /// The most that [`encode`](Self::encode) adds.
+    /// The most bytes that [`encode`](Self::encode) adds.
     pub const ENCODED_BYTES_MAX: usize = 2 + Text::REFERENCE_BYTES_MAX + Text::MEMO_BYTES_MAX;
 
-    /// Fails, naming the field, if one is too long in UTF-8 or has a control character. An empty string is no text.
+    /// Creates a text. Fails, naming the field, if the reference or the memo is too long in UTF-8 or has a control
+    /// character.
     #[inline]
     pub fn new(reference: &str, memo: &str) -> Result<Text, Invalid> {
         if reference.is_empty() && memo.is_empty() { Ok(Text::NONE) } else { Text::non_empty(reference, memo) }
@@ -42,8 +44,8 @@ impl Text {
         Ok(Text(Some([length, reference, memo].concat().into())))
     }
 
-    /// Returns whether no text may have this character. These are the C0 and C1 controls; the line and paragraph separators; and the
-    /// bidirectional embeddings, overrides and isolates, which reorder what is printed after them.
+    /// Returns whether no text may have this character. These are the C0 and C1 controls; the line and paragraph
+    /// separators; and the bidirectional embeddings, overrides and isolates, which reorder what is printed after them.
     pub fn refuses(character: char) -> bool {
         matches!(character, '\0'..='\u{1f}' | '\u{7f}'..='\u{9f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
     }
@@ -53,19 +55,21 @@ impl Text {
         self.0.is_none()
     }
 
-    /// The client's own name of the record, such as an order number. Indexed, not unique.
+    /// Returns the client's own name for the record, such as an order number. It is indexed, and need not be unique.
     pub fn reference(&self) -> &str {
         self.parts().0
     }
 
-    /// A description for people, such as the line of a statement.
+    /// Returns the description for people, such as the line of a statement.
     pub fn memo(&self) -> &str {
         self.parts().1
     }
 
     #[inline]
     fn parts(&self) -> (&str, &str) {
-        self.0.as_deref().map_or(("", ""), |both| both[1..].split_at(both.as_bytes()[0].into()))
+        let Some(stored) = self.0.as_deref() else { return ("", "") };
+        let reference_bytes = usize::from(stored.as_bytes()[0]);
+        stored[1..].split_at(reference_bytes)
     }
 
     /// Appends the two lengths, a byte each, then the reference and the memo.
@@ -85,10 +89,12 @@ impl Text {
             let part = bytes.split_off(..usize::from(count)).ok_or(truncated(field))?;
             str::from_utf8(part).map_err(|_| Invalid { field, reason: "is not UTF-8" })
         };
-        Text::new(take(reference_bytes, "reference")?, take(memo_bytes, "memo")?)
+        let reference = take(reference_bytes, "reference")?;
+        let memo = take(memo_bytes, "memo")?;
+        Text::new(reference, memo)
     }
 
-    /// The bytes that the digest covers.
+    /// Returns the bytes that the digest covers.
     #[inline]
     pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
         self.0.as_deref().map(str::as_bytes)
@@ -109,6 +115,7 @@ fn check(value: &str, field: &'static str, bytes_max: usize, too_long: &'static 
     if value.len() > bytes_max {
         return Err(Invalid { field, reason: too_long });
     }
+    // Unlike `all`, `fold` has no early exit, so the compiler can check many bytes at once.
     let is_printable_ascii = value.bytes().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     if !is_printable_ascii && value.chars().any(Text::refuses) {
         return Err(Invalid {

@@ -4,7 +4,7 @@
 //! * `decode` and `encode` are inverses over all 128-byte strings. Text is stored beside them.
 //! * A recorded transfer never changes. The state of a pending one is stored beside it (`PendingState`).
 //!
-//! Not here: which combinations of flags are valid (`rules/create_transfer.rs`, `rules/post_or_void.rs`), and the
+//! Not here: which combinations of flags are valid (`rules.rs`), and the
 //! fields `original_id` and `limit` (`shared_fields.rs`).
 
 use core::fmt;
@@ -79,25 +79,27 @@ pub struct Transfer {
     pub id: TransferId,
     pub debit_account_id: AccountId,
     pub credit_account_id: AccountId,
+    /// The amount to move or reserve.
+    ///
     /// In a post, zero (as in `Transfer::default()`) transfers nothing and releases all; [`Amount::MAX`] transfers all.
     /// In a refund, [`Amount::MAX`] is all that is not refunded yet.
     pub amount: Amount,
     /// The pending transfer that this one posts or voids; otherwise zero.
     /// A refund stores its original here: use [`Transfer::refund`] and [`Transfer::original_id`].
     pub pending_id: TransferId,
-    /// For the client's use; the ledger only compares and filters them.
+    /// The three `user_data` fields are for the client's use. The ledger only compares them and filters by them.
     /// A transfer that sets a limit stores the limit here: use [`Transfer::setting_limit`] and [`Transfer::limit`].
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
-    /// Seconds until a pending transfer expires; zero: never.
+    /// The number of seconds until a pending transfer expires. With zero it never expires.
     pub timeout: u32,
     /// The ledger of both accounts.
     pub ledger: u32,
     /// The kind of transfer, numbered by the client. Not zero.
     pub code: u16,
     pub flags: TransferFlags,
-    /// Nanoseconds since the Unix epoch. Unique over all accounts and transfers.
+    /// The time of creation, in nanoseconds since the Unix epoch. It is unique over all accounts and transfers.
     pub timestamp: u64,
     pub text: Text,
 }
@@ -148,7 +150,7 @@ impl Transfer {
         }
     }
 
-    /// Returns when this pending transfer expires: from this time on it can neither be posted nor voided. `None`: never.
+    /// Returns the time from which this pending transfer can neither be posted nor voided, if it has a timeout.
     pub fn expires_at(&self) -> Option<u64> {
         if self.timeout == 0 {
             return None;
@@ -157,18 +159,20 @@ impl Transfer {
         Some(expires_at.expect("a pending transfer whose expiry does not fit is refused"))
     }
 
-    /// Whether a refund can name this recorded transfer: a single-phase transfer or a post, and no refund or control transfer.
+    /// Returns whether a refund can name this recorded transfer: a single-phase transfer or a post, and no refund or
+    /// control transfer.
     pub fn is_refundable(&self) -> bool {
         let reserving = TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER);
         !self.flags.intersects(reserving.with(TransferFlags::REFUND).with(TransferFlags::CONTROL))
     }
 
-    /// Whether it takes memory for as long as it is open: the index of expiries holds it.
+    /// Returns whether this is a pending transfer with a timeout. Such a transfer takes memory in the index of expiries
+    /// for as long as it is open.
     pub fn is_pending_with_timeout(&self) -> bool {
         self.timeout != 0 && self.flags.contains(TransferFlags::PENDING)
     }
 
-    /// Returns `None` if the sum does not fit into 64 bits.
+    /// Returns `timestamp` plus the timeout, or `None` if that sum does not fit into 64 bits.
     pub(crate) fn expires_at_if_recorded_at(&self, timestamp: u64) -> Option<u64> {
         // 2^32 seconds are 4.3e18 nanoseconds: the product always fits in 64 bits, the sum need not.
         timestamp.checked_add(u64::from(self.timeout) * NANOSECONDS_PER_SECOND)

@@ -12,7 +12,7 @@ use alloc::collections::BTreeMap;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     pub accounts: u64,
-    /// Open pending transfers with a timeout.
+    /// The number of open pending transfers with a timeout.
     pub expiries: u64,
 }
 
@@ -32,11 +32,12 @@ impl Usage {
         self.ledgers.get(&ledger).copied().unwrap_or_default()
     }
 
-    /// The ledgers that have an account, ascending.
+    /// Iterates over the ledgers that have an account, ascending.
     pub fn ledgers(&self) -> impl ExactSizeIterator<Item = u32> {
         self.ledgers.keys().copied()
     }
 
+    /// Applies `change` to the total and to one ledger's counts. Forgets a ledger whose counts become zero.
     pub(crate) fn change(&mut self, ledger: u32, change: impl Fn(&mut Counts)) {
         change(&mut self.total);
         let counts = self.ledgers.entry(ledger).or_default();

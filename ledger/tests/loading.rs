@@ -52,8 +52,8 @@ fn books() -> Books {
 }
 
 fn flushed(mut books: Books) -> Books {
-    books.freeze();
-    books.forget_frozen();
+    books.seal();
+    books.forget_sealed();
     books
 }
 
@@ -73,9 +73,9 @@ fn timestamps(books: &Books, events: &[Account]) -> Vec<u64> {
 fn an_id_in_memory_is_resolved_and_one_that_was_flushed_is_not() {
     let mut books = books();
     assert_eq!(ids(&books, &[transfer(11), transfer(12), transfer(13)]), [13]);
-    books.freeze();
+    books.seal();
     assert_eq!(ids(&books, &[transfer(11), transfer(12), transfer(13)]), [13]);
-    books.forget_frozen();
+    books.forget_sealed();
     assert_eq!(ids(&books, &[transfer(11), transfer(12), transfer(13)]), [11, 12, 13]);
 }
 
@@ -178,10 +178,10 @@ fn a_request_may_start_right_after_the_previous_one() {
 
 #[test]
 #[should_panic(expected = "one flush after the other")]
-fn a_second_freeze_before_the_first_was_forgotten_panics() {
+fn a_second_seal_before_the_first_was_forgotten_panics() {
     let mut books = books();
-    books.freeze();
-    books.freeze();
+    books.seal();
+    books.seal();
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Runs the golden scripts in `scripts/`: each shows one behaviour of the ledger.
 //!
-//! A script is a list of commands, and the expected output below `---`. Each event is a request of its own, unless it is `linked`
-//! to the next one or stands between `request` and `send`. Log time starts at one second; each event takes a nanosecond.
-//! `Script::run` describes the commands.
+//! A script is a list of commands, and the expected output below `---`. Each event is a request of its own, unless it
+//! is `linked` to the next one or stands between `request` and `send`. Log time starts at one second; each event takes
+//! a nanosecond. `Script::run` describes the commands.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test --test scripts` writes the output into the scripts. Check it against the rules before you
-//! commit it.
+//! `UPDATE_GOLDENFILES=1 cargo test --test scripts` writes the output into the scripts. Check it against the rules
+//! before you commit it.
 //!
 //! Invariants
 //! * Each status has a script that is named after it and shows it.
@@ -140,7 +140,8 @@ impl Script {
             // transfer T1 A to B AMOUNT [FLAG..] [FIELD=VALUE..]: ledger and code are 1 by default.
             // post T2 of T1 [AMOUNT], void T2 of T1 [AMOUNT]: the whole amount by default; other fields are zero.
             // refund R1 of T1 [AMOUNT]: the rest by default; other fields are zero.
-            // freeze F1 A against B, unfreeze F2 A against B, limit L1 A against B LIMIT: ledger and code are 1 by default.
+            // freeze F1 A against B, unfreeze F2 A against B, limit L1 A against B LIMIT: ledger and code are 1 by
+            // default.
             "transfer" | "post" | "void" | "refund" | "freeze" | "unfreeze" | "limit" => {
                 let (name, transfer) = match command.name.as_str() {
                     "transfer" => words.transfer()?,
@@ -165,10 +166,10 @@ impl Script {
                 self.next_time = Some(time(words.word("a time")?)?);
                 String::new()
             }
-            // pulse [LIMIT]: expires what is due.
-            "pulse" => {
+            // expire [LIMIT]: expires what is due.
+            "expire" => {
                 let limit = words.0.next_pos().map_or(Ok(usize::MAX), str::parse)?;
-                self.pulse(limit)?
+                self.expire(limit)?
             }
             // balances A B
             "balances" => words.each(|name| self.balances(name))?,
@@ -246,7 +247,7 @@ impl Script {
         Ok(output)
     }
 
-    fn pulse(&mut self, limit: usize) -> Result<String> {
+    fn expire(&mut self, limit: usize) -> Result<String> {
         let now = self.next_time.take().unwrap_or(self.books.head().last_timestamp + 1);
         let mut due = Vec::new();
         self.books.due(now, limit, &mut due);

@@ -1,8 +1,8 @@
 //! The hash chain over the records of the audit trail.
 //!
 //! Invariants
-//! * Each record carries the hash of the one before: changing one changes all that follow, and the last hash, which all replicas
-//!   store and compare.
+//! * Each record carries the hash of the one before: changing one changes all that follow, and the last hash, which all
+//!   replicas store and compare.
 //! * A refusal's text is part of the hash. Replicas of different versions would disagree if it were ever reworded.
 //!
 //! Not here: what is recorded and when (`jangbu_control`, `node/src/group/administration.rs`).
@@ -16,7 +16,7 @@ pub const HASH_BYTES: usize = 32;
 /// The most records in one reply of `cluster.v1.Operator/Audit`.
 pub const RECORDS_MAX: usize = 1_000;
 
-/// The hash of a record, which includes the hash of the one before it.
+/// Returns the hash of a record, which includes the hash of the one before it.
 pub fn hash_of(record: &AuditRecord) -> [u8; HASH_BYTES] {
     let mut hasher = Sha256::new();
     for number in [record.number, record.log_index, record.timestamp, record.command.len() as u64] {
@@ -29,22 +29,26 @@ pub fn hash_of(record: &AuditRecord) -> [u8; HASH_BYTES] {
     hasher.finalize().into()
 }
 
-/// Verifies consecutive records that follow the record `before` (its number and hash; 0 and zeros at the beginning). Returns the
-/// number and hash of the last one, or what is wrong with the first that doesn't fit.
-pub fn verify(mut before: (u64, Vec<u8>), records: &[AuditRecord]) -> Result<(u64, Vec<u8>), String> {
+/// Verifies that `records` continue the chain. `before` is the number and hash of the preceding record, or 0 and zeros
+/// at the start of the trail.
+///
+/// Returns the number and hash of the last record, or what is wrong with the first record that doesn't fit.
+pub fn verify(before: (u64, Vec<u8>), records: &[AuditRecord]) -> Result<(u64, Vec<u8>), String> {
+    let (mut last_number, mut last_hash) = before;
     for record in records {
-        if record.number != before.0 + 1 {
-            return Err(format!("record {} follows record {}: some are missing", record.number, before.0));
+        if record.number != last_number + 1 {
+            return Err(format!("record {} follows record {last_number}: some are missing", record.number));
         }
-        if record.previous_hash[..] != before.1[..] {
+        if record.previous_hash[..] != last_hash[..] {
             return Err(format!("record {} does not carry the hash of the record before it", record.number));
         }
         if hash_of(record)[..] != record.hash[..] {
             return Err(format!("record {} does not match its own hash: it was changed", record.number));
         }
-        before = (record.number, record.hash.to_vec());
+        last_number = record.number;
+        last_hash = record.hash.to_vec();
     }
-    Ok(before)
+    Ok((last_number, last_hash))
 }
 
 #[cfg(test)]

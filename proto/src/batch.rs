@@ -2,14 +2,15 @@
 //!
 //! ```text
 //! body     header 16   { version u8 = 1, kind u8, zero u16, requests_count u32, time u64 }
-//!          request 16  { operation u8, zero [u8; 3], events_count u32, texts_bytes u64 }, then its records and texts (`Packed`)
+//!          request 16  { operation u8, zero [u8; 3], events_count u32, texts_bytes u64 }
+//!                      then its records and texts (`Packed`)
 //!          request …
 //! or       header 16, then an administrative action, a protobuf message
 //! ```
 //!
-//! All integers are little-endian. Other nodes forward requests to the leader in the same form; the leader packs them into
-//! the body of an entry, with a time, which then reaches every log and every replica unchanged. Requests stay separate: a
-//! chain of linked events ends with its request.
+//! All integers are little-endian. Other nodes forward requests to the leader in the same form; the leader packs them
+//! into the body of an entry, with a time, which then reaches every log and every replica unchanged. Requests stay
+//! separate: a chain of linked events ends with its request.
 //!
 //! Invariants
 //! * A body is parsed whole: every length is checked before the first record is read.
@@ -29,7 +30,7 @@ pub use replies::{EventResult, Exception, Replies, RepliesBuilder, ReplyView};
 
 use crate::{Malformed, reader::Reader};
 
-/// A packed account or transfer.
+/// The size of a packed account or transfer.
 pub const RECORD_BYTES: usize = 128;
 
 /// The largest body. A peer message ([`crate::PEER_MESSAGE_BYTES_MAX`]) has space for two, each with its envelope.
@@ -46,6 +47,7 @@ const HEADER_BYTES: usize = 16;
 /// The offset of a body's kind.
 const KIND_AT: usize = 1;
 
+/// What a request creates. The number is the stored value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Operation {
@@ -53,16 +55,18 @@ pub enum Operation {
     CreateTransfers = 2,
 }
 
+/// What a body holds. The number is the stored value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// Requests of clients.
+    /// The body holds requests of clients.
     Batch = 1,
-    /// No requests: expires the pending transfers that are due at the body's time.
-    Pulse = 2,
-    /// No requests: an administrative action (`cluster.v1.AdminCommand`) follows the header. From cluster version 2 on.
+    /// An expiry entry has no requests. It expires the pending transfers that are due at the body's time.
+    Expiry = 2,
+    /// An administrative action (`cluster.v1.AdminCommand`) follows the header. This kind needs cluster version 2.
     Admin = 3,
-    /// Requests of clients that an operator has marked as skipped: they stopped every replica that executed them.
+    /// The body holds requests of clients that an operator has marked as skipped: they stopped every replica that
+    /// executed them.
     Skipped = 4,
 }
 
@@ -84,7 +88,7 @@ impl BatchBuilder {
         Self { body: BytesMut::zeroed(HEADER_BYTES), requests_count: 0 }
     }
 
-    /// The bytes that [`push`](Self::push) adds for this many bytes of records and texts.
+    /// Returns the number of bytes that [`push`](Self::push) adds for this many bytes of records and texts.
     pub const fn bytes_of(packed_bytes: usize) -> usize {
         HEADER_BYTES + packed_bytes
     }
@@ -94,6 +98,7 @@ impl BatchBuilder {
     pub fn push(&mut self, operation: Operation, packed: &Packed) {
         let events_count = events_count(packed.records.len()).expect("the records were checked when they arrived");
         assert!(self.bytes() + Self::bytes_of(packed.bytes()) <= BODY_BYTES_MAX, "a body stays within its limit");
+
         self.body.reserve(Self::bytes_of(packed.bytes()));
         self.body.put_u8(operation as u8);
         self.body.put_bytes(0, 3);
@@ -104,7 +109,7 @@ impl BatchBuilder {
         self.requests_count += 1;
     }
 
-    /// The number of requests.
+    /// Returns the number of requests.
     pub fn len(&self) -> usize {
         self.requests_count as usize
     }
@@ -113,26 +118,26 @@ impl BatchBuilder {
         self.requests_count == 0
     }
 
-    /// The size of the body so far.
+    /// Returns the size of the body so far.
     pub fn bytes(&self) -> usize {
         self.body.len()
     }
 
-    /// The body. `time`: set by the leader; 0 in a body that another node forwards to it.
+    /// Returns the body. The leader sets `time`; a node that forwards requests to the leader passes 0.
     pub fn finish(mut self, time: u64) -> Bytes {
         write_header(&mut self.body, Kind::Batch, self.requests_count, time);
         self.body.freeze()
     }
 }
 
-/// The body that expires the pending transfers due at `time`.
-pub fn pulse(time: u64) -> Bytes {
+/// Returns the body of an expiry entry, which expires the pending transfers due at `time`.
+pub fn expiry(time: u64) -> Bytes {
     let mut body = BytesMut::zeroed(HEADER_BYTES);
-    write_header(&mut body, Kind::Pulse, 0, time);
+    write_header(&mut body, Kind::Expiry, 0, time);
     body.freeze()
 }
 
-/// The body of an administrative action, at `time`.
+/// Returns the body of an administrative action, at `time`.
 pub fn admin(command: &[u8], time: u64) -> Bytes {
     assert!(command.len() <= ADMIN_BYTES_MAX, "an administrative action stays within its limit");
     let mut body = BytesMut::zeroed(HEADER_BYTES);
@@ -141,18 +146,21 @@ pub fn admin(command: &[u8], time: u64) -> Bytes {
     body.freeze()
 }
 
-/// The same requests, marked as skipped. They replace the original in the log, so the length stays. `None`: the body has no requests.
+/// Returns a copy of `body` that is marked as skipped, or `None` unless its kind is [`Kind::Batch`]. The copy has the
+/// same length, so that it can replace the original in the log.
 pub fn skipped(body: &Bytes) -> Option<Bytes> {
     with_kind(body, Kind::Batch, Kind::Skipped)
 }
 
-/// The requests as they were before they were marked as skipped. `None`: they aren't marked.
+/// Returns a copy of `body` as it was before it was marked as skipped, or `None` if it isn't marked.
 pub fn unskipped(body: &Bytes) -> Option<Bytes> {
     with_kind(body, Kind::Skipped, Kind::Batch)
 }
 
 fn with_kind(body: &Bytes, from: Kind, to: Kind) -> Option<Bytes> {
-    body.get(KIND_AT).filter(|kind| **kind == from as u8)?;
+    if body.get(KIND_AT) != Some(&(from as u8)) {
+        return None;
+    }
     let mut bytes = BytesMut::from(&body[..]);
     bytes[KIND_AT] = to as u8;
     Some(bytes.freeze())
@@ -174,7 +182,7 @@ pub struct Batch {
     kind: Kind,
     time: u64,
     requests: Vec<RequestView>,
-    /// Empty unless the kind is `Admin`.
+    /// The administrative action, which is empty unless the kind is `Admin`.
     admin: Bytes,
 }
 
@@ -187,16 +195,18 @@ pub struct RequestView {
 }
 
 impl Batch {
+    /// Parses a body, and checks all its lengths and texts. Records and administrative actions are not decoded.
     pub fn parse(body: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, "body");
         if reader.remaining() > BODY_BYTES_MAX {
             let reason = format!("has {} bytes; at most {BODY_BYTES_MAX} are allowed", reader.remaining());
             return Err(Malformed::new("body", reason));
         }
+
         reader.expect(VERSION as u64, 1, "version")?;
         let kind = match reader.u8("kind")? {
             1 => Kind::Batch,
-            2 => Kind::Pulse,
+            2 => Kind::Expiry,
             3 => Kind::Admin,
             4 => Kind::Skipped,
             other => return Err(reader.malformed("kind", format!("unknown kind {other}"))),
@@ -209,11 +219,12 @@ impl Batch {
         }
         match (kind, requests_count) {
             (Kind::Batch | Kind::Skipped, 0) => return Err(reader.malformed("requests_count", "is zero")),
-            (Kind::Pulse | Kind::Admin, 1..) => {
+            (Kind::Expiry | Kind::Admin, 1..) => {
                 return Err(reader.malformed("requests_count", "must be zero where there are no requests"));
             }
             _ => {}
         }
+
         if kind == Kind::Admin {
             if !(1..=ADMIN_BYTES_MAX).contains(&reader.remaining()) {
                 return Err(reader.malformed("admin", format!("is not within 1 to {ADMIN_BYTES_MAX} bytes")));
@@ -223,8 +234,8 @@ impl Batch {
         }
 
         // The sender's count may be wrong: no more is allocated than the bytes can hold.
-        let fit = reader.remaining() / BatchBuilder::bytes_of(RECORD_BYTES);
-        let mut requests = Vec::with_capacity(fit.min(requests_count as usize));
+        let requests_max = reader.remaining() / BatchBuilder::bytes_of(RECORD_BYTES);
+        let mut requests = Vec::with_capacity(requests_max.min(requests_count as usize));
         for _ in 0..requests_count {
             requests.push(read_request(&mut reader)?);
         }
@@ -236,12 +247,12 @@ impl Batch {
         self.kind
     }
 
-    /// Nanoseconds since the Unix epoch; 0 in a forwarded body.
+    /// Returns the body's time in nanoseconds since the Unix epoch. It is 0 in a forwarded body.
     pub fn time(&self) -> u64 {
         self.time
     }
 
-    /// The administrative action, not parsed; empty for the other kinds.
+    /// Returns the encoded administrative action, which is empty in a body of another kind.
     pub fn admin(&self) -> &Bytes {
         &self.admin
     }
@@ -254,10 +265,10 @@ impl Batch {
         self.requests.iter().map(|request| request.events_count as usize).sum()
     }
 
-    /// The requests, each with its own time T: event i of n happens at T - n + i + 1.
+    /// Iterates over the requests, each with its log time, which is the time of its last event.
     ///
-    /// The first event of the body happens at the body's time, or right after `last_timestamp` if that is later; the others
-    /// follow, a nanosecond apart. So log time never goes back, whatever the clocks of the leaders say.
+    /// The first event of the body happens at the body's time, or right after `last_timestamp` if that is later; the
+    /// others follow, a nanosecond apart. So log time never goes back, whatever the clocks of the leaders say.
     pub fn stamped(&self, last_timestamp: u64) -> impl ExactSizeIterator<Item = (u64, &RequestView)> {
         let mut time = self.time.max(last_timestamp + 1) - 1;
         self.requests.iter().map(move |request| {
@@ -267,6 +278,7 @@ impl Batch {
     }
 }
 
+/// Takes one request from the front of `reader`, and checks its lengths and texts.
 fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     let operation = match reader.u8("operation")? {
         1 => Operation::CreateAccounts,
@@ -279,13 +291,16 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     if events_count == 0 || events_count as usize > EVENTS_MAX {
         return Err(reader.malformed("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
     }
+
     let records = reader.take(events_count as usize * RECORD_BYTES, "records")?;
-    let packed = Packed { records, texts: reader.take(texts_bytes, "texts")? };
+    let texts = reader.take(texts_bytes, "texts")?;
+    let packed = Packed { records, texts };
     packed.check().map_err(|malformed| malformed.within("body"))?;
     Ok(RequestView { operation, events_count, packed })
 }
 
-/// The number of records in this many bytes. Fails, naming the field `records`, unless there are 1 to [`EVENTS_MAX`] whole ones.
+/// Returns the number of records in this many bytes. Fails, naming the field `records`, unless there are 1 to
+/// [`EVENTS_MAX`] whole ones.
 pub fn events_count(records_bytes: usize) -> Result<u32, Malformed> {
     if !records_bytes.is_multiple_of(RECORD_BYTES) {
         return Err(Malformed::new(
@@ -391,7 +406,7 @@ mod tests {
         assert_eq!(body[..16], [1, 1, 0, 0, 1, 0, 0, 0, 8, 7, 6, 5, 4, 3, 2, 1]);
         assert_eq!(body[16..32], [2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(body[32..], records(1));
-        assert_eq!(pulse(5)[..], [1, 2, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0]);
+        assert_eq!(expiry(5)[..], [1, 2, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0]);
     }
 
     #[test]
@@ -402,7 +417,7 @@ mod tests {
         let batch = Batch::parse(marked.clone()).expect("it is read like the original");
         assert_eq!((batch.kind(), batch.events_count()), (Kind::Skipped, 2));
         assert_eq!((unskipped(&marked), unskipped(&original)), (Some(original), None));
-        assert_eq!([skipped(&marked), skipped(&pulse(5)), skipped(&admin(b"x", 5))], [None, None, None]);
+        assert_eq!([skipped(&marked), skipped(&expiry(5)), skipped(&admin(b"x", 5))], [None, None, None]);
     }
 
     #[test]
@@ -434,7 +449,7 @@ mod tests {
         assert_eq!(refused(&with(1, 3)), "body.requests_count", "an administrative action has no requests");
         assert_eq!(refused(&admin(b"x", 9)[..16]), "body.admin");
         assert_eq!(Batch::parse(admin(b"x", 9)).unwrap().admin()[..], b"x"[..]);
-        assert_eq!(refused(&with(1, 2)), "body.requests_count", "a pulse has no requests");
+        assert_eq!(refused(&with(1, 2)), "body.requests_count", "an expiry entry has no requests");
         assert_eq!(refused(&with(2, 1)), "body.reserved");
         assert_eq!(refused(&with(4, 0)), "body.requests_count");
         assert_eq!(refused(&with(4, 2)), "body.operation", "a second request isn't there");

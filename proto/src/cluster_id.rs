@@ -1,7 +1,8 @@
 //! The id of a cluster, and the header by which a client keeps to one cluster.
 //!
-//! Two clusters can accept the same credentials: a cluster and its restored copy, for example. A client with endpoints of both could
-//! book a retried payment once in each. So a client names its cluster in every request, and a node of another cluster refuses it.
+//! Two clusters can accept the same credentials: a cluster and its restored copy, for example. A client with endpoints
+//! of both could book a retried payment once in each. So a client names its cluster in every request, and a node of
+//! another cluster refuses it.
 //!
 //! ```text
 //! client                                node

@@ -75,6 +75,7 @@ fn list_of(message: TypeId) -> Option<&'static str> {
     Some(name)
 }
 
+/// Refuses an encoded message of type `M` whose list has more than [`EVENTS_MAX`] elements.
 fn check_lists<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
     let Some(name) = list_of(TypeId::of::<M>()) else { return Ok(()) };
     // An element takes two bytes at least.

@@ -35,5 +35,5 @@ pub use reply::{
 };
 pub(crate) use request::check_amount_set;
 pub use request::{
-    accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, record_ids, submitted, transfers_to_wire,
+    accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire,
 };

@@ -7,12 +7,12 @@
 //! membership  { version u8 = 2, zero [u8; 3], configs_count u32 }
 //!             per config { voters_count u32, zero u32 }, then the voters' ids, u64, ascending
 //!             { nodes_count u32, zero u32 }
-//!             per node { node_id u64, incarnation [u8; 16], cluster_version_max u32 }, then three texts { bytes u16, UTF-8 }:
-//!             peer address, client address, data centre; ascending by id
+//!             per node { node_id u64, incarnation [u8; 16], cluster_version_max u32 }, ascending by id,
+//!             each with three texts { bytes u16, UTF-8 }: peer address, client address, data centre
 //! ```
 //!
-//! All integers are little-endian. There is no length and no checksum: the log record or peer message that holds an entry
-//! has both.
+//! All integers are little-endian. There is no length and no checksum: the log record or peer message that holds an
+//! entry has both.
 //!
 //! Invariants
 //! * An entry has one encoding: what is decoded encodes to the same bytes.
@@ -33,16 +33,17 @@ pub const HEADER_BYTES: usize = 32;
 
 const MEMBERSHIP_VERSION: u8 = 2;
 
-/// The length of a text is a u16.
+/// The longest text of a member. Its length is stored as a u16.
 const TEXT_BYTES_MAX: usize = u16::MAX as usize;
 
+/// One record of the replicated log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// The term of the leader that proposed it.
+    /// The term of the leader that proposed the entry.
     pub term: u64,
-    /// The leader that proposed it.
+    /// The leader that proposed the entry.
     pub node_id: u64,
-    /// Its index in the log.
+    /// The entry's index in the log.
     pub index: u64,
     pub payload: Payload,
 }
@@ -58,24 +59,26 @@ pub enum Payload {
 /// The voters and learners of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// The voters; two sets during a change of membership (joint consensus).
+    /// The sets of voters. There is one set, or two during a change of membership (joint consensus).
     pub configs: Vec<BTreeSet<u64>>,
-    /// Voters and learners.
+    /// All members by their ids, both voters and learners.
     pub nodes: BTreeMap<u64, NodeInfo>,
 }
 
 /// What a cluster records of each member.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeInfo {
-    /// host:port of its peer port.
+    /// The `host:port` of the member's peer port.
     pub peer_address: String,
-    /// host:port of its client port.
+    /// The `host:port` of the member's client port.
     pub client_address: String,
     pub data_center: String,
-    /// Random, drawn when its data directory was created: a wiped node is another one.
+    /// A random number that was drawn when the member's data directory was created, so that a wiped node isn't taken
+    /// for the member.
     pub incarnation: [u8; 16],
-    /// The newest cluster version that its binary supported when this record was made. A new cluster begins at the lowest of its
-    /// founders' values. An upgrade doesn't update the record, so ask the node itself for its present value.
+    /// The newest cluster version that the member's binary supported when this record was made. A new cluster begins at
+    /// the lowest of its founders' values. An upgrade doesn't update the record, so ask the node itself for its present
+    /// value.
     pub cluster_version_max: u32,
 }
 
@@ -94,13 +97,14 @@ impl Entry {
         bytes.freeze()
     }
 
-    /// Header and payload apart, so that a command's bytes aren't copied.
+    /// Encodes the header and the payload separately, so that a command's bytes aren't copied.
     pub fn encode_parts(&self) -> ([u8; HEADER_BYTES], Bytes) {
         let (kind, payload) = match &self.payload {
             Payload::Blank => (0, Bytes::new()),
             Payload::Command(body) => (1, body.clone()),
             Payload::Membership(membership) => (2, membership.encode()),
         };
+
         let mut header = [0; HEADER_BYTES];
         let mut rest = &mut header[..];
         rest.put_u64_le(self.term);
@@ -110,7 +114,7 @@ impl Entry {
         (header, payload)
     }
 
-    /// A command's body stays a slice of `bytes`.
+    /// Parses an entry. A command's body is neither parsed nor copied: it stays a slice of `bytes`.
     pub fn parse(bytes: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader::new(bytes, "entry");
         let term = reader.u64("term")?;
@@ -118,6 +122,7 @@ impl Entry {
         let index = reader.u64("index")?;
         let kind = reader.u8("payload")?;
         reader.expect(0, 7, "reserved")?;
+
         let rest = reader.take(reader.remaining(), "payload")?;
         let payload = match kind {
             0 if rest.is_empty() => Payload::Blank,
@@ -139,8 +144,11 @@ impl Membership {
         for voters in &self.configs {
             bytes.put_u32_le(voters.len() as u32);
             bytes.put_u32_le(0);
-            voters.iter().for_each(|id| bytes.put_u64_le(*id));
+            for id in voters {
+                bytes.put_u64_le(*id);
+            }
         }
+
         bytes.put_u32_le(self.nodes.len() as u32);
         bytes.put_u32_le(0);
         for (id, node) in &self.nodes {
@@ -158,10 +166,12 @@ impl Membership {
         let mut reader = Reader::new(bytes, "membership");
         reader.expect(MEMBERSHIP_VERSION as u64, 1, "version")?;
         reader.expect(0, 3, "reserved")?;
+
         let mut membership = Self::default();
         for _ in 0..reader.u32("configs_count")? {
             membership.configs.push(read_voters(&mut reader)?);
         }
+
         let nodes_count = reader.u32("nodes_count")?;
         reader.expect(0, 4, "reserved")?;
         for _ in 0..nodes_count {
@@ -173,7 +183,8 @@ impl Membership {
                 client_address: read_text(&mut reader, "client_address")?,
                 data_center: read_text(&mut reader, "data_center")?,
             };
-            ascending(&reader, "node_id", membership.nodes.last_key_value().map(|(last, _)| *last), id)?;
+            let last_id = membership.nodes.keys().next_back().copied();
+            check_ascending(&reader, "node_id", last_id, id)?;
             membership.nodes.insert(id, node);
         }
         reader.end()?;
@@ -187,14 +198,14 @@ fn read_voters(reader: &mut Reader) -> Result<BTreeSet<u64>, Malformed> {
     let mut voters = BTreeSet::new();
     for _ in 0..voters_count {
         let id = reader.u64("voter")?;
-        ascending(reader, "voter", voters.last().copied(), id)?;
+        check_ascending(reader, "voter", voters.last().copied(), id)?;
         voters.insert(id);
     }
     Ok(voters)
 }
 
-/// Fixes the order, else a membership would have several encodings.
-fn ascending(reader: &Reader, field: &str, last: Option<u64>, next: u64) -> Result<(), Malformed> {
+/// Checks that ids strictly ascend. Otherwise one membership would have several encodings.
+fn check_ascending(reader: &Reader, field: &str, last: Option<u64>, next: u64) -> Result<(), Malformed> {
     match last {
         Some(last) if last >= next => Err(reader.malformed(field, format!("{next} follows {last}: ids must ascend"))),
         _ => Ok(()),

@@ -1,4 +1,5 @@
-//! The identities of nodes and clients, with a client's roles and ledgers, and the URI that carries one in a certificate.
+//! The identities of nodes and clients, with a client's roles and ledgers, and the URI that carries one in a
+//! certificate.
 //!
 //! ```text
 //! jangbu://CLUSTER/node/3                                        node 3 of the cluster
@@ -12,7 +13,8 @@
 //! * Nothing is granted by default: no role without `roles`, no ledger without `ledgers`.
 //! * A URI parses to the identity that it was written from, or fails with the name of the malformed part.
 //!
-//! Not here: which role a call requires (`node/src/authorization.rs`), how certificates are verified (`proto/transport/src/tls.rs`).
+//! Not here: which role a call requires (`node/src/authorization.rs`), how certificates are verified
+//! (`proto/transport/src/tls.rs`).
 
 use std::{fmt, str::FromStr, sync::Arc};
 
@@ -29,19 +31,20 @@ pub const LEDGERS_MAX: usize = 100;
 /// What a client may be allowed to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Reads accounts, transfers and balances.
+    /// A reader reads accounts, transfers and balances.
     Reader,
-    /// Creates accounts and transfers, but no control transfers; reads too, because resolving an unknown outcome requires it.
+    /// A writer creates accounts and transfers, but no control transfers. It may read too, because resolving an unknown
+    /// outcome requires that.
     Writer,
-    /// Operates the cluster: its members, its leader, snapshots.
+    /// An operator runs the cluster: its members, its leader, snapshots.
     Operator,
-    /// Reads and verifies everything, administration included; changes nothing.
+    /// An auditor reads and verifies everything, administration included. It changes nothing.
     Auditor,
-    /// Creates and revokes tokens, and does what an operator does. Moves no money.
+    /// An admin creates and revokes tokens, and does what an operator does. It moves no money.
     Admin,
-    /// Freezes and unfreezes accounts, and reads. Moves no money.
+    /// A freezer freezes and unfreezes accounts, and reads. It moves no money.
     Freezer,
-    /// Sets overdraft limits, and does what a freezer does. Moves no money.
+    /// A controller sets overdraft limits, and does what a freezer does. It moves no money.
     Controller,
 }
 
@@ -49,13 +52,16 @@ impl Role {
     pub const ALL: [Role; 7] =
         [Role::Reader, Role::Writer, Role::Operator, Role::Auditor, Role::Admin, Role::Freezer, Role::Controller];
 
-    /// The weakest role that may send a transfer with these flags. The rules refuse a control transfer that would move money.
+    /// Returns the weakest role that may send a transfer with these flags. The rules refuse a control transfer that
+    /// would move money.
     #[inline]
     pub fn weakest_for(flags: TransferFlags) -> Role {
-        match flags {
-            _ if !flags.intersects(TransferFlags::CONTROL) => Role::Writer,
-            _ if flags.contains(TransferFlags::SETTING_LIMIT) => Role::Controller,
-            _ => Role::Freezer,
+        if !flags.intersects(TransferFlags::CONTROL) {
+            Role::Writer
+        } else if flags.contains(TransferFlags::SETTING_LIMIT) {
+            Role::Controller
+        } else {
+            Role::Freezer
         }
     }
 
@@ -93,7 +99,8 @@ impl Roles {
     pub const NONE: Roles = Roles(0);
 
     pub const fn of<const N: usize>(roles: [Role; N]) -> Self {
-        let (mut set, mut i) = (0, 0);
+        let mut set = 0;
+        let mut i = 0;
         while i < N {
             set |= 1 << roles[i] as u8;
             i += 1;
@@ -120,7 +127,7 @@ impl FromIterator<Role> for Roles {
     }
 }
 
-/// Joined with `+`, as in a certificate.
+/// Writes the roles' names joined with `+`, as in a certificate.
 impl fmt::Display for Roles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<&str> = self.iter().map(Role::name).collect();
@@ -146,12 +153,12 @@ impl FromStr for Roles {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ledgers {
     All,
-    /// Sorted, each once, at most [`LEDGERS_MAX`].
+    /// The client may access only these ledgers. They are sorted and distinct, and at most [`LEDGERS_MAX`].
     Only(Vec<u32>),
 }
 
 impl Ledgers {
-    /// Ledger 0 stands for any, so only `All` includes it.
+    /// Returns whether the client may access `ledger`. Ledger 0 means any ledger, so only `All` includes it.
     pub fn include(&self, ledger: u32) -> bool {
         match self {
             Ledgers::All => true,
@@ -160,7 +167,7 @@ impl Ledgers {
     }
 }
 
-/// `all`, or numbers joined with `+`, as in a certificate.
+/// Writes `all`, or numbers joined with `+`, as in a certificate.
 impl fmt::Display for Ledgers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -173,6 +180,7 @@ impl fmt::Display for Ledgers {
     }
 }
 
+/// Parses `all`, or ledger numbers that are separated by `+` or `,`. An empty text grants no ledger.
 impl FromStr for Ledgers {
     type Err = Malformed;
 
@@ -186,6 +194,7 @@ impl FromStr for Ledgers {
             }
             Ok(number) => Ok(number),
         };
+
         let mut ledgers: Vec<u32> =
             text.split(['+', ',']).filter(|part| !part.is_empty()).map(number).collect::<Result<_, _>>()?;
         ledgers.sort_unstable();
@@ -203,7 +212,7 @@ impl FromStr for Ledgers {
 /// What a client may do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Letters, digits, `.`, `_`, `-`; 1 to [`NAME_BYTES_MAX`] bytes.
+    /// The client's name, which has 1 to [`NAME_BYTES_MAX`] letters, digits, `.`, `_` and `-`.
     pub name: String,
     pub roles: Roles,
     pub ledgers: Ledgers,
@@ -219,9 +228,9 @@ pub enum Identity {
 impl Identity {
     /// Checks that a cluster or a client may have this name.
     pub fn check_name(field: &str, name: &str) -> Result<(), Malformed> {
-        let is_good = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+        let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         match name.len() {
-            1..=NAME_BYTES_MAX if name.bytes().all(is_good) => Ok(()),
+            1..=NAME_BYTES_MAX if name.bytes().all(is_allowed) => Ok(()),
             _ => Err(Malformed::new(
                 field,
                 format!("`{name}` is not 1 to {NAME_BYTES_MAX} letters, digits, dots, hyphens and underscores"),
@@ -229,7 +238,7 @@ impl Identity {
         }
     }
 
-    /// Whether a certificate's URI names an identity of this kind, well-formed or not.
+    /// Returns whether a certificate's URI has the scheme of an identity, even if the rest is malformed.
     pub fn has_scheme(uri: &str) -> bool {
         uri.starts_with(SCHEME)
     }
@@ -253,32 +262,36 @@ impl fmt::Display for Identity {
     }
 }
 
+/// Parses the URI of a node or a client.
 impl FromStr for Identity {
     type Err = Malformed;
 
     fn from_str(uri: &str) -> Result<Self, Malformed> {
-        let strange =
+        let malformed =
             || Malformed::new("identity", format!("`{uri}` is not {SCHEME}CLUSTER/node/N or …/client/NAME?…"));
-        let mut parts = uri.strip_prefix(SCHEME).ok_or_else(strange)?.splitn(3, '/');
+        let mut parts = uri.strip_prefix(SCHEME).ok_or_else(malformed)?.splitn(3, '/');
         let (Some(cluster), Some(kind), Some(rest)) = (parts.next(), parts.next(), parts.next()) else {
-            return Err(strange());
+            return Err(malformed());
         };
         Identity::check_name("cluster", cluster)?;
         let cluster = cluster.to_owned();
+
         match kind {
             "node" => match rest.parse() {
                 Ok(id) if id > 0 => Ok(Identity::Node { cluster, id }),
                 _ => Err(Malformed::new("node", format!("`{rest}` is not a node id"))),
             },
-            "client" => Ok(Identity::Client { cluster, grant: Arc::new(grant(rest)?) }),
-            _ => Err(strange()),
+            "client" => Ok(Identity::Client { cluster, grant: Arc::new(parse_grant(rest)?) }),
+            _ => Err(malformed()),
         }
     }
 }
 
-fn grant(text: &str) -> Result<Grant, Malformed> {
+/// Parses the end of a client's URI: `NAME?roles=…&ledgers=…`.
+fn parse_grant(text: &str) -> Result<Grant, Malformed> {
     let (name, query) = text.split_once('?').unwrap_or((text, ""));
     Identity::check_name("client", name)?;
+
     let mut grant = Grant { name: name.to_owned(), roles: Roles::NONE, ledgers: Ledgers::Only(Vec::new()) };
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         match pair.split_once('=') {

@@ -10,7 +10,7 @@
 //! batch                the body of a log entry, and its replies
 //! entry                a log entry, on disk and between replicas
 //! reason               error reasons, and what a client should do about each
-//! overload             how a node and its clients agree on how much is sent
+//! cluster_id           the id by which a client keeps to one cluster
 //! identity, token      identities, roles and ledgers, in certificates and bearer tokens
 //! audit_chain          the hash chain of the audit trail
 //! ```
@@ -19,7 +19,8 @@
 //! * Bytes decode completely, or fail with a [`Malformed`] that names the field.
 //! * A number that was ever sent or stored never gets a second meaning.
 //!
-//! Not here: what a request means (`ledger`), who may send it (`node`), connections (`transport`), storage (`raft-log`, `raft-store`).
+//! Not here: what a request means (`ledger`), who may send it (`node`), connections (`transport`), storage (`raft-log`,
+//! `raft-store`).
 
 pub mod audit_chain;
 pub mod batch;
@@ -44,7 +45,8 @@ use std::time::Duration;
 pub use malformed::Malformed;
 pub use secret::Secret;
 
-/// The largest request message: one of 8,189 typed events takes less than a third of it without text, and fits with the longest.
+/// The largest request message. A request of 8,189 typed events fits even with the longest texts, and takes less than a
+/// third of this size without text.
 pub const CLIENT_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// The largest reply message: 8,189 change events take up to 4 MiB without text, and 12 MiB with the longest.
@@ -53,8 +55,9 @@ pub const CLIENT_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// The largest message between nodes: several full entries in one append.
 pub const PEER_MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The time that a node has for a call whose caller waits for `left`: less a margin, so that the response still reaches the caller.
-/// Otherwise the call ends at the caller first, which then never learns whether anything was done.
+/// Returns the time that a node has for a call whose caller waits for `left`. A margin is subtracted, so that the
+/// response still reaches the caller. Otherwise the caller would time out first, and never learn whether anything was
+/// done.
 pub fn less_answer_margin(left: Duration) -> Duration {
     left - Duration::from_millis(20).min(left / 10)
 }

@@ -6,7 +6,7 @@
 pub struct Malformed {
     /// The path of the field as the sender wrote it, such as `transfers[3].code`.
     pub field: String,
-    /// What is wrong with it, to be read after the field's name.
+    /// What is wrong with the field, to be read after the field's name.
     pub reason: String,
 }
 
@@ -15,7 +15,7 @@ impl Malformed {
         Self { field: field.into(), reason: reason.into() }
     }
 
-    /// The same error, with the field's path extended by the message that holds it.
+    /// Returns this error with `outer`, the name of the enclosing message, at the start of the field's path.
     pub fn within(self, outer: &str) -> Self {
         Self { field: format!("{outer}.{}", self.field), reason: self.reason }
     }

@@ -32,10 +32,10 @@ impl Reader {
     }
 
     fn need(&mut self, count: usize, field: &str) -> Result<(), Malformed> {
-        match self.bytes.len() < count {
-            true => Err(self.malformed(field, "is truncated")),
-            false => Ok(()),
+        if self.bytes.len() < count {
+            return Err(self.malformed(field, "is truncated"));
         }
+        Ok(())
     }
 
     pub(crate) fn u8(&mut self, field: &str) -> Result<u8, Malformed> {
@@ -67,6 +67,7 @@ impl Reader {
         }
     }
 
+    /// Fails if any bytes are left.
     pub(crate) fn end(&self) -> Result<(), Malformed> {
         match self.bytes.len() {
             0 => Ok(()),

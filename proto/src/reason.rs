@@ -1,30 +1,31 @@
 //! The error reasons of all calls, and their encoding in a gRPC status.
 //!
-//! The gRPC code gives the kind of error to clients in any language; `ErrorInfo.reason` gives the exact one, by which our
-//! own client decides what to do. What the rules of the ledger refuse is no error: it is a status inside an OK reply.
+//! The gRPC code gives the kind of error to clients in any language; `ErrorInfo.reason` gives the exact one, by which
+//! our own client decides what to do. What the rules of the ledger refuse is no error: it is a status inside an OK
+//! reply.
 //!
-//! | code                | reasons                                                | was it done? | what to do                |
-//! |---------------------|--------------------------------------------------------|--------------|---------------------------|
-//! | INVALID_ARGUMENT    | MALFORMED (with BadRequest)                            | no           | correct the request       |
-//! | RESOURCE_EXHAUSTED  | OVERLOADED (with RetryInfo)                            | no           | retry after the delay     |
-//! | UNAVAILABLE         | NO_LEADER, NO_QUORUM, NOT_LEADER, STALE, NOT_READY,    | no           | retry, here or at another |
-//! |                     | SHUTTING_DOWN, FENCED                                  |              | node                      |
-//! | DEADLINE_EXCEEDED   | NOT_PROPOSED                                           | no           | retry                     |
-//! | DEADLINE_EXCEEDED   | OUTCOME_UNKNOWN (with the ids)                         | maybe        | retry with the same ids   |
-//! | UNAUTHENTICATED     | NO_IDENTITY, IDENTITY_EXPIRED, IDENTITY_REVOKED        | no           | use another certificate   |
-//! |                     |                                                        |              | or token                  |
-//! | PERMISSION_DENIED   | WRONG_CLUSTER, WRONG_NODE, WRONG_INCARNATION,          | no           | an operator must look     |
-//! |                     | NOT_A_MEMBER (with a Removal, if it was one)           |              |                           |
-//! | PERMISSION_DENIED   | ROLE_MISSING, LEDGER_NOT_GRANTED                       | no           | ask for the grant         |
-//! | FAILED_PRECONDITION | ALREADY_INITIALIZED, NOT_INITIALIZED, NODE_IN_USE,     | no           | the message says          |
-//! |                     | UNKNOWN_NODE, MEMBERSHIP_BUSY, LAGGING, NO_QUORUM_LEFT,|              |                           |
-//! |                     | GONE_BY, HISTORY_DIFFERS, SNAPSHOT_UNUSABLE,           |              |                           |
-//! |                     | WRONG_VERSION, REFUSED                                 |              |                           |
-//! | FAILED_PRECONDITION | QUOTA_EXCEEDED, LOW_DISK_SPACE                         | no           | an operator must make room|
-//! | FAILED_PRECONDITION | HISTORY_CHANGED (with the last common event)           | no           | an operator must look     |
-//! | FAILED_PRECONDITION | WRONG_CLUSTER (with the node's cluster id)             | no           | see `cluster_id`          |
-//! | INTERNAL            | INTERNAL                                               | maybe        | an operator must look     |
-//! | any                 | none: from a gRPC library or a proxy                   | maybe        | retry with the same ids   |
+//! | code                | reasons                                                | done? | what to do                |
+//! |---------------------|--------------------------------------------------------|-------|---------------------------|
+//! | INVALID_ARGUMENT    | MALFORMED (with BadRequest)                            | no    | correct the request       |
+//! | RESOURCE_EXHAUSTED  | OVERLOADED (with RetryInfo)                            | no    | retry after the delay     |
+//! | UNAVAILABLE         | NO_LEADER, NO_QUORUM, NOT_LEADER, STALE, NOT_READY,    | no    | retry, here or at another |
+//! |                     | SHUTTING_DOWN, FENCED                                  |       | node                      |
+//! | DEADLINE_EXCEEDED   | NOT_PROPOSED                                           | no    | retry                     |
+//! | DEADLINE_EXCEEDED   | OUTCOME_UNKNOWN (with the ids)                         | maybe | retry with the same ids   |
+//! | UNAUTHENTICATED     | NO_IDENTITY, IDENTITY_EXPIRED, IDENTITY_REVOKED        | no    | use another certificate   |
+//! |                     |                                                        |       | or token                  |
+//! | PERMISSION_DENIED   | WRONG_CLUSTER, WRONG_NODE, WRONG_INCARNATION,          | no    | an operator must look     |
+//! |                     | NOT_A_MEMBER (with a Removal, if it was one)           |       |                           |
+//! | PERMISSION_DENIED   | ROLE_MISSING, LEDGER_NOT_GRANTED                       | no    | ask for the grant         |
+//! | FAILED_PRECONDITION | ALREADY_INITIALIZED, NOT_INITIALIZED, NODE_IN_USE,     | no    | the message says          |
+//! |                     | UNKNOWN_NODE, MEMBERSHIP_BUSY, LAGGING, NO_QUORUM_LEFT,|       |                           |
+//! |                     | GONE_BY, HISTORY_DIFFERS, SNAPSHOT_UNUSABLE,           |       |                           |
+//! |                     | WRONG_VERSION, REFUSED                                 |       |                           |
+//! | FAILED_PRECONDITION | QUOTA_EXCEEDED, LOW_DISK_SPACE                         | no    | an operator must make room|
+//! | FAILED_PRECONDITION | HISTORY_CHANGED (with the last common event)           | no    | an operator must look     |
+//! | FAILED_PRECONDITION | WRONG_CLUSTER (with the node's cluster id)             | no    | see `cluster_id`          |
+//! | INTERNAL            | INTERNAL                                               | maybe | an operator must look     |
+//! | any                 | none: from a gRPC library or a proxy                   | maybe | retry with the same ids   |
 //!
 //! Invariants
 //! * After a proposal was sent, no error says that nothing happened: it is OUTCOME_UNKNOWN (or INTERNAL).
@@ -43,99 +44,112 @@ use tonic_types::pb;
 
 use crate::{Malformed, cluster, cluster_id::ClusterId, jangbu::v1};
 
-/// The request can't be decoded, or breaks a limit.
-pub const MALFORMED: &str = "MALFORMED";
+/// Defines a constant for each reason, whose value is its own name, and the list of all reasons.
+macro_rules! reasons {
+    ($($(#[$doc:meta])* $reason:ident,)+) => {
+        $($(#[$doc])* pub const $reason: &str = stringify!($reason);)+
 
-/// The node has more load than capacity.
-pub const OVERLOADED: &str = "OVERLOADED";
+        /// All reasons that this module defines.
+        pub const ALL: &[&str] = &[$($reason),+];
+    };
+}
 
-/// The request would create more accounts, or pending transfers with a timeout, than a quota allows.
-pub const QUOTA_EXCEEDED: &str = "QUOTA_EXCEEDED";
-/// No quorum has the disk space for new accounts and transfers.
-pub const LOW_DISK_SPACE: &str = "LOW_DISK_SPACE";
+reasons! {
+    /// The request can't be decoded, or breaks a limit.
+    MALFORMED,
 
-/// A cursor names a change event that the cluster doesn't have: a restore has removed it, or it is of another cluster.
-pub const HISTORY_CHANGED: &str = "HISTORY_CHANGED";
+    /// The node has more load than capacity.
+    OVERLOADED,
 
-/// No leader is known.
-pub const NO_LEADER: &str = "NO_LEADER";
-/// The leader can't reach a quorum, and so can't be sure that it still leads.
-pub const NO_QUORUM: &str = "NO_QUORUM";
-/// This replica isn't the leader (between replicas only; clients may call any node).
-pub const NOT_LEADER: &str = "NOT_LEADER";
-/// This replica is staler than the read allows.
-pub const STALE: &str = "STALE";
-/// This node is still starting, or in no cluster yet.
-pub const NOT_READY: &str = "NOT_READY";
-/// This node is shutting down.
-pub const SHUTTING_DOWN: &str = "SHUTTING_DOWN";
-/// This replica has taken itself out of service because it can't be trusted.
-pub const FENCED: &str = "FENCED";
+    /// The request would create more accounts, or pending transfers with a timeout, than a quota allows.
+    QUOTA_EXCEEDED,
+    /// No quorum has the disk space for new accounts and transfers.
+    LOW_DISK_SPACE,
 
-/// The deadline passed before the request was proposed.
-pub const NOT_PROPOSED: &str = "NOT_PROPOSED";
-/// The request was proposed, and may or may not have been applied.
-pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
+    /// A cursor names a change event that the cluster doesn't have: a restore has removed it, or it is of another
+    /// cluster.
+    HISTORY_CHANGED,
 
-/// The sender belongs to another cluster, or has named another one in its request.
-pub const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
-/// The message is addressed to another node.
-pub const WRONG_NODE: &str = "WRONG_NODE";
-/// The sender's data directory isn't the one that joined the cluster: the node was wiped or replaced.
-pub const WRONG_INCARNATION: &str = "WRONG_INCARNATION";
-/// The sender isn't a member of the cluster.
-pub const NOT_A_MEMBER: &str = "NOT_A_MEMBER";
+    /// No leader is known.
+    NO_LEADER,
+    /// The leader can't reach a quorum, and so can't be sure that it still leads.
+    NO_QUORUM,
+    /// This replica isn't the leader (between replicas only; clients may call any node).
+    NOT_LEADER,
+    /// This replica is staler than the read allows.
+    STALE,
+    /// This node is still starting, or in no cluster yet.
+    NOT_READY,
+    /// This node is shutting down.
+    SHUTTING_DOWN,
+    /// This replica has taken itself out of service because it can't be trusted.
+    FENCED,
 
-/// The client has neither a valid certificate nor a valid token.
-pub const NO_IDENTITY: &str = "NO_IDENTITY";
-/// The client's certificate or token has expired.
-pub const IDENTITY_EXPIRED: &str = "IDENTITY_EXPIRED";
-/// The client's token was revoked.
-pub const IDENTITY_REVOKED: &str = "IDENTITY_REVOKED";
-/// The client has none of the roles that the call requires.
-pub const ROLE_MISSING: &str = "ROLE_MISSING";
-/// The client has no access to this ledger.
-pub const LEDGER_NOT_GRANTED: &str = "LEDGER_NOT_GRANTED";
+    /// The deadline passed before the request was proposed.
+    NOT_PROPOSED,
+    /// The request was proposed, and may or may not have been applied.
+    OUTCOME_UNKNOWN,
 
-/// The node is in a cluster already.
-pub const ALREADY_INITIALIZED: &str = "ALREADY_INITIALIZED";
-/// The node is in no cluster yet.
-pub const NOT_INITIALIZED: &str = "NOT_INITIALIZED";
-/// The node to be added belongs to a cluster, or its id was used before.
-pub const NODE_IN_USE: &str = "NODE_IN_USE";
-/// No member has this id.
-pub const UNKNOWN_NODE: &str = "UNKNOWN_NODE";
-/// Another change of the membership is in progress.
-pub const MEMBERSHIP_BUSY: &str = "MEMBERSHIP_BUSY";
-/// The node hasn't caught up yet.
-pub const LAGGING: &str = "LAGGING";
-/// Too few voters would remain.
-pub const NO_QUORUM_LEFT: &str = "NO_QUORUM_LEFT";
-/// The requested log index is no longer available.
-pub const GONE_BY: &str = "GONE_BY";
-/// The log has another entry at the caller's index.
-pub const HISTORY_DIFFERS: &str = "HISTORY_DIFFERS";
+    /// The sender belongs to another cluster, or has named another one in its request.
+    WRONG_CLUSTER,
+    /// The message is addressed to another node.
+    WRONG_NODE,
+    /// The sender's data directory isn't the one that joined the cluster: the node was wiped or replaced.
+    WRONG_INCARNATION,
+    /// The sender isn't a member of the cluster.
+    NOT_A_MEMBER,
 
-/// The cluster's version doesn't support this yet, or a node's binary doesn't support the cluster's version.
-pub const WRONG_VERSION: &str = "WRONG_VERSION";
+    /// The client has neither a valid certificate nor a valid token.
+    NO_IDENTITY,
+    /// The client's certificate or token has expired.
+    IDENTITY_EXPIRED,
+    /// The client's token was revoked.
+    IDENTITY_REVOKED,
+    /// The client has none of the roles that the call requires.
+    ROLE_MISSING,
+    /// The client has no access to this ledger.
+    LEDGER_NOT_GRANTED,
 
-/// An administrative action was refused; the message says why.
-pub const REFUSED: &str = "REFUSED";
+    /// The node is in a cluster already.
+    ALREADY_INITIALIZED,
+    /// The node is in no cluster yet.
+    NOT_INITIALIZED,
+    /// The node to be added belongs to a cluster, or its id was used before.
+    NODE_IN_USE,
+    /// No member has this id.
+    UNKNOWN_NODE,
+    /// Another change of the membership is in progress.
+    MEMBERSHIP_BUSY,
+    /// The node hasn't caught up yet.
+    LAGGING,
+    /// Too few voters would remain.
+    NO_QUORUM_LEFT,
+    /// The requested log index is no longer available.
+    GONE_BY,
+    /// The log has another entry at the caller's index.
+    HISTORY_DIFFERS,
 
-/// The files of a snapshot arrived intact, but its state can't be opened (between replicas only).
-pub const SNAPSHOT_UNUSABLE: &str = "SNAPSHOT_UNUSABLE";
+    /// The cluster's version doesn't support this yet, or a node's binary doesn't support the cluster's version.
+    WRONG_VERSION,
 
-/// A bug.
-pub const INTERNAL: &str = "INTERNAL";
+    /// An administrative action was refused; the message says why.
+    REFUSED,
 
-/// `ErrorInfo.domain`.
+    /// The files of a snapshot arrived intact, but its state can't be opened (between replicas only).
+    SNAPSHOT_UNUSABLE,
+
+    /// The node failed because of a bug.
+    INTERNAL,
+}
+
+/// The value of `ErrorInfo.domain` in every error that a node sends.
 pub const DOMAIN: &str = "jangbu";
 
 /// How many ids an OUTCOME_UNKNOWN lists: about 4 KB, well within the limit on headers.
 pub const IDS_MAX: usize = 100;
 
-/// The reason that corresponds to an event's status code, if the node didn't admit the event. The codes are the same for accounts
-/// and transfers.
+/// Returns the reason that corresponds to an event's status code, if the node didn't admit the event. The codes are the
+/// same for accounts and transfers.
 pub fn of_not_admitted(status: u32) -> Option<&'static str> {
     match CreateTransferStatus::from_code(status)? {
         CreateTransferStatus::QuotaExceeded => Some(QUOTA_EXCEEDED),
@@ -144,12 +158,12 @@ pub fn of_not_admitted(status: u32) -> Option<&'static str> {
     }
 }
 
-/// A status with a reason and a message.
+/// Returns a status with a reason and a message.
 pub fn status(code: Code, reason: &str, message: impl Into<String>) -> Status {
     compose(code, message.into(), vec![error_info(reason, BTreeMap::new())])
 }
 
-/// INVALID_ARGUMENT, with the field in BadRequest.
+/// Returns the status INVALID_ARGUMENT, with the field in BadRequest.
 pub fn malformed(malformed: &Malformed) -> Status {
     let violation = pb::bad_request::FieldViolation {
         field: malformed.field.clone(),
@@ -161,25 +175,25 @@ pub fn malformed(malformed: &Malformed) -> Status {
     compose(Code::InvalidArgument, malformed.to_string(), details)
 }
 
-/// PERMISSION_DENIED, with the proof for the sender that it was removed.
+/// Returns the status PERMISSION_DENIED, with the proof for the sender that it was removed.
 pub fn removed(message: impl Into<String>, removal: &cluster::v1::Removal) -> Status {
     let details = vec![error_info(NOT_A_MEMBER, BTreeMap::new()), any(REMOVAL, removal)];
     compose(Code::PermissionDenied, message.into(), details)
 }
 
-/// FAILED_PRECONDITION, with the cursor in ErrorInfo's metadata.
+/// Returns the status FAILED_PRECONDITION, with the cursor in ErrorInfo's metadata.
 pub fn history_changed(message: impl Into<String>, last_common: Cursor) -> Status {
     let metadata = BTreeMap::from([(LAST_COMMON.to_owned(), last_common.to_string())]);
     compose(Code::FailedPrecondition, message.into(), vec![error_info(HISTORY_CHANGED, metadata)])
 }
 
-/// FAILED_PRECONDITION, with the id of the node's cluster in ErrorInfo's metadata.
+/// Returns the status FAILED_PRECONDITION, with the id of the node's cluster in ErrorInfo's metadata.
 pub fn wrong_cluster(message: impl Into<String>, cluster_id: ClusterId) -> Status {
     let metadata = BTreeMap::from([(CLUSTER_ID.to_owned(), cluster_id.to_string())]);
     compose(Code::FailedPrecondition, message.into(), vec![error_info(WRONG_CLUSTER, metadata)])
 }
 
-/// RESOURCE_EXHAUSTED, with the delay in RetryInfo.
+/// Returns the status RESOURCE_EXHAUSTED, with the delay in RetryInfo.
 pub fn overloaded(message: impl Into<String>, retry_after: Duration) -> Status {
     let retry_delay =
         prost_types::Duration { seconds: retry_after.as_secs() as i64, nanos: retry_after.subsec_nanos() as i32 };
@@ -188,8 +202,8 @@ pub fn overloaded(message: impl Into<String>, retry_after: Duration) -> Status {
     compose(Code::ResourceExhausted, message.into(), details)
 }
 
-/// DEADLINE_EXCEEDED, with the ids in ErrorInfo's metadata: `ids_count`, `first_id`, `last_id`, and up to [`IDS_MAX`] of them
-/// in `ids`, in the request's order.
+/// Returns the status DEADLINE_EXCEEDED, with the ids in ErrorInfo's metadata: `ids_count`, `first_id`, `last_id`, and
+/// up to [`IDS_MAX`] of them in `ids`, in the request's order.
 pub fn outcome_unknown(message: impl Into<String>, ids: impl ExactSizeIterator<Item = u128> + Clone) -> Status {
     let mut metadata = BTreeMap::from([("ids_count".to_owned(), ids.len().to_string())]);
     if let Some(first) = ids.clone().next() {
@@ -202,7 +216,7 @@ pub fn outcome_unknown(message: impl Into<String>, ids: impl ExactSizeIterator<I
     compose(Code::DeadlineExceeded, message.into(), vec![error_info(OUTCOME_UNKNOWN, metadata)])
 }
 
-/// The same error as a packed stream carries it.
+/// Converts a status to the form in which a packed stream carries it.
 pub fn failure(status: &Status) -> v1::Failure {
     let details = details(status);
     v1::Failure {
@@ -216,23 +230,24 @@ pub fn failure(status: &Status) -> v1::Failure {
 /// What a status says beyond its code and message.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ErrorDetails {
-    /// Empty if no node sent the error: a connection broke, or a proxy answered.
+    /// The reason, which is empty if no node sent the error: a connection broke, or a proxy answered.
     pub reason: String,
     pub retry_after: Option<Duration>,
     /// The first field that BadRequest names.
     pub field: Option<Malformed>,
-    /// Of NOT_A_MEMBER, if the sender was removed.
+    /// The proof that the sender was removed, which may come with NOT_A_MEMBER.
     pub removal: Option<cluster::v1::Removal>,
-    /// Of HISTORY_CHANGED.
+    /// The cursor of the last event that both histories share, which comes with HISTORY_CHANGED.
     pub last_common: Option<Cursor>,
-    /// Of WRONG_CLUSTER, if the request has named a cluster: the one that the node belongs to.
+    /// The id of the node's cluster, which comes with WRONG_CLUSTER if the request has named a cluster.
     pub cluster_id: Option<ClusterId>,
 }
 
 /// Decodes the details of a status. Those that can't be decoded are left out.
 pub fn details(status: &Status) -> ErrorDetails {
     let mut details = ErrorDetails::default();
-    for detail in pb::Status::decode(status.details()).map(|status| status.details).unwrap_or_default() {
+    let rpc_status = pb::Status::decode(status.details()).unwrap_or_default();
+    for detail in rpc_status.details {
         match detail.type_url.as_str() {
             ERROR_INFO => {
                 let info = decoded::<ErrorInfo>(&detail).filter(is_ours).unwrap_or_default();
@@ -249,7 +264,7 @@ pub fn details(status: &Status) -> ErrorDetails {
     details
 }
 
-/// The status that [`failure`] was made from, without ids.
+/// Returns the status that [`failure`] was made from, without ids.
 pub fn status_of_failure(failure: &v1::Failure) -> Status {
     let code = Code::from_i32(failure.code);
     match failure.reason.as_str() {
@@ -279,7 +294,8 @@ const RETRY_INFO: &str = "type.googleapis.com/google.rpc.RetryInfo";
 const BAD_REQUEST: &str = "type.googleapis.com/google.rpc.BadRequest";
 const REMOVAL: &str = "type.googleapis.com/cluster.v1.Removal";
 
-/// google.rpc.ErrorInfo with its metadata in order: tonic-types has a HashMap, whose random order would be encoded.
+/// A `google.rpc.ErrorInfo` whose metadata is sorted. The type in tonic-types has a HashMap, whose random order would
+/// be encoded.
 #[derive(Clone, PartialEq, Message)]
 struct ErrorInfo {
     #[prost(string, tag = "1")]

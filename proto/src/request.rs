@@ -1,4 +1,5 @@
-//! A client's request to create accounts or transfers: its packed records, and a summary for authorisation and admission.
+//! A client's request to create accounts or transfers: its packed records, and a summary for authorisation and
+//! admission.
 //!
 //! The summary is made once, when the request arrives, so that no later step has to decode the records again.
 
@@ -12,31 +13,32 @@ use crate::{
     identity::{Role, Roles},
 };
 
+/// A request whose lengths and texts were checked, with the summary of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackedRequest {
     pub operation: Operation,
-    /// 1 to [`EVENTS_MAX`](batch::EVENTS_MAX).
+    /// The number of events, from 1 to [`EVENTS_MAX`](batch::EVENTS_MAX).
     pub events_count: u32,
     pub packed: Packed,
-    /// For each of its events, the weakest role that may send it.
+    /// The roles that the request needs: for each event, the weakest role that may send it.
     pub roles: Roles,
-    /// The last of its events' priorities.
+    /// The priority of the request's least urgent event.
     pub priority: Priority,
     pub ledgers: RequestLedgers,
-    /// The events that count against a quota: accounts, and pending transfers with a timeout.
+    /// The number of events that count against a quota: accounts, and pending transfers with a timeout.
     pub counted_count: u32,
-    /// The pending transfers, with or without a timeout. Each needs disk space for its post, void or expiry.
+    /// The number of pending transfers, with or without a timeout. Each needs disk space for its post, void or expiry.
     pub pendings_count: u32,
 }
 
 /// Which requests are admitted first under overload. Lower is sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Priority {
-    /// Posts and voids, whose money is already held, and freezes, which can't wait.
+    /// Posts and voids come first, because their money is already held. So do freezes, which can't wait.
     PostOrVoid = 0,
-    /// New transfers and accounts.
+    /// New transfers and accounts come next.
     Start = 1,
-    /// Imports of past records.
+    /// Imports of past records come last.
     Import = 2,
 }
 
@@ -56,15 +58,17 @@ impl Priority {
     }
 
     fn of_transfer(transfer: &Transfer) -> Self {
-        match transfer.flags {
-            flags if flags.contains(TransferFlags::IMPORTED) => Self::Import,
-            flags if flags.intersects(TransferFlags::RESOLVING.with(TransferFlags::FREEZING)) => Self::PostOrVoid,
-            _ => Self::Start,
+        if transfer.flags.contains(TransferFlags::IMPORTED) {
+            Self::Import
+        } else if transfer.flags.intersects(TransferFlags::RESOLVING.with(TransferFlags::FREEZING)) {
+            Self::PostOrVoid
+        } else {
+            Self::Start
         }
     }
 }
 
-/// The ledgers named by a request's events. Nearly always one, which takes no allocation.
+/// The ledgers that a request's events name. Nearly all requests name one ledger, which takes no allocation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RequestLedgers {
     first: u32,
@@ -73,18 +77,18 @@ pub struct RequestLedgers {
 }
 
 impl RequestLedgers {
-    /// The ledger of the first event.
+    /// Returns the ledger of the first event.
     pub fn first(&self) -> u32 {
         self.first
     }
 
-    /// Each of them once.
+    /// Iterates over the ledgers, each once.
     pub fn iter(&self) -> impl Iterator<Item = u32> {
         std::iter::once(self.first).chain(self.others.keys().copied())
     }
 
-    /// The first event, by index, whose ledger isn't `allowed`; and that ledger. Ledger 0 is of a post or void that leaves its
-    /// ledger to the pending transfer.
+    /// Returns the index and the ledger of the first event whose ledger isn't `allowed`. A post, void or refund that
+    /// inherits its ledger has ledger 0 here.
     pub fn first_outside(&self, allowed: impl Fn(u32) -> bool) -> Option<(u32, u32)> {
         let others = self.others.iter().map(|(ledger, index)| (*index, *ledger));
         std::iter::once((0, self.first)).chain(others).filter(|(_, ledger)| !allowed(*ledger)).min()
@@ -101,39 +105,78 @@ impl PackedRequest {
 }
 
 impl From<RequestView> for PackedRequest {
-    fn from(RequestView { operation, events_count, packed }: RequestView) -> Self {
-        let events = packed.records.as_chunks::<RECORD_BYTES>().0.iter();
-        let mut roles = Roles::NONE;
-        let mut pendings_count = 0;
-        let (priority, ledgers, counted_count) = match operation {
-            Operation::CreateAccounts => summarize(events.map(|record| {
-                let account = Account::decode(record);
-                roles = roles.with(Role::Writer);
-                (Priority::of_account(&account), account.ledger, true)
-            })),
-            Operation::CreateTransfers => summarize(events.map(|record| {
-                let transfer = Transfer::decode(record);
-                roles = roles.with(Role::weakest_for(transfer.flags));
-                pendings_count += u32::from(transfer.flags.contains(TransferFlags::PENDING));
-                (Priority::of_transfer(&transfer), transfer.ledger, transfer.is_pending_with_timeout())
-            })),
-        };
-        Self { operation, events_count, packed, roles, priority, ledgers, counted_count, pendings_count }
+    fn from(request: RequestView) -> Self {
+        match request.operation {
+            Operation::CreateAccounts => summarize(request, EventSummary::of_account),
+            Operation::CreateTransfers => summarize(request, EventSummary::of_transfer),
+        }
     }
 }
 
-/// `events` is advanced in one place, so that it is inlined and decodes only the fields that are needed.
-fn summarize(events: impl Iterator<Item = (Priority, u32, bool)>) -> (Priority, RequestLedgers, u32) {
-    let (mut priority, mut counted_count) = (Priority::PostOrVoid, 0);
-    let (mut first, mut others) = (None, BTreeMap::new());
-    for (index, (event_priority, ledger, is_counted)) in events.enumerate() {
-        counted_count += u32::from(is_counted);
-        priority = priority.max(event_priority);
-        if ledger != *first.get_or_insert(ledger) {
-            others.entry(ledger).or_insert(index as u32);
+/// What authorisation and admission need to know of one event.
+///
+/// Its constructors are inlined, so that only the fields that they use are decoded.
+struct EventSummary {
+    role: Role,
+    priority: Priority,
+    ledger: u32,
+    counts_against_quota: bool,
+    is_pending: bool,
+}
+
+impl EventSummary {
+    #[inline(always)]
+    fn of_account(record: &[u8; RECORD_BYTES]) -> Self {
+        let account = Account::decode(record);
+        Self {
+            role: Role::Writer,
+            priority: Priority::of_account(&account),
+            ledger: account.ledger,
+            counts_against_quota: true,
+            is_pending: false,
         }
     }
-    (priority, RequestLedgers { first: first.expect("a request has at least one event"), others }, counted_count)
+
+    #[inline(always)]
+    fn of_transfer(record: &[u8; RECORD_BYTES]) -> Self {
+        let transfer = Transfer::decode(record);
+        Self {
+            role: Role::weakest_for(transfer.flags),
+            priority: Priority::of_transfer(&transfer),
+            ledger: transfer.ledger,
+            counts_against_quota: transfer.is_pending_with_timeout(),
+            is_pending: transfer.flags.contains(TransferFlags::PENDING),
+        }
+    }
+}
+
+/// Returns the request with the summary of all its events, which takes one pass over its records.
+fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES]) -> EventSummary) -> PackedRequest {
+    let RequestView { operation, events_count, packed } = request;
+    let mut roles = Roles::NONE;
+    let mut priority = Priority::PostOrVoid;
+    let mut counted_count = 0;
+    let mut pendings_count = 0;
+    let mut first_ledger = None;
+    let mut other_ledgers = BTreeMap::new();
+
+    let (records, _) = packed.records.as_chunks::<RECORD_BYTES>();
+    for (index, record) in records.iter().enumerate() {
+        let event = summarize_event(record);
+        roles = roles.with(event.role);
+        priority = priority.max(event.priority);
+        counted_count += u32::from(event.counts_against_quota);
+        pendings_count += u32::from(event.is_pending);
+
+        let first = *first_ledger.get_or_insert(event.ledger);
+        if event.ledger != first {
+            other_ledgers.entry(event.ledger).or_insert(index as u32);
+        }
+    }
+
+    let first = first_ledger.expect("a request has at least one event");
+    let ledgers = RequestLedgers { first, others: other_ledgers };
+    PackedRequest { operation, events_count, packed, roles, priority, ledgers, counted_count, pendings_count }
 }
 
 #[cfg(test)]

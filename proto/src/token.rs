@@ -8,7 +8,8 @@
 //! * The cluster stores only the hash of the secret.
 //! * Nothing here shows the secret but [`BearerToken::to_secret`].
 //!
-//! Not here: what a token grants and for how long (`cluster.v1.Token`), where it is checked (`node/src/authorization.rs`).
+//! Not here: what a token grants and for how long (`cluster.v1.Token`), where it is checked
+//! (`node/src/authorization.rs`).
 
 use std::{fmt, fmt::Write as _};
 
@@ -18,12 +19,12 @@ use crate::{Malformed, Secret};
 
 /// The header of a call that carries the token: `authorization: Bearer jangbu.…`.
 pub const HEADER: &str = "authorization";
-/// Precedes the token in that header.
+/// The text that precedes the token in the header [`HEADER`].
 pub const SCHEME: &str = "Bearer ";
-/// Precedes a token's id in the name of its bearer. No name in a certificate has a colon.
+/// The text that precedes a token's id in the name of its bearer. No name in a certificate has a colon.
 pub const NAME_PREFIX: &str = "token:";
 
-/// Starts every token, so that secret scanners find leaked ones.
+/// The text that starts every token, so that secret scanners find leaked ones.
 const PREFIX: &str = "jangbu.";
 const SECRET_BYTES: usize = 32;
 pub const HASH_BYTES: usize = 32;
@@ -36,13 +37,13 @@ pub struct BearerToken {
 }
 
 impl BearerToken {
-    /// `secret`: random, never used before.
+    /// Creates a token. `secret` must be random, and never used before.
     pub fn new(id: &str, secret: [u8; SECRET_BYTES]) -> Result<Self, Malformed> {
         check_id(id)?;
         Ok(Self { id: id.to_owned(), secret })
     }
 
-    /// Fails if `text` is no token, without repeating it in the error.
+    /// Parses a token. The error doesn't repeat `text`, which may hold a secret.
     pub fn parse(text: &str) -> Result<Self, Malformed> {
         let no_token =
             || Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows");
@@ -55,13 +56,13 @@ impl BearerToken {
         &self.id
     }
 
-    /// The hash of the secret, which the cluster stores. It reveals nothing of the secret, so comparing it needs no constant
-    /// time.
+    /// Returns the hash of the secret, which the cluster stores. It reveals nothing of the secret, so comparing it
+    /// needs no constant time.
     pub fn hash(&self) -> [u8; HASH_BYTES] {
         Sha256::digest(self.secret).into()
     }
 
-    /// The whole token, as its bearer sends it.
+    /// Returns the whole token, as its bearer sends it.
     pub fn to_secret(&self) -> Secret {
         let mut text = format!("{PREFIX}{}.", self.id);
         for byte in self.secret {
@@ -79,11 +80,11 @@ impl fmt::Debug for BearerToken {
 
 /// Checks that a token may have this id. The error's text is replicated (`audit_chain`): it must never change.
 pub fn check_id(id: &str) -> Result<(), Malformed> {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
-    match (1..=ID_BYTES_MAX).contains(&id.len()) && id.bytes().all(plain) {
-        true => Ok(()),
-        false => Err(Malformed::new("token_id", format!("takes 1 to {ID_BYTES_MAX} letters, digits, '-' and '_'"))),
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_';
+    if !(1..=ID_BYTES_MAX).contains(&id.len()) || !id.bytes().all(is_allowed) {
+        return Err(Malformed::new("token_id", format!("takes 1 to {ID_BYTES_MAX} letters, digits, '-' and '_'")));
     }
+    Ok(())
 }
 
 /// Decodes exactly `N` bytes from lower-case hexadecimal digits.

@@ -25,7 +25,7 @@ use std::{
 
 pub use flusher::Flusher;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use jangbu_ledger::{Frozen, Slot};
+use jangbu_ledger::{Sealed, Slot};
 use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::{
     LogStore,
@@ -133,7 +133,7 @@ impl Flushes {
         self.in_progress = None;
         let flushed = flushed.map_err(|cause| StoreError::Fenced(cause.to_string()))?;
         let mut state = self.shared.write();
-        state.books.forget_frozen();
+        state.books.forget_sealed();
         state.control.forget_frozen();
         state.flushed = flushed;
         Ok(())
@@ -151,7 +151,7 @@ impl Flushes {
 
 /// What one flush writes, taken out of memory between two entries.
 pub struct FlushInput {
-    sealed: Arc<Frozen>,
+    sealed: Arc<Sealed>,
     /// Pages of accounts, with their numbers.
     accounts: Vec<(u32, Vec<u8>)>,
     /// The text of new accounts, by the first slot of each row.
@@ -166,7 +166,7 @@ impl FlushInput {
     /// Seals the write buffers, and collects what their flush writes. This is quick enough for the write lock: it
     /// encodes at most some stripes of accounts (16 MiB each), and moves the rest.
     fn seal(state: &mut ReplicaState, accounts_per_stripe: usize) -> FlushInput {
-        let sealed = state.books.freeze();
+        let sealed = state.books.seal();
         let accounts_count = state.books.accounts_count();
         let plan = accounts::plan(&state.flushed.header, accounts_count, sealed.head.next_event, accounts_per_stripe);
         let pages = |range: Range<usize>| accounts::pages(range.start, &state.books.records()[range]);

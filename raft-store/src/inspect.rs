@@ -171,7 +171,7 @@ impl PayloadView {
         match batch.kind() {
             Kind::Batch => Self::Batch { time, requests, events, bytes },
             Kind::Skipped => Self::Skipped { requests, events, bytes },
-            Kind::Pulse => Self::Pulse { time },
+            Kind::Expiry => Self::Pulse { time },
             Kind::Admin => Self::Admin { time, bytes },
         }
     }

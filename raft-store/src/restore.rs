@@ -228,7 +228,7 @@ impl Restoring {
         let before = self.mark().at.timestamp;
         Ok(Some(match batch.kind() {
             Kind::Batch => batch.stamped(before).last().map_or(before, |(time, _)| time),
-            Kind::Pulse | Kind::Admin => batch.time().max(before + 1),
+            Kind::Expiry | Kind::Admin => batch.time().max(before + 1),
             Kind::Skipped => before + 1,
         }))
     }

@@ -146,7 +146,7 @@ impl StateMachine {
                     Batch::parse(body).map_err(|error| StoreError::unreadable_entry(id.index, &error.to_string()))?;
                 match batch.kind() {
                     Kind::Batch => self.apply_requests(id, &batch).await?,
-                    Kind::Pulse => self.apply_expiry(id, batch.time()).await?,
+                    Kind::Expiry => self.apply_expiry(id, batch.time()).await?,
                     Kind::Admin => self.apply_admin(id, &batch)?,
                     Kind::Skipped => self.apply_skipped(id, &batch).await?,
                 }

@@ -155,8 +155,8 @@ fn apply(rounds: u64, transfers: impl Fn(u64) -> Vec<Transfer>) {
         books.create_transfers(books.head().last_timestamp + 1_000_000, &transfers, &mut results);
         assert!(results.iter().all(|result| result.status == CreateTransferStatus::Created));
         if books.recent_events_count() > FLUSH_EVENTS {
-            books.freeze();
-            books.forget_frozen();
+            books.seal();
+            books.forget_sealed();
         }
     }
 }

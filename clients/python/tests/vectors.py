@@ -1,5 +1,5 @@
-"""Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
-they reported.
+"""Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON,
+and writes what they reported.
 
 ../conformance/node.py python3 tests/vectors.py [--async]
 

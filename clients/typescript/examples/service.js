@@ -7,8 +7,8 @@
 // 2. The transfer is made. Its id makes every repetition safe.
 // 3. The outcome is stored.
 //
-// If the service dies or learns no outcome in between, the order stays `open`, and step 2 is repeated with the stored id:
-// at the next start, every few seconds, and when the customer asks again.
+// If the service dies or learns no outcome in between, the order stays `open`, and step 2 is repeated with the
+// stored id: at the next start, every few seconds, and when the customer asks again.
 
 import { existsSync, fdatasyncSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createServer } from "node:http";

@@ -5,7 +5,7 @@ import { InvalidRequest } from "./errors.js";
 export const randomBytes = (count) => [...crypto.getRandomValues(new Uint8Array(count))];
 
 export class Connections {
-  // When a kept connection breaks, they send the request again unasked. The response is that to the second one.
+  // If a reused connection breaks, a browser resends the request by itself, and reports only the second response.
   static mayResend = true;
 
   constructor(credentials) {

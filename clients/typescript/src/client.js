@@ -5,15 +5,15 @@
 import { Absent, Cluster } from "./cluster.js";
 import { InvalidRequest, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { Queue } from "./queue.js";
-import { ALL, REFUND, complete, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
+import { Queue, SEND_ALONE } from "./queue.js";
+import { ALL, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.js";
 
 // The most records of one request or response.
 const PAGE_MAX = 8189;
 // The most events of a call that is batched: a larger one gains little.
 const BATCHED_EVENTS_MAX = 16;
-// In milliseconds, about 12 days: a timer of twice that would fire at once.
+// The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
 const SETTING_MAX = 2 ** 30;
 const CONTROL_FLAGS = ["freezing", "unfreezing", "setting_limit"];
 
@@ -25,8 +25,19 @@ export class Client {
 
   constructor(nodes, settings = {}) {
     const {
-      ca, certificate, key, token, clusterId, timeoutMs = 10_000, attemptTimeoutMs = 2_000, read = "linearizable",
-      batching = true, batchesMax = 2, connectionsMax = 16, queueMax = 10_000, ...unknown
+      ca,
+      certificate,
+      key,
+      token,
+      clusterId,
+      timeoutMs = 10_000,
+      attemptTimeoutMs = 2_000,
+      read = "linearizable",
+      batching = true,
+      batchesMax = 2,
+      connectionsMax = 16,
+      queueMax = 10_000,
+      ...unknown
     } = settings;
     refuseUnknown(unknown);
     checkDuration("timeoutMs", timeoutMs);
@@ -102,39 +113,31 @@ export class Client {
     return this.#createAll("transfers", events.map(link), options);
   }
 
+  /** Creates one transfer, in a batch with those of other calls if that gives the same result. */
   #createTransfer(event, options) {
-    complete(event);
+    checkedTransfer(event);
     const share = ({ results, logIndex }, offset) => {
       const result = results[offset];
-      if (stands(result)) return { value: { ...result, logIndex, amount: BigInt(event.amount ?? 0) } };
-      if (isAtLimit([result])) return undefined;
+      if (succeeded(result)) return { value: { ...result, logIndex, amount: BigInt(event.amount ?? 0) } };
+      if (isAtLimit([result])) return SEND_ALONE;
       return { error: new Refused(result.status, "the rules of the ledger refuse it") };
     };
-    const kind = isBatchable([event]) && isAmountKnown(event) ? transferBatch : undefined;
-    return this.#call({ ...createOne("transfers", event), kind, events: [event], share }, options);
+    const makeBatch = isBatchable([event]) && isAmountKnown(event) ? transferBatch : undefined;
+    return this.#call({ ...createOne("transfers", event), makeBatch, events: [event], share }, options);
   }
 
+  /** Creates a list of `accounts` or `transfers`, as `name` says. Fails with `Refused` if any of them is refused. */
   async #createAll(name, events, options) {
     const many = createMany(name, events);
-    const request = { ...many, parse: (answer) => many.parse(answer).results };
+    const request = { ...many, parse: (response) => many.parse(response).results };
     const share = ({ results }, offset) => {
       const value = results.slice(offset, offset + events.length);
-      return isAtLimit(value) ? undefined : { value };
+      return isAtLimit(value) ? SEND_ALONE : { value };
     };
-    const kind = name === "transfers" && isBatchable(events) ? transferBatch : undefined;
+    const makeBatch = name === "transfers" && isBatchable(events) ? transferBatch : undefined;
     const ids = events.map(({ id }) => BigInt(id));
-    const results = await this.#call({ request, ids, kind, events, share }, options);
-    const refused = results.filter((result) => !stands(result));
-    if (refused.length > 0) {
-      // In a chain, only one event has a reason of its own.
-      const first = refused.find(({ status }) => status !== Status.LINKED_EVENT_FAILED) ?? refused[0];
-      const others = refused.length < results.length
-        ? "the others are in the ledger and must not be made again under new ids; "
-        : "";
-      const message = `${refused.length} of ${results.length} ${name} refused; ${others}`
-        + `this status is of ${name}[${results.indexOf(first)}]`;
-      throw new Refused(first.status, message, results);
-    }
+    const results = await this.#call({ request, ids, makeBatch, events, share }, options);
+    if (!results.every(succeeded)) throw refusalOfList(name, results);
     return results;
   }
 
@@ -142,7 +145,8 @@ export class Client {
 
   async getAccount(id, options) {
     const share = (found) => ({ value: copyOf(found.get(id)) });
-    return this.#get("account", id, options, { kind: this.#lookupBatch, events: [toDecimal("id", id)], share });
+    const batching = { makeBatch: this.#lookupBatch, events: [toDecimal("id", id)], share };
+    return this.#get("account", id, options, batching);
   }
 
   async getBalanceAt(id, at, options) {
@@ -157,9 +161,12 @@ export class Client {
 
   async lookupAccounts(ids, options) {
     const events = toIds(ids);
-    const share = (found) => ({ value: events.flatMap((id) => copyOf(found.get(BigInt(id))) ?? []) });
-    const kind = isSmall(events) ? this.#lookupBatch : undefined;
-    return this.#call({ request: this.#lookup("accounts", events), kind, events, share }, options);
+    const share = (found) => {
+      const foundIds = events.map(BigInt).filter((id) => found.has(id));
+      return { value: foundIds.map((id) => copyOf(found.get(id))) };
+    };
+    const makeBatch = isSmall(events) ? this.#lookupBatch : undefined;
+    return this.#call({ request: this.#lookup("accounts", events), makeBatch, events, share }, options);
   }
 
   async lookupTransfers(ids, options) {
@@ -184,7 +191,8 @@ export class Client {
     if (!hasCursor({ cursor })) throw new InvalidRequest("cursor", 'must be that of a page or an event, or "0-0"');
     const parse = (page) => {
       if (![page, ...page.events].every(hasCursor)) throw new TypeError("the cursor is missing");
-      return { events: page.events.map(withId("transfer")), cursor: page.cursor, hasMore: page.hasMore };
+      for (const event of page.events) checkHasId(event.transfer);
+      return { events: page.events, cursor: page.cursor, hasMore: page.hasMore };
     };
     while (true) {
       const query = new URLSearchParams(toQuery({ cursor, after, ledger }));
@@ -201,6 +209,7 @@ export class Client {
     return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options, batching);
   }
 
+  /** Reads one record, and resolves to `undefined` if a node reports that the record doesn't exist. */
   async #find(path, parse, options, batching) {
     try {
       return await this.#call({ request: { method: "GET", path, parse }, ...batching }, options);
@@ -211,33 +220,46 @@ export class Client {
   }
 
   #lookup(name, ids) {
-    const parse = (answer) => {
+    const parse = (response) => {
       const asked = new Set(ids.map(BigInt));
-      if (!answer[name].every(({ id }) => asked.has(id))) throw new TypeError("the records are of another request");
-      return answer[name];
+      if (!response[name].every(({ id }) => asked.has(id))) throw new TypeError("the records are of another request");
+      return response[name];
     };
     return { method: "POST", path: `/v1/${name}/lookup?read=${this.#settings.read}`, body: { ids }, parse };
   }
 
+  /** Returns the request for a batch of lookups. Its result maps each id that was found to its account. */
   #lookupBatch = (ids) => {
     const request = this.#lookup("accounts", ids);
-    return { ...request, parse: (answer) => new Map(request.parse(answer).map((account) => [account.id, account])) };
+    const parse = (response) => {
+      const accounts = request.parse(response);
+      return new Map(accounts.map((account) => [account.id, account]));
+    };
+    return { ...request, parse };
   };
 
+  /**
+   * Yields up to `filter.limit` records of a list, and requests each page when it is needed. `name` is the field that
+   * holds a page's records. `belongs` tells whether a record can be in this list, which exposes a wrong response.
+   */
   async *#list(path, name, filter = {}, options, belongs = () => true) {
     const parse = (page) => {
       if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
       if (!page[name].every(belongs)) throw new TypeError("the records are of another list");
-      return { records: page[name].map(withId()), next: page.next };
+      for (const record of page[name]) checkHasId(record);
+      return { records: page[name], next: page.next };
     };
     const query = new URLSearchParams([...Object.entries(toQuery(filter)), ["read", this.#settings.read]]);
     if (filter.limit > PAGE_MAX) query.set("limit", PAGE_MAX);
-    let left = filter.limit ?? Infinity;
-    for (let next = `${path}?${query}`; next;) {
+
+    let remaining = filter.limit ?? Infinity;
+    let next = `${path}?${query}`;
+    while (next) {
       const page = await this.#call({ request: { method: "GET", path: next, parse } }, options);
       for (const record of page.records) {
-        if (left-- > 0) yield record;
-        if (left <= 0) return;
+        if (remaining > 0) yield record;
+        remaining -= 1;
+        if (remaining <= 0) return;
       }
       next = page.next;
     }
@@ -245,58 +267,88 @@ export class Client {
 }
 
 const hasCursor = ({ cursor }) => typeof cursor === "string" && cursor !== "";
-const stands = ({ status }) => status === Status.CREATED || status === Status.EXISTS;
+const succeeded = ({ status }) => status === Status.CREATED || status === Status.EXISTS;
 const has = (event, flag) => event.flags?.includes(flag);
 const withFlag = (event, flag) => (has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] });
 const isSmall = (events) => events.length <= BATCHED_EVENTS_MAX;
-const transfersOf = (list) => eventsOf("transfers", list, (transfer) => complete(toJson(transfer)));
+const transfersOf = (list) => eventsOf("transfers", list, (transfer) => checkedTransfer(toJson(transfer)));
 const toIds = (ids) => listOf("ids", ids).map((id) => toDecimal("ids", id));
-// Calls of one batch may ask for the same account.
-const copyOf = (account) => account && { ...account, flags: account.flags?.slice() };
 
-/**
- * An open chain would take in the next call's events, and a request has only imported events or none. A node admits
- * a request of only posts, voids and control transfers first, and exempts a single control transfer from limits.
- * At a quota, a neighbour's holds could refuse a part of a list with an expiring hold, which then can't be sent again.
- */
+/** Returns a copy of an account, because several calls of one batch may ask for the same account. */
+function copyOf(account) {
+  if (!account) return undefined;
+  return { ...account, flags: account.flags?.slice() };
+}
+
+/** Returns the error of a list of which at least one event was refused. */
+function refusalOfList(name, results) {
+  const refused = results.filter((result) => !succeeded(result));
+  // In a chain, only one event has a reason of its own.
+  const first = refused.find(({ status }) => status !== Status.LINKED_EVENT_FAILED) ?? refused[0];
+  let message = `${refused.length} of ${results.length} ${name} refused; `;
+  if (refused.length < results.length) {
+    message += "the others are in the ledger and must not be made again under new ids; ";
+  }
+  message += `this status is of ${name}[${results.indexOf(first)}]`;
+  return new Refused(first.status, message, results);
+}
+
+/** Returns whether a call's transfers have the same outcome in a batch as in a request of their own. */
 function isBatchable(events) {
+  // A node admits a request first if it only resolves holds. A batch would lose that priority.
   if (events.every((event) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer"))) return false;
-  if (events.some((event) => ["imported", ...CONTROL_FLAGS].some((flag) => has(event, flag)))) return false;
+
+  // A node admits a control transfer first too, and exempts a single one from limits.
+  if (events.some((event) => CONTROL_FLAGS.some((flag) => has(event, flag)))) return false;
+
+  // A request's events are all imported, or none is.
+  if (events.some((event) => has(event, "imported"))) return false;
+
+  // Near a quota, another call's hold can take the room of a hold with a timeout. The call must then be sent again,
+  // which is possible only if it was refused as a whole, as a single chain is.
   const isOneChain = events.slice(0, -1).every((event) => has(event, "linked"));
-  if (!isOneChain && events.some((event) => has(event, "pending") && event.timeout > 0)) return false;
+  const hasTimedHold = events.some((event) => has(event, "pending") && event.timeout > 0);
+  if (hasTimedHold && !isOneChain) return false;
+
+  // An open chain would include the next call's transfer.
   return isSmall(events) && !has(events.at(-1), "linked");
 }
 
-/** Whether a transfer moves the amount of its request. The results of a batch have no amounts. */
+/** Returns whether a transfer moves the amount of its request. The results of a batch have no amounts. */
 function isAmountKnown(event) {
   if (has(event, "refund")) return event.amount !== `${ALL}`;
   return !has(event, "balancing_debit") && !has(event, "balancing_credit");
 }
 
-/** Whether a limit alone refused all of a call. Its neighbours in the batch may have taken room and not used it. */
+/**
+ * Returns whether a limit refused every event of a call, directly or through the event's chain. Such a call is sent
+ * again singly, because the other calls of its batch may have taken room that they didn't use.
+ */
 function isAtLimit(results) {
   const own = results.filter(({ status }) => status !== Status.LINKED_EVENT_FAILED);
   return own.length > 0 && own.every(({ status }) => AT_LIMIT.includes(status));
 }
 
+/** Returns the request that creates one record, and a list with the record's id. */
 function createOne(name, { id: idText, ...body }) {
   const id = BigInt(idText);
-  const parse = (answer) => {
-    const created = checkedId(answer, id);
-    if (!stands(created)) throw new TypeError(`the status is ${created.status}`);
+  const parse = (response) => {
+    const created = checkedId(response, id);
+    if (!succeeded(created)) throw new TypeError(`the status is ${created.status}`);
     return created;
   };
   return { request: { method: "PUT", path: `/v1/${name}/${idText}`, body, parse }, ids: [id] };
 }
 
+/** Returns the request that creates a list of records. */
 function createMany(name, events) {
   const isOwn = ({ id, status }, index) => id === BigInt(events[index].id) && typeof status === "string";
-  const parse = (answer) => {
-    const { results } = answer;
+  const parse = (response) => {
+    const { results } = response;
     if (results.length !== events.length || !results.every(isOwn)) {
       throw new TypeError("the results are of another request");
     }
-    return answer;
+    return response;
   };
   return { method: "POST", path: `/v1/${name}`, body: { [name]: events }, parse };
 }
@@ -309,13 +361,12 @@ function checkedId(record, id) {
   return record;
 }
 
-/** Throws if the record, or the one in its field `name`, has no id: then the response isn't one. */
-const withId = (name) => (body) => {
-  if (typeof (name ? body[name] : body).id !== "bigint") throw new TypeError("the id is missing");
-  return body;
-};
+/** Throws if a record of a response has no id, which shows that the response isn't a node's. */
+function checkHasId(record) {
+  if (typeof record.id !== "bigint") throw new TypeError("the id is missing");
+}
 
-/** An error names the element, as that of a node does. */
+/** Converts each record of a list. An error names the element as a node does, such as `transfers[2].amount`. */
 function eventsOf(name, list, convert) {
   return listOf(name, list).map((record, index) => {
     try {

@@ -38,17 +38,24 @@ const isClusterId = (value) => typeof value === "string" && /^[0-9a-f]{32}$/.tes
 // An attempt that may be followed by another one.
 class Failed {
   constructor(error, { inDoubt = false, reached = true, atFault = true, limit } = {}) {
-    // `error`: the call's if this was the last attempt and nothing was done. `inDoubt`: whether the request may have
-    // been carried out. `reached`: whether there was a connection. `atFault`: whether other calls should avoid the
-    // node. `limit`: the one that an overloaded node names.
-    Object.assign(this, { error, inDoubt, reached, atFault, limit });
+    // The call's error if this was the last attempt and nothing was done.
+    this.error = error;
+    // Whether the request may have been carried out.
+    this.inDoubt = inDoubt;
+    // Whether there was a connection.
+    this.reached = reached;
+    // Whether other calls should avoid the node.
+    this.atFault = atFault;
+    // The limit that an overloaded node names.
+    this.limit = limit;
   }
 }
 
 // A node has done nothing, because the request didn't name the node's cluster, whose id is `clusterId`.
 class WrongCluster {
   constructor(clusterId, detail) {
-    Object.assign(this, { clusterId, detail });
+    this.clusterId = clusterId;
+    this.detail = detail;
   }
 }
 
@@ -58,7 +65,7 @@ export class Absent extends InvalidRequest {}
 export class Cluster {
   #nodes;
   #headers = { Accept: "application/json", "Content-Type": "application/json" };
-  // It is set once: by the application, or else by the first node that reports one.
+  // The cluster's id is set once: by the application, or else by the first node that reports one.
   #clusterId;
   #settings;
 
@@ -68,10 +75,12 @@ export class Cluster {
       throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
     }
     this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
-    const token = tokenText?.trim(); // its file ends with a newline
+    const token = tokenText?.trim(); // a token's file ends with a newline
     if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
-    this.#nodes = [nodes].flat().map((address) => ({
+    const addresses = Array.isArray(nodes) ? [...nodes] : [nodes];
+    this.#nodes = addresses.map((address) => ({
       url: urlOf(address),
+      // Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response.
       avoidedUntil: 0,
       connections: new Connections(tls, settings.connectionsMax),
       pollConnections: new Connections(tls, Infinity),
@@ -91,47 +100,58 @@ export class Cluster {
   }
 
   /**
-   * Resolves to `inDoubt` with the `value` that `parse` returns, or with an `error`; a final one has the HTTP `status`.
-   * `waitMs`: how long the node may wait for news before it responds. `pause`: waits before a retry, perhaps longer
-   * than asked, until `signal` is aborted at the latest. `payload`: has the body and `parse`, which may change until
-   * there is a connection.
+   * Sends a request, with retries. Resolves to `{ value, inDoubt }` or to `{ error, status, inDoubt }`. `inDoubt` tells
+   * whether a failed attempt may have been carried out. `status` is the HTTP status, which only a final error has.
+   *
+   * - `waitMs` is how long the node may wait for change events before it responds. Only a long poll has it.
+   * - `pause` waits before a retry, perhaps longer than asked, but only until `signal` is aborted.
+   * - `payload` has the body and parses the response. Its calls may change until there is a connection.
    */
   async send({ method, path, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch, pause, payload }) {
     // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
     const tries = new Map(this.#nodes.map((node) => [node, 0]));
-    let [node, attempts, inDoubt] = [this.#pick(tries), 0, false];
+    let node = this.#pick(tries);
+    let attempts = 0;
+    let inDoubt = false;
     while (true) {
       const limitMs = Math.min(this.#settings.attemptTimeoutMs + waitMs, endsAt - performance.now());
       tries.set(node, tries.get(node) + 1);
       const outcome = await this.#attempt(node, { method, path, waitMs, timeoutMs, payload }, limitMs, signal);
       if (!(outcome instanceof Failed)) return { ...outcome, inDoubt };
+
       const { error, reached, atFault } = outcome;
-      attempts += Number(reached);
+      if (reached) attempts += 1;
       inDoubt ||= outcome.inDoubt || Connections.mayResend;
       let pauseMs;
       if (error instanceof Overloaded) {
         // One call's repeated id can reach this limit of the tenant for the whole batch.
+        // With a final status, the queue sends the calls again singly.
         if (isBatch && outcome.limit === "tenant_lookups") return { error, status: 429, inDoubt };
         // Callers that were refused together must not return together.
         pauseMs = error.retryAfterMs * (1 + Math.random());
       } else {
         if (atFault) node.avoidedUntil = performance.now() + AVOIDED_FOR_MS * (0.5 + Math.random());
         node = this.#pick(tries);
-        pauseMs = pauseAfter([...tries.values()].reduce((sum, count) => sum + count) - tries.size);
+        const tryCount = [...tries.values()].reduce((sum, count) => sum + count);
+        pauseMs = pauseAfter(tryCount - this.#nodes.length);
       }
+
       const isLast = attempts >= ATTEMPTS_MAX || performance.now() + pauseMs >= retriesEndAt;
-      if (!isLast && !signal.aborted) await pause(pauseMs, signal);
-      if (isLast || signal.aborted || performance.now() >= retriesEndAt) return { error, inDoubt };
+      if (isLast || signal.aborted) return { error, inDoubt };
+      await pause(pauseMs, signal);
+      if (signal.aborted || performance.now() >= retriesEndAt) return { error, inDoubt };
     }
   }
 
-  /** Of those that this call has tried least often, the first that isn't avoided. */
+  /** Returns the node that was tried least often. A tie goes to the first node that is avoided least long. */
   #pick(tries) {
     const now = performance.now();
-    const isBetter = (a, b) =>
-      tries.get(a) - tries.get(b) || Math.max(a.avoidedUntil, now) - Math.max(b.avoidedUntil, now);
-    return [...this.#nodes].sort(isBetter)[0];
+    const bestFirst = (a, b) => {
+      if (tries.get(a) !== tries.get(b)) return tries.get(a) - tries.get(b);
+      return Math.max(a.avoidedUntil, now) - Math.max(b.avoidedUntil, now);
+    };
+    return [...this.#nodes].sort(bestFirst)[0];
   }
 
   /**
@@ -145,13 +165,14 @@ export class Cluster {
     }
     const endsAt = performance.now() + limitMs;
     while (true) {
-      const named = this.#clusterId;
-      const outcome = await this.#exchange(node, request, named, endsAt - performance.now(), signal);
+      const sentClusterId = this.#clusterId;
+      const outcome = await this.#exchange(node, request, sentClusterId, endsAt - performance.now(), signal);
       if (!(outcome instanceof WrongCluster)) return outcome;
       // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
       if (!Connections.mayResend) request.payload.unseal();
       if (this.#clusterId === UNKNOWN_CLUSTER) this.#clusterId = outcome.clusterId;
-      if (named !== UNKNOWN_CLUSTER || outcome.clusterId !== this.#clusterId) {
+      const isJustLearned = sentClusterId === UNKNOWN_CLUSTER && outcome.clusterId === this.#clusterId;
+      if (!isJustLearned) {
         const message = `${node.url.host}: ${outcome.detail}`;
         request.payload.noteWrongCluster(message);
         return new Failed(new Unavailable(message));
@@ -168,18 +189,20 @@ export class Cluster {
     const headers = { ...this.#headers, "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
-    // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
+    // The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
     if (!waitMs) url.searchParams.set("timeout", `${Math.max(1, Math.floor(limitMs * 0.9))}ms`);
+
     const abort = new AbortController();
     const stop = () => abort.abort();
-    const [timer, startedAt] = [setTimeout(stop, limitMs), performance.now()];
+    const timer = setTimeout(stop, limitMs);
+    const startedAt = performance.now();
     const connections = waitMs ? node.pollConnections : node.connections;
     signal.addEventListener("abort", stop);
-    let answer;
+    let response;
     try {
-      answer = await connections.request(url, { method, headers, takeBody, signal: abort.signal });
-      if (answer.requestId && answer.requestId !== requestId) {
-        answer.closeConnection();
+      response = await connections.request(url, { method, headers, takeBody, signal: abort.signal });
+      if (response.requestId && response.requestId !== requestId) {
+        response.closeConnection();
         throw new Error("that of another request has arrived");
       }
     } catch (cause) {
@@ -198,32 +221,45 @@ export class Cluster {
       clearTimeout(timer);
       signal.removeEventListener("abort", stop);
     }
-    let outcome;
-    try {
-      const body = JSON.parse(answer.text);
-      // 422 with results: every event was refused.
-      const isResult = answer.status === 200 || answer.status === 201 || (answer.status === 422 && "results" in body);
-      outcome = isResult ? payload.request.parse(fromJson(body)) : errorOf(node, path, answer, body);
-    } catch (cause) {
-      // The response to this request may still come, and the next request would take it for its own.
-      answer.closeConnection();
-      if (answer.status === 413) return { error: new InvalidRequest("body", TOO_LARGE_FOR_PROXY), status: 413 };
-      const why = `HTTP ${answer.status} ${answer.type}, which is no node's response to this request`;
-      return new Failed(new Unavailable(`${node.url.host}: ${why}`, { cause }), { inDoubt: true });
-    }
-    if (outcome instanceof Failed || outcome instanceof WrongCluster) return outcome;
-    node.avoidedUntil = 0;
-    return outcome instanceof Error ? { error: outcome, status: answer.status } : { value: outcome };
+    return outcomeOf(node, path, payload.request, response);
   }
 }
 
-/** The error that a node reports: final, `Failed` or `WrongCluster`. */
+/**
+ * Interprets a response as `{ value }`, a final `{ error, status }`, `Failed` or `WrongCluster`. After a value or a
+ * final error of the node, the node is no longer avoided.
+ */
+function outcomeOf(node, path, request, response) {
+  const { status, type, text } = response;
+  let outcome;
+  try {
+    const body = JSON.parse(text);
+    // A 422 with results means that every event was refused.
+    const isResult = status === 200 || status === 201 || (status === 422 && "results" in body);
+    outcome = isResult ? request.parse(fromJson(body)) : errorOf(node, path, response, body);
+  } catch (cause) {
+    // The response to this request may still come, and the next request would take it for its own.
+    response.closeConnection();
+    if (status === 413) return { error: new InvalidRequest("body", TOO_LARGE_FOR_PROXY), status };
+    const why = `HTTP ${status} ${type}, which is no node's response to this request`;
+    return new Failed(new Unavailable(`${node.url.host}: ${why}`, { cause }), { inDoubt: true });
+  }
+
+  if (outcome instanceof Failed || outcome instanceof WrongCluster) return outcome;
+  node.avoidedUntil = 0;
+  return outcome instanceof Error ? { error: outcome, status } : { value: outcome };
+}
+
+/** Returns the error that a node reports: a final one, `Failed` or `WrongCluster`. Throws for any other response. */
 function errorOf(node, path, { status, type }, problem) {
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
   const idInPath = /^\/v1\/\w+\/(\d+)/.exec(path)?.[1];
   if (problem.id !== idInPath) throw new TypeError("the error is of another request");
   const message = problem.detail ?? problem.title ?? reason;
+
+  // `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.
+  // Any other value leaves the outcome unknown.
   if (done === "not_by_this_call") return refusal(reason, message);
   const unavailable = new Unavailable(`${node.url.host}: ${message} (${reason})`);
   if (done !== "no") return new Failed(unavailable, { inDoubt: true, atFault: reason !== Reason.OUTCOME_UNKNOWN });
@@ -237,7 +273,8 @@ function errorOf(node, path, { status, type }, problem) {
   if (reason === Reason.HISTORY_CHANGED) return new HistoryChanged(problem.last_common, message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
-  return status === 404 && problem.read_at ? new Absent("id", message) : new InvalidRequest(field, message);
+  if (status === 404 && problem.read_at) return new Absent("id", message);
+  return new InvalidRequest(field, message);
 }
 
 function urlOf(address) {
@@ -245,12 +282,12 @@ function urlOf(address) {
   try {
     if (/^https?:\/\/(\[[^\]]+\]|[\p{L}\p{N}_.-]+):[1-9]\d*\/?$/u.test(text)) return new URL(text);
   } catch {
-    // Such as a port above 65,535.
+    // `URL` refuses more than the pattern does, such as a port above 65,535.
   }
   throw new InvalidRequest("nodes", `"${address}" must be host:port or https://host:port (listen.api of a node)`);
 }
 
-/** The random pause before the next attempt: none until each node was tried once. */
+/** Returns the random pause before the next attempt: none until each node was tried once. */
 function pauseAfter(retriesAfterFirstRound) {
   if (retriesAfterFirstRound < 0) return 0;
   return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);

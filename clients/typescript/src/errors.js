@@ -11,7 +11,8 @@ export class JangbuError extends Error {
 
 export class InvalidRequest extends JangbuError {
   constructor(field, message) {
-    super(`invalid request: ${field && !message.startsWith(`${field}:`) ? `${field}: ` : ""}${message}`);
+    const prefix = field && !message.startsWith(`${field}:`) ? `${field}: ` : "";
+    super(`invalid request: ${prefix}${message}`);
     this.field = field;
   }
 }
@@ -31,14 +32,15 @@ export class Refused extends JangbuError {
   }
 }
 
-/** The refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
+/** Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
 export function refusal(status, detail) {
   if (CONFLICTING.includes(status)) return new Refused(status, detail.split(":")[0]);
   const advised = [Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN];
-  const isAdvised = advised.includes(status);
-  return new Refused(status, isAdvised ? "the rules of the ledger refuse it" : detail.replace(`: ${status}`, ""));
+  if (advised.includes(status)) return new Refused(status, "the rules of the ledger refuse it");
+  return new Refused(status, detail.replace(`: ${status}`, ""));
 }
 
+/** Returns what the caller should do about a refusal with this status. */
 function advice(status) {
   if (AT_LIMIT.includes(status)) return "when an operator has made room, repeat it with the same id";
   if (status === Status.ID_ALREADY_FAILED) {
@@ -49,7 +51,7 @@ function advice(status) {
     return "less is left to refund: get the original for what is refunded already";
   }
   if (CONFLICTING.includes(status)) {
-    return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id";
+    return "the id belongs to another record, which is in the ledger: look it up before you choose a new id";
   }
   if (IMPORT_REFUSALS.includes(status)) {
     return "see the rules for imports: docs/reference/ledger.md#importing-history";

@@ -6,7 +6,7 @@ import { randomBytes } from "#platform";
 const RANDOM_BITS = 80n;
 const MILLISECONDS_MAX = (1n << 48n) - 1n;
 
-const number = (bytes) => bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+const fromBigEndian = (bytes) => bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
 
 export class IdGenerator {
   #clock;
@@ -23,11 +23,11 @@ export class IdGenerator {
     const milliseconds = now < MILLISECONDS_MAX ? now : MILLISECONDS_MAX;
     if (milliseconds > this.#last >> RANDOM_BITS) {
       // The top bit stays 0, so that the steps within one millisecond don't overflow into the next.
-      const random = BigInt.asUintN(Number(RANDOM_BITS) - 1, number(this.#randomness(10)));
+      const random = BigInt.asUintN(Number(RANDOM_BITS) - 1, fromBigEndian(this.#randomness(10)));
       this.#last = (milliseconds << RANDOM_BITS) | random;
     } else {
       // A random step, so that the next id can't be guessed, and two generators with equal ids diverge.
-      this.#last += 1n + number(this.#randomness(4));
+      this.#last += 1n + fromBigEndian(this.#randomness(4));
     }
     return this.#last;
   }

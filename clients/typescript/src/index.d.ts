@@ -19,7 +19,7 @@ export interface Hold extends Details {
   amount: bigint;
   ledger: number;
   code: number;
-  /** Seconds until it expires; never if left out. */
+  /** The seconds until the hold expires. By default it never does. */
   timeout?: number;
 }
 
@@ -30,7 +30,7 @@ export interface Void extends Details {
 }
 
 export interface Post extends Void {
-  /** `ALL` if left out; `undefined` is refused. The rest of the hold is released. */
+  /** The amount to post, `ALL` if left out; `undefined` is refused. The rest of the hold is released. */
   amount?: bigint;
 }
 
@@ -38,7 +38,7 @@ export interface Refund extends Details {
   /** The id of a single-phase transfer, or of a post. */
   originalId: bigint;
   ledger: number;
-  /** `ALL`: what isn't refunded yet. */
+  /** The amount to pay back. `ALL` means all that isn't refunded yet. */
   amount: bigint;
 }
 
@@ -51,23 +51,23 @@ export interface EventsOptions extends CallOptions {
 }
 
 export interface Settings {
-  /** Goes with each request; refused for `http://`. */
+  /** The token goes with each request. It is refused for `http://`. */
   token?: string;
-  /** The cluster's own authority, and a client certificate with its key, as PEM. Not in browsers. */
+  /** The cluster's own authority, and a client certificate with its key, as PEM. Browsers can't use them. */
   ca?: string | Uint8Array;
   certificate?: string | Uint8Array;
   key?: string | Uint8Array;
   /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
   clusterId?: string;
-  /** Of a call: 10,000 if left out. */
+  /** How long a call may take, with its time in the queue and its retries: 10,000 if left out. */
   timeoutMs?: number;
-  /** Of each attempt: 2,000 if left out. */
+  /** How long each attempt may take: 2,000 if left out. */
   attemptTimeoutMs?: number;
-  /** `linearizable` if left out, `local`, or the greatest staleness that a read may have, such as `500ms`. */
+  /** The consistency of reads: `linearizable` (the default), `local`, or the greatest staleness, such as `500ms`. */
   read?: string;
   /** Whether concurrent transfers, and concurrent lookups of accounts, share requests: true if left out. */
   batching?: boolean;
-  /** The most such requests in flight, for each of the two kinds: 2 if left out. */
+  /** The most batched requests in flight, for transfers and for lookups each: 2 if left out. */
   batchesMax?: number;
   /** The most requests in flight, and connections to each node, long polls aside: 16 if left out. */
   connectionsMax?: number;
@@ -78,26 +78,26 @@ export interface Settings {
 export interface CallOptions {
   /** A write that is aborted after it was sent fails with `OutcomeUnknown`, anything else with the signal's reason. */
   signal?: AbortSignal;
-  /** Instead of the client's. It includes the time in the queue; in a list, it is that of each page. */
+  /** This timeout replaces the client's. It includes the time in the queue; in a list, it is that of each page. */
   timeoutMs?: number;
 }
 
 export interface AccountFilter {
-  /** A bigint is nanoseconds since 1970. */
+  /** `since` and `until` bound the records' timestamps. A bigint is nanoseconds since 1970. */
   since?: Date | bigint;
   until?: Date | bigint;
   /** The most records; all if left out. */
   limit?: number;
-  /** The newest first. */
+  /** Whether the newest record comes first. */
   reversed?: boolean;
-  /** Both if left out. */
+  /** Selects the account's debits or its credits; both if left out. */
   side?: "debit" | "credit";
-  /** Only freezes, unfreezes and changes of a limit. */
+  /** Selects only freezes, unfreezes and changes of a limit. */
   control?: boolean;
 }
 
 export interface QueryFilter extends Omit<AccountFilter, "side" | "control"> {
-  /** The whole of it; indexed. */
+  /** Selects the records with exactly this reference, which is indexed. */
   reference?: string;
   ledger?: number;
   code?: number;
@@ -112,15 +112,19 @@ export class Client {
   constructor(nodes: string | readonly string[], settings?: Settings);
   /** Closes the connections. Writes that were sent fail with `OutcomeUnknown`, all other calls with `Unavailable`. */
   close(): void;
-  /** A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it. */
+  /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
   nextId(): bigint;
 
   /** Creates an account, or finds that it exists. */
   createAccount(account: NewAccount, options?: CallOptions): Promise<Created>;
-  /** Makes a transfer, or finds that it was made: when this resolves, it stands in the ledger, once. */
+  /** Makes a transfer, or finds that it was made: when this resolves, it is in the ledger, once. */
   createTransfer(transfer: NewTransfer, options?: CallOptions): Promise<Created>;
-  /** Up to 8,189 with one request. If any is refused, fails with `Refused` and all results: the others may stand. */
+  /** Creates up to 8,189 accounts with one request. If any is refused, fails with `Refused` and all results. */
   createAccounts(accounts: readonly NewAccount[], options?: CallOptions): Promise<Created[]>;
+  /**
+   * Makes up to 8,189 transfers with one request. If any is refused, fails with `Refused` and all results: the others
+   * may be in the ledger.
+   */
   createTransfers(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
 
   /** Reserves an amount until it is posted or voided, or expires. */
@@ -134,30 +138,36 @@ export class Client {
   /** Makes all of the transfers or none: sets `linked` on all but the last. */
   chain(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
 
-  /** `undefined`: there is none. */
+  /** Returns the account with its balances, or `undefined` if it doesn't exist. */
   getAccount(id: bigint, options?: CallOptions): Promise<Account | undefined>;
-  /** As of a past time (a bigint: nanoseconds since 1970), inclusive. `undefined`: the account didn't exist then. */
+  /**
+   * Returns the account's posted balance as of a past time, inclusive, or `undefined` if the account didn't exist then.
+   * A bigint is nanoseconds since 1970.
+   */
   getBalanceAt(id: bigint, at: Date | bigint, options?: CallOptions): Promise<BalanceAt | undefined>;
-  /** `undefined` isn't final while a request with this id may be in progress: only `createTransfer` resolves an unknown
-  outcome. */
+  /**
+   * Returns the transfer, or `undefined`. Its absence isn't final while a request with this id may be in progress: only
+   * `createTransfer` resolves an unknown outcome.
+   */
   getTransfer(id: bigint, options?: CallOptions): Promise<Transfer | undefined>;
-  /** Up to 8,189, in the order of `ids`, without those that don't exist. */
+  /** Returns up to 8,189 accounts in the order of `ids`, without those that don't exist. */
   lookupAccounts(ids: readonly bigint[], options?: CallOptions): Promise<Account[]>;
+  /** Returns up to 8,189 transfers in the order of `ids`, without those that don't exist. */
   lookupTransfers(ids: readonly bigint[], options?: CallOptions): Promise<Transfer[]>;
-  /** An account's statement: its transfers, each with `balanceAfter`. */
+  /** Yields an account's statement: its transfers, each with `balanceAfter`. */
   accountTransfers(id: bigint, filter?: AccountFilter, options?: CallOptions): AsyncGenerator<Transfer>;
   queryAccounts(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Account>;
   queryTransfers(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Transfer>;
 
   /**
-   * All changes of balances after `cursor` (by default from the start), in order and without gaps, and then new ones as
-   * they happen. Yields at least every `waitMs`, perhaps without events. After an error, call it again with the last
-   * page's `cursor`, unless the error is `HistoryChanged`.
+   * Yields all changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
+   * ones as they happen. A page comes at least every `waitMs`, perhaps without events. After an error, call this again
+   * with the last page's `cursor`, unless the error is `HistoryChanged`.
    */
   events(cursor?: string, options?: EventsOptions): AsyncGenerator<Events>;
 }
 
-/** Time-ordered ids. `clock`: milliseconds since 1970; `randomness`: as many random bytes as it is asked for. */
+/** Generates time-ordered ids. `clock` returns milliseconds since 1970, and `randomness` returns random bytes. */
 export class IdGenerator {
   constructor(clock?: () => number, randomness?: (count: number) => ArrayLike<number>);
   next(): bigint;
@@ -179,8 +189,10 @@ export class NotAllowed extends JangbuError {
   readonly reason: string;
 }
 
-/** The rules of the ledger say no. `status` is the first reason, as in docs/reference/ledger.md; `results` are those of all
-events. */
+/**
+ * The rules of the ledger refuse the call. `status` is the first reason, as in docs/reference/ledger.md. If the call
+ * had a list of events, `results` has a result for each.
+ */
 export class Refused extends JangbuError {
   readonly status: string;
   readonly results: Created[];
@@ -200,8 +212,10 @@ export class Overloaded extends JangbuError {
 /** No node could answer in time, and this call did nothing. Retry later, with the same id. */
 export class Unavailable extends JangbuError {}
 
-/** The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
-money twice. */
+/**
+ * The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
+ * money twice.
+ */
 export class OutcomeUnknown extends JangbuError {
   readonly ids: bigint[];
 }

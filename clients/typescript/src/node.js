@@ -7,7 +7,7 @@ export { randomBytes } from "node:crypto";
 
 const ignore = () => {};
 
-/** Whether the bytes begin with a SETTINGS or GOAWAY frame of HTTP/2: length, type, flags and stream 0. */
+/** Returns whether the bytes begin with a SETTINGS or GOAWAY frame of HTTP/2: length, type, flags and stream 0. */
 const isHttp2 = (bytes) => /^00....0[47]0000000000/.test(bytes?.toString("hex", 0, 9));
 
 /** The connections to one node. */
@@ -27,7 +27,8 @@ export class Connections {
    */
   request(url, { method, headers, takeBody, signal }) {
     return new Promise((resolve, reject) => {
-      let [isConnected, hasResponse] = [false, false];
+      let isConnected = false;
+      let hasResponse = false;
       const fail = (error) => {
         // In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request.
         const isRefused = /alert.*(certificate|unknown ca|handshake failure)/i.test(error.message);
@@ -36,34 +37,45 @@ export class Connections {
         error.notSent = !isConnected || isRefused || isGrpc;
         reject(error);
       };
+
       const { request } = url.protocol === "https:" ? https : http;
       const attempt = request(url, { method, headers, agent: this.#agents[url.protocol], signal }, (response) => {
         hasResponse = true;
         const { socket } = response;
         const closeConnection = () => socket.destroy();
         const chunks = [];
-        response.on("data", (chunk) => chunks.push(chunk)).on("error", fail).on("end", () => {
+        response.on("data", (chunk) => chunks.push(chunk));
+        response.on("error", fail);
+        response.on("end", () => {
           const [type] = (response.headers["content-type"] ?? "").split(";");
           const requestId = response.headers["jangbu-request-id"];
           const text = Buffer.concat(chunks).toString();
           resolve({ status: response.statusCode, type, requestId, text, closeConnection });
-          // A node has refused it before it read the body. The rest would keep the connection busy.
+          // A node has refused the request before it read the body. The unsent rest would keep the connection busy.
           if (!attempt.writableFinished) attempt.destroy();
         });
       });
+
       const send = () => {
         if (signal.aborted) return;
         isConnected = true;
         attempt.end(takeBody());
       };
-      attempt.on("error", fail).on("socket", (socket) => {
+      attempt.on("error", fail);
+      attempt.on("socket", (socket) => {
         // A write may fail after the response has ended. Without a listener, that would end the process.
-        socket.off("error", ignore).on("error", ignore);
-        if (!socket.connecting) send();
-        else socket.once(url.protocol === "https:" ? "secureConnect" : "connect", send);
+        socket.off("error", ignore); // a reused socket has the listener already
+        socket.on("error", ignore);
+        if (socket.connecting) {
+          socket.once(url.protocol === "https:" ? "secureConnect" : "connect", send);
+        } else {
+          send();
+        }
       });
       // After `101 Switching Protocols` there is neither a response nor an error.
-      attempt.on("close", () => hasResponse || fail(new Error("the connection was closed")));
+      attempt.on("close", () => {
+        if (!hasResponse) fail(new Error("the connection was closed"));
+      });
       signal.addEventListener("abort", () => fail(new Error("aborted")));
     });
   }

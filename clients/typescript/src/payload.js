@@ -5,7 +5,7 @@
 export class Payload {
   /** The calls whose events are in the request, in order. */
   calls;
-  /** The request of these calls. Its method and its path never change. */
+  /** The request that carries the calls. Its method and its path never change. */
   request;
   #requestOf;
   #body;
@@ -50,6 +50,6 @@ export class Payload {
   #pack(calls) {
     this.calls = calls;
     this.request = this.#requestOf(calls);
-    this.#body = this.request.body && JSON.stringify(this.request.body);
+    this.#body = this.request.body ? JSON.stringify(this.request.body) : undefined;
   }
 }

@@ -1,13 +1,16 @@
 // The queue of a client's calls: bounds the requests in flight, and batches the calls that wait.
 //
-//     call ─► waits with the others of its kind ─► a request, alone or as a batch ─► Cluster.send ─► its own result
+//     call ─► waits in its lane ─► a request, alone or as a batch ─► Cluster.send ─► its own result
 //
-// A call is sent at once if the bounds allow it. A request that pauses before a retry gives up its place among
-// those in flight, and takes the next free one afterwards.
+// A lane is the queue of one kind of calls. A flight is a request with its calls, through all of its attempts. A slot
+// is the right to have a request in flight: there are `connectionsMax` slots, and a long poll needs none.
+//
+// A call is sent at once if the bounds allow it. A request that pauses before a retry gives up its slot, and takes the
+// next free one afterwards.
 //
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
-// * A call ends by its own deadline or signal. If it ends while it waits, also for its first connection, it is not sent.
+// * A call ends by its own deadline or signal. If it ends before its request has had a connection, it is not sent.
 // * A write in doubt never ends with an error that says that nothing was done.
 
 import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
@@ -16,24 +19,49 @@ import { AT_LIMIT, Reason } from "./schema.js";
 
 // The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB.
 const BATCH_EVENTS_MAX = 1_000;
-// About as long as a few full batches take.
+// The delay that the client's own `Overloaded` advises: about as long as a few full batches take.
 const RETRY_AFTER_MS = 100;
 // The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.js).
 const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 
+/** A call's `share` returns this value if the call must be sent again, in a request of its own. */
+export const SEND_ALONE = Symbol("send alone");
+
+class Lane {
+  /** The calls that wait, the oldest first. */
+  waiting = new Set();
+  /** The flights that count towards the lane's own limit. */
+  inFlight = new Set();
+
+  /** `makeBatch` makes one request of the events of several calls. A lane without it sends each call alone. */
+  constructor(makeBatch) {
+    this.makeBatch = makeBatch;
+  }
+
+  get oldestCall() {
+    const [call] = this.waiting;
+    return call;
+  }
+}
+
 export class Queue {
   #cluster;
   #settings;
-  // By kind: the calls that wait, oldest first, and the requests in flight. `undefined`: those sent alone.
-  #lanes = new Map();
+  // The lane of the calls that can't be batched.
+  #alone = new Lane();
   // The lane of calls sent again singly. They are many and the oldest, so they get only half of the connections.
-  #resent = { waiting: new Set(), inFlight: new Set() };
+  #resent = new Lane();
+  // All lanes. The lane for a kind of batch is added with its first call.
+  #lanes = [this.#alone, this.#resent];
+  // The flights that hold a slot.
   #inFlight = new Set();
-  // The requests that gave up their place, and those of them whose pause is over.
+  // The flights that have given up their slot until their retry.
   #paused = new Set();
+  // The paused flights whose pause is over, and which wait for a slot.
   #due = new Set();
+  // All calls that haven't ended.
   #calls = new Set();
-  // One listener serves all calls of a signal: Node.js warns of more than ten.
+  // The calls of each abort signal. One listener serves them all, because Node.js warns of more than ten.
   #bySignal = new Map();
   #callCount = 0;
   #isClosed = false;
@@ -41,41 +69,51 @@ export class Queue {
   constructor(cluster, settings) {
     this.#cluster = cluster;
     this.#settings = settings;
-    this.#lanes.set("resent", this.#resent);
   }
 
   /**
-   * Resolves to the call's result. `request`: what it sends alone. `ids`: those that a write creates. One that may be
-   * batched has a `kind`, which makes a request of the `events` of many calls, and `share(response, offset)`, which
-   * returns its own `{ value }` or `{ error }` of the batch's response, or `undefined` if it must be sent again singly.
+   * Queues a call, and resolves to its result. `request` is what the call sends if it is alone, and `ids` are the ids
+   * that a write creates. A call that may be batched has three more properties:
+   *
+   * - `events` is what the call adds to a batch.
+   * - `makeBatch(events)` returns the request of a batch. Calls with the same function share a lane.
+   * - `share(response, offset)` picks the call's outcome from the batch's response: `{ value }`, `{ error }` or
+   *   `SEND_ALONE`. `offset` is the position of the call's first event in the batch.
    */
-  call({ request, ids = [], kind, events, share }, { timeoutMs, signal }) {
+  call({ request, ids = [], makeBatch, events, share }, { timeoutMs, signal }) {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       if (this.#isClosed) throw new Unavailable("the client is closed");
-      const lane = this.#lane(this.#settings.batching ? kind : undefined);
-      const waitingCount = [...this.#lanes.values()].reduce((sum, { waiting }) => sum + waiting.size, 0);
-      // Paused requests leave room for new ones, which may pause too.
-      const isFull = this.#paused.size + (this.#hasRoom(lane) ? 0 : waitingCount + 1) > this.#settings.queueMax;
-      if (isFull && !request.waitMs) throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
+      const lane = this.#laneOf(makeBatch);
+      const isLongPoll = request.waitMs > 0;
+      if (!isLongPoll && this.#isFull(lane)) {
+        throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
+      }
+
+      this.#callCount += 1;
       const limitMs = timeoutMs + (request.waitMs ?? 0);
       const call = {
         request, ids, events, share, timeoutMs, signal, resolve, reject, lane,
-        number: this.#callCount++,
+        // The call's position in the order of arrival.
+        number: this.#callCount,
         endsAt: performance.now() + limitMs,
         inDoubt: false,
         // The address and the response of a node of another cluster, if an attempt has met one.
         wrongCluster: undefined,
-        // While it is in flight: the calls that still wait for its request, and how to abort that.
+        // The flight that carries the call, once the call has left its lane.
         flight: undefined,
         timer: setTimeout(() => this.#leave(call), limitMs),
       };
       if (signal) this.#callsOf(signal).add(call);
       this.#calls.add(call);
-      // A long poll has a connection of its own.
-      if (request.waitMs) return void this.#send([call]);
-      lane.waiting.add(call);
-      this.#dispatch();
+
+      if (isLongPoll) {
+        // A long poll has a connection of its own.
+        this.#send([call]);
+      } else {
+        lane.waiting.add(call);
+        this.#dispatch();
+      }
     });
   }
 
@@ -84,6 +122,7 @@ export class Queue {
     for (const call of this.#calls) this.#leave(call);
   }
 
+  /** Returns the set of a signal's calls, and starts to listen to the signal if it is new. */
   #callsOf(signal) {
     if (!this.#bySignal.has(signal)) {
       this.#bySignal.set(signal, new Set());
@@ -92,23 +131,48 @@ export class Queue {
     return this.#bySignal.get(signal);
   }
 
-  #onAbort = ({ target: signal }) => this.#bySignal.get(signal).forEach((call) => this.#leave(call));
+  #onAbort = ({ target: signal }) => {
+    for (const call of this.#bySignal.get(signal)) this.#leave(call);
+  };
 
-  #lane(kind) {
-    if (!this.#lanes.has(kind)) this.#lanes.set(kind, { kind, waiting: new Set(), inFlight: new Set() });
-    return this.#lanes.get(kind);
+  #laneOf(makeBatch) {
+    if (!makeBatch || !this.#settings.batching) return this.#alone;
+    let lane = this.#lanes.find((known) => known.makeBatch === makeBatch);
+    if (!lane) {
+      lane = new Lane(makeBatch);
+      this.#lanes.push(lane);
+    }
+    return lane;
   }
 
-  #hasRoom({ kind, inFlight }) {
+  /** Returns whether one more call in this lane would exceed `queueMax`. */
+  #isFull(lane) {
+    // Paused requests count even while a slot is free: they leave room for new requests, which may pause too.
+    let count = this.#paused.size;
+    if (!this.#hasRoom(lane)) {
+      count += 1;
+      for (const { waiting } of this.#lanes) count += waiting.size;
+    }
+    return count > this.#settings.queueMax;
+  }
+
+  #hasFreeSlot() {
+    return this.#inFlight.size < this.#settings.connectionsMax;
+  }
+
+  /** Returns whether another request of the lane may start. */
+  #hasRoom(lane) {
     const { connectionsMax, batchesMax } = this.#settings;
-    if (inFlight === this.#resent.inFlight && inFlight.size >= Math.max(1, connectionsMax >> 1)) return false;
-    return this.#inFlight.size < connectionsMax && (!kind || inFlight.size < batchesMax);
+    if (!this.#hasFreeSlot()) return false;
+    if (lane === this.#alone) return true;
+    if (lane === this.#resent) return lane.inFlight.size < Math.max(1, Math.floor(connectionsMax / 2));
+    return lane.inFlight.size < batchesMax;
   }
 
-  /** Starts requests while there is room, first the retries, then for the kind with the oldest call. */
+  /** Starts requests while there is room: first the retries that are due, then for the lane with the oldest call. */
   #dispatch() {
     for (const flight of this.#due) {
-      if (!this.#hasRoom({})) return;
+      if (!this.#hasFreeSlot()) return;
       if (flight.lane === this.#resent) {
         if (!this.#hasRoom(flight.lane)) continue;
         flight.lane.inFlight.add(flight);
@@ -116,38 +180,62 @@ export class Queue {
       this.#inFlight.add(flight);
       flight.resume();
     }
-    const oldest = ({ waiting: [call] }) => call.number;
+
     while (true) {
-      const ready = [...this.#lanes.values()].filter((lane) => lane.waiting.size > 0 && this.#hasRoom(lane));
-      const [lane] = ready.sort((a, b) => oldest(a) - oldest(b));
-      if (!lane) return;
+      const ready = this.#lanes.filter((lane) => lane.waiting.size > 0 && this.#hasRoom(lane));
+      if (ready.length === 0) return;
+      ready.sort((a, b) => a.oldestCall.number - b.oldestCall.number);
+      const lane = ready[0];
       const calls = this.#take(lane);
       if (calls.length > 0) this.#send(calls, lane);
     }
   }
 
-  /** Removes the calls of the next request from `waiting`. */
-  #take({ kind, waiting }) {
-    const [calls, now] = [[], performance.now()];
-    let room = BATCH_EVENTS_MAX;
-    for (const call of waiting) {
-      // Its timer or listener may not have run yet.
+  /** Removes and returns the calls of a lane's next request. Ends the expired and aborted calls that it meets. */
+  #take(lane) {
+    const calls = [];
+    const now = performance.now();
+    let eventCount = 0;
+    for (const call of lane.waiting) {
+      // The call's timer or listener may not have run yet.
       if (call.endsAt <= now || call.signal?.aborted) {
         this.#leave(call);
         continue;
       }
-      room -= kind ? call.events.length : BATCH_EVENTS_MAX;
-      if (room < 0) break;
-      waiting.delete(call);
+      if (lane.makeBatch) {
+        eventCount += call.events.length;
+        if (eventCount > BATCH_EVENTS_MAX) break;
+      } else if (calls.length === 1) {
+        break;
+      }
+      lane.waiting.delete(call);
       calls.push(call);
     }
     return calls;
   }
 
-  /** Never rejects: nothing awaits it, so that would end the process. */
+  /**
+   * Takes a slot, sends the calls in one request, and frees the slot. A long poll has no `lane`, and takes no slot.
+   *
+   * The promise never rejects: nothing awaits it, so a rejection would end the process.
+   */
   async #send(calls, lane) {
-    const flight = { calls: new Set(calls), abort: new AbortController(), lane, isBatch: calls.length > 1 };
-    if (lane) for (const places of [this.#inFlight, lane.inFlight]) places.add(flight);
+    const flight = {
+      // The calls that still wait for the response.
+      calls: new Set(calls),
+      abort: new AbortController(),
+      lane,
+      isBatch: calls.length > 1,
+      // What the request carries. `#exchange` sets it.
+      payload: undefined,
+      // The function that ends the current pause. `#pause` sets it.
+      resume: undefined,
+    };
+    if (lane) {
+      this.#inFlight.add(flight);
+      lane.inFlight.add(flight);
+    }
+
     try {
       await this.#exchange(calls, flight);
     } catch (cause) {
@@ -162,24 +250,33 @@ export class Queue {
     this.#dispatch();
   }
 
+  /** Sends a flight's request, with retries. Then ends each call, or queues it to be sent again singly. */
   async #exchange(calls, flight) {
     for (const call of calls) call.flight = flight;
     const { lane, isBatch } = flight;
-    const batchOf = (members) => lane.kind(members.flatMap((call) => call.events));
+    const batchOf = (members) => lane.makeBatch(members.flatMap((call) => call.events));
     const payload = new Payload(calls, isBatch ? batchOf : () => calls[0].request);
     flight.payload = payload;
+
+    // The request goes on until the latest deadline of its calls.
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
     const { signal } = flight.abort;
     const pause = this.#pause.bind(this, flight);
     const outcome = await this.#cluster.send(payload.request, { endsAt, timeoutMs, signal, isBatch, pause, payload });
     for (const call of calls) call.inDoubt ||= outcome.inDoubt;
+
     if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
-      return this.#requeueSingly(flight.calls);
+      this.#requeueSingly(flight.calls);
+      return;
     }
+
     let offset = 0;
     for (const call of payload.calls) {
       const own = isBatch && !outcome.error ? call.share(outcome.value, offset) : outcome;
-      if (own && flight.calls.delete(call)) this.#end(call, own);
+      if (own !== SEND_ALONE && flight.calls.has(call)) {
+        flight.calls.delete(call);
+        this.#end(call, own);
+      }
       if (isBatch) offset += call.events.length;
     }
     if (flight.calls.size > 0) this.#requeueSingly(flight.calls);
@@ -187,7 +284,7 @@ export class Queue {
     if (signal.aborted) flight.calls.forEach((call) => this.#leave(call));
   }
 
-  /** Resolves when the time has passed and the request has a place again, or when it is aborted. */
+  /** Gives up a flight's slot. Resolves when the time has passed and the flight has a slot again, or on an abort. */
   #pause(flight, milliseconds, signal) {
     return new Promise((resolve) => {
       flight.resume = () => {
@@ -201,66 +298,107 @@ export class Queue {
         this.#due.add(flight);
         this.#dispatch();
       };
-      // A long poll has no place to give up.
-      const givesWay = milliseconds > 0 && this.#inFlight.delete(flight);
-      const timer = setTimeout(givesWay ? onDue : flight.resume, milliseconds);
       signal.addEventListener("abort", flight.resume);
-      if (!givesWay) return;
+
+      // An immediate retry keeps its slot, and a long poll has no slot to give up.
+      const givesUpSlot = milliseconds > 0 && this.#inFlight.has(flight);
+      const timer = setTimeout(givesUpSlot ? onDue : flight.resume, milliseconds);
+      if (!givesUpSlot) return;
+
+      this.#inFlight.delete(flight);
       this.#paused.add(flight);
-      // A batch keeps its place among the batches: the next one would meet the same overload.
+      // A batch still counts towards its lane's limit, because the next batch would meet the same overload.
       if (!flight.isBatch) flight.lane.inFlight.delete(flight);
       this.#dispatch();
     });
   }
 
+  /** Moves calls from their batch to the lane of resent calls, which stays in the order of arrival. */
   #requeueSingly(calls) {
     const lane = this.#resent;
-    for (const call of calls) Object.assign(call, { lane, flight: undefined });
+    for (const call of calls) {
+      call.lane = lane;
+      call.flight = undefined;
+    }
     lane.waiting = new Set([...calls, ...lane.waiting].sort((a, b) => a.number - b.number));
   }
 
   /** Ends a call whose deadline has passed, whose signal is aborted, or whose client is closed. */
   #leave(call) {
     const { flight } = call;
+    if (!flight) {
+      this.#end(call, { error: new Overloaded(RETRY_AFTER_MS, "the call timed out in the client's queue") });
+      return;
+    }
+
     // The last call of a request aborts it, and ends with its outcome, which tells whether anything was sent.
-    if (flight?.calls.size === 1) return flight.abort.abort();
-    // A batch that was sent goes on for the others, with this call's events.
-    if (flight && !flight.payload.withdraw(call)) call.inDoubt = true;
-    flight?.calls.delete(call);
-    const error = flight
-      ? new Unavailable("no response in time")
-      : new Overloaded(RETRY_AFTER_MS, "the call timed out in the client's queue");
-    this.#end(call, { error });
+    if (flight.calls.size === 1) {
+      flight.abort.abort();
+      return;
+    }
+
+    // A batch that was sent goes on for the other calls, and still has this call's events.
+    const isWithdrawn = flight.payload.withdraw(call);
+    if (!isWithdrawn) call.inDoubt = true;
+    flight.calls.delete(call);
+    this.#end(call, { error: new Unavailable("no response in time") });
   }
 
+  /** Settles a call's promise, given the last attempt's outcome and what earlier attempts may have done. */
   #end(call, { value, error, status }) {
+    this.#forget(call);
+    if (error) {
+      call.reject(this.#finalError(call, error, status));
+    } else if (isWriteInDoubt(call) && hasResultAtLimit(value)) {
+      // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
+      call.reject(new OutcomeUnknown(call.ids, "the cluster has reached a limit"));
+    } else {
+      call.resolve(value);
+    }
+  }
+
+  /** Removes a call from the queue, with its timer, and with its signal's listener unless other calls need that. */
+  #forget(call) {
     clearTimeout(call.timer);
-    const others = this.#bySignal.get(call.signal);
-    if (others?.delete(call) && others.size === 0) {
-      this.#bySignal.delete(call.signal);
-      call.signal.removeEventListener("abort", this.#onAbort);
+    const callsOfSignal = this.#bySignal.get(call.signal);
+    if (callsOfSignal) {
+      callsOfSignal.delete(call);
+      if (callsOfSignal.size === 0) {
+        this.#bySignal.delete(call.signal);
+        call.signal.removeEventListener("abort", this.#onAbort);
+      }
     }
     call.lane.waiting.delete(call);
     this.#calls.delete(call);
-    const { ids, signal } = call;
-    const inDoubt = call.inDoubt && ids.length > 0;
-    if (!error) {
-      // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
-      const isOpen = inDoubt && Array.isArray(value) && value.some((result) => AT_LIMIT.includes(result.status));
-      return isOpen ? call.reject(new OutcomeUnknown(ids, "the cluster has reached a limit")) : call.resolve(value);
-    }
-    if (error instanceof Refused) return call.reject(error);
-    if (this.#isClosed && !status) error = new Unavailable("the client is closed");
-    const { wrongCluster } = call;
-    if (!inDoubt) {
-      const isUnserved = error instanceof Unavailable || error instanceof Overloaded;
-      if (wrongCluster && isUnserved) error = new NotAllowed(Reason.WRONG_CLUSTER, wrongCluster);
-      return call.reject(signal?.aborted ? signal.reason : error);
-    }
-    // Without the errors whose message says that nothing was done.
-    const cause = signal?.aborted ? signal.reason : error.detail ? error.cause : error;
-    let message = signal?.aborted ? "aborted" : error.detail ?? error.message;
-    if (wrongCluster && !message.includes(wrongCluster)) message += `; ${wrongCluster}`;
-    call.reject(new OutcomeUnknown(ids, message, { cause }));
   }
+
+  /** Returns the error that the caller gets. `status` is the HTTP status, if there was a final response. */
+  #finalError(call, lastError, status) {
+    // A refusal by the ledger's rules resolves any doubt.
+    if (lastError instanceof Refused) return lastError;
+
+    const error = this.#isClosed && !status ? new Unavailable("the client is closed") : lastError;
+    if (isWriteInDoubt(call)) return unknownOutcome(call, error);
+    if (call.signal?.aborted) return call.signal.reason;
+
+    const isUnserved = error instanceof Unavailable || error instanceof Overloaded;
+    if (call.wrongCluster && isUnserved) return new NotAllowed(Reason.WRONG_CLUSTER, call.wrongCluster);
+    return error;
+  }
+}
+
+const isWriteInDoubt = (call) => call.inDoubt && call.ids.length > 0;
+const hasResultAtLimit = (value) => Array.isArray(value) && value.some(({ status }) => AT_LIMIT.includes(status));
+
+/** Returns the error of a write in doubt, whose last attempt has ended with `error`. */
+function unknownOutcome({ ids, signal, wrongCluster }, error) {
+  // An error with a `detail` claims that nothing was done, so it must be neither the message nor the cause.
+  let message = error.detail ?? error.message;
+  let cause = error.detail ? error.cause : error;
+  if (signal?.aborted) {
+    message = "aborted";
+    cause = signal.reason;
+  }
+  if (wrongCluster && !message.includes(wrongCluster)) message += `; ${wrongCluster}`;
+  return new OutcomeUnknown(ids, message, { cause });
 }

@@ -13,6 +13,8 @@ const TIMES = new Set([...TIMESTAMP_FIELDS, "after", "since", "until"]);
 const WIDE = new Set([...BIGINT_FIELDS, ...TIMES, "log_index"]);
 // This time is later than every timestamp, and RFC 3339 can still express it.
 const LATEST_MS = Date.UTC(9999, 0, 1);
+// The unit that a present-day time since 1970 probably has, by its number of digits. Nanoseconds have 19 digits.
+const WRONG_UNITS = { 10: "seconds", 13: "milliseconds", 16: "microseconds" };
 
 const NOT_IN_REFUND = ["pending_id", "timeout", "timestamp", "limit"];
 /** The fields and the flags that `Client.refund` takes. */
@@ -26,8 +28,11 @@ const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowe
 const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.toUpperCase());
 
 /**
- * The fields of an account or a transfer, without those that are `undefined`. Shares nothing with `record`. With
- * `complete`, refuses what a node would: that would refuse the whole batch.
+ * Returns the JSON of an account or a transfer, without the fields that are `undefined`. The JSON shares no object with
+ * `record`. `known` lists the fields and the flags that are allowed.
+ *
+ * Throws for a value that a node would refuse, because the node would refuse the whole batch. A transfer also needs
+ * `checkedTransfer`, once all of its flags are set.
  */
 export function toJson(record, known = TRANSFER) {
   const fields = toFields(record, (name, value) => {
@@ -42,8 +47,11 @@ export function toJson(record, known = TRANSFER) {
     throw new InvalidRequest(name, "must be a whole number such as 5");
   });
   for (const [name, bits] of BITS) {
-    const value = fields[name];
-    if (value && BigInt(value) >> BigInt(bits)) throw new InvalidRequest(name, `must be from 0 to 2^${bits} - 1`);
+    const value = BigInt(fields[name] ?? 0);
+    // A Date before 1970 has become a negative value.
+    if (value < 0n || value >= 1n << BigInt(bits)) {
+      throw new InvalidRequest(name, `must be from 0 to 2^${bits} - 1`);
+    }
   }
   if (!fields.id) throw new InvalidRequest("id", "is missing");
   if (fields.timestamp === "0") delete fields.timestamp;
@@ -54,9 +62,10 @@ export function toJson(record, known = TRANSFER) {
 }
 
 /** Returns the transfer, or throws if its fields don't fit its flags. */
-export function complete(event) {
+export function checkedTransfer(event) {
   if (!event.amount && !event.flags?.some((flag) => WITHOUT_AMOUNT.includes(flag))) {
-    throw new InvalidRequest("amount", "is not set; set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)");
+    const advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)";
+    throw new InvalidRequest("amount", `is not set; ${advice}`);
   }
 
   if (event.flags?.includes("refund")) {
@@ -80,7 +89,7 @@ export function complete(event) {
   return event;
 }
 
-/** The fields of a filter, whose `limit` is a count of records and not an account's. A node refuses unknown names. */
+/** Returns a filter as the parameters of a URL. Unknown names are left for the node to refuse. */
 export function toQuery(filter) {
   if ("reference" in Object(filter) && filter.reference === undefined) {
     throw new InvalidRequest("reference", "is undefined, and would match every record; leave it out to mean that");
@@ -88,15 +97,18 @@ export function toQuery(filter) {
   return toFields(filter, (name, value) => {
     if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
     if (TIMES.has(name)) return toTime(name, value);
+    // In a filter, `limit` is a count of records, and not an overdraft limit.
     return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : value;
   });
 }
 
+/** Returns the defined properties of an object, with names in snake_case and values from `convert(name, value)`. */
 function toFields(record, convert) {
   if (typeof record !== "object" || record === null) throw new InvalidRequest("", "an object is expected");
   const fields = new Map();
   for (const key of keysOf(record)) {
-    const [name, value] = [snakeCase(key), record[key]];
+    const name = snakeCase(key);
+    const value = record[key];
     if (value === undefined) continue;
     if (fields.has(name)) throw new InvalidRequest(name, "is given in two spellings");
     fields.set(name, convert(name, value));
@@ -114,11 +126,13 @@ function toFlags(value, known) {
   return flags;
 }
 
-// The errors don't repeat the value, since errors are logged.
+/** Returns a reference or a memo, or throws. The error doesn't quote the text, since errors are logged. */
 function toText(name, value) {
   if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
-  // A URL would have U+FFFD in its place.
-  if (/\p{Surrogate}/u.test(value)) throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+  // A URL would have U+FFFD in place of the surrogate.
+  if (/\p{Surrogate}/u.test(value)) {
+    throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
+  }
   if (new TextEncoder().encode(value).length > TEXT_BYTES_MAX.get(name)) {
     throw new InvalidRequest(name, `must not be longer than ${TEXT_BYTES_MAX.get(name)} bytes of UTF-8`);
   }
@@ -130,10 +144,11 @@ function toText(name, value) {
 
 /** Refuses options that nothing reads. */
 export function refuseUnknown(options) {
-  for (const name of Object.keys(options)) throw new InvalidRequest(name, "is no option");
+  const names = Object.keys(options);
+  if (names.length > 0) throw new InvalidRequest(names[0], "is no option");
 }
 
-// Own and inherited properties, getters of a class among them, without its methods.
+/** Returns the names of an object's own and inherited properties: with the getters of its class, without methods. */
 function keysOf(record) {
   const keys = new Set();
   for (let owner = record; owner && Object.getPrototypeOf(owner) !== null; owner = Object.getPrototypeOf(owner)) {
@@ -151,7 +166,7 @@ export function toTime(name, value) {
   return new Date(Math.min(Math.max(value.getTime(), 0), LATEST_MS)).toISOString();
 }
 
-/** A value of 64 or 128 bits, for a body or a URL. */
+/** Returns a value of 64 or 128 bits as a decimal string, for a body or a URL. Throws if the value is invalid. */
 export function toDecimal(name, value) {
   if (TIMES.has(name) && value instanceof Date) {
     if (Number.isNaN(value.getTime())) throw new InvalidRequest(name, "is an invalid Date");
@@ -160,8 +175,8 @@ export function toDecimal(name, value) {
   if (TIMES.has(name)) {
     const expected = "must be a Date, or a bigint of nanoseconds since 1970";
     if (typeof value !== "bigint") throw new InvalidRequest(name, `${expected}, and is ${value}`);
-    // A node refuses these too, but advises RFC 3339. An imported record may have any timestamp.
-    const unit = { 10: "seconds", 13: "milliseconds", 16: "microseconds" }[String(value).length];
+    // A node refuses a wrong unit too, but advises RFC 3339. An imported record may have any timestamp.
+    const unit = WRONG_UNITS[String(value).length];
     if (unit && name !== "timestamp") throw new InvalidRequest(name, `${expected}, and looks like ${unit}`);
   }
   // A number may have been rounded already.
@@ -170,11 +185,12 @@ export function toDecimal(name, value) {
   return value.toString();
 }
 
-/** A response. Fields that this version doesn't know stay as they are. */
+/** Converts a response, or its field `name`, to camelCase and bigint. The values of unknown fields are kept. */
 export function fromJson(value, name) {
   if (Array.isArray(value)) return value.map((element) => fromJson(element));
   if (value !== null && typeof value === "object") {
-    return Object.fromEntries(Object.entries(value).map(([name, value]) => [camelCase(name), fromJson(value, name)]));
+    const fields = Object.entries(value).map(([key, field]) => [camelCase(key), fromJson(field, key)]);
+    return Object.fromEntries(fields);
   }
   if (!WIDE.has(name)) return value;
   if (!/^-?\d+$/.test(value)) throw new TypeError(`${name} is ${value}`);

@@ -6,18 +6,20 @@
 //! * A freeze stops debits. So an account that spends by being credited can't be frozen: it would only look safe.
 //! * A limit is never set below what is drawn, so no account exceeds its limit.
 
-use super::create_transfer::{Named, check_fields, find_accounts};
 use super::event::EventTime;
+use super::move_or_reserve::{Resolved, check_fields, find_accounts};
 use super::{imported, refuse_if};
 use crate::books::Decision;
 use crate::{
     AccountFlags, AccountRecord, Amount, Books, CreateTransferStatus as Status, EventKind, Transfer, TransferFlags,
 };
 
-pub(super) fn control(books: &mut Books, event: &Transfer, named: Named, time: EventTime) -> Result<(), Status> {
+/// Checks a control transfer whose id is unused. If it is accepted, changes its debit account and records it.
+pub(super) fn control(books: &mut Books, event: &Transfer, resolved: Resolved, time: EventTime) -> Result<(), Status> {
     check_fields(event)?;
     refuse_if!(!event.amount.is_zero(), Status::AmountMustBeZero);
-    let (debit, credit) = find_accounts(books, event, named)?;
+    let (debit, credit) = find_accounts(books, event, resolved)?;
+
     let account = books.record_at(debit);
     let limit = event.limit();
     refuse_if!(limit.is_some() && !account.flags.intersects(AccountFlags::LIMITED), Status::AccountHasNoLimit);
@@ -26,18 +28,22 @@ pub(super) fn control(books: &mut Books, event: &Transfer, named: Named, time: E
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer(books, event, debit, credit, time.recorded)?;
     }
+
     let flags = flags_after(event, account.flags)?;
     if let Some(limit) = limit {
         check_drawn(account, limit)?;
         books.set_limit(debit, limit);
     }
+
     let transfer = &Transfer { timestamp: time.recorded, ..event.clone() };
-    let (kind, id_hash) = (EventKind::SinglePhase, Some(named.id_hash));
+    let kind = EventKind::SinglePhase;
+    let id_hash = Some(resolved.id_hash);
     let decision = Decision { timestamp: time.log, kind, transfer, id_hash, pending: None, debit, credit };
     books.record(decision, |account| account.flags = flags, |_| {});
     Ok(())
 }
 
+/// Returns the debit account's flags after `event`. Refuses to freeze a frozen account, and to unfreeze any other.
 fn flags_after(event: &Transfer, flags: AccountFlags) -> Result<AccountFlags, Status> {
     if event.flags.contains(TransferFlags::FREEZING) {
         refuse_if!(flags.contains(AccountFlags::FROZEN), Status::DebitAccountFrozen);
@@ -50,6 +56,7 @@ fn flags_after(event: &Transfer, flags: AccountFlags) -> Result<AccountFlags, St
     Ok(flags)
 }
 
+/// Refuses a new overdraft limit that is less than what the account has already drawn.
 fn check_drawn(account: &AccountRecord, limit: Amount) -> Result<(), Status> {
     let limits_debits = account.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS);
     refuse_if!(account.is_over(limit), if limits_debits { Status::ExceedsCredits } else { Status::ExceedsDebits });

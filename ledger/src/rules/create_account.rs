@@ -1,10 +1,10 @@
 //! Creates an account.
 //!
 //! Invariants
-//! * An account starts with empty balances, and its id is used once. Repeating the same event answers `exists`; another account
-//!   under the same id answers the first field that differs.
-//! * The flags are compared as they are now: an account that was closed since answers `exists_with_different_flags`. A freeze
-//!   is not compared.
+//! * An account starts with empty balances, and its id is used once. Repeating the same event answers `exists`; another
+//!   account under the same id answers the first field that differs.
+//! * The flags are compared as they are now: an account that was closed since answers `exists_with_different_flags`. A
+//!   freeze is not compared.
 
 use super::event::{Event, EventTime, event_basics};
 use super::{imported, refuse_if};
@@ -13,12 +13,12 @@ use crate::{Account, AccountFlags, AccountId, Amount, Books, CreateAccountStatus
 impl Event for Account {
     event_basics!(Status, AccountFlags);
 
-    type Found = ();
+    type Resolved = ();
 
     /// Looks nothing up: an earlier event of this request may create the same account.
     fn look_up(&self, _books: &Books) {}
 
-    fn create(&self, books: &mut Books, _found: (), time: EventTime) -> CreateResult<Status> {
+    fn create(&self, books: &mut Books, _resolved: (), time: EventTime) -> CreateResult<Status> {
         create(books, self, time)
     }
 
@@ -26,6 +26,7 @@ impl Event for Account {
     fn burn(&self, _books: &mut Books, _status: Status) {}
 }
 
+/// Creates the account, unless the event is invalid or its id is taken.
 fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<Status> {
     if let Err(status) = check_record(event) {
         return CreateResult { timestamp: time.log, status };
@@ -42,12 +43,11 @@ fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<S
     CreateResult { timestamp: time.recorded, status: Status::Created }
 }
 
+/// Makes the checks that precede the lookup of the id.
 fn check_record(event: &Account) -> Result<(), Status> {
     refuse_if!(event.reserved != 0 || !event.limit.is_zero(), Status::ReservedField);
-    refuse_if!(
-        event.flags.without(AccountFlags::ALL.without(AccountFlags::FROZEN)) != AccountFlags::NONE,
-        Status::ReservedFlag
-    );
+    let allowed_flags = AccountFlags::ALL.without(AccountFlags::FROZEN);
+    refuse_if!(!allowed_flags.contains(event.flags), Status::ReservedFlag);
     refuse_if!(event.id == AccountId::ZERO, Status::IdMustNotBeZero);
     refuse_if!(event.id == AccountId::MAX, Status::IdMustNotBeIntMax);
     Ok(())
@@ -76,6 +76,7 @@ impl Account {
     }
 }
 
+/// Checks the fields of an account whose id is unused.
 fn check_new(books: &Books, event: &Account, time: EventTime) -> Result<(), Status> {
     refuse_if!(event.flags.contains(AccountFlags::LIMITED), Status::FlagsAreMutuallyExclusive);
     refuse_if!(event.debits_pending != Amount::ZERO, Status::DebitsPendingMustBeZero);

@@ -1,4 +1,5 @@
-//! The interface between a request and its events: what `request.rs` and `imported.rs` need of an account or a transfer.
+//! The interface between a request and its events: what `request.rs` and `imported.rs` need of an account or a
+//! transfer.
 //!
 //! Not here: the implementations (`create_account.rs`, `create_transfer.rs`).
 
@@ -8,7 +9,7 @@ use crate::{Books, CreateResult};
 pub(super) trait Event: Sized {
     type Status: Copy + PartialEq;
     /// What is looked up before the event's turn. It can't change within a request.
-    type Found: Copy;
+    type Resolved: Copy;
 
     const CREATED: Self::Status;
     const LINKED_EVENT_FAILED: Self::Status;
@@ -23,21 +24,21 @@ pub(super) trait Event: Sized {
     fn is_imported(&self) -> bool;
     fn timestamp(&self) -> u64;
 
-    fn look_up(&self, books: &Books) -> Self::Found;
+    fn look_up(&self, books: &Books) -> Self::Resolved;
 
     /// Decides, and records the effect if the event is accepted.
-    fn create(&self, books: &mut Books, found: Self::Found, time: EventTime) -> CreateResult<Self::Status>;
+    fn create(&self, books: &mut Books, resolved: Self::Resolved, time: EventTime) -> CreateResult<Self::Status>;
 
-    /// Burns the id, if this status does that.
+    /// Burns the event's id if the status is transient, so that no retry with this id can succeed.
     fn burn(&self, books: &mut Books, status: Self::Status);
 }
 
 /// The two times of an event.
 #[derive(Clone, Copy)]
 pub(super) struct EventTime {
-    /// Its log time: unique, and used up even if the event is refused.
+    /// The event's log time, which is unique, and used up even if the event is refused.
     pub(super) log: u64,
-    /// The timestamp of its record: the given one if imported, otherwise the log time.
+    /// The timestamp of the event's record: the client's for an imported event, and otherwise the log time.
     pub(super) recorded: u64,
 }
 

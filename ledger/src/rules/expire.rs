@@ -2,7 +2,8 @@
 //!
 //! Invariants
 //! * An expiry records a change event, but no transfer.
-//! * It releases the whole amount and reopens the accounts that the transfer closed, also if another transfer closed them too.
+//! * It releases the whole amount and reopens the accounts that the transfer closed, also if another transfer closed
+//!   them too.
 
 use super::post_or_void;
 use crate::books::Decision;

@@ -3,15 +3,16 @@
 //! The first event decides for the whole request: all events are imported, or none.
 //!
 //! Invariants
-//! * A given timestamp is within 1 .. 2^63 - 1, before the time of the request, later than the last of its own kind, and equal to
-//!   none of the other kind. So timestamps stay unique, and each kind stays ordered by them.
+//! * A given timestamp is within 1 .. 2^63 - 1, before the time of the request, later than the last of its own kind,
+//!   and equal to none of the other kind. So timestamps stay unique, and each kind stays ordered by them.
 //! * The order is checked after `exists`, so that an import can be repeated.
 
 use super::event::{Event, EventTime};
 use super::refuse_if;
 use crate::{Books, CreateAccountStatus, CreateTransferStatus, Slot, TIMESTAMP_MAX, Transfer};
 
-/// Returns the times of `event`, which happens at log time `log` in a request at `request_time`.
+/// Returns the times of `event`, which happens at log time `log` in a request at `request_time`. Refuses an event whose
+/// flag `imported` differs from the request's, or whose timestamp isn't allowed.
 pub(super) fn event_time<E: Event>(
     event: &E,
     request_is_imported: bool,
@@ -52,10 +53,11 @@ pub(super) fn check_transfer(
     recorded: u64,
 ) -> Result<(), CreateTransferStatus> {
     check_transfer_order(books, recorded)?;
-    let (debit, credit) = (books.record_at(debit), books.record_at(credit));
+    let debit = books.record_at(debit);
+    let credit = books.record_at(credit);
     refuse_if!(recorded <= debit.timestamp, CreateTransferStatus::ImportedEventTimestampMustPostdateDebitAccount);
     refuse_if!(recorded <= credit.timestamp, CreateTransferStatus::ImportedEventTimestampMustPostdateCreditAccount);
-    // It isn't defined on which clock it would expire.
+    // An imported transfer can't have a timeout: it isn't defined on which clock it would expire.
     refuse_if!(event.timeout != 0, CreateTransferStatus::ImportedEventTimeoutMustBeZero);
     Ok(())
 }

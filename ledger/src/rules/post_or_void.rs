@@ -22,6 +22,7 @@ const EXCLUDED: TransferFlags = TransferFlags::PENDING
     .with(TransferFlags::CLOSING_DEBIT)
     .with(TransferFlags::CLOSING_CREDIT);
 
+/// Checks a post or void whose id is unused against its pending transfer. If it is accepted, resolves that transfer.
 pub(super) fn post_or_void(
     books: &mut Books,
     event: &Transfer,
@@ -32,20 +33,23 @@ pub(super) fn post_or_void(
     let number = find_pending(books, event.pending_id)?;
     let pending = books.transfer_at(number).clone();
     check_against(event, &pending)?;
+
     let transfer = &Transfer { timestamp: time.recorded, ..inherit(event, &pending) };
     check_amount(transfer, &pending)?;
     check_open(books, number, &pending, time)?;
     if event.flags.contains(TransferFlags::IMPORTED) {
         imported::check_transfer_order(books, time.recorded)?;
     }
+
     let debit = books.slot(pending.debit_account_id).expect("a pending transfer's accounts exist");
     let credit = books.slot(pending.credit_account_id).expect("a pending transfer's accounts exist");
     if posts(event) {
         refuse_if!(is_closed(books.record_at(debit)), Status::DebitAccountAlreadyClosed);
         refuse_if!(is_closed(books.record_at(credit)), Status::CreditAccountAlreadyClosed);
     }
-    let (kind, posted) =
-        if posts(event) { (EventKind::Posted, transfer.amount) } else { (EventKind::Voided, Amount::ZERO) };
+
+    let kind = if posts(event) { EventKind::Posted } else { EventKind::Voided };
+    let posted = if posts(event) { transfer.amount } else { Amount::ZERO };
     let decision =
         Decision { timestamp: time.log, kind, transfer, id_hash: Some(id_hash), pending: Some(number), debit, credit };
     resolve(books, decision, &pending, posted);
@@ -77,6 +81,8 @@ fn find_pending(books: &Books, id: TransferId) -> Result<EventNumber, Status> {
     }
 }
 
+/// Checks that `pending` is a pending transfer, and that it has the ledger, accounts and code of `event`. A field that
+/// is zero in `event` is not compared.
 fn check_against(event: &Transfer, pending: &Transfer) -> Result<(), Status> {
     refuse_if!(event.ledger != 0 && event.ledger != pending.ledger, Status::PendingTransferHasDifferentLedger);
     refuse_if!(!pending.flags.contains(TransferFlags::PENDING), Status::PendingTransferNotPending);
@@ -99,6 +105,7 @@ fn check_amount(transfer: &Transfer, pending: &Transfer) -> Result<(), Status> {
     Ok(())
 }
 
+/// Refuses if the pending transfer is resolved already, or if its timeout has passed.
 fn check_open(books: &Books, number: EventNumber, pending: &Transfer, time: EventTime) -> Result<(), Status> {
     match books.pending_state_at(number) {
         PendingState::Posted => Err(Status::PendingTransferAlreadyPosted),
@@ -117,7 +124,8 @@ fn check_open(books: &Books, number: EventNumber, pending: &Transfer, time: Even
 /// `Amount::MAX` in a post, and zero in a void.
 pub(super) fn inherit(event: &Transfer, pending: &Transfer) -> Transfer {
     let all = if posts(event) { Amount::MAX } else { Amount::ZERO };
-    inherit_fields(event, pending, if event.amount == all { pending.amount } else { event.amount })
+    let amount = if event.amount == all { pending.amount } else { event.amount };
+    inherit_fields(event, pending, amount)
 }
 
 /// Returns `event` with this amount, and with the fields of `named` where its own are zero.
@@ -138,13 +146,14 @@ pub(super) fn inherit_fields(event: &Transfer, named: &Transfer, amount: Amount)
     }
 }
 
-/// Releases the reserved amount of `pending` and posts `posted` of it. Reopens the accounts that `pending` closed; a post never
-/// gets here with a closed account.
+/// Releases the reserved amount of `pending` and posts `posted` of it. Reopens the accounts that `pending` closed; a
+/// post never gets here with a closed account.
 pub(super) fn resolve(books: &mut Books, decision: Decision<'_>, pending: &Transfer, posted: Amount) {
     const HELD: &str = "what a pending transfer holds is in the balance until it is resolved";
     const FITS: &str = "what was held fits when it is posted";
     let opens_debit = pending.flags.contains(TransferFlags::CLOSING_DEBIT);
     let opens_credit = pending.flags.contains(TransferFlags::CLOSING_CREDIT);
+
     books.record(
         decision,
         |account| {

@@ -1,14 +1,14 @@
 //! Runs a request: its events in order, and each chain as a unit.
 //!
-//! A chain is a series of events with the flag `linked`, ended by the first event without it. If one of them fails, it keeps its
-//! own status, all others answer `linked_event_failed`, and everything the chain did is undone. The events after the chain run as if
-//! it hadn't been there.
+//! A chain is a series of events with the flag `linked`, ended by the first event without it. If one of them fails, it
+//! keeps its own status, all others answer `linked_event_failed`, and everything the chain did is undone. The events
+//! after the chain run as if it hadn't been there.
 //!
 //! Invariants
-//! * The last event of a request can't be linked to a next one: it answers `linked_event_chain_open`, also in a chain that has
-//!   failed already.
-//! * In a failed chain the id of the first failing event is burnt if its status is transient, and stays burnt although the chain is
-//!   undone. The other ids remain usable.
+//! * The last event of a request can't be linked to a next one: it answers `linked_event_chain_open`, also in a chain
+//!   that has failed already.
+//! * In a failed chain the id of the first failing event is burnt if its status is transient, and stays burnt although
+//!   the chain is undone. The other ids remain usable.
 
 use alloc::vec::Vec;
 
@@ -19,9 +19,9 @@ use crate::{Books, CreateResult};
 
 /// The open chain.
 struct Chain {
-    /// The index of its first result.
+    /// The index of the chain's first result.
     first: usize,
-    /// `None` once it has failed.
+    /// The state before the chain. It is taken when the chain fails and is undone.
     savepoint: Option<Savepoint>,
 }
 
@@ -30,18 +30,21 @@ pub(super) fn run<E: Event>(books: &mut Books, time: u64, events: &[E], results:
     let Some(first) = events.first() else { return };
     let mut chain: Option<Chain> = None;
     let mut looked_up = Vec::with_capacity(PREFETCHED_AT_ONCE.min(events.len()));
+
     for (index, event) in events.iter().enumerate() {
+        // The accounts of several events are looked up together, so that their cache misses overlap.
         if index % PREFETCHED_AT_ONCE == 0 {
             looked_up.clear();
             looked_up.extend(events[index..].iter().take(PREFETCHED_AT_ONCE).map(|event| event.look_up(books)));
         }
-        let found = looked_up[index % PREFETCHED_AT_ONCE];
+        let resolved = looked_up[index % PREFETCHED_AT_ONCE];
+
         let is_last = index + 1 == events.len();
         let at = log_time(time, events.len(), index);
         if event.is_linked() && chain.is_none() {
             chain = Some(Chain { first: results.len(), savepoint: Some(books.open_chain()) });
         }
-        let has_failed = chain.as_ref().is_some_and(|chain| chain.savepoint.is_none());
+        let has_failed = chain.as_ref().is_some_and(Chain::has_failed);
 
         let result = if event.is_linked() && is_last {
             CreateResult { timestamp: at, status: E::LINKED_EVENT_CHAIN_OPEN }
@@ -49,7 +52,7 @@ pub(super) fn run<E: Event>(books: &mut Books, time: u64, events: &[E], results:
             CreateResult { timestamp: at, status: E::LINKED_EVENT_FAILED }
         } else {
             match imported::event_time(event, first.is_imported(), time, at) {
-                Ok(time) => event.create(books, found, time),
+                Ok(event_time) => event.create(books, resolved, event_time),
                 Err(status) => CreateResult { timestamp: at, status },
             }
         };
@@ -59,22 +62,34 @@ pub(super) fn run<E: Event>(books: &mut Books, time: u64, events: &[E], results:
             if let Some(chain) = &mut chain {
                 chain.fail::<E>(books, at, results);
             }
+            // The id is burnt after the chain was undone, so that it stays burnt.
             event.burn(books, result.status);
         }
+
         let ends_chain = !event.is_linked() || is_last;
-        if ends_chain && chain.take().is_some_and(|chain| chain.savepoint.is_some()) {
-            books.keep_chain();
+        if ends_chain {
+            if chain.as_ref().is_some_and(|chain| !chain.has_failed()) {
+                books.keep_chain();
+            }
+            chain = None;
         }
     }
 }
 
 impl Chain {
-    /// Undoes the chain, and fails the events before the failed one, whose result is the last and whose log time is `at`.
+    fn has_failed(&self) -> bool {
+        self.savepoint.is_none()
+    }
+
+    /// Undoes the chain, and changes the results of its earlier events to `linked_event_failed`. The event that failed
+    /// has the last of `results`, and the log time `at`. Does nothing if the chain has failed before.
     fn fail<E: Event>(&mut self, books: &mut Books, at: u64, results: &mut [CreateResult<E::Status>]) {
         let Some(savepoint) = self.savepoint.take() else {
             return;
         };
         books.undo_chain(savepoint);
+
+        // Going back from the failed event, each event is one nanosecond earlier.
         let failed = results.len() - 1;
         let before = results[self.first..failed].iter_mut().rev();
         for (result, timestamp) in before.zip((0..at).rev()) {

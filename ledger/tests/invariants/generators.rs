@@ -14,8 +14,8 @@ use crate::world::World;
 pub(crate) enum Step {
     Accounts(Pause, bool, Vec<RandomAccount>),
     Transfers(Pause, bool, Vec<RandomTransfer>),
-    Pulse(Pause, usize),
-    Freeze,
+    Expire(Pause, usize),
+    Seal,
     Flush,
     Restart,
 }
@@ -347,8 +347,8 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         3 => (pause(), imported(), prop::collection::vec(account(), 1..5)).prop_map(|(p, i, e)| Step::Accounts(p, i, e)),
         20 => (pause(), imported(), prop::collection::vec(transfer(), 1..9)).prop_map(|(p, i, e)| Step::Transfers(p, i, e)),
-        4 => (pause(), 1..6usize).prop_map(|(pause, limit)| Step::Pulse(pause, limit)),
-        3 => Just(Step::Freeze),
+        4 => (pause(), 1..6usize).prop_map(|(pause, limit)| Step::Expire(pause, limit)),
+        3 => Just(Step::Seal),
         3 => Just(Step::Flush),
         1 => Just(Step::Restart),
     ]

@@ -1,11 +1,13 @@
 //! Property tests of the invariants: random requests, judged by a plain model (`model.rs`).
 //!
-//! Ids, accounts, amounts and times are drawn from small ranges, so that rare cases are frequent: retries with one field changed,
-//! chains that fail late, limits, balancing, closing, frozen accounts, refunds, text, imports, expiry on the nanosecond, amounts near 2^128.
-//! Between the requests the test acts as the store: it freezes, flushes, forgets, loads what is unresolved, and restarts from what was flushed.
+//! Ids, accounts, amounts and times are drawn from small ranges, so that rare cases are frequent: retries with one
+//! field changed, chains that fail late, limits, balancing, closing, frozen accounts, refunds, text, imports, expiry on
+//! the nanosecond, amounts near 2^128. Between the requests the test acts as the store: it seals, flushes, forgets,
+//! loads what is unresolved, and restarts from what was flushed.
 //!
 //! Invariants
-//! * Each result equals the model's: status and timestamp. So does each change event, with the balances after it, and each account.
+//! * Each result equals the model's: status and timestamp. So does each change event, with the balances after it, and
+//!   each account.
 //! * Debits equal credits, and no account exceeds its limit, after each event.
 //! * Refunds never exceed their original, and a frozen account's debits never grow.
 //! * No result depends on what is in memory; a restart leaves no trace.

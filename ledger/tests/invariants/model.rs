@@ -1,8 +1,8 @@
 //! A plain model of the ledger, against which the rules are tested.
 //!
-//! It is written from docs/reference/ledger.md, shares no code with the rules, and is as simple as possible: it stores what was created, the
-//! outcome of each pending transfer, and the burnt ids. It computes every balance, limit and freeze anew from these, undoes a chain by returning to
-//! a copy of itself, and finds due transfers by searching all.
+//! It is written from docs/reference/ledger.md, shares no code with the rules, and is as simple as possible: it stores
+//! what was created, the outcome of each pending transfer, and the burnt ids. It computes every balance, limit and
+//! freeze anew from these, undoes a chain by returning to a copy of itself, and finds due transfers by searching all.
 //!
 //! Of the crate under test it uses only the records, as plain fields; it reads the flags bit by bit.
 
@@ -491,7 +491,8 @@ impl Model {
         self.transfers.iter().find(|transfer| transfer.id.0 == id)
     }
 
-    /// Returns the current flags: an account is created closed, or closed by an open pending transfer; it is frozen until it is unfrozen.
+    /// Returns the current flags: an account is created closed, or closed by an open pending transfer; it is frozen
+    /// until it is unfrozen.
     pub(crate) fn flags_of(&self, id: u128) -> u16 {
         let closes = |pending: &Transfer| {
             pending.debit_account_id.0 == id && pending.flags.0 & CLOSING_DEBIT != 0

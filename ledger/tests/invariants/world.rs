@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Books, Counts, CreateResult, Digest, EventKind, EventNumber, Frozen,
-    HashKey, Head, IdState, JournalEvent, PendingState, RecordKind, Side, Slot, TIMESTAMP_MAX, Transfer, TransferFlags,
+    Account, AccountFlags, AccountId, Amount, Books, Counts, CreateResult, Digest, EventKind, EventNumber, HashKey,
+    Head, IdState, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, TIMESTAMP_MAX, Transfer, TransferFlags,
     TransferId,
 };
 
@@ -15,7 +15,7 @@ use crate::model::{Answer, FROZEN, Fate, Model, REFUND};
 pub(crate) enum Request {
     Accounts(u64, Vec<Account>),
     Transfers(u64, Vec<Transfer>),
-    Pulse(u64, usize),
+    Expire(u64, usize),
     Advance(u64),
 }
 
@@ -34,33 +34,33 @@ struct Disk {
 }
 
 impl Disk {
-    fn flush(&mut self, frozen: &Frozen, accounts: &[Account]) {
-        assert_eq!(frozen.first.0 as usize, self.events.len(), "a freeze begins where the one before ended");
-        for event in &frozen.events {
+    fn flush(&mut self, sealed: &Sealed, accounts: &[Account]) {
+        assert_eq!(sealed.first.0 as usize, self.events.len(), "a seal begins where the one before ended");
+        for event in &sealed.events {
             if event.kind != EventKind::Expired {
                 self.ids.insert(event.transfer.id, IdState::Event(EventNumber(self.events.len() as u64)));
             }
             self.events.push(event.clone());
         }
-        assert_eq!(frozen.head.next_event.0 as usize, self.events.len());
-        for id in &frozen.burnt {
+        assert_eq!(sealed.head.next_event.0 as usize, self.events.len());
+        for id in &sealed.burnt {
             assert_eq!(self.ids.insert(*id, IdState::Burnt), None, "an id is burnt once, or used once");
         }
-        assert!(frozen.resolutions.is_sorted_by_key(|(pending, _)| *pending));
-        for (pending, state) in &frozen.resolutions {
+        assert!(sealed.resolutions.is_sorted_by_key(|(pending, _)| *pending));
+        for (pending, state) in &sealed.resolutions {
             assert_eq!(self.resolutions.insert(*pending, *state), None, "a pending transfer is resolved once");
         }
-        for expiry in &frozen.expiries_added {
+        for expiry in &sealed.expiries_added {
             assert!(self.expiries.insert(*expiry), "an expiry is added once");
         }
-        for expiry in &frozen.expiries_removed {
+        for expiry in &sealed.expiries_removed {
             assert!(self.expiries.remove(expiry), "an expiry that is removed exists");
         }
-        for ((original, _), sum) in &frozen.indexes.refunds {
+        for ((original, _), sum) in &sealed.indexes.refunds {
             self.refunded.insert(*original, *sum);
         }
         self.accounts.extend_from_slice(&accounts[self.accounts.len()..]);
-        self.head = Some(frozen.head.clone());
+        self.head = Some(sealed.head.clone());
     }
 
     fn restore(&self, key: HashKey) -> Option<Books> {
@@ -99,9 +99,9 @@ pub(crate) struct World {
     key: HashKey,
     pub(crate) model: Model,
     disk: Disk,
-    /// The requests since the last freeze that was flushed.
+    /// The requests since the last seal that was flushed.
     log: Vec<Request>,
-    frozen: Option<(std::sync::Arc<Frozen>, Vec<Account>, usize)>,
+    sealed: Option<(std::sync::Arc<Sealed>, Vec<Account>, usize)>,
     /// How often each status was returned, for accounts (`true`) and for transfers.
     pub(crate) met: BTreeMap<(bool, &'static str), usize>,
     /// All transfers requested so far, for retries.
@@ -120,7 +120,7 @@ impl World {
             model: Model::default(),
             disk: Disk::default(),
             log: vec![Request::Advance(start)],
-            frozen: None,
+            sealed: None,
             met: BTreeMap::new(),
             asked: Vec::new(),
             next_id: 100,
@@ -177,11 +177,11 @@ impl World {
                 self.asked.extend_from_slice(&transfers);
                 self.request(Request::Transfers(time, transfers));
             }
-            Step::Pulse(pause, limit) => {
+            Step::Expire(pause, limit) => {
                 let time = self.time(pause, *limit)?;
-                self.request(Request::Pulse(time, *limit));
+                self.request(Request::Expire(time, *limit));
             }
-            Step::Freeze => self.freeze(),
+            Step::Seal => self.seal(),
             Step::Flush => self.flush(),
             Step::Restart => self.restart(),
         }
@@ -207,7 +207,7 @@ impl World {
         let expected = match &request {
             Request::Accounts(time, events) => self.model.create_accounts(*time, events),
             Request::Transfers(time, events) => self.model.create_transfers(*time, events),
-            Request::Pulse(time, limit) => vec![("expired", self.model.expire(*time, *limit) as u64)],
+            Request::Expire(time, limit) => vec![("expired", self.model.expire(*time, *limit) as u64)],
             Request::Advance(_) => Vec::new(),
         };
         assert_eq!(answers, expected, "the results equal the model's, for {request:?}");
@@ -216,7 +216,7 @@ impl World {
         }
         let (Request::Accounts(time, _)
         | Request::Transfers(time, _)
-        | Request::Pulse(time, _)
+        | Request::Expire(time, _)
         | Request::Advance(time)) = &request;
         assert_eq!(self.last_timestamp(), *time);
         self.log.push(request);
@@ -319,8 +319,8 @@ impl World {
         }
     }
 
-    /// A freeze indexes each new record with a reference, for its ledger and for all ledgers, and nothing else.
-    fn check_references(&self, frozen: &Frozen) {
+    /// A seal indexes each new record with a reference, for its ledger and for all ledgers, and nothing else.
+    fn check_references(&self, sealed: &Sealed) {
         let accounts = (0u64..).zip(&self.model.accounts).skip(self.disk.accounts.len());
         let accounts = accounts.map(|(slot, account)| (RecordKind::Account, account.ledger, &account.text, slot));
         let events =
@@ -334,7 +334,7 @@ impl World {
                     .extend([ledger, 0].map(|ledger| (self.key.reference_key(kind, ledger, text.reference()), value)));
             }
         }
-        assert_eq!(frozen.indexes.references, expected);
+        assert_eq!(sealed.indexes.references, expected);
     }
 
     fn check_usage(&self) {
@@ -402,25 +402,25 @@ impl World {
         Digest { accounts, journal }
     }
 
-    fn freeze(&mut self) {
-        if self.frozen.is_some() {
+    fn seal(&mut self) {
+        if self.sealed.is_some() {
             self.flush();
         }
         let events = self.books.recent_events_count();
-        let frozen = self.books.freeze();
-        assert_eq!(frozen.events.len(), events);
+        let sealed = self.books.seal();
+        assert_eq!(sealed.events.len(), events);
         assert_eq!(self.books.recent_events_count(), 0);
-        self.check_references(&frozen);
-        self.frozen = Some((frozen, self.books.accounts().collect(), self.log.len()));
+        self.check_references(&sealed);
+        self.sealed = Some((sealed, self.books.accounts().collect(), self.log.len()));
         self.check();
     }
 
     fn flush(&mut self) {
-        if let Some((frozen, accounts, requests)) = self.frozen.take() {
-            self.disk.flush(&frozen, &accounts);
+        if let Some((sealed, accounts, requests)) = self.sealed.take() {
+            self.disk.flush(&sealed, &accounts);
             // The books reuse the lists, unless there is another reference to them.
-            let held = (requests % 4 == 0).then_some(frozen);
-            self.books.forget_frozen();
+            let held = (requests % 4 == 0).then_some(sealed);
+            self.books.forget_sealed();
             drop(held);
             self.log.drain(..requests);
             self.check();
@@ -433,10 +433,11 @@ impl World {
         let key = HashKey::new((self.disk.events.len() as u128).to_le_bytes());
         let Some(mut books) = self.disk.restore(key) else { return };
         self.key = key;
-        self.frozen = None;
-        // A log entry holds several requests, and what they need is loaded before the first. A pulse is an entry of its own.
-        let is_pulse = |request: &Request| matches!(request, Request::Pulse(_, _));
-        for entry in self.log.chunk_by(|before, after| !is_pulse(before) && !is_pulse(after)) {
+        self.sealed = None;
+        // A log entry holds several requests, and what they need is loaded before the first. Expiries have an entry of
+        // their own.
+        let is_expiry = |request: &Request| matches!(request, Request::Expire(_, _));
+        for entry in self.log.chunk_by(|before, after| !is_expiry(before) && !is_expiry(after)) {
             entry.iter().for_each(|request| load(&mut books, &self.disk, request));
             entry.iter().for_each(|request| drop(decide(&mut books, request)));
             books.unload();
@@ -486,7 +487,7 @@ fn load(books: &mut Books, disk: &Disk, request: &Request) {
                 }
             }
         }
-        Request::Pulse(time, limit) => {
+        Request::Expire(time, limit) => {
             let mut due = Vec::new();
             books.due(*time, *limit, &mut due);
             due.retain(|number| *number < books.recent_first());
@@ -508,7 +509,7 @@ fn decide(books: &mut Books, request: &Request) -> Vec<Answer> {
             books.create_transfers(*time, events, &mut results);
             results.iter().map(|CreateResult { status, timestamp }| (status.name(), *timestamp)).collect()
         }
-        Request::Pulse(time, limit) => {
+        Request::Expire(time, limit) => {
             let mut due = Vec::new();
             books.due(*time, *limit, &mut due);
             assert_eq!(books.expire(*time, *limit), due.len());

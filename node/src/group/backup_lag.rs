@@ -102,7 +102,7 @@ fn time_of_change(entry: Entry) -> Option<u64> {
     let EntryPayload::Normal(Command(body)) = entry.payload else { return None };
     let batch = Batch::parse(body).ok()?;
     let is_change = match batch.kind() {
-        Kind::Batch | Kind::Pulse | Kind::Skipped => true,
+        Kind::Batch | Kind::Expiry | Kind::Skipped => true,
         Kind::Admin => changes_tokens_or_quotas(batch.admin()),
     };
     is_change.then_some(batch.time())
@@ -140,6 +140,6 @@ mod tests {
         assert_eq!(time_of_change(Entry::new_blank(log_id(1, 1, 1))), None);
         assert_eq!(time_of_change(admin_entry(admin_command::Command::Note(backup_note(1, "place")))), None);
         assert_eq!(time_of_change(admin_entry(admin_command::Command::SetQuota(Quota::default()))), Some(7));
-        assert_eq!(time_of_change(entry(batch::pulse(7))), Some(7));
+        assert_eq!(time_of_change(entry(batch::expiry(7))), Some(7));
     }
 }

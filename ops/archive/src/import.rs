@@ -4,6 +4,7 @@
 //!     csv            the source's rows, one at a time
 //!     amount, date   the notations of their cells
 //!     extract        all valid rows in a temporary file, with an index in memory
+//!     origin         whether the source is a file or a query
 //!     problem        what is wrong with a row
 //! ```
 //!
@@ -13,4 +14,5 @@ pub mod amount;
 pub mod csv;
 pub mod date;
 pub mod extract;
+mod origin;
 mod problem;

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! Invariants
-//! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`](jangbu_shared::Failure) that names the file and the field.
+//! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`](jangbu_shared::Failure) that
+//!   names the file and the field.
 //!
 //! Not here: the commands, which talk to a cluster (`ops/cli`, `ops/migrate`); the state inside a snapshot
 //! (`raft-store`); directories and buckets (`ops/shared`).

@@ -15,10 +15,14 @@ use jangbu_ledger::{Account, Text, Transfer};
 use super::{EVENTS_MAX, RECORD_BYTES};
 use crate::Malformed;
 
-/// The largest request: each event with the longest text.
-pub const REQUEST_BYTES_MAX: usize = EVENTS_MAX * (RECORD_BYTES + 2 + Text::ENCODED_BYTES_MAX);
+/// The size of the record index that precedes each text.
+const INDEX_BYTES: usize = 2;
 
-/// The events of a request, or the transfers of a page. Bytes from outside must pass [`Packed::check`] before they are read.
+/// The largest request: each event with the longest text.
+pub const REQUEST_BYTES_MAX: usize = EVENTS_MAX * (RECORD_BYTES + INDEX_BYTES + Text::ENCODED_BYTES_MAX);
+
+/// The events of a request, or the transfers of a page. Bytes from outside must pass [`Packed::check`] before they are
+/// read.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Packed {
     pub records: Bytes,
@@ -26,12 +30,15 @@ pub struct Packed {
 }
 
 impl Packed {
-    /// A record has no place for a limit: an account with one gets a non-zero `reserved`, which the ledger refuses as it would the limit.
+    /// Packs accounts. A record has no place for a limit, so an account with a limit gets a non-zero `reserved`. The
+    /// ledger refuses that with the same status as it would the limit.
     pub fn of_accounts(accounts: &[Account]) -> Packed {
         let mut packer = Packer::with_capacity(accounts.len());
         for account in accounts {
             let mut record = account.record();
-            record.reserved |= u32::from(!account.limit.is_zero());
+            if !account.limit.is_zero() {
+                record.reserved |= 1;
+            }
             record.encode(packer.push(&account.text));
         }
         packer.finish()
@@ -39,7 +46,9 @@ impl Packed {
 
     pub fn of_transfers(transfers: &[Transfer]) -> Packed {
         let mut packer = Packer::with_capacity(transfers.len());
-        transfers.iter().for_each(|transfer| transfer.encode(packer.push(&transfer.text)));
+        for transfer in transfers {
+            transfer.encode(packer.push(&transfer.text));
+        }
         packer.finish()
     }
 
@@ -52,10 +61,14 @@ impl Packed {
     }
 
     pub fn ids(&self) -> impl ExactSizeIterator<Item = u128> + '_ {
-        crate::convert::record_ids(&self.records)
+        let (records, _) = self.records.as_chunks::<RECORD_BYTES>();
+        records.iter().map(|record| {
+            let id = record.first_chunk().expect("a record starts with its id");
+            u128::from_le_bytes(*id)
+        })
     }
 
-    /// The size of both parts.
+    /// Returns the size of the records and the texts together.
     pub fn bytes(&self) -> usize {
         self.records.len() + self.texts.len()
     }
@@ -66,32 +79,39 @@ impl Packed {
             let reason = format!("{} bytes are not a whole number of {RECORD_BYTES}-byte records", self.records.len());
             return Err(Malformed::new("records", reason));
         }
-        let (mut texts, mut indexes) = (&self.texts[..], 0..self.records.len() / RECORD_BYTES);
+
+        let mut texts = &self.texts[..];
+        let mut allowed_indexes = 0..self.records.len() / RECORD_BYTES;
         while !texts.is_empty() {
-            let index = next_index(texts).filter(|index| indexes.contains(index));
-            let index = index.ok_or_else(|| Malformed::new("texts", "must have ascending indexes of records"))?;
-            texts = &texts[2..];
+            let index = match next_index(texts) {
+                Some(index) if allowed_indexes.contains(&index) => index,
+                _ => return Err(Malformed::new("texts", "must have ascending indexes of records")),
+            };
+            texts = &texts[INDEX_BYTES..];
+
             let within = |invalid| Malformed::from(invalid).within(&format!("texts[{index}]"));
             if Text::decode(&mut texts).map_err(within)?.is_empty() {
                 return Err(Malformed::new(format!("texts[{index}]"), "is empty; leave it out"));
             }
-            indexes.start = index + 1;
+            allowed_indexes.start = index + 1;
         }
         Ok(())
     }
 
+    /// Iterates over the records, each with its text.
     fn events(&self) -> impl ExactSizeIterator<Item = (&[u8; RECORD_BYTES], Text)> {
         let mut texts = &self.texts[..];
         self.records.as_chunks().0.iter().enumerate().map(move |(index, record)| {
             if next_index(texts) != Some(index) {
                 return (record, Text::NONE);
             }
-            texts = &texts[2..];
+            texts = &texts[INDEX_BYTES..];
             (record, Text::decode(&mut texts).expect("the texts were checked when they arrived"))
         })
     }
 }
 
+/// Returns the index of the record to which the first of `texts` belongs, if a text is left.
 #[inline]
 fn next_index(texts: &[u8]) -> Option<usize> {
     texts.first_chunk().map(|index| u16::from_le_bytes(*index).into())
@@ -115,7 +135,7 @@ impl Packer {
         Packer { records: Vec::with_capacity(count * RECORD_BYTES), texts: Vec::new() }
     }
 
-    /// Adds an event with this text, and returns the place of its record.
+    /// Adds an event with this text, and returns its zeroed record for the caller to fill.
     #[inline]
     pub(crate) fn push(&mut self, text: &Text) -> &mut [u8; RECORD_BYTES] {
         let index = self.records.len() / RECORD_BYTES;

@@ -5,7 +5,8 @@
 //! exception 16  { index u32, status u32, timestamp u64 }
 //! ```
 //!
-//! An event that was created at its own time costs no bytes: its result follows from the reply's timestamp and the event's index.
+//! An event that was created at its own time costs no bytes: its result follows from the reply's timestamp and the
+//! event's index.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -19,7 +20,7 @@ const CREATED: u32 = u32::MAX;
 pub struct EventResult {
     /// The code of a create_accounts or create_transfers status.
     pub status: u32,
-    /// As in the ledger's `CreateResult`.
+    /// The timestamp of the new or existing record, or the log time of a refused event.
     pub timestamp: u64,
 }
 
@@ -33,7 +34,8 @@ pub struct Exception {
 
 const EXCEPTION_BYTES: usize = 16;
 
-/// The result of a created event: event `index` of `events_count`, in a request whose last event happened at `timestamp`.
+/// Returns the result of a created event: event `index` of `events_count`, in a request whose last event happened at
+/// `timestamp`.
 fn created(timestamp: u64, events_count: u32, index: u32) -> EventResult {
     debug_assert!(index < events_count && events_count as u64 <= timestamp);
     EventResult { status: CREATED, timestamp: timestamp - (events_count - index - 1) as u64 }
@@ -56,6 +58,8 @@ impl RepliesBuilder {
         assert!(events_count > 0 && timestamp >= events_count as u64, "each event has a time of its own");
         self.replies.put_u64_le(timestamp);
         self.replies.put_u32_le(events_count);
+
+        // The number of exceptions is filled in when it is known.
         let count_at = self.replies.len();
         self.replies.put_u32_le(0);
         let mut exceptions_count = 0u32;
@@ -75,7 +79,7 @@ impl RepliesBuilder {
     }
 }
 
-/// The replies to the requests of one body, in their order. Empty for a pulse.
+/// The replies to the requests of one body, in their order. An expiry entry has none.
 #[derive(Debug, Clone, Default)]
 pub struct Replies {
     replies: Vec<ReplyView>,
@@ -122,7 +126,8 @@ pub struct ReplyView {
 }
 
 impl ReplyView {
-    /// `exceptions`: their bytes, as in the file's head, ascending by index.
+    /// Creates a reply from its parts. Fails unless the count of events is allowed, each event has a time of its own,
+    /// and `exceptions` holds whole exceptions whose indexes ascend within the request.
     pub fn new(timestamp: u64, events_count: u32, exceptions: Bytes) -> Result<Self, Malformed> {
         if events_count == 0 || events_count as usize > EVENTS_MAX {
             return Err(Malformed::new("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
@@ -134,6 +139,7 @@ impl ReplyView {
             let reason = format!("{} bytes are not a whole number of exceptions", exceptions.len());
             return Err(Malformed::new("exceptions", reason));
         }
+
         let view = Self { timestamp, events_count, exceptions };
         let mut index_min = 0;
         for exception in view.exceptions() {
@@ -145,12 +151,14 @@ impl ReplyView {
         Ok(view)
     }
 
-    /// The results other than "created, at the event's own time".
+    /// Iterates over the results other than "created, at the event's own time".
     pub fn exceptions(&self) -> impl ExactSizeIterator<Item = Exception> + '_ {
         self.exceptions.as_chunks::<EXCEPTION_BYTES>().0.iter().map(|bytes| {
             let mut bytes = &bytes[..];
             let index = bytes.get_u32_le();
-            Exception { index, result: EventResult { status: bytes.get_u32_le(), timestamp: bytes.get_u64_le() } }
+            let status = bytes.get_u32_le();
+            let timestamp = bytes.get_u64_le();
+            Exception { index, result: EventResult { status, timestamp } }
         })
     }
 
@@ -158,7 +166,7 @@ impl ReplyView {
         &self.exceptions
     }
 
-    /// The result of each event, in order.
+    /// Iterates over the result of each event, in order.
     pub fn results(&self) -> impl ExactSizeIterator<Item = EventResult> + '_ {
         let mut exceptions = self.exceptions().peekable();
         (0..self.events_count).map(move |index| match exceptions.next_if(|exception| exception.index == index) {

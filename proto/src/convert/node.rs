@@ -1,4 +1,4 @@
-//! Node ids, addresses and incarnations.
+//! Converts node ids, addresses and incarnations.
 
 use bytes::Bytes;
 
@@ -15,7 +15,7 @@ pub fn node_to_wire(node_id: u64, node: &NodeInfo) -> v1::NodeInfo {
     }
 }
 
-/// A node's id, which is never zero, and its description.
+/// Decodes a node's id, which is never zero, and its description.
 pub fn node_from_wire(node: Option<&v1::NodeInfo>) -> Result<(u64, NodeInfo), Malformed> {
     let node = node.ok_or_else(|| Malformed::new("node", "is missing"))?;
     if node.node_id == 0 {
@@ -31,7 +31,7 @@ pub fn node_from_wire(node: Option<&v1::NodeInfo>) -> Result<(u64, NodeInfo), Ma
     Ok((node.node_id, info))
 }
 
-/// Of a cluster id, an incarnation or a digest.
+/// Decodes a field that must have 16 bytes: a cluster id, an incarnation or a digest.
 pub fn bytes_16(field: &str, bytes: &[u8]) -> Result<[u8; 16], Malformed> {
     bytes.try_into().map_err(|_| Malformed::new(field, format!("has {} bytes, not 16", bytes.len())))
 }

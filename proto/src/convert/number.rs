@@ -1,23 +1,23 @@
-//! 128-bit numbers in messages.
+//! Converts the numbers for which protobuf has no type: those of 128 and of 16 bits.
 
 use crate::{Malformed, jangbu::v1};
 
-/// An unset number is zero.
+/// Decodes a number. An unset number is zero.
 pub fn u128_from_wire(number: &Option<v1::Uint128>) -> u128 {
     number.as_ref().map_or(0, |number| (number.high as u128) << 64 | number.low as u128)
 }
 
-/// Zero is left unset. Not for a transfer's amount, where that isn't the same.
+/// Encodes a number, and leaves zero unset. Don't use it for a transfer's amount or limit, where unset isn't zero.
 pub fn u128_to_wire(number: u128) -> Option<v1::Uint128> {
-    (number != 0).then(|| uint128(number))
+    if number == 0 { None } else { Some(uint128(number)) }
 }
 
-/// A number that is set, also if it is zero.
+/// Encodes a number, even if it is zero.
 pub(super) fn uint128(number: u128) -> v1::Uint128 {
     v1::Uint128 { high: (number >> 64) as u64, low: number as u64 }
 }
 
-/// For fields that are 32 bits wide only because protobuf has no narrower type.
+/// Decodes a 16-bit field, which is 32 bits wide only because protobuf has no narrower type.
 #[inline]
 pub(super) fn u16_from_wire(field: &str, number: u32) -> Result<u16, Malformed> {
     u16::try_from(number).map_err(|_| above_16_bits(field, number))

@@ -1,4 +1,4 @@
-//! Reads: ids, filters and consistency.
+//! Converts the arguments of reads: ids, filters and consistency.
 
 use std::time::Duration;
 
@@ -22,15 +22,16 @@ pub const STALENESS_MAX: Duration = Duration::from_secs(3_600);
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// Sees every write that was acknowledged before the read started, on every node.
+    /// The read sees every write that was acknowledged before the read started, on every node.
     #[default]
     Linearizable,
-    /// At most this stale: 1 ms to [`STALENESS_MAX`]. Available without a quorum.
+    /// The state that is read is at most this stale, from 1 ms to [`STALENESS_MAX`]. The read needs no quorum.
     BoundedStaleness(Duration),
-    /// The node's own state, however stale. Available without a quorum.
+    /// The read sees the node's own state, however stale that is. It needs no quorum.
     Local,
 }
 
+/// Decodes the consistency level of a read, which is linearizable unless the request names another.
 pub fn consistency(options: Option<&v1::ReadOptions>) -> Result<Consistency, Malformed> {
     use read_options::Consistency as Wire;
     match options.and_then(|options| options.consistency.as_ref()) {
@@ -47,7 +48,7 @@ pub fn consistency(options: Option<&v1::ReadOptions>) -> Result<Consistency, Mal
     }
 }
 
-/// A bound is rounded down to whole milliseconds and limited to 1 ms to [`STALENESS_MAX`].
+/// Encodes a consistency level. A bound is rounded down to whole milliseconds and limited to 1 ms to [`STALENESS_MAX`].
 pub fn consistency_to_wire(consistency: Consistency) -> v1::ReadOptions {
     use read_options::Consistency as Wire;
     let consistency = match consistency {
@@ -61,7 +62,7 @@ pub fn consistency_to_wire(consistency: Consistency) -> v1::ReadOptions {
     v1::ReadOptions { consistency: Some(consistency) }
 }
 
-/// The ids of a lookup: 1 to 8,189.
+/// Decodes the ids of a lookup, of which there must be 1 to 8,189.
 pub fn ids(ids: &[v1::Uint128]) -> Result<Vec<u128>, Malformed> {
     check_count("ids", ids.len())?;
     Ok(ids.iter().map(|id| u128_from_wire(&Some(*id))).collect())
@@ -71,6 +72,7 @@ pub fn ids_to_wire(ids: impl IntoIterator<Item = u128>) -> Vec<v1::Uint128> {
     ids.into_iter().map(uint128).collect()
 }
 
+/// Decodes and validates the filter of a read of one account's history.
 pub fn account_filter(filter: Option<&v1::AccountFilter>) -> Result<AccountFilter, Malformed> {
     let wire = present(filter)?;
     let filter = AccountFilter {
@@ -102,6 +104,7 @@ pub fn account_filter_to_wire(filter: &AccountFilter) -> v1::AccountFilter {
     }
 }
 
+/// Decodes and validates the filter of a query for accounts or transfers.
 pub fn query_filter(filter: Option<&v1::QueryFilter>) -> Result<QueryFilter, Malformed> {
     let wire = present(filter)?;
     let filter = QueryFilter {
@@ -137,11 +140,12 @@ pub fn query_filter_to_wire(filter: &QueryFilter) -> v1::QueryFilter {
 
 pub fn change_events_filter(filter: Option<&v1::ChangeEventsFilter>) -> Result<ChangeEventsFilter, Malformed> {
     let v1::ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit } = *present(filter)?;
-    let start = start.map_or_else(EventsStart::default, |start| match start {
-        Start::Cursor(cursor) => EventsStart::After(cursor.into()),
-        Start::NumberMin(number) => EventsStart::Number(number),
-        Start::TransferId(id) => EventsStart::Transfer(TransferId(u128_from_wire(&Some(id)))),
-    });
+    let start = match start {
+        None => EventsStart::default(),
+        Some(Start::Cursor(cursor)) => EventsStart::After(cursor.into()),
+        Some(Start::NumberMin(number)) => EventsStart::Number(number),
+        Some(Start::TransferId(id)) => EventsStart::Transfer(TransferId(u128_from_wire(&Some(id)))),
+    };
     let filter = ChangeEventsFilter { start, timestamp_min, timestamp_max, ledger, limit };
     filter.validate().map_err(in_filter)?;
     Ok(filter)
@@ -169,7 +173,7 @@ impl From<Cursor> for v1::Cursor {
     }
 }
 
-/// A missing filter is a mistake: it would match everything.
+/// Refuses a missing filter, which would otherwise match everything.
 fn present<T>(filter: Option<&T>) -> Result<&T, Malformed> {
     filter.ok_or_else(|| Malformed::new("filter", "is missing"))
 }

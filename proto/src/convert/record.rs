@@ -1,4 +1,4 @@
-//! Accounts and transfers.
+//! Converts accounts and transfers to their messages and back.
 
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, SharedFields, Text, Transfer, TransferFlags, TransferId,
@@ -7,6 +7,7 @@ use jangbu_ledger::{
 use super::number::{u16_from_wire, u128_from_wire, u128_to_wire, uint128};
 use crate::{Malformed, jangbu::v1};
 
+/// Decodes an account. Fails if its code or flags exceed 16 bits, or if its text is invalid.
 pub fn account_from_wire(account: &v1::Account) -> Result<Account, Malformed> {
     Ok(Account {
         id: AccountId(u128_from_wire(&account.id)),
@@ -48,7 +49,9 @@ pub fn account_to_wire(account: &Account) -> v1::Account {
     }
 }
 
-// Inlined, packing a request copies each field once: from the message to its record.
+// Because this is inlined, packing a request copies each field only once: from the message to its record.
+/// Decodes a transfer. Fails if its code or flags exceed 16 bits, its text is invalid, or a field doesn't fit its
+/// flags.
 #[inline(always)]
 pub fn transfer_from_wire(transfer: &v1::Transfer) -> Result<Transfer, Malformed> {
     let mut record = Transfer {
@@ -81,7 +84,7 @@ pub fn transfer_to_wire(transfer: &Transfer) -> v1::Transfer {
         id: u128_to_wire(transfer.id.0),
         debit_account_id: u128_to_wire(transfer.debit_account_id.0),
         credit_account_id: u128_to_wire(transfer.credit_account_id.0),
-        // A request in which it isn't set is refused.
+        // The amount is set even if it is zero, because a request without an amount is refused.
         amount: Some(uint128(transfer.amount.0)),
         pending_id: u128_to_wire(shared.pending_id.0),
         original_id: u128_to_wire(shared.original_id.0),

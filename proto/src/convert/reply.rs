@@ -1,4 +1,7 @@
-//! Replies: results, records, balances, change events.
+//! Converts replies: results, records, balances and change events.
+//!
+//! The functions whose names end in `_reply` encode a reply at the node. Those that are named after a reply's contents
+//! decode it at the client.
 
 use jangbu_ledger::{
     Account, AccountBalance, Amount, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor,
@@ -15,7 +18,7 @@ use crate::{
     jangbu::v1,
 };
 
-/// The status of a created account or transfer, as its code.
+/// Converts the status of an account's or a transfer's creation to its code and back.
 pub trait CreateStatus: Copy + Send + Sync + 'static {
     fn code(self) -> u32;
     /// Returns `Unknown` for a code of a newer node.
@@ -45,20 +48,20 @@ impl CreateStatus for CreateTransferStatus {
 pub struct ChangeEvent {
     /// The events of all ledgers are numbered together, from 0.
     pub number: u64,
-    /// When it happened; unique and increasing over all events.
+    /// The log time of the event, which is unique and increasing over all events.
     pub timestamp: u64,
     pub kind: EventKind,
     /// Whether the reader's next event belongs to the same linked chain. Events of ledgers that the reader doesn't get
     /// are not counted. A consumer that must never show half a chain commits only after an event where this is false.
     pub continues: bool,
-    /// For an expiry, the pending transfer that expired.
+    /// The transfer that the event recorded. An expiry has the pending transfer that expired.
     pub transfer: Transfer,
     pub debit_account: Account,
     pub credit_account: Account,
 }
 
 impl ChangeEvent {
-    /// The position behind this event.
+    /// Returns the position behind this event.
     pub fn cursor(&self) -> Cursor {
         Cursor { number: self.number, timestamp: self.timestamp }
     }
@@ -70,9 +73,9 @@ impl ChangeEvent {
 /// with more than 1 MiB of text is cut; the page's last event then has `continues`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChangeEvents {
-    /// May be empty before the end, if only events of other ledgers were examined.
+    /// The page's events. The list may be empty before the end, if only events of other ledgers were examined.
     pub events: Vec<ChangeEvent>,
-    /// Of the last event that was examined: each up to it was returned, or doesn't match.
+    /// The cursor of the last event that was examined. Each event up to that one was returned, or doesn't match.
     pub cursor: Cursor,
     /// Whether the replica has further events to examine.
     pub has_more: bool,
@@ -85,11 +88,11 @@ pub const REFUNDS_LISTED_MAX: usize = 100;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransferDetails {
     pub transfer: Transfer,
-    /// `None` unless it is a pending transfer.
+    /// The outcome, which only a pending transfer has.
     pub outcome: Option<PendingOutcome>,
-    /// The sum of all its refunds.
+    /// The sum of all refunds of the transfer.
     pub refunded: Amount,
-    /// The newest of them first; at most [`REFUNDS_LISTED_MAX`].
+    /// The transfer's latest refunds, newest first. At most [`REFUNDS_LISTED_MAX`] are listed.
     pub refunds: Vec<Transfer>,
 }
 
@@ -97,29 +100,31 @@ pub struct TransferDetails {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PendingOutcome {
     pub state: PendingState,
-    /// The transfer that posted or voided it. `None`: there is none, or too much happened on the account in between.
+    /// The post or void, if there is one. It is also absent if the debit account has too many transfers between the
+    /// pending transfer and its post or void.
     pub by: Option<Transfer>,
 }
 
 /// A transfer that the rules refused.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
-    /// As it was sent; its timestamp is when it was refused.
+    /// The transfer as it was sent. Its timestamp is the time of the refusal.
     pub transfer: Transfer,
     pub status: CreateTransferStatus,
-    /// Its linked chain in order, itself included, as far as the caller may read it. Only if one id was looked up.
+    /// The refusals of the transfer's linked chain that the caller may read, in order, including this refusal. The list
+    /// is filled only if a single id was looked up.
     pub chain: Vec<Refusal>,
 }
 
 impl Refusal {
-    /// A refusal of which only the burnt id is left.
+    /// Returns a refusal of which only the burnt id is left.
     pub fn of_burnt(id: TransferId) -> Refusal {
         let transfer = Transfer { id, ..Transfer::default() };
         Refusal { transfer, status: CreateTransferStatus::IdAlreadyFailed, chain: Vec::new() }
     }
 }
 
-/// A result of the ledger, for a packed reply.
+/// Converts a result of the ledger for a packed reply.
 pub fn event_result<S: CreateStatus>(result: &CreateResult<S>) -> EventResult {
     EventResult { status: result.status.code(), timestamp: result.timestamp }
 }
@@ -149,12 +154,12 @@ fn results_to_wire(reply: &ReplyView) -> Vec<v1::Result> {
     reply.results().map(|result| v1::Result { timestamp: result.timestamp, status: result.status }).collect()
 }
 
-/// The log position at which the request of this reply was applied.
+/// Returns the log position at which the request of this reply was applied.
 pub fn applied_at(log_index: u64, term: u64, reply: &ReplyView) -> v1::AppliedAt {
     v1::AppliedAt { log_index, term, timestamp: reply.timestamp }
 }
 
-/// A packed stream's reply.
+/// Encodes a packed stream's reply.
 pub fn applied(applied_at: v1::AppliedAt, reply: &ReplyView) -> v1::Applied {
     v1::Applied {
         applied_at: Some(applied_at),
@@ -321,7 +326,7 @@ fn change_event_to_wire(event: &ChangeEvent) -> v1::ChangeEvent {
     }
 }
 
-/// The results of a typed reply to a request of `events_count` events.
+/// Decodes the results of a typed reply to a request of `events_count` events.
 pub fn results<S: CreateStatus>(wire: &[v1::Result], events_count: usize) -> Result<Vec<CreateResult<S>>, Malformed> {
     if wire.len() != events_count {
         return Err(Malformed::new("results", format!("has {} results for {events_count} events", wire.len())));
@@ -332,7 +337,7 @@ pub fn results<S: CreateStatus>(wire: &[v1::Result], events_count: usize) -> Res
         .collect())
 }
 
-/// The results of a packed reply.
+/// Decodes the results of a packed reply.
 pub fn results_of<S: CreateStatus>(reply: &ReplyView) -> Vec<CreateResult<S>> {
     reply
         .results()
@@ -348,7 +353,7 @@ pub fn view_of_applied(applied: &v1::Applied, events_count: usize) -> Result<(v1
         return Err(Malformed::new("applied.events_count", reason));
     }
     let reply = ReplyView::new(applied_at.timestamp, applied.events_count, applied.exceptions.clone())
-        .map_err(|refusal| refusal.within("applied"))?;
+        .map_err(|malformed| malformed.within("applied"))?;
     Ok((applied_at, reply))
 }
 
@@ -380,8 +385,9 @@ pub fn change_events(reply: &v1::GetChangeEventsReply) -> Result<ChangeEvents, M
     })
 }
 
+/// Decodes each element of a list. An error's path begins with the list's name and the element's index.
 fn read_list<W, T>(list: &str, wire: &[W], read: impl Fn(&W) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
-    let read = |(index, item)| read(item).map_err(|refusal| refusal.within(&format!("{list}[{index}]")));
+    let read = |(index, item)| read(item).map_err(|malformed| malformed.within(&format!("{list}[{index}]")));
     wire.iter().enumerate().map(read).collect()
 }
 
@@ -413,7 +419,8 @@ fn read_change_event(wire: &v1::ChangeEvent) -> Result<ChangeEvent, Malformed> {
     })
 }
 
+/// Decodes a nested message that must be present. An error's path begins with `field`.
 fn read_part<W, T>(field: &str, wire: &Option<W>, read: impl Fn(&W) -> Result<T, Malformed>) -> Result<T, Malformed> {
     let wire = wire.as_ref().ok_or_else(|| Malformed::new(field, "is missing"))?;
-    read(wire).map_err(|refusal| refusal.within(field))
+    read(wire).map_err(|malformed| malformed.within(field))
 }

@@ -1,4 +1,4 @@
-//! Requests to create accounts and transfers: typed messages to packed records.
+//! Converts requests to create accounts and transfers from typed messages to packed records.
 //!
 //! A typed request is packed when it arrives, without a list of structs in between; from then on it is bytes.
 
@@ -7,7 +7,7 @@ use jangbu_ledger::{Account, Transfer, TransferFlags};
 use super::record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
 use crate::{
     Malformed,
-    batch::{EVENTS_MAX, Operation, Packed, Packer, RECORD_BYTES, RequestView},
+    batch::{EVENTS_MAX, Operation, Packed, Packer, RequestView},
     jangbu::v1,
     request::PackedRequest,
 };
@@ -31,7 +31,7 @@ pub fn pack_transfers(request: &v1::CreateTransfersRequest) -> Result<PackedRequ
 pub fn pack_transfer(request: &v1::CreateTransferRequest) -> Result<PackedRequest, Malformed> {
     let wire = request.transfer.as_ref().ok_or_else(|| Malformed::new("transfer", "is missing"))?;
     let mut packer = Packer::with_capacity(1);
-    push_transfer(wire, &mut packer).map_err(|refusal| refusal.within("transfer"))?;
+    push_transfer(wire, &mut packer).map_err(|malformed| malformed.within("transfer"))?;
     Ok(RequestView { operation: Operation::CreateTransfers, events_count: 1, packed: packer.finish() }.into())
 }
 
@@ -62,6 +62,7 @@ pub(crate) fn check_amount_set(flags: TransferFlags, has_amount: bool) -> Result
     Ok(())
 }
 
+/// Packs 1 to [`EVENTS_MAX`] events, each with `push`. `list` is the name that the events have in an error's path.
 fn pack<T>(
     operation: Operation,
     list: &str,
@@ -71,7 +72,7 @@ fn pack<T>(
     check_count(list, events.len())?;
     let mut packer = Packer::with_capacity(events.len());
     for (index, event) in events.iter().enumerate() {
-        push(event, &mut packer).map_err(|refusal| refusal.within(&format!("{list}[{index}]")))?;
+        push(event, &mut packer).map_err(|malformed| malformed.within(&format!("{list}[{index}]")))?;
     }
     Ok(RequestView { operation, events_count: events.len() as u32, packed: packer.finish() }.into())
 }
@@ -84,7 +85,7 @@ pub(super) fn check_count(list: &str, count: usize) -> Result<(), Malformed> {
     Ok(())
 }
 
-/// One request of a packed stream, with 1 to [`EVENTS_MAX`] records.
+/// Decodes one request of a packed stream, with 1 to [`EVENTS_MAX`] records.
 pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed> {
     let operation = match v1::Operation::try_from(request.operation) {
         Ok(v1::Operation::CreateAccounts) => Operation::CreateAccounts,
@@ -94,15 +95,6 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
         }
     };
     PackedRequest::new(operation, Packed { records: request.records, texts: request.texts })
-}
-
-/// The ids in packed records.
-pub fn record_ids(records: &[u8]) -> impl ExactSizeIterator<Item = u128> + '_ {
-    let (records, _) = records.as_chunks::<RECORD_BYTES>();
-    records.iter().map(|record| {
-        let (id, _) = record.split_first_chunk().expect("a record starts with its id");
-        u128::from_le_bytes(*id)
-    })
 }
 
 pub fn accounts_to_wire(accounts: &[Account]) -> v1::CreateAccountsRequest {

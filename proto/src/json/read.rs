@@ -1,4 +1,7 @@
 //! Parses the JSON of accounts, transfers and lists of ids into packed records.
+//!
+//! The parser consists of serde visitors, and builds no tree of the JSON. serde's errors can't carry the path of a
+//! field. So a visitor stores its error in a `Refusal`, and returns a serde error only to end the parsing.
 
 use std::{cell::Cell, fmt, marker::PhantomData};
 
@@ -84,6 +87,7 @@ pub fn read_ids(body: &[u8]) -> Result<Vec<u128>, Malformed> {
     Ok(read_list::<Id>(body, "ids")?.into_iter().map(|Id(id)| id).collect())
 }
 
+/// Refuses an id in the body that differs from the id in the URL. A body without an id has the id 0.
 fn check_id(in_body: u128, id: u128) -> Result<(), Malformed> {
     if in_body != 0 && in_body != id {
         return Err(Malformed::new("id", format!("{in_body} is not the id of the URL, {id}")));
@@ -93,13 +97,15 @@ fn check_id(in_body: u128, id: u128) -> Result<(), Malformed> {
 
 fn pack<R: Record>(operation: Operation, events: &[R]) -> Result<PackedRequest, Malformed> {
     let mut packer = Packer::with_capacity(events.len());
-    events.iter().for_each(|event| event.pack(&mut packer));
+    for event in events {
+        event.pack(&mut packer);
+    }
     PackedRequest::new(operation, packer.finish())
 }
 
 /// An event that is read field by field.
 trait Record: Default {
-    /// An unset field is zero.
+    /// Sets one field, or returns what is wrong with its name or value. A field that is never set stays zero.
     fn set(&mut self, field: &str, value: &Value<'_>) -> Result<(), String>;
     /// Completes the event after its last field, and checks what depends on several fields.
     fn finish(&mut self) -> Result<(), Malformed>;
@@ -111,13 +117,14 @@ impl Record for Account {
         match field {
             "id" => self.id = AccountId(value.id()?),
             "user_data_128" => self.user_data_128 = value.id()?,
-            "user_data_64" => self.user_data_64 = value.wide()?,
-            "user_data_32" => self.user_data_32 = value.narrow()?,
-            "ledger" => self.ledger = value.narrow()?,
-            "code" => self.code = value.narrow()?,
+            "user_data_64" => self.user_data_64 = value.decimal_string()?,
+            "user_data_32" => self.user_data_32 = value.number()?,
+            "ledger" => self.ledger = value.number()?,
+            "code" => self.code = value.number()?,
             "flags" => self.flags = value.flags(&AccountFlags::NAMES)?,
-            "timestamp" => self.timestamp = value.wide()?,
-            "reference" | "memo" => set_text(&mut self.text, field, value)?,
+            "timestamp" => self.timestamp = value.decimal_string()?,
+            "reference" => self.text = new_text(value.text()?, self.text.memo())?,
+            "memo" => self.text = new_text(self.text.reference(), value.text()?)?,
             _ => return Err(unknown(ACCOUNT_FIELDS)),
         }
         Ok(())
@@ -132,6 +139,7 @@ impl Record for Account {
     }
 }
 
+/// A transfer while its fields are being read.
 #[derive(Default)]
 struct TransferEvent {
     transfer: Transfer,
@@ -147,19 +155,23 @@ impl Record for TransferEvent {
             "id" => transfer.id = TransferId(value.id()?),
             "debit_account_id" => transfer.debit_account_id = AccountId(value.id()?),
             "credit_account_id" => transfer.credit_account_id = AccountId(value.id()?),
-            "amount" => (transfer.amount, self.has_amount) = (Amount(value.wide()?), true),
+            "amount" => {
+                transfer.amount = Amount(value.decimal_string()?);
+                self.has_amount = true;
+            }
             "pending_id" => self.shared.pending_id = TransferId(value.id()?),
             "original_id" => self.shared.original_id = TransferId(value.id()?),
-            "limit" => self.shared.limit = Some(Amount(value.wide()?)),
+            "limit" => self.shared.limit = Some(Amount(value.decimal_string()?)),
             "user_data_128" => self.shared.user_data_128 = value.id()?,
-            "user_data_64" => transfer.user_data_64 = value.wide()?,
-            "user_data_32" => transfer.user_data_32 = value.narrow()?,
-            "timeout" => transfer.timeout = value.narrow()?,
-            "ledger" => transfer.ledger = value.narrow()?,
-            "code" => transfer.code = value.narrow()?,
+            "user_data_64" => transfer.user_data_64 = value.decimal_string()?,
+            "user_data_32" => transfer.user_data_32 = value.number()?,
+            "timeout" => transfer.timeout = value.number()?,
+            "ledger" => transfer.ledger = value.number()?,
+            "code" => transfer.code = value.number()?,
             "flags" => transfer.flags = value.flags(&TransferFlags::NAMES)?,
-            "timestamp" => transfer.timestamp = value.wide()?,
-            "reference" | "memo" => set_text(&mut transfer.text, field, value)?,
+            "timestamp" => transfer.timestamp = value.decimal_string()?,
+            "reference" => transfer.text = new_text(value.text()?, transfer.text.memo())?,
+            "memo" => transfer.text = new_text(transfer.text.reference(), value.text()?)?,
             _ => return Err(unknown(TRANSFER_FIELDS)),
         }
         Ok(())
@@ -175,22 +187,21 @@ impl Record for TransferEvent {
     }
 }
 
-fn set_text(text: &mut Text, field: &str, value: &Value<'_>) -> Result<(), String> {
-    let (reference, memo) =
-        if field == "memo" { (text.reference(), value.text()?) } else { (value.text()?, text.memo()) };
-    *text = Text::new(reference, memo).map_err(|invalid| invalid.reason)?;
-    Ok(())
+/// Creates a text. The error leaves the field out, because the caller adds the field's path.
+fn new_text(reference: &str, memo: &str) -> Result<Text, String> {
+    Text::new(reference, memo).map_err(|invalid| invalid.reason.to_owned())
 }
 
 fn unknown(fields: &[&str]) -> String {
     format!("is unknown here; the fields are {}", fields.join(", "))
 }
 
-/// The refusal of a field. serde's own errors have no path, so they only end the reading.
+/// Holds the error of a refused field, with its path, while serde returns from the parsing.
 #[derive(Default)]
 struct Refusal(Cell<Option<Malformed>>);
 
 impl Refusal {
+    /// Stores the error, and returns a serde error that ends the parsing.
     fn raise<E: de::Error>(&self, malformed: Malformed) -> E {
         self.0.set(Some(malformed));
         E::custom("refused")
@@ -206,7 +217,7 @@ impl Refusal {
     }
 }
 
-/// What a list or a body consists of.
+/// An element of a list, or a whole body: an account, a transfer or an id.
 trait Item: Sized {
     fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Self, D::Error>;
 }
@@ -226,6 +237,7 @@ impl<R: Record> Item for R {
     }
 }
 
+/// Reads an object as an account or a transfer. Refuses unknown and repeated fields.
 struct RecordVisitor<'r, R> {
     refusal: &'r Refusal,
     record: PhantomData<R>,
@@ -289,6 +301,7 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
     }
 }
 
+/// Reads a list of at most [`EVENTS_MAX`] items, and adds an item's index to the path of its error.
 struct ListSeed<'r, T> {
     list: &'static str,
     refusal: &'r Refusal,
@@ -315,8 +328,10 @@ impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
         let mut items = Vec::new();
         loop {
             let item = elements.next_element_seed(ItemSeed { refusal, item: PhantomData });
-            let item = item.inspect_err(|_| refusal.within(list, items.len()))?;
-            match item {
+            if item.is_err() {
+                refusal.within(list, items.len());
+            }
+            match item? {
                 None => return Ok(items),
                 Some(_) if items.len() == EVENTS_MAX => {
                     let reason = format!("holds more than {EVENTS_MAX}");
@@ -328,6 +343,7 @@ impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
     }
 }
 
+/// Reads one element of a list.
 struct ItemSeed<'r, T> {
     refusal: &'r Refusal,
     item: PhantomData<T>,
@@ -351,6 +367,7 @@ fn read_list<T: Item>(body: &[u8], list: &'static str) -> Result<Vec<T>, Malform
 
 type Json<'de> = serde_json::Deserializer<serde_json::de::SliceRead<'de>>;
 
+/// Parses the whole of `body` with `read`. The error is that of a refused field if there is one, and otherwise serde's.
 fn read<'de, T>(
     body: &'de [u8],
     read: impl FnOnce(&mut Json<'de>, &Refusal) -> serde_json::Result<T>,
@@ -359,10 +376,11 @@ fn read<'de, T>(
     let mut json = Json::from_slice(body);
     let value = read(&mut json, &refusal).and_then(|value| json.end().map(|()| value));
     value.map_err(|error| {
-        // serde repeats a misplaced string, however long it is.
-        let invalid =
-            || Malformed::new("body", format!("is not the JSON that this call takes: {:.200}", error.to_string()));
-        refusal.0.take().unwrap_or_else(invalid)
+        if let Some(malformed) = refusal.0.take() {
+            return malformed;
+        }
+        // serde's message is cut off, because it repeats a misplaced string, however long that is.
+        Malformed::new("body", format!("is not the JSON that this call takes: {:.200}", error.to_string()))
     })
 }
 

@@ -8,10 +8,10 @@ use serde::{
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// More than any field has flags.
+/// The most strings that are kept of a list. Only flags are lists, and no record has more flags.
 const TEXTS_MAX: usize = 16;
 
-/// What a field can hold. Anything else is only named, so that it takes no memory.
+/// The JSON value of a field. A value that no field accepts is only described (`Other`), so that it takes no memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Value<'a> {
     Text(Cow<'a, str>),
@@ -64,7 +64,8 @@ impl<'de> Visitor<'de> for AnyValue {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Value<'de>, A::Error> {
-        let (mut texts, mut is_texts) = (Vec::new(), true);
+        let mut texts = Vec::new();
+        let mut is_texts = true;
         while let Some(element) = list.next_element::<Value<'de>>()? {
             match element {
                 Value::Text(text) if texts.len() < TEXTS_MAX => texts.push(text),
@@ -81,8 +82,8 @@ impl<'de> Visitor<'de> for AnyValue {
 }
 
 impl Value<'_> {
-    /// An amount, a timestamp or user data: a decimal string.
-    pub(super) fn wide<T: FromStr>(&self) -> Result<T, String> {
+    /// Parses a number of 64 or 128 bits, which must be written as a decimal string.
+    pub(super) fn decimal_string<T: FromStr>(&self) -> Result<T, String> {
         match self {
             Self::Text(text) => parse_number(text),
             other => Err(format!("must be a string of decimal digits, such as \"1000\", and is {}", other.kind())),
@@ -100,15 +101,15 @@ impl Value<'_> {
         }
     }
 
-    /// 32 bits or fewer: a number.
-    pub(super) fn narrow<T: TryFrom<u64>>(&self) -> Result<T, String> {
+    /// Returns a number of at most 32 bits, which must be written as a JSON number.
+    pub(super) fn number<T: TryFrom<u64>>(&self) -> Result<T, String> {
         match self {
             Self::Number(number) => T::try_from(*number).map_err(|_| format!("{number} is too large")),
             other => Err(format!("must be a number, and is {}", other.kind())),
         }
     }
 
-    /// A list of names.
+    /// Converts a list of names to a set of flags. `known` lists all flags with their names.
     pub(super) fn flags<F: FromIterator<F> + Copy>(&self, known: &[(&str, F)]) -> Result<F, String> {
         let Self::Texts(names) = self else {
             return Err(format!("must be a list of names, and is {}", self.kind()));
@@ -132,21 +133,19 @@ impl Value<'_> {
     }
 }
 
-/// Decimal digits without a sign and without leading zeros, which some programs read as octal.
+/// Parses decimal digits without a sign and without leading zeros, which some programs read as octal.
 pub fn parse_number<T: FromStr>(text: &str) -> Result<T, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_digit()) && (text == "0" || !text.starts_with('0'));
     let number = if is_plain { text.parse().ok() } else { None };
     number.ok_or_else(|| format!("`{}` is no whole number in decimal digits, or too large", shortened(text)))
 }
 
-/// A decimal number, `0x` and hexadecimal digits, or a UUID with hyphens, whose 128 bits are the number.
+/// Parses an id: a decimal number, `0x` and hexadecimal digits, or a UUID with hyphens, whose 128 bits are the number.
 pub fn parse_id(text: &str) -> Result<u128, String> {
-    let is_hex = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     let parsed = if let Some(digits) = text.strip_prefix("0x") {
-        Some(digits).filter(|digits| is_hex(digits)).and_then(|digits| u128::from_str_radix(digits, 16).ok())
+        parse_hex(digits)
     } else if text.len() == 36 && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) {
-        let digits = text.replace('-', "");
-        Some(digits).filter(|digits| is_hex(digits)).and_then(|digits| u128::from_str_radix(&digits, 16).ok())
+        parse_hex(&text.replace('-', ""))
     } else {
         parse_number(text).ok()
     };
@@ -158,13 +157,24 @@ pub fn parse_id(text: &str) -> Result<u128, String> {
     })
 }
 
-/// A time in RFC 3339, or as nanoseconds since 1970. Returns the nanoseconds. The error is to be read after the name of a field.
+/// Parses hexadecimal digits. Unlike `from_str_radix`, it accepts no sign.
+fn parse_hex(digits: &str) -> Option<u128> {
+    if !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return None;
+    }
+    u128::from_str_radix(digits, 16).ok()
+}
+
+/// Parses a time in RFC 3339, or as nanoseconds since 1970. Returns the nanoseconds. The error is to be read after the
+/// name of a field.
 pub fn parse_time(text: &str) -> Result<u64, String> {
     if let Ok(time_ns) = parse_number(text) {
         return Ok(time_ns);
     }
-    let time_ns = i64::try_from(parse_rfc_3339(text)?).ok().and_then(|time_ns| u64::try_from(time_ns).ok());
-    time_ns.ok_or_else(|| "must be within the years 1970 to 2261".to_owned())
+    match u64::try_from(parse_rfc_3339(text)?) {
+        Ok(time_ns) if time_ns <= jangbu_ledger::TIMESTAMP_MAX => Ok(time_ns),
+        _ => Err("must be within the years 1970 to 2261".to_owned()),
+    }
 }
 
 /// Parses the start or the end of a period. Unlike [`parse_time`], it takes a date outside the range of timestamps for
@@ -186,13 +196,13 @@ fn parse_rfc_3339(text: &str) -> Result<i128, String> {
     Ok(moment.unix_timestamp_nanos())
 }
 
-/// Nanoseconds since 1970 in RFC 3339, in UTC.
+/// Formats nanoseconds since 1970 in RFC 3339, in UTC.
 pub fn format_time(time_ns: u64) -> String {
     let moment = OffsetDateTime::UNIX_EPOCH + std::time::Duration::from_nanos(time_ns);
     moment.format(&Rfc3339).expect("its year has four digits")
 }
 
-/// An error repeats only the start of a long text.
+/// Returns the text, or only its start if it is long, for use in an error message.
 pub(super) fn shortened(text: &str) -> String {
     const CHARS_MAX: usize = 60;
     match text.char_indices().nth(CHARS_MAX) {

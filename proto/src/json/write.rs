@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use crate::convert::{ChangeEvent, PendingOutcome, PostedBalance};
 
+/// The JSON form of an account.
 #[derive(Debug, Serialize)]
 pub struct AccountView {
     pub id: String,
@@ -12,7 +13,7 @@ pub struct AccountView {
     pub debits_posted: String,
     pub credits_pending: String,
     pub credits_posted: String,
-    /// Posted credits less posted debits; may be negative.
+    /// The posted credits less the posted debits, which may be negative.
     pub balance: String,
     pub user_data_128: String,
     pub user_data_64: String,
@@ -21,7 +22,7 @@ pub struct AccountView {
     pub code: u16,
     pub flags: Vec<&'static str>,
     pub timestamp: String,
-    /// The overdraft limit. A change event doesn't know it.
+    /// The overdraft limit. The accounts of a change event have none, because events don't record it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
     pub reference: String,
@@ -51,6 +52,7 @@ impl From<&Account> for AccountView {
     }
 }
 
+/// The JSON form of an account's balances after one of its transfers.
 #[derive(Debug, Serialize)]
 pub struct BalanceView {
     pub timestamp: String,
@@ -72,13 +74,14 @@ impl From<&AccountBalance> for BalanceView {
     }
 }
 
+/// The JSON form of an account's posted balance as of a time.
 #[derive(Debug, Serialize)]
 pub struct BalanceAtView {
     pub id: String,
     pub at: String,
     pub debits_posted: String,
     pub credits_posted: String,
-    /// Posted credits less posted debits; may be negative.
+    /// The posted credits less the posted debits, which may be negative.
     pub balance: String,
 }
 
@@ -94,11 +97,12 @@ impl BalanceAtView {
     }
 }
 
-/// a - b, which may be negative and may not fit into 128 signed bits.
+/// Returns `a - b` in decimal digits. The difference may be negative, and need not fit into 128 signed bits.
 pub fn difference(a: u128, b: u128) -> String {
     if a >= b { (a - b).to_string() } else { format!("-{}", b - a) }
 }
 
+/// The JSON form of a transfer.
 #[derive(Debug, Serialize)]
 pub struct TransferView {
     pub id: String,
@@ -151,13 +155,13 @@ impl From<&Transfer> for TransferView {
 #[derive(Debug, Serialize)]
 pub struct PendingView {
     state: &'static str,
-    /// The transfer that posted or voided it, …
+    /// The id of the post or void.
     #[serde(skip_serializing_if = "Option::is_none")]
     by: Option<String>,
-    /// … and how much that moved or released.
+    /// The amount that the post moved, or that the void released.
     #[serde(skip_serializing_if = "Option::is_none")]
     amount: Option<String>,
-    /// Absent: never.
+    /// The time at which the pending transfer expires, if it has a timeout.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<String>,
 }
@@ -173,6 +177,7 @@ impl PendingView {
     }
 }
 
+/// The JSON form of a change event.
 #[derive(Debug, Serialize)]
 pub struct ChangeEventView {
     pub cursor: String,

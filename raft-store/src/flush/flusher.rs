@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Frozen, HashKey, JournalEvent, TransferId};
+use jangbu_ledger::{HashKey, JournalEvent, Sealed, TransferId};
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
 
@@ -90,7 +90,7 @@ struct Tail {
 }
 
 /// Writes full pages, and returns the tail that is left. The old tail's events come first.
-fn write_journal(before: &FlushedState, sealed: &Frozen, batch: &mut WriteBatch) -> Tail {
+fn write_journal(before: &FlushedState, sealed: &Sealed, batch: &mut WriteBatch) -> Tail {
     assert_eq!(before.header.head.next_event, sealed.first, "a flush goes on where the last one ended");
     let mut tail = Tail { events: before.tail.clone(), floor: before.tail_floor };
     let mut page = journal::place(sealed.first).0;
@@ -122,7 +122,7 @@ fn write_page(page: u64, events: &[JournalEvent], floor: &mut u64, batch: &mut W
 
 /// Writes one run of each kind that has pairs; returns the number of pairs of each.
 fn write_runs(
-    sealed: &Frozen,
+    sealed: &Sealed,
     key: HashKey,
     catalogue: &mut Catalogue,
     batch: &mut WriteBatch,

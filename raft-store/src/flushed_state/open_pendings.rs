@@ -6,7 +6,7 @@
 //! Invariants
 //! * It answers what the disk would, or nothing. It is empty after a start.
 
-use jangbu_ledger::{EventKind, EventNumber, Frozen, Transfer, TransferId};
+use jangbu_ledger::{EventKind, EventNumber, Sealed, Transfer, TransferId};
 
 /// The capacity of the cache. It takes 24 MiB without text, and twice that during a flush.
 const COUNT_MAX: usize = 128 << 10;
@@ -27,7 +27,7 @@ impl OpenPendings {
 
     /// Returns the cache for the state after a flush: adds the new pending transfers, drops the resolved transfers, and
     /// keeps the newest that fit.
-    pub fn after(&self, sealed: &Frozen) -> OpenPendings {
+    pub fn after(&self, sealed: &Sealed) -> OpenPendings {
         let events = (sealed.first.0..).map(EventNumber).zip(&sealed.events);
         let new = events
             .filter(|(_, event)| event.kind == EventKind::Pending)

@@ -9,7 +9,7 @@
 
 use std::ops::Range;
 
-use jangbu_ledger::{Amount, Books, EventNumber, Frozen, Slot, Text};
+use jangbu_ledger::{Amount, Books, EventNumber, Sealed, Slot, Text};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
@@ -36,7 +36,7 @@ pub fn account_text_rows(books: &Books, mut slots: Range<u32>) -> Vec<(Slot, Vec
 }
 
 /// Writes the overdraft limits that the sealed events set, and the sums of their refunds. An account's last limit wins.
-pub fn write_limits_and_refunds(sealed: &Frozen, batch: &mut WriteBatch) {
+pub fn write_limits_and_refunds(sealed: &Sealed, batch: &mut WriteBatch) {
     for event in &sealed.events {
         let Some(limit) = event.transfer.limit() else { continue };
         let key = schema::limit_row(event.debit.slot);

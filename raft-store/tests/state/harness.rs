@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::{FutureExt, future::BoxFuture};
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Text, Transfer, TransferFlags, TransferId};
 use jangbu_proto::{
-    batch::{BatchBuilder, Operation, Packed, pulse},
+    batch::{BatchBuilder, Operation, Packed, expiry},
     entry::NodeInfo,
 };
 use jangbu_raft_store::{
@@ -187,7 +187,7 @@ pub(crate) fn transfers_body(time: u64, transfers: &[Transfer]) -> Bytes {
 }
 
 pub(crate) fn pulse_body(time: u64) -> Bytes {
-    pulse(time)
+    expiry(time)
 }
 
 pub(crate) fn rows(engine: &dyn Engine, family: Family) -> Vec<(Vec<u8>, Vec<u8>)> {

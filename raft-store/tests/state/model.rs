@@ -24,7 +24,7 @@ struct Model {
 impl Model {
     fn apply(&mut self, body: &Bytes) -> Bytes {
         let batch = Batch::parse(body.clone()).unwrap();
-        if batch.kind() == BodyKind::Pulse {
+        if batch.kind() == BodyKind::Expiry {
             self.expire(batch.time());
             return Bytes::new();
         }

@@ -11,8 +11,8 @@ from . import _calls
 from ._base import BaseClient
 from ._calls import Call, Filter
 from ._codec import ALL
-from ._dispatcher import Ticket
 from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._request import Ticket
 
 T = TypeVar("T")
 
@@ -104,7 +104,9 @@ class AsyncClient(BaseClient):
                 yield record
 
     async def _call(self, call: Call[T]) -> T:
-        dispatcher, loop = self._dispatcher(), asyncio.get_running_loop()
+        """Submits a call, and waits until it ends. Returns its result, or raises its error."""
+        dispatcher = self._dispatcher()
+        loop = asyncio.get_running_loop()
         ticket = Ticket(call, self._timeout, loop.create_future())
         deadline = loop.call_later(self._timeout + call.wait, dispatcher.leave, ticket)
         try:

@@ -43,7 +43,7 @@ class BaseClient:
         ca: the PEM file of the cluster's own authority.
         certificate, key: the PEM files of a client certificate.
         cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
-        timeout: of a call, in seconds, with its time in the queue.
+        timeout: how long a call may take, in seconds, with its time in the queue.
         attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
         read: `linearizable`, `local`, or the greatest staleness that a read may have, such as `500ms`.
         batching: whether concurrent transfers, and concurrent lookups of accounts, may share a request.
@@ -74,23 +74,31 @@ class BaseClient:
 
         self._new_dispatcher = new_dispatcher
         self._dispatchers = {_runtime(): self._new_dispatcher()}
-        self._timeout, self._read, self._ids = timeout, read, IdGenerator()
+        self._timeout = timeout
+        self._read = read
+        self._ids = IdGenerator()
 
     def with_timeout(self: Self, timeout: float) -> Self:
-        """This client with another timeout for its calls, in seconds. The two share all else, and close together."""
+        """Returns this client with another timeout, in seconds. The two share all else, and close together."""
         _check_seconds("timeout", timeout)
         client = copy.copy(self)
         client._timeout = timeout
         return client
 
     def next_id(self) -> int:
-        """A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it."""
+        """Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use."""
         return self._ids.next()
 
     def _dispatcher(self) -> Dispatcher:
-        """After a fork, the child must not use the parent's connections, send its calls, or wait for its threads."""
+        """Returns the dispatcher of this process, and creates it on first use.
+
+        After a fork, the child must not use the parent's connections, send its calls, or wait for its threads.
+        """
         runtime = _runtime()
-        return self._dispatchers.get(runtime) or self._dispatchers.setdefault(runtime, self._new_dispatcher())
+        if runtime not in self._dispatchers:
+            # If two threads get here at once, `setdefault` keeps the first one's dispatcher.
+            self._dispatchers.setdefault(runtime, self._new_dispatcher())
+        return self._dispatchers[runtime]
 
 
 def _runtime() -> tuple[int, type]:

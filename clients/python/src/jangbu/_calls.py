@@ -9,13 +9,15 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import datetime
+from enum import Enum
 from itertools import islice
 from typing import Any, Callable, Generic, TypeVar, Union
 from urllib.parse import urlencode
 
 from ._codec import ALL, checked_flags, checked_int, checked_text, checked_time
-from ._errors import Error, InvalidRequest, Refused
+from ._errors import Error, InvalidRequest
 from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._refused import Refused
 from ._schema import AT_LIMIT, Status
 
 T = TypeVar("T")
@@ -27,36 +29,55 @@ Body = Mapping[str, Any]
 _EVENTS_MAX = 8189
 #: The most events of a call that is batched. A larger one gains little.
 _BATCHED_MAX = 16
-#: The kinds of calls that are batched, named as the field of the request.
-TRANSFERS, LOOKUPS = "transfers", "ids"
-#: In place of an outcome in a batch: only a request of its own can tell the call's.
+#: This value replaces a call's outcome in a batch if the call must be sent again, in a request of its own.
 SEND_ALONE = object()
-#: The flags of transfers that are never batched, and of those that are only beside a payment of the same call.
+#: A transfer with one of these flags is never batched. A request's events are all imported or none is, and a node
+#: admits a control transfer before other requests.
 _NEVER_BATCHED = {"imported", "freezing", "unfreezing", "setting_limit"}
+#: A transfer with one of these flags resolves a hold.
 _RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
+
+
+class Lane(str, Enum):
+    """The queue in which a call waits. Each lane has its own limit on requests in flight."""
+
+    #: These calls create transfers, and may share a request.
+    TRANSFERS = "transfers"
+    #: These calls look up accounts, and may share a request.
+    LOOKUPS = "lookups"
+    #: Each of these calls has a request of its own.
+    ALONE = "alone"
+    #: These calls are sent again singly after a batch. They may be thousands, and older than all others.
+    RESENT = "resent"
 
 
 class Call(Generic[T]):
     """A request, and the function that reads its outcome. `parse` returns the result or the call's error, and raises
-    if the response is none to this request.
+    if the response doesn't belong to this request.
     """
 
     #: The ids that a write creates.
     ids: Sequence[int] = ()
-    #: Of a long poll: how long the node may wait for news before it responds, in seconds.
+    #: How long the node may wait for change events before it responds, in seconds. Only a long poll waits.
     wait = 0.0
     #: Whether the result is `None` if the record isn't there.
     is_optional = False
 
-    #: `TRANSFERS` or `LOOKUPS` if it may be batched.
-    kind: str | None = None
-    #: What it adds to the request of a batch.
+    lane = Lane.ALONE
+    #: The transfers or the ids that the call adds to the request of a batch.
     events: Sequence[Any] = ()
-    #: Returns its outcome, given its own part of the batch's response.
+    #: Returns the call's outcome, given its own part of the batch's response.
     share: Callable[[list[Any]], T | Error]
 
     def __init__(self, method: str, path: str, parse: Callable[[Body], T | Error], body: Body | None = None):
-        self.method, self.path, self.parse, self.body = method, path, parse, body
+        self.method = method
+        self.path = path
+        self.parse = parse
+        self.body = body
+
+    @property
+    def is_long_poll(self) -> bool:
+        return self.wait > 0
 
     def id_in_path(self) -> str | None:
         """Returns the id in the path, which each error of a node names."""
@@ -65,68 +86,91 @@ class Call(Generic[T]):
 
 
 def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
-    """One request for calls of one kind. Its result is the list of their outcomes, or `SEND_ALONE` for some."""
+    """Joins calls of one lane into one call, whose result lists each call's outcome or `SEND_ALONE`."""
     events = [event for call in calls for event in call.events]
 
     def split_results(body: Body) -> list[Any]:
         results = iter(_results(body, [id for call in calls for id in call.ids]))
-        parts = [list(islice(results, len(call.ids))) for call in calls]
-        return [SEND_ALONE if _is_not_admitted(own) else call.share(own) for call, own in zip(calls, parts)]
+        outcomes = []
+        for call in calls:
+            own_results = list(islice(results, len(call.ids)))
+            if _is_not_admitted(own_results):
+                # The other calls of the batch may have taken room at the limit that they didn't use.
+                outcomes.append(SEND_ALONE)
+            else:
+                outcomes.append(call.share(own_results))
+        return outcomes
 
     def split_accounts(body: Body) -> list[Any]:
-        found = {each["id"]: each for each in _asked_for(body["accounts"], events)}
-        return [call.share([Account.from_json(found[id]) for id in call.events if id in found]) for call in calls]
+        found = {account["id"]: account for account in _asked_for(body["accounts"], events)}
+        outcomes = []
+        for call in calls:
+            own_accounts = [Account.from_json(found[id]) for id in call.events if id in found]
+            outcomes.append(call.share(own_accounts))
+        return outcomes
 
-    if calls[0].kind == TRANSFERS:
-        return Call("POST", "/v1/transfers", split_results, {TRANSFERS: events})
-    return Call("POST", f"/v1/accounts/lookup?read={read}", split_accounts, {LOOKUPS: events})
+    if calls[0].lane is Lane.TRANSFERS:
+        return Call("POST", "/v1/transfers", split_results, {"transfers": events})
+    return Call("POST", f"/v1/accounts/lookup?read={read}", split_accounts, {"ids": events})
 
 
 def create(name: str, record: Account | Transfer) -> Call[Created]:
+    """Returns the call that creates one record. `name` is `accounts` or `transfers`."""
+
     def parse(body: Body) -> Created:
         created = Created.from_json(_with_id(body, record.id))
-        if not created.stands:
+        if not created.succeeded:
             raise ValueError(f"{created}")
         return created
 
     def share(results: list[Created]) -> Created | Error:
         result = results[0]
-        if result.stands:
+        if result.succeeded:
             return Created(result.id, result.status, result.timestamp, int(event.get("amount", 0)))
         return Refused(result.status, "the rules of the ledger refuse it")
 
     event = _event(name, record)
     body = dict(event)
-    call = Call("PUT", f"/v1/{name}/{body.pop('id')}", parse, body)
+    id_text = body.pop("id")
+    call = Call("PUT", f"/v1/{name}/{id_text}", parse, body)
     call.ids = [record.id]
-    if name == TRANSFERS and _may_be_batched([event]) and _is_amount_known(event):
-        call.kind, call.events, call.share = TRANSFERS, [event], share
+    if name == "transfers" and _may_be_batched([event]) and _is_amount_known(event):
+        call.lane = Lane.TRANSFERS
+        call.events = [event]
+        call.share = share
     return call
 
 
 def create_all(name: str, records: Iterable[Account | Transfer]) -> Call[list[Created]]:
+    """Returns the call that creates a list of records, and ends with `Refused` if any of them is refused."""
+
     def outcome(results: list[Created]) -> list[Created] | Error:
-        refused = [(index, result) for index, result in enumerate(results) if not result.stands]
+        refused = [result for result in results if not result.succeeded]
         if not refused:
             return results
         # In a chain, only one event has a reason of its own.
-        index, first = next((each for each in refused if each[1].status != Status.LINKED_EVENT_FAILED), refused[0])
+        causes = [result for result in refused if result.status != Status.LINKED_EVENT_FAILED]
+        first = causes[0] if causes else refused[0]
+        index = results.index(first)
         message = f"{len(refused)} of {len(results)} {name} refused; this status is of {name}[{index}]"
         if len(refused) < len(results):
             message += "; those `created` or `exists` are in the ledger, and must not be made again under new ids"
         return Refused(first.status, message, results)
 
-    records = _counted(name, records)
+    records = _checked_list(name, records)
     events = [_event(name, record, f"{name}[{index}].") for index, record in enumerate(records)]
     ids = [record.id for record in records]
     call: Call[list[Created]] = Call("POST", f"/v1/{name}", lambda body: outcome(_results(body, ids)), {name: events})
     call.ids = ids
-    if name == TRANSFERS and _may_be_batched(events):
-        call.kind, call.events, call.share = TRANSFERS, events, outcome
+    if name == "transfers" and _may_be_batched(events):
+        call.lane = Lane.TRANSFERS
+        call.events = events
+        call.share = outcome
     return call
 
 
-def _counted(name: str, items: Iterable[T]) -> list[T]:
+def _checked_list(name: str, items: Iterable[T]) -> list[T]:
+    """Returns the items as a list. Raises if there are none, or too many for one request."""
     if isinstance(items, (bytes, str)) or not isinstance(items, Iterable):
         raise InvalidRequest(name, "must be a list")
     items = list(items)
@@ -138,31 +182,43 @@ def _counted(name: str, items: Iterable[T]) -> list[T]:
 
 
 def _event(name: str, record: Account | Transfer, path: str = "") -> dict[str, Any]:
-    expected = Transfer if name == TRANSFERS else Account
+    """Returns a record as JSON. An error names the invalid field with `path` before it, such as `transfers[2].`."""
+    expected = Transfer if name == "transfers" else Account
     if not isinstance(record, expected):
         raise InvalidRequest(name, f"must be of the class jangbu.{expected.__name__}")
     try:
         return record.to_json()
     except InvalidRequest as error:
-        raise InvalidRequest(path + error.field, str(error).partition(f"{error.field}: ")[2]) from None
+        _, _, reason = str(error).partition(f"{error.field}: ")
+        raise InvalidRequest(path + error.field, reason) from None
 
 
 def _may_be_batched(events: Sequence[Body]) -> bool:
+    """Returns whether a call's transfers have the same outcome in a batch as in a request of their own."""
     if len(events) > _BATCHED_MAX:
         return False
-    # An open chain would take in the next call's transfer. A request's events are all imported, or none is.
-    # A node admits a control transfer first, and a request that only resolves holds.
-    flags = [set(event.get("flags", ())) for event in events]
-    is_open, only_resolves = "linked" in flags[-1], all(each & _RESOLVING for each in flags)
-    # A neighbour's refused hold takes room in the quota, and a call of which a part stands can't be sent again singly.
-    has_parts = not all("linked" in each for each in flags[:-1])
-    if has_parts and any("pending" in each and event.get("timeout") for each, event in zip(flags, events)):
+    flag_sets = [set(event.get("flags", ())) for event in events]
+    if any(flags & _NEVER_BATCHED for flags in flag_sets):
         return False
-    return not is_open and not only_resolves and not any(each & _NEVER_BATCHED for each in flags)
+
+    # A node admits a request first if it only resolves holds. A batch would lose that priority.
+    if all(flags & _RESOLVING for flags in flag_sets):
+        return False
+
+    # Near a quota, another call's hold can take the room of a hold with a timeout. The call must then be sent again,
+    # which is possible only if it was refused as a whole, as a single chain is.
+    is_one_chain = all("linked" in flags for flags in flag_sets[:-1])
+    has_timed_hold = any("pending" in flags and event.get("timeout") for flags, event in zip(flag_sets, events))
+    if has_timed_hold and not is_one_chain:
+        return False
+
+    # An open chain would include the next call's transfer.
+    is_chain_open = "linked" in flag_sets[-1]
+    return not is_chain_open
 
 
 def _is_amount_known(event: Body) -> bool:
-    """Whether the amount in the result is that of the request. Only a PUT returns it."""
+    """Returns whether a transfer moves exactly the amount that it names. The results of a batch have no amounts."""
     flags = event.get("flags", ())
     if "refund" in flags:
         return event.get("amount") not in (None, str(ALL))
@@ -170,6 +226,7 @@ def _is_amount_known(event: Body) -> bool:
 
 
 def _results(body: Body, ids: Sequence[int]) -> list[Created]:
+    """Returns the results in a response. Raises unless they have the request's ids, in the same order."""
     results = [Created.from_json(result) for result in body["results"]]
     if [result.id for result in results] != ids:
         raise ValueError("the results are of another request")
@@ -191,7 +248,7 @@ def _asked_for(records: Sequence[Body], ids: Sequence[str]) -> Sequence[Body]:
 
 
 def _is_not_admitted(results: Sequence[Created]) -> bool:
-    """Whether a limit kept out all of a call. Its neighbours may have taken room that they didn't use."""
+    """Returns whether a limit refused every event, directly or through the event's chain."""
     statuses = [result.status for result in results if result.status != Status.LINKED_EVENT_FAILED]
     return bool(statuses) and all(status in AT_LIMIT for status in statuses)
 
@@ -219,6 +276,8 @@ def chain(transfers: Iterable[Transfer]) -> list[Transfer]:
 
 
 def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
+    """Returns the call that reads one record. `name` is `account` or `transfer`."""
+
     def parse(body: Body) -> R:
         # What became of a transfer is beside the record in the response.
         return record.from_json({**body, **_with_id(body[name], id)})
@@ -227,18 +286,24 @@ def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
     call: Call[R | None] = Call("GET", f"/v1/{name}s/{id}?read={read}", parse)
     call.is_optional = True
     if record is Account:
-        call.kind, call.events, call.share = LOOKUPS, [str(id)], lambda found: found[0] if found else None
+        call.lane = Lane.LOOKUPS
+        call.events = [str(id)]
+        call.share = lambda found: found[0] if found else None
     return call
 
 
 def lookup(name: str, record: type[R], ids: Iterable[int], read: str) -> Call[list[R]]:
+    """Returns the call that reads records by their ids. `name` is `accounts` or `transfers`."""
+
     def parse(body: Body) -> list[R]:
         return [record.from_json(each) for each in _asked_for(body[name], events)]
 
-    events: list[str] = [str(checked_int("ids", id)) for id in _counted("ids", ids)]
+    events: list[str] = [str(checked_int("ids", id)) for id in _checked_list("ids", ids)]
     call = Call("POST", f"/v1/{name}/lookup?read={read}", parse, {"ids": events})
     if record is Account and len(events) <= _BATCHED_MAX:
-        call.kind, call.events, call.share = LOOKUPS, events, list
+        call.lane = Lane.LOOKUPS
+        call.events = events
+        call.share = list
     return call
 
 
@@ -250,6 +315,8 @@ def balance_at(id: int, at: datetime | int, read: str) -> Call[BalanceAt | None]
 
 
 def statement(id: int, limit: int | None, filters: Mapping[str, Filter], read: str) -> Call[Any] | None:
+    """Returns the call for the first page of an account's transfers."""
+
     def belongs(transfer: Transfer) -> bool:
         return id in (transfer.debit_account_id, transfer.credit_account_id)
 
@@ -264,37 +331,56 @@ def pages(
     read: str,
     belongs: Callable[[R], bool] = lambda _: True,
 ) -> Call[Any] | None:
-    """The call for the first page of a list. Its result is the records, and the call for the next page or `None`."""
+    """Returns the call for the first page of a list, or `None` if `limit` is 0.
+
+    The call's result is a pair: the page's records, and the call for the next page, or `None` after the last page.
+    `belongs` tells whether a record can be in this list, which exposes a response to another request.
+    """
+    query = _checked_filters(filters)
+    if limit is not None:
+        query["limit"] = min(checked_int("limit", limit), _EVENTS_MAX)
+    query["read"] = read
+    records_field = path.split("/")[-1]
+
+    def page(url: str | None, remaining: int | None) -> Call[Any] | None:
+        def parse(body: Body) -> tuple[list[R], Call[Any] | None]:
+            next_url = body.get("next")
+            if next_url and not re.fullmatch(rf"{path}\?[!-~]*", next_url):
+                raise ValueError("the next page is of another list")
+            records = [record.from_json(each) for each in body[records_field][:remaining]]
+            if not all(map(belongs, records)):
+                raise ValueError("the records are of another list")
+            remaining_after = None if remaining is None else remaining - len(records)
+            return records, page(next_url, remaining_after)
+
+        if not url or remaining == 0:
+            return None
+        return Call("GET", url, parse)
+
+    return page(f"{path}?{urlencode(query)}", limit)
+
+
+def _checked_filters(filters: Mapping[str, Filter]) -> dict[str, Any]:
+    """Returns the filters of a list as the parameters of a URL. Raises if one is unknown or invalid."""
     query: dict[str, Any] = {}
     for key, value in filters.items():
         if key in ("reference", "side"):
             query[key] = checked_text(key, value)
-        elif key in ("reversed", "control") and isinstance(value, bool):
+        elif key in ("reversed", "control"):
+            if not isinstance(value, bool):
+                raise InvalidRequest(key, "must be a bool")
             query[key] = str(value).lower()
         elif key in ("since", "until"):
             query[key] = checked_time(key, value)
         elif key in ("ledger", "code", "user_data_128", "user_data_64", "user_data_32"):
             query[key] = checked_int(key, value)
         else:
-            raise InvalidRequest(key, "must be a bool" if key in ("reversed", "control") else "is no filter")
-    if limit is not None:
-        query["limit"] = min(checked_int("limit", limit), _EVENTS_MAX)
-
-    def page(url: str | None, left: int | None) -> Call[Any] | None:
-        def parse(body: Body) -> tuple[list[R], Call[Any] | None]:
-            if body.get("next") and not re.fullmatch(rf"{path}\?[!-~]*", body["next"]):
-                raise ValueError("the next page is of another list")
-            records = [record.from_json(each) for each in body[path.rpartition("/")[2]][:left]]
-            if not all(map(belongs, records)):
-                raise ValueError("the records are of another list")
-            return records, page(body.get("next"), left and left - len(records))
-
-        return Call("GET", url, parse) if url and left != 0 else None
-
-    return page(f"{path}?{urlencode({**query, 'read': read})}", limit)
+            raise InvalidRequest(key, "is no filter")
+    return query
 
 
 def poll(cursor: str, after: int | datetime | None, ledger: int | None, wait: float, read: str) -> Call[Events]:
+    """Returns the call for the change events after `cursor`. If there are none, the node waits up to `wait` seconds."""
     query: dict[str, Any] = {"cursor": checked_text("cursor", cursor)}
     if after is not None:
         query["after"] = checked_time("after", after)

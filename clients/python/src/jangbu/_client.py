@@ -12,8 +12,8 @@ from . import _calls
 from ._base import BaseClient
 from ._calls import Call, Filter
 from ._codec import ALL
-from ._dispatcher import Ticket
 from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._request import Ticket
 
 T = TypeVar("T")
 
@@ -38,7 +38,7 @@ class Client(BaseClient):
         return self._call(_calls.create("accounts", account))
 
     def create_transfer(self, transfer: Transfer) -> Created:
-        """Makes a transfer, or finds that it was made: when this returns, it stands in the ledger, once."""
+        """Makes a transfer, or finds that it was made: when this returns, it is in the ledger, once."""
         return self._call(_calls.create("transfers", transfer))
 
     def create_accounts(self, accounts: Sequence[Account]) -> list[Created]:
@@ -47,7 +47,7 @@ class Client(BaseClient):
 
     def create_transfers(self, transfers: Sequence[Transfer]) -> list[Created]:
         """Makes up to 8,189 transfers with one request, among them chains (flag `linked`). If any is refused, raises
-        `Refused` with all results: the others may stand.
+        `Refused` with all results: the others may be in the ledger.
         """
         return self._call(_calls.create_all("transfers", transfers))
 
@@ -72,7 +72,7 @@ class Client(BaseClient):
         return self.create_transfer(transfer)
 
     def refund(self, id: int, original_id: int, ledger: int, amount: int, **details: Any) -> Created:
-        """Returns part of a single-phase transfer or of a post; with the amount `ALL`, all that is left."""
+        """Pays back a part of a single-phase transfer or of a post. The amount `ALL` pays back all that is left."""
         return self.create_transfer(_calls.refund(id, original_id, ledger, amount, details))
 
     def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
@@ -80,18 +80,18 @@ class Client(BaseClient):
         return self.create_transfers(_calls.chain(transfers))
 
     def get_account(self, id: int) -> Account | None:
-        """The account with its balances, or `None`."""
+        """Returns the account with its balances, or `None`."""
         return self._call(_calls.get("account", Account, id, self._read))
 
     def get_balance_at(self, id: int, at: datetime | int) -> BalanceAt | None:
-        """The account's posted balance as of a past time, inclusive, or `None` if it didn't exist then.
+        """Returns the account's posted balance as of a past time, inclusive, or `None` if it didn't exist then.
 
         at: a `datetime` with a time zone, or nanoseconds since 1970.
         """
         return self._call(_calls.balance_at(id, at, self._read))
 
     def get_transfer(self, id: int) -> Transfer | None:
-        """The transfer, or `None`. Of a pending one, `pending` says what became of it; of a refundable one,
+        """Returns the transfer, or `None`. If it is a hold, `pending` says what became of it. If it can be refunded,
         `refunded` and `refunds` say what was refunded.
 
         `None` isn't final while a request with this id may be in progress: only `create_transfer` resolves an unknown
@@ -100,36 +100,39 @@ class Client(BaseClient):
         return self._call(_calls.get("transfer", Transfer, id, self._read))
 
     def lookup_accounts(self, ids: Sequence[int]) -> list[Account]:
-        """Up to 8,189 accounts in the order of `ids`, without those that don't exist."""
+        """Returns up to 8,189 accounts in the order of `ids`, without those that don't exist."""
         return self._call(_calls.lookup("accounts", Account, ids, self._read))
 
     def lookup_transfers(self, ids: Sequence[int]) -> list[Transfer]:
-        """Up to 8,189 transfers in the order of `ids`, without those that don't exist."""
+        """Returns up to 8,189 transfers in the order of `ids`, without those that don't exist."""
         return self._call(_calls.lookup("transfers", Transfer, ids, self._read))
 
     def account_transfers(self, id: int, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
-        """An account's statement: its transfers, each with `balance_after`. Filters: `since`, `until` (a `datetime`
-        with a time zone, or nanoseconds since 1970), `reversed`, `side` (`debit` or `credit`), `control` (only freezes,
-        unfreezes and changes of a limit).
+        """Yields an account's statement: its transfers, each with `balance_after`.
+
+        The filters are `since` and `until` (a `datetime` with a time zone, or nanoseconds since 1970), `reversed`,
+        `side` (`debit` or `credit`), and `control` (only freezes, unfreezes and changes of a limit).
         """
         return self._list(_calls.statement(id, limit, filters, self._read))
 
     def query_accounts(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Account]:
-        """Accounts by `reference` (the whole of it; indexed), `ledger`, `code`, `user_data_128`, `_64`, `_32`,
-        `since`, `until`; `reversed`: the newest first.
+        """Yields the accounts that match all filters. With `reversed`, the newest comes first.
+
+        The filters are `reference` (an exact match, which is indexed), `ledger`, `code`, `user_data_128`,
+        `user_data_64`, `user_data_32`, `since` and `until`.
         """
         return self._list(_calls.pages("/v1/accounts", Account, limit, filters, self._read))
 
     def query_transfers(self, *, limit: int | None = None, **filters: Filter) -> Iterator[Transfer]:
-        """Transfers by the same filters as `query_accounts`."""
+        """Yields transfers by the same filters as `query_accounts`."""
         return self._list(_calls.pages("/v1/transfers", Transfer, limit, filters, self._read))
 
     def events(
         self, cursor: str = "0-0", *, after: int | datetime | None = None, ledger: int | None = None, wait: float = 10.0
     ) -> Iterator[Events]:
-        """All changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
-        ones as they happen. `after` selects the events and chains that begin after a time, and `ledger` those of one
-        ledger. Continue a read by its cursor, never by a time.
+        """Yields all changes of balances after `cursor` (by default from the start), in order and without gaps, and
+        then new ones as they happen. `after` selects the events and chains that begin after a time, and `ledger` those
+        of one ledger. Continue a read by its cursor, never by a time.
 
         Yields at least every `wait` seconds, perhaps without events. After an error, call it again with the last
         page's `cursor`, unless the error is `HistoryChanged`.
@@ -145,7 +148,10 @@ class Client(BaseClient):
             yield from records
 
     def _call(self, call: Call[T]) -> T:
-        dispatcher, ended = self._dispatcher(), threading.Lock()
+        """Submits a call, and blocks until it ends. Returns its result, or raises its error."""
+        dispatcher = self._dispatcher()
+        # The dispatcher releases this lock when the call ends, so acquiring it a second time waits for that.
+        ended = threading.Lock()
         ended.acquire()
         ticket = Ticket(call, self._timeout, ended)
         try:

@@ -24,22 +24,22 @@ import random
 import ssl
 import time
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from ._calls import Call, milliseconds
 from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
 from ._connection import NotSent
-from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal
+from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable
 from ._node import Node
+from ._refused import refusal
+from ._request import Request
 from ._schema import Reason
-
-if TYPE_CHECKING:
-    from ._dispatcher import Request
 
 #: The most attempts of a request that reach a node: one for each of a small cluster.
 _ATTEMPTS_MAX = 3
 #: The bounds of the random pauses, in seconds: the longest is about as long as an election takes.
-_PAUSE_MIN, _PAUSE_MAX = 0.02, 0.5
+_PAUSE_MIN = 0.02
+_PAUSE_MAX = 0.5
 #: How long a failed node is avoided, on average: about as long as a restart takes.
 _AVOIDED_FOR = 5.0
 
@@ -96,7 +96,8 @@ class Cluster:
         self.nodes = [Node(address, tls, attempt_timeout) for address in addresses]
         if not self.nodes:
             raise InvalidRequest("nodes", "is empty")
-        token = token and token.strip()  # its file ends with a newline
+        if token:
+            token = token.strip()  # a token's file ends with a newline
         if token and not all("!" <= character <= "~" for character in token):
             raise InvalidRequest("token", "has characters that no token has")
         if token and any(node.is_plain for node in self.nodes):
@@ -110,53 +111,64 @@ class Cluster:
     def send(self, request: Request) -> Any:
         """Blocks until the request has a result or an `Error`, and returns either. Sets `request.in_doubt`.
 
-        If it has called `request.pause`, the error isn't final: the request is to be sent again after the pause.
+        If `request.is_paused` afterwards, the error isn't final: the request is to be sent again after the pause.
         """
-        tries = request.tries
-        node = request.node or self._pick(tries)
+        node = request.node or self._pick(request.tries)
         if request.error and time.monotonic() >= request.retries_end_at():
-            return request.error  # it has waited too long for a slot
+            return request.error  # the retry has waited too long for a slot
+
         while True:
-            limit = self._wait_ends_at(request) - time.monotonic()
-            if limit <= 0:
+            time_limit = self._wait_ends_at(request) - time.monotonic()
+            if time_limit <= 0:
                 return Unavailable("timed out")
-            tries[node] += 1
+            request.tries[node] += 1
             try:
                 return self._attempt(node, request)
             except _Failed as failed:
-                request.attempts += failed.reached
+                if failed.reached:
+                    request.attempts += 1
                 request.in_doubt |= failed.in_doubt
+
                 if isinstance(failed.error, Overloaded):
-                    # A tenant's limit, which one call with a repeated id can exceed for its neighbours.
+                    # One call with a repeated id can exceed this limit for its whole batch. With a final status, the
+                    # dispatcher sends the calls again singly.
                     if len(request.tickets) > 1 and failed.limit == "tenant_lookups":
                         request.status = 429
                         return failed.error
                     # Callers that were refused together must not return together.
                     pause = failed.error.retry_after * (1 + random.random())
                 else:
-                    # A node isn't to blame for the time that the request has spent in the queue.
-                    had_time = limit >= min(self._attempt_timeout, request.timeout) / 2
-                    if failed.at_fault and had_time and not request.is_cancelled():
-                        node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
-                        if isinstance(failed, _NoResponse):
-                            # What has ended one connection, such as a NAT's failover, has probably ended these too.
-                            node.close_idle()
-                    node, pause = self._pick(tries), _pause(sum(tries.values()) - len(self.nodes))
+                    self._avoid_if_at_fault(node, request, failed, time_limit)
+                    node = self._pick(request.tries)
+                    pause = _pause(sum(request.tries.values()) - len(self.nodes))
+
                 failed.error.__cause__ = failed.__cause__
                 if request.attempts >= _ATTEMPTS_MAX or time.monotonic() + pause >= request.retries_end_at():
                     return failed.error
-                request.node, request.error = node, failed.error
+                request.node = node
+                request.error = failed.error
+
             request.pause(pause)
-            if pause:
+            if request.is_paused:
                 return request.error
 
+    def _avoid_if_at_fault(self, node: Node, request: Request, failed: _Failed, time_limit: float) -> None:
+        """Makes requests prefer other nodes for a while, if this node has caused the attempt's failure."""
+        # A node isn't to blame for the time that the request has spent in the queue.
+        had_time = time_limit >= min(self._attempt_timeout, request.timeout) / 2
+        if failed.at_fault and had_time and not request.is_cancelled():
+            node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
+            if isinstance(failed, _NoResponse):
+                # What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
+                node.close_idle()
+
     def _pick(self, tries: Mapping[Node, int]) -> Node:
-        """Of those that this request has tried least often, the first that isn't avoided."""
+        """Returns the node that was tried least often. A tie goes to the first node that is avoided least long."""
         now = time.monotonic()
         return min(self.nodes, key=lambda node: (tries[node], max(node.avoided_until, now)))
 
     def _wait_ends_at(self, request: Request) -> float:
-        """The deadline of a wait that begins now, for a connection or for a response."""
+        """Returns the deadline of a wait that begins now, for a connection or for a response."""
         return min(time.monotonic() + self._attempt_timeout + request.wait, request.ends_at())
 
     def _attempt(self, node: Node, request: Request) -> Any:
@@ -165,13 +177,13 @@ class Cluster:
             # One request tests the node; the others stay away until it has answered.
             node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
         while True:
-            named = self._cluster_id.get()
+            sent_cluster_id = self._cluster_id.get()
             try:
-                return self._exchange(node, request, named)
+                return self._exchange(node, request, sent_cluster_id)
             except _WrongCluster as refused:
                 request.unseal()
                 self._cluster_id.learn(refused.cluster_id)
-                if named == UNKNOWN and refused.cluster_id == self._cluster_id.get():
+                if sent_cluster_id == UNKNOWN and refused.cluster_id == self._cluster_id.get():
                     continue  # only once, because the id is known from now on
                 message = f"{node.address}: {refused.detail}"
                 request.note_wrong_cluster(message)
@@ -180,23 +192,18 @@ class Cluster:
     def _exchange(self, node: Node, request: Request, cluster_id: str) -> Any:
         """Sends the request once, and returns its result or its final error. Raises `_Failed` or `_WrongCluster`."""
         try:
-            with node.connection(self._wait_ends_at(request), bool(request.wait), request.is_cancelled) as connection:
+            with node.connection(self._wait_ends_at(request), request.is_long_poll, request.is_cancelled) as connection:
                 # The response gets its full time. Otherwise a connection that came late would be lost to a timeout.
                 ends_at = self._wait_ends_at(request)
                 call = request.seal()
                 if not call:
                     return Unavailable("timed out")
-                path = call.path
-                if not call.wait:
-                    # The node ends a little earlier, so that its response arrives: it knows whether anything was done.
-                    path += f"{'&' if '?' in path else '?'}timeout={milliseconds((ends_at - time.monotonic()) * 0.9)}"
-                head = f"{call.method} {path} HTTP/1.1\r\nHost: {node.address}\r\n{self._headers}"
-                head += f"jangbu-cluster-id: {cluster_id}\r\n"
+                head = self._head(node, call, cluster_id, ends_at)
                 data = b"" if call.body is None else _encode(call.body).encode()
-                status, content_type, answer = connection.exchange(head, data, ends_at)
+                status, content_type, content = connection.exchange(head, data, ends_at)
                 node.responded_at = time.monotonic()
                 try:
-                    outcome = _outcome(node, call, status, content_type, answer)
+                    outcome = _outcome(node, call, status, content_type, content)
                 except (ValueError, TypeError, LookupError, AttributeError) as invalid:
                     # The response to this request may still come, and the next request would take it for its own.
                     connection.will_close = True
@@ -210,13 +217,25 @@ class Cluster:
             raise _NoResponse(Unavailable(message), in_doubt=True) from error
         if isinstance(outcome, (_Failed, _WrongCluster)):
             raise outcome
-        node.avoided_until, request.status = 0.0, status
+        node.avoided_until = 0.0
+        request.status = status
         return outcome
 
+    def _head(self, node: Node, call: Call[Any], cluster_id: str, ends_at: float) -> str:
+        """Returns the request line and the headers, except those that the connection adds."""
+        path = call.path
+        if not call.is_long_poll:
+            # The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
+            node_timeout = (ends_at - time.monotonic()) * 0.9
+            separator = "&" if "?" in path else "?"
+            path += f"{separator}timeout={milliseconds(node_timeout)}"
+        request_line = f"{call.method} {path} HTTP/1.1\r\n"
+        return f"{request_line}Host: {node.address}\r\n{self._headers}jangbu-cluster-id: {cluster_id}\r\n"
 
-def _outcome(node: Node, call: Call[Any], status: int, content_type: str, answer: bytes) -> Any:
+
+def _outcome(node: Node, call: Call[Any], status: int, content_type: str, content: bytes) -> Any:
     """Returns the call's result, or what `_error` returns. Raises if the response is no node's response to the call."""
-    body = json.loads(answer)
+    body = json.loads(content)
     # 422 with results: every event was refused.
     if status in (200, 201) or (status == 422 and "results" in body):
         return call.parse(body)
@@ -238,7 +257,10 @@ def _foreign_response(node: Node, status: int, content_type: str, invalid: Excep
 
 def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any]) -> Error | _Failed | _WrongCluster:
     """Returns the error that a node reports. Only an `Error` is final."""
-    reason, done = problem["reason"], problem["done"]
+    reason = problem["reason"]
+    # `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.
+    # Any other value leaves the outcome unknown.
+    done = problem["done"]
     if content_type != "application/problem+json":
         raise ValueError("the content type")
     message = problem.get("detail") or problem.get("title") or reason
@@ -267,7 +289,7 @@ def _error(node: Node, status: int, content_type: str, problem: Mapping[str, Any
 
 
 def _pause(retries_after_first_round: int) -> float:
-    """The random pause before the next attempt, in seconds: none until each node was tried once."""
+    """Returns the random pause before the next attempt, in seconds: none until each node was tried once."""
     if retries_after_first_round < 0:
         return 0.0
     return random.random() * min(_PAUSE_MAX, _PAUSE_MIN * 2 ** min(retries_after_first_round, 10))

@@ -18,7 +18,7 @@ class ClusterId:
     """A cluster's id that is set once: by the application, or else by the first node that reports one. Thread-safe."""
 
     def __init__(self, setting: str | None):
-        #: `dict.setdefault` is atomic. A lock could be held by another thread when the process forks.
+        #: The id is kept in a dict, whose `setdefault` is atomic. A lock might be held when the process forks.
         self._cell: dict[str, str] = {}
         if setting is not None:
             if not is_cluster_id(setting):

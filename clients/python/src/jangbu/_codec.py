@@ -18,7 +18,7 @@ from ._schema import BITS, TEXT_BYTES_MAX, Status
 R = TypeVar("R", bound="Record")
 Decoders = Mapping[str, Callable[[Any], object]]
 
-#: As the amount of a post or a refund: all that is left. Of a balancing transfer: as much as there is.
+#: This amount posts or refunds all that is left. In a balancing transfer, it moves as much as there is.
 ALL = 2**128 - 1
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
@@ -27,6 +27,8 @@ _WITHOUT_AMOUNT = {"void_pending_transfer", "freezing", "unfreezing", "setting_l
 #: All timestamps lie between these times. A `datetime` beyond them may overflow when it is converted to UTC.
 _EARLIEST = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _LATEST = datetime(9999, 1, 1, tzinfo=timezone.utc)
+#: The unit that a present-day time since 1970 probably has, by its number of digits. Nanoseconds have 19 digits.
+_WRONG_UNITS = {10: "seconds", 13: "milliseconds", 16: "microseconds"}
 
 
 class Record:
@@ -40,12 +42,14 @@ class Record:
     _DECODERS: ClassVar[Decoders]
 
     def to_json(self) -> dict[str, Any]:
-        """The record as a request has it: without what isn't set. Refuses what a node would: that would refuse the
-        whole batch.
+        """Returns the JSON of the record for a request, without the fields that have their default.
+
+        Raises `InvalidRequest` for a value that a node would refuse, because the node would refuse the whole batch.
         """
         body: dict[str, Any] = {}
         for name, default in _defaults(type(self)):  # type: ignore[arg-type]
             value = getattr(self, name)
+            # The types are compared too, because `False` and `0.0` equal 0, and must be refused.
             if value is default or (type(value) is type(default) and value == default):
                 continue
             if name in self._SET_BY_LEDGER:
@@ -66,7 +70,7 @@ class Record:
 
     @classmethod
     def from_json(cls: type[R], body: Mapping[str, Any]) -> R:
-        """The record in a response. Fields that this version doesn't know are ignored."""
+        """Returns the record in a response. Fields that this version doesn't know are ignored."""
         return cls(**{name: decode(body[name]) for name, decode in cls._DECODERS.items() if name in body})
 
 
@@ -103,8 +107,8 @@ class CreatedBase(Record):
     status: str
 
     @property
-    def stands(self) -> bool:
-        """Whether the account or the transfer is in the ledger."""
+    def succeeded(self) -> bool:
+        """Whether the account or the transfer is in the ledger: the status is `created` or `exists`."""
         return self.status in (Status.CREATED, Status.EXISTS)
 
 
@@ -114,15 +118,16 @@ def _defaults(record: Any) -> list[tuple[str, object]]:
 
 
 def checked_int(name: str, value: object, bits: int = 128) -> int:
-    """An unsigned number for a body or a URL."""
+    """Returns a number for a body or a URL. Raises unless it is an unsigned integer of at most `bits` bits."""
     if not isinstance(value, int) or isinstance(value, bool):  # 0.1 + 0.2 is no amount, and neither is True
         raise InvalidRequest(name, f"must be an int, and is {value!r}")
-    if value >> bits:
+    if value < 0 or value.bit_length() > bits:
         raise InvalidRequest(name, f"must be from 0 to 2**{bits} - 1")
     return int(value)  # `str` of an enum may be its name
 
 
 def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
+    """Returns the flags without duplicates. Raises unless all of them are known."""
     if isinstance(value, (str, Mapping)) or not isinstance(value, Collection):
         raise InvalidRequest("flags", 'must be a list of names, such as ["pending"]')
     for flag in value:
@@ -132,7 +137,7 @@ def checked_flags(value: Any, known: Sequence[str]) -> list[str]:
 
 
 def checked_text(name: str, value: object) -> str:
-    """A string for a body or a URL. The error doesn't repeat it, since errors are logged."""
+    """Returns a string for a body or a URL, or raises. The error doesn't quote the string, since errors are logged."""
     if not isinstance(value, str):
         raise InvalidRequest(name, "must be a str")
     if not value.isascii() and re.search(r"[\ud800-\udfff]", value):
@@ -150,10 +155,11 @@ def checked_time(name: str, value: object) -> str:
         expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
         if not isinstance(value, int) or isinstance(value, bool):
             raise InvalidRequest(name, f"{expected}, and is {value!r}")
-        # A node refuses these too, but advises RFC 3339.
-        if unit := {10: "seconds", 13: "milliseconds", 16: "microseconds"}.get(len(str(checked_int(name, value)))):
+        digits = str(checked_int(name, value))
+        # A node refuses a wrong unit too, but its error advises RFC 3339 instead of a `datetime`.
+        if unit := _WRONG_UNITS.get(len(digits)):
             raise InvalidRequest(name, f"{expected}, and looks like {unit}")
-        return str(int(value))
+        return digits
     if value.utcoffset() is None:
         raise InvalidRequest(name, "must have a time zone")
     clamped = min(max(value, _EARLIEST), _LATEST)

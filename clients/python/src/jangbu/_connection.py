@@ -41,7 +41,8 @@ class Connection:
     ):
         """Blocks while it connects, and during the TLS handshake. Raises `NotSent`."""
         self.ends_at = connect_ends_at
-        self.is_cancelled: Callable[[], bool] = bool
+        #: Tells whether the request that uses the connection was cancelled. An idle connection has no such function.
+        self.is_cancelled: Callable[[], bool] | None = None
         #: Whether the connection must be closed after the last response.
         self.will_close = False
         self._is_new = True
@@ -51,7 +52,7 @@ class Connection:
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if tls:
                     self.ends_at = handshake_ends_at
-                    self._socket.settimeout(self._left())
+                    self._socket.settimeout(self._seconds_left())
                     self._socket = tls.wrap_socket(self._socket, server_hostname=host)
             except BaseException:
                 self._socket.close()
@@ -61,8 +62,9 @@ class Connection:
             raise NotSent(_GRPC_PORT if is_alpn else f"no connection: {error}") from error
 
     def exchange(self, head: str, body: bytes, ends_at: float) -> tuple[int, str, bytes]:
-        """Returns status, content type and body of the response. Raises `NotSent`, or another `OSError` or
-        `HTTPException` after which the request may have been carried out.
+        """Sends a request, and blocks until it can return the response's status, content type and body.
+
+        Raises `NotSent`, or an `OSError` or `HTTPException` after which the request may have been carried out.
         """
         self.ends_at = ends_at
         request_id = os.urandom(8).hex()
@@ -70,7 +72,7 @@ class Connection:
         try:
             # A node that refuses a request before it has read the body closes the connection, but has responded.
             with suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
-                self._socket.settimeout(self._left())
+                self._socket.settimeout(self._seconds_left())
                 self._socket.sendall(f"{head}Content-Length: {len(body)}\r\n\r\n".encode() + body)
             response = http.client.HTTPResponse(self)  # type: ignore[arg-type]
             response.begin()
@@ -89,35 +91,41 @@ class Connection:
             raise
 
     def _connect(self, host: str, port: int) -> socket.socket:
-        """The addresses of a name share the time; `create_connection` would give each all of it."""
-        *others, last = [str(found[4][0]) for found in socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)]
+        """Tries the host's addresses in turn. They share the time, whereas `create_connection` gives each all of it."""
+        resolved = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        *others, last = [str(socket_address[0]) for *_, socket_address in resolved]
         for address in others:
             with suppress(OSError):
-                return socket.create_connection((address, port), self._left() / 2)
-        return socket.create_connection((last, port), self._left())
+                return socket.create_connection((address, port), self._seconds_left() / 2)
+        return socket.create_connection((last, port), self._seconds_left())
 
-    def _left(self) -> float:
+    def _seconds_left(self) -> float:
         left = self.ends_at - time.monotonic()
         if left <= 0:
             raise socket.timeout("timed out")
         return left
 
     def recv_into(self, buffer: memoryview) -> int:
-        while not self.is_cancelled():
-            self._socket.settimeout(min(self._left(), _CHECK_EVERY))
-            with suppress(socket.timeout):
+        """Blocks until bytes arrive, and returns their count. Raises at `ends_at`, or if the request is cancelled."""
+        while True:
+            if self.is_cancelled is not None and self.is_cancelled():
+                raise ConnectionAbortedError("cancelled")
+            self._socket.settimeout(min(self._seconds_left(), _CHECK_EVERY))
+            try:
                 count = self._socket.recv_into(buffer)
-                if self._is_new and _HTTP2_FRAME.match(buffer[:count]):
-                    raise NotSent(_GRPC_PORT)
-                self._is_new = False
-                return count
-        raise ConnectionAbortedError("cancelled")
+            except socket.timeout:
+                continue
+            if self._is_new and _HTTP2_FRAME.match(buffer[:count]):
+                raise NotSent(_GRPC_PORT)
+            self._is_new = False
+            return count
 
     def makefile(self, _mode: str) -> io.BufferedReader:
+        """Returns the stream of the response. `http.client` takes the connection for a socket, and calls this."""
         return io.BufferedReader(_Reader(self))
 
     def is_closed_by_node(self) -> bool:
-        """Whether an idle connection has become useless. Doesn't block."""
+        """Returns whether an idle connection has become useless. Doesn't block."""
         with _Selector() as selector:
             selector.register(self._socket, selectors.EVENT_READ)
             if not selector.select(0):

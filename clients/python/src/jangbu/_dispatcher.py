@@ -1,6 +1,9 @@
 """The queue between calls and requests: bounds the requests in flight, batches waiting calls, and ends each call.
 
-    call ─► submit ─► a queue for each kind ─► Request ─► Cluster.send ─► each call's outcome ─► its waiter
+    call ─► submit ─► a queue for each lane ─► Request ─► Cluster.send ─► each call's outcome ─► its waiter
+
+A ticket is a call in progress. A slot is the right to have a request in flight: there are `connections_max` slots, and
+each lane may use only a certain number of them. A long poll needs no slot.
 
 A request blocks a thread: that of a blocking caller who found a free slot, or else a worker. There are about as many
 workers as requests in flight, and an idle one ends. A request that pauses before a retry has no thread and no
@@ -8,7 +11,7 @@ connection's slot; one timer thread resumes them all.
 
 Invariants
 * A call ends once, under the lock. If it ends before its request is sealed, it is never sent.
-* A write that may have been carried out never ends with an error that says that nothing was done (`_truthful`).
+* A write that may have been carried out never ends with an error that says that nothing was done (`_final_outcome`).
 * No call waits while a request could start for it.
 * A signal handler may raise at any point and orphan a request, so a slot is held only until the request's deadline.
 """
@@ -21,20 +24,18 @@ import copy
 import queue
 import threading
 import time
-from collections import Counter, OrderedDict
+from collections import OrderedDict
 from collections.abc import Iterable
 from contextlib import suppress
-from itertools import takewhile
 from typing import Any
 
-from ._calls import LOOKUPS, SEND_ALONE, TRANSFERS, Call, batch
+from ._calls import SEND_ALONE, Lane
 from ._cluster import Absent, Cluster
-from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable
-from ._node import Node
+from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
+from ._refused import Refused
+from ._request import Request, Ticket
 from ._schema import AT_LIMIT, Reason
 
-#: The kind of the calls that are sent again singly after a batch. They may be thousands, and older than all others.
-_RESENT = "resent"
 #: The most events of a batch: with full text, its body stays far below the 4 MiB that a node takes.
 _BATCH_EVENTS_MAX = 1000
 #: The `retry_after` of the client's own `Overloaded`, in seconds: the time of several requests.
@@ -47,122 +48,30 @@ _CLOSE_DELAY = 0.1
 _TICK = 0.01
 
 
-class Ticket:
-    """A call in progress. `waiter`: a held lock or an asyncio future, which is released when the call ends."""
-
-    has_ended = False
-    outcome: Any = None
-    #: Whether it is in an attempt, or in a sealed batch, which may be sent again after the call has ended.
-    is_sent = False
-    #: The error of its last attempt, from a pause until the next attempt.
-    error: Error | None = None
-    #: Whether an attempt may have been carried out, also of a batch that was then refused as a whole.
-    in_doubt = False
-    #: The last request in which it has paused.
-    paused_in: Request | None = None
-    #: The address and the response of a node of another cluster, if an attempt has met one.
-    wrong_cluster: str | None = None
-
-    def __init__(self, call: Call[Any], timeout: float, waiter: Any):
-        self.call, self.timeout, self.waiter = call, timeout, waiter
-        self.started = time.monotonic()
-        self.ends_at = self.started + timeout + call.wait
-
-    def result(self) -> Any:
-        if isinstance(self.outcome, BaseException):
-            raise self.outcome
-        return self.outcome
-
-
-class Request:
-    """The calls that travel together, through all attempts."""
-
-    def __init__(self, dispatcher: Dispatcher, tickets: list[Ticket]):
-        first = tickets[0]
-        self.tickets, self.kind, self.wait = tickets, first.call.kind, first.call.wait
-        self.timeout = max(ticket.timeout for ticket in tickets)
-        #: When it loses its slot, even if no thread has run it.
-        self.expires_at = max(ticket.ends_at for ticket in tickets)
-        #: Whether an attempt may have been carried out.
-        self.in_doubt = False
-        #: The HTTP status of the final response; 0 if there was none.
-        self.status = 0
-        #: The attempts that reached a node, and all attempts by node.
-        self.attempts = 0
-        self.tries: Counter[Node] = Counter()
-        #: The node of the next attempt, and the error of the last one.
-        self.node: Node | None = None
-        self.error: Error | None = None
-        #: When its pause ends; 0 unless it pauses.
-        self.resumes_at = 0.0
-        self._dispatcher = dispatcher
-        self._sealed: Call[Any] | None = None
-        #: How often it was sent, without the times that a node refused it for its cluster id.
-        self._sent_count = 0
-
-    def ends_at(self) -> float:
-        """The latest deadline of the calls that haven't ended."""
-        return max((ticket.ends_at for ticket in self.tickets if not ticket.has_ended), default=0.0)
-
-    def retries_end_at(self) -> float:
-        """A retry without the time for a response could only put the request in doubt."""
-        return self.ends_at() - min(0.1, self.timeout / 5)
-
-    def is_cancelled(self) -> bool:
-        """Whether to give up the connection. Other attempts run to their end, which shows whether the node works."""
-        return self._dispatcher.is_closed or (bool(self.wait) and self.tickets[0].has_ended)
-
-    def pause(self, seconds: float) -> None:
-        self.resumes_at = seconds and time.monotonic() + seconds
-
-    def __lt__(self, other: Request) -> bool:
-        return self.resumes_at < other.resumes_at
-
-    def seal(self) -> Call[Any] | None:
-        """Returns what to send now, or `None` if all calls have ended. The first time, drops the ended ones."""
-        with self._dispatcher.lock:
-            now = time.monotonic()
-            tickets = [ticket for ticket in self.tickets if not ticket.has_ended and ticket.ends_at > now]
-            for ticket in tickets:
-                ticket.is_sent, ticket.error = True, None
-            if tickets and not self._sealed:
-                self.tickets, calls = tickets, [ticket.call for ticket in tickets]
-                self._sealed = batch(calls, self._dispatcher.read) if len(calls) > 1 else calls[0]
-            if not tickets:
-                return None
-            self._sent_count += 1
-            return self._sealed
-
-    def unseal(self) -> None:
-        """Takes back the last `seal`, because the node has refused the request for its cluster id."""
-        with self._dispatcher.lock:
-            self._sent_count -= 1
-            if self._sent_count == 0:
-                self._sealed = None
-                for ticket in self.tickets:
-                    ticket.is_sent = False
-
-    def note_wrong_cluster(self, message: str) -> None:
-        """Records that a node belongs to another cluster, for the error of each call that ends without a result."""
-        for ticket in self.tickets:
-            ticket.wrong_cluster = message
-
-
 class Dispatcher:
     """The calls of one client in one process. Thread-safe."""
 
     def __init__(
         self, cluster: Cluster, read: str, batching: bool, batches_max: int, connections_max: int, queue_max: int
     ):
-        self.read, self.lock, self.is_closed = read, threading.Lock(), False
-        self._cluster, self._batching = cluster, batching
-        self._connections_max, self._queue_max = connections_max, queue_max
-        self._requests_max = {TRANSFERS: batches_max, LOOKUPS: batches_max, None: connections_max}
-        self._requests_max[_RESENT] = max(1, connections_max // 2)
-        #: Ordered sets, so that a call can leave from the middle.
-        self._queues: dict[str | None, OrderedDict[Ticket, None]] = {kind: OrderedDict() for kind in self._requests_max}
+        self.read = read
+        self.lock = threading.Lock()
+        self.is_closed = False
+        self._cluster = cluster
+        self._batching = batching
+        self._connections_max = connections_max
+        self._queue_max = queue_max
+        self._requests_max = {
+            Lane.TRANSFERS: batches_max,
+            Lane.LOOKUPS: batches_max,
+            Lane.ALONE: connections_max,
+            Lane.RESENT: max(1, connections_max // 2),
+        }
+        #: The waiting calls of each lane. A queue is an ordered set, so that a call can leave from the middle.
+        self._queues: dict[Lane, OrderedDict[Ticket, None]] = {lane: OrderedDict() for lane in Lane}
+        #: The requests that hold a slot, and the running long polls.
         self._requests: set[Request] = set()
-        #: Sorted by `resumes_at`. Only the batches among them are also in `_requests`.
+        #: The paused requests, sorted by `resumes_at`. Only the batches among them are also in `_requests`.
         self._paused: list[Request] = []
         self._has_timer = False
         self._for_workers: queue.SimpleQueue[Request] = queue.SimpleQueue()
@@ -172,28 +81,32 @@ class Dispatcher:
         """Queues a call. If it needn't wait, returns its request, which the caller must `run` or `start`."""
         call = ticket.call
         if not self._batching:
-            call.kind = None
+            call.lane = Lane.ALONE
+
+        # Reclaim the slots of requests that an exception from a signal handler has orphaned.
         with self.lock:
             expired = [request for request in self._requests if request.expires_at < ticket.started]
         if expired:
             self.start(*self._release(*expired))
+
         with self.lock:
             if self.is_closed:
                 raise Unavailable("the client is closed")
             # Free slots alone would let the paused requests grow without a bound.
             has_room = len(self._paused) < self._queue_max + self._connections_max
-            if call.wait or (has_room and self._has_slot(call.kind)):
-                return self._request([ticket])
-            if sum(map(len, self._queues.values())) + len(self._paused) >= self._queue_max:
+            if call.is_long_poll or (has_room and self._has_slot(call.lane)):
+                return self._new_request([ticket])
+            waiting_count = sum(len(waiting) for waiting in self._queues.values())
+            if waiting_count + len(self._paused) >= self._queue_max:
                 raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
-            self._queues[call.kind][ticket] = None
+            self._queues[call.lane][ticket] = None
             return None
 
     def start(self, *requests: Request) -> None:
-        """Has workers run the requests. Ends the calls of those for which no thread can be started."""
-        left = list(requests)
-        while left:
-            request = left.pop(0)
+        """Hands each request to an idle or a new worker. If no thread can be started, ends the request's calls."""
+        unstarted = list(requests)
+        while unstarted:
+            request = unstarted.pop(0)
             with self.lock:
                 if self._idle_workers:
                     self._idle_workers -= 1
@@ -204,11 +117,12 @@ class Dispatcher:
             except (RuntimeError, MemoryError) as error:
                 for ticket in request.tickets:
                     self.leave(ticket, f"the client failed: {error!r}")
-                left += self._release(request)
+                unstarted += self._release(request)
 
     def run(self, request: Request) -> None:
         """Sends the request, and ends its calls or pauses it. Blocks until then."""
-        self.start(*self._run(request))
+        successors = self._run(request)
+        self.start(*successors)
 
     def leave(self, ticket: Ticket, why: str = "timed out") -> None:
         """Ends a call at its deadline or its cancellation, unless it has ended."""
@@ -220,7 +134,11 @@ class Dispatcher:
             self.start(*self._release(dropped))
 
     def close(self) -> None:
-        """May be called from a signal handler, whose own thread may hold the lock: then another thread does the work."""
+        """Ends all calls, and closes the connections.
+
+        A signal handler may call this while its own thread holds the lock, and would wait for the lock for ever. So if
+        the lock isn't free soon, another thread does the work.
+        """
         self.is_closed = True
         ends_at = time.monotonic() + _CLOSE_DELAY
         while self.lock.locked():
@@ -243,27 +161,34 @@ class Dispatcher:
             node.close()
 
     def _interrupted(self, ticket: Ticket, why: str) -> Error:
-        """Takes a call out of its queue, and returns its error."""
-        if ticket in self._queues[ticket.call.kind]:
-            del self._queues[ticket.call.kind][ticket]
+        """Returns the error of a call that ends before its response, and takes it out of its queue. Needs the lock."""
+        if ticket in self._queues[ticket.call.lane]:
+            del self._queues[ticket.call.lane][ticket]
             return Overloaded(_RETRY_AFTER, f"{why} in the client's queue")
         ticket.in_doubt |= ticket.is_sent
-        return ticket.error if ticket.error and not self.is_closed else Unavailable(why)
+        if ticket.error and not self.is_closed:
+            return ticket.error
+        return Unavailable(why)
 
     def _drop_paused(self, request: Request | None) -> Request | None:
-        """Removes and returns the request if it pauses and all of its calls have ended."""
-        if request and request.resumes_at and not request.ends_at():
-            with suppress(ValueError):  # it is about to pause, or the client is closed
-                return self._paused.pop(self._paused.index(request, bisect.bisect_left(self._paused, request)))
-        return None
+        """Removes and returns the request if it is paused and all of its calls have ended. Needs the lock."""
+        if request is None or not request.is_paused or request.has_open_calls():
+            return None
+        search_from = bisect.bisect_left(self._paused, request)
+        try:
+            index = self._paused.index(request, search_from)
+        except ValueError:  # the request is about to pause, or the client is closed
+            return None
+        return self._paused.pop(index)
 
-    def _has_slot(self, kind: str | None) -> bool:
-        requests = [request for request in self._requests if not request.wait]
-        of_kind = sum(request.kind == kind for request in requests)
-        connections = sum(not request.resumes_at for request in requests)
-        return of_kind < self._requests_max[kind] and connections < self._connections_max
+    def _has_slot(self, lane: Lane) -> bool:
+        """Returns whether another request of the lane may start. Needs the lock."""
+        requests = [request for request in self._requests if not request.is_long_poll]
+        lane_count = sum(request.lane is lane for request in requests)
+        connection_count = sum(not request.is_paused for request in requests)
+        return lane_count < self._requests_max[lane] and connection_count < self._connections_max
 
-    def _request(self, tickets: list[Ticket]) -> Request:
+    def _new_request(self, tickets: list[Ticket]) -> Request:
         request = Request(self, tickets)
         self._requests.add(request)
         return request
@@ -272,114 +197,170 @@ class Dispatcher:
         """Frees the slots of requests, and returns the requests that start in their place."""
         with self.lock:
             self._requests.difference_update(requests)
-            return list(iter(self._next_request, None))
+            return self._fill_slots()
 
-    def _next_request(self) -> Request | None:
-        """A request whose pause has ended, or else that of the oldest call for which there is a slot."""
-        if self._paused and self._has_slot(None):
-            now, may_resend = time.monotonic(), self._has_slot(_RESENT)
-            for request in takewhile(lambda request: request.resumes_at <= now, self._paused):
-                if may_resend or request.kind != _RESENT:
-                    self._paused.remove(request)
-                    request.resumes_at = 0.0
-                    self._requests.add(request)
-                    return request
-        ready = [waiting for kind, waiting in self._queues.items() if waiting and self._has_slot(kind)]
+    def _fill_slots(self) -> list[Request]:
+        """Gives the free slots to requests, retries first. The caller must start these requests. Needs the lock."""
+        requests: list[Request] = []
+        while True:
+            request = self._take_due_retry() or self._take_waiting_calls()
+            if request is None:
+                return requests
+            requests.append(request)
+
+    def _take_due_retry(self) -> Request | None:
+        """Gives a free slot to the first request whose pause has ended, and returns that request. Needs the lock."""
+        if not self._paused or not self._has_slot(Lane.ALONE):
+            return None
+        now = time.monotonic()
+        may_resend = self._has_slot(Lane.RESENT)
+        for request in self._paused:
+            if request.resumes_at > now:
+                break
+            if may_resend or request.lane is not Lane.RESENT:
+                self._paused.remove(request)
+                request.is_paused = False
+                self._requests.add(request)
+                return request
+        return None
+
+    def _take_waiting_calls(self) -> Request | None:
+        """Returns a request for the oldest call whose lane has a slot, as a batch if possible. Needs the lock."""
+        ready = [waiting for lane, waiting in self._queues.items() if waiting and self._has_slot(lane)]
         if not ready:
             return None
-        waiting = min(ready, key=lambda waiting: next(iter(waiting)).started)
+        waiting = min(ready, key=lambda waiting: _first(waiting).started)
+
         first, _ = waiting.popitem(last=False)
-        tickets, events = [first], len(first.call.events)
-        while waiting and first.call.kind in (TRANSFERS, LOOKUPS):
-            events += len(next(iter(waiting)).call.events)
-            if events > _BATCH_EVENTS_MAX:
+        tickets = [first]
+        event_count = len(first.call.events)
+        is_batched = first.call.lane in (Lane.TRANSFERS, Lane.LOOKUPS)
+        while is_batched and waiting:
+            event_count += len(_first(waiting).call.events)
+            if event_count > _BATCH_EVENTS_MAX:
                 break
-            tickets.append(waiting.popitem(last=False)[0])
-        return self._request(tickets)
+            ticket, _ = waiting.popitem(last=False)
+            tickets.append(ticket)
+        return self._new_request(tickets)
 
     def _work(self, requests: list[Request]) -> None:
+        """Runs a worker thread, until it has been idle for `_WORKER_IDLE_MAX`.
+
+        The first request comes in a list that is emptied, so that the thread's arguments don't keep it in memory.
+        """
+        while requests:
+            requests.extend(self._run(requests.pop()))
+            # This worker runs one of the successors, and other workers run the rest.
+            while len(requests) > 1:
+                self.start(requests.pop())
+            if not requests:
+                requests = self._wait_for_work()
+
+    def _wait_for_work(self) -> list[Request]:
+        """Blocks as an idle worker. Returns a list with the next request, or an empty list if the worker should end."""
+        with self.lock:
+            self._idle_workers += 1
         while True:
-            if requests:
-                while requests:
-                    requests[:] = self._run(requests.pop())
-                    while len(requests) > 1:
-                        self.start(requests.pop())
-                with self.lock:
-                    self._idle_workers += 1
             try:
-                requests = [self._for_workers.get(timeout=_WORKER_IDLE_MAX)]
+                return [self._for_workers.get(timeout=_WORKER_IDLE_MAX)]
             except queue.Empty:
                 with self.lock:
-                    if not self._idle_workers:  # a request is on its way
-                        continue
-                    self._idle_workers -= 1
-                    return
+                    # If no worker counts as idle, `start` has just queued a request for this one.
+                    if self._idle_workers > 0:
+                        self._idle_workers -= 1
+                        return []
 
     def _run(self, request: Request) -> list[Request]:
-        """Returns the requests that start in its place."""
+        """Sends a request, and blocks until it ends or pauses. Returns the requests that start in its place."""
         try:
             outcome = self._cluster.send(request)
         except BaseException as error:  # noqa: BLE001 (a lone caller must get even a KeyboardInterrupt as it is)
-            request.in_doubt, request.resumes_at = True, 0.0
-            outcome = error if len(request.tickets) == 1 else Unavailable(f"the client failed: {error!r}")
-            if outcome is error:
-                request.tickets[0].outcome = error  # even if the handler that raised it has closed the client
+            request.in_doubt = True
+            request.is_paused = False
+            if len(request.tickets) == 1:
+                outcome = error
+                # The caller gets the exception even if the signal handler that raised it has closed the client.
+                request.tickets[0].outcome = error
+            else:
+                outcome = Unavailable(f"the client failed: {error!r}")
+
         with self.lock:
-            if request.resumes_at and request.ends_at():
+            if request.is_paused and request.has_open_calls():
                 ended = []
                 self._pause(request)
             else:
                 ended = self._settle(request, outcome)
                 self._requests.discard(request)
-            successors = list(iter(self._next_request, None))
+            successors = self._fill_slots()
         _wake(ended)
         if self.is_closed:
-            self._close()  # the request's connection
+            self._close()  # closes the connection that the request has just returned to its pool
         return successors
 
     def _pause(self, request: Request) -> None:
-        """A batch keeps its slot among the batches: its successors would meet the same overload."""
+        """Sets a request aside until its retry is due, and starts the timer thread unless it runs. Needs the lock.
+
+        A single call gives up its slot. A batch gives up its connection, but still counts towards its lane's limit,
+        because the next batch would meet the same overload.
+        """
         if len(request.tickets) == 1:
             ticket = request.tickets[0]
             ticket.in_doubt |= request.in_doubt
-            ticket.is_sent, ticket.error = False, request.error
-            request.kind = _RESENT if request.kind == _RESENT else None
+            ticket.is_sent = False
+            ticket.error = request.error
+            if request.lane is not Lane.RESENT:
+                request.lane = Lane.ALONE
             self._requests.discard(request)
         for ticket in request.tickets:
             ticket.paused_in = request
         bisect.insort(self._paused, request)
         if not self._has_timer:
-            with suppress(RuntimeError, MemoryError):  # then the end of another request resumes it, or it times out
-                threading.Thread(target=self._resume, name="jangbu", daemon=True).start()
+            # Without a timer, the request resumes when another request ends, or else its calls time out.
+            with suppress(RuntimeError, MemoryError):
+                threading.Thread(target=self._run_timer, name="jangbu", daemon=True).start()
                 self._has_timer = True
 
-    def _resume(self) -> None:
-        """The timer. It polls, since `close` in a signal handler would deadlock on the lock of an `Event`."""
+    def _run_timer(self) -> None:
+        """Starts the retries that are due, until no request is paused.
+
+        The timer polls, because `close` in a signal handler would deadlock on the lock of an `Event`.
+        """
         while True:
             time.sleep(_TICK)
-            self.start(*self._release())
+            with self.lock:
+                requests = self._fill_slots()
+            self.start(*requests)
             with self.lock:
                 if not self._paused:
                     self._has_timer = False
                     return
 
     def _settle(self, request: Request, outcome: Any) -> list[Ticket]:
-        """Ends the calls of a request, or queues them again."""
+        """Ends the calls of a request, or queues them to be sent singly. Returns the ended calls. Needs the lock.
+
+        The `outcome` of a batch is one error for the whole request, or a list with each call's outcome.
+        """
         tickets = request.tickets
         for ticket in tickets:
             ticket.in_doubt |= request.in_doubt
         if len(tickets) == 1:
             return _end([(tickets[0], outcome)])
         if isinstance(outcome, Error):
-            if request.status in (0, 401):
+            # Without a final response, or with invalid credentials, no call would fare better alone.
+            if request.status in (None, 401):
                 return _end((ticket, _copy(outcome)) for ticket in tickets)
             outcome = [SEND_ALONE] * len(tickets)  # refused as a whole, perhaps for the fault of one call
         ended = _end((ticket, own) for ticket, own in zip(tickets, outcome) if own is not SEND_ALONE)
         for ticket in tickets:
             if not ticket.has_ended:
-                ticket.call.kind, ticket.is_sent = _RESENT, False
-                self._queues[_RESENT][ticket] = None
+                ticket.call.lane = Lane.RESENT
+                ticket.is_sent = False
+                self._queues[Lane.RESENT][ticket] = None
         return ended
+
+
+def _first(waiting: Iterable[Ticket]) -> Ticket:
+    return next(iter(waiting))
 
 
 def _end(outcomes: Iterable[tuple[Ticket, Any]]) -> list[Ticket]:
@@ -387,16 +368,21 @@ def _end(outcomes: Iterable[tuple[Ticket, Any]]) -> list[Ticket]:
     ended = []
     for ticket, outcome in outcomes:
         if not ticket.has_ended:
-            ticket.outcome, ticket.has_ended = _truthful(ticket, outcome), True
+            ticket.outcome = _final_outcome(ticket, outcome)
+            ticket.has_ended = True
             ended.append(ticket)
     return ended
 
 
-def _truthful(ticket: Ticket, outcome: Any) -> Any:
-    """A call's outcome, given what earlier attempts may have done."""
+def _final_outcome(ticket: Ticket, outcome: Any) -> Any:
+    """Returns what the caller gets, given the last attempt's outcome and what earlier attempts may have done."""
     if isinstance(outcome, Absent) and ticket.call.is_optional:
         return None
-    if not (isinstance(outcome, Error) and ticket.in_doubt and ticket.call.ids):
+    if not isinstance(outcome, Error):
+        return outcome
+
+    is_write_in_doubt = ticket.in_doubt and bool(ticket.call.ids)
+    if not is_write_in_doubt:
         if ticket.wrong_cluster and isinstance(outcome, (Unavailable, Overloaded)):
             return NotAllowed(Reason.WRONG_CLUSTER, ticket.wrong_cluster)
         return outcome
@@ -404,7 +390,8 @@ def _truthful(ticket: Ticket, outcome: Any) -> Any:
         # A limit burns no id, so an earlier attempt may still create what this one wasn't admitted for.
         is_at_limit = any(result.status in AT_LIMIT for result in outcome.results)
         return OutcomeUnknown(ticket.call.ids, "the cluster has reached a limit") if is_at_limit else outcome
-    # Without the advice of the error, which says that nothing was done.
+
+    # `detail` is the error's message without the claim that nothing was done.
     message = getattr(outcome, "detail", str(outcome))
     if ticket.wrong_cluster and ticket.wrong_cluster not in message:
         message += f"; {ticket.wrong_cluster}"
@@ -414,23 +401,23 @@ def _truthful(ticket: Ticket, outcome: Any) -> Any:
 
 
 def _copy(error: Error) -> Error:
-    """Raising an error changes its traceback, so callers can't share one."""
+    """Returns a copy of an error. Raising an error changes its traceback, so callers can't share one."""
     own = copy.copy(error)
     own.__cause__ = error.__cause__
     return own
 
 
 def _wake(tickets: Iterable[Ticket]) -> None:
-    """Wakes each event loop once: that costs a system call."""
+    """Wakes the callers of ended calls. Each event loop is woken only once, because that costs a system call."""
     futures: dict[Any, list[Any]] = {}
     for ticket in tickets:
         if hasattr(ticket.waiter, "release"):
             ticket.waiter.release()
         else:
             futures.setdefault(ticket.waiter.get_loop(), []).append(ticket.waiter)
-    for loop, its_futures in futures.items():
+    for loop, loop_futures in futures.items():
         with suppress(RuntimeError):  # the loop is closed
-            loop.call_soon_threadsafe(_resolve, its_futures)
+            loop.call_soon_threadsafe(_resolve, loop_futures)
 
 
 def _resolve(futures: Iterable[Any]) -> None:

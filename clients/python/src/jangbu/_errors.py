@@ -1,14 +1,8 @@
-"""Errors of a call, divided by what the caller can do next."""
+"""Errors of a call, divided by what the caller can do next. Not here: `Refused` (`_refused.py`)."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
-
-from ._schema import AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status
-
-if TYPE_CHECKING:
-    from ._records import Created
 
 
 class Error(Exception):
@@ -36,51 +30,6 @@ class NotAllowed(Error):
     def __init__(self, reason: str, message: str):
         super().__init__(f"not allowed ({reason}): {message}")
         self.reason = reason
-
-
-class Refused(Error):
-    """The rules of the ledger say no. `status` is the first reason, as in docs/reference/ledger.md.
-
-    `results`: of a request with several events, one for each. Those `created` or `exists` stand in the ledger.
-    """
-
-    def __init__(self, status: str, message: str, results: Sequence[Created] = ()):
-        super().__init__(f"refused ({status}): {message}; {_advice(status)}")
-        self.status = status
-        self.results = results
-
-
-def refusal(status: str, detail: str) -> Refused:
-    """The refusal that a node reports, without the parts of `detail` that `Refused` says itself."""
-    if status in CONFLICTING:
-        detail = detail.partition(":")[0]
-    elif status in (Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN):
-        detail = "the rules of the ledger refuse it"
-    return Refused(status, detail.replace(f": {status}", ""))
-
-
-def _advice(status: str) -> str:
-    if status in AT_LIMIT:
-        return "when an operator has made room, repeat it with the same id"
-    if status == Status.ID_ALREADY_FAILED:
-        return (
-            "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
-            "to try again on purpose, use a new id"
-        )
-    if status == Status.EXCEEDS_REFUNDABLE_AMOUNT:
-        return "less is left to refund: get the original for what is refunded already"
-    if status in CONFLICTING:
-        return "the id belongs to another record, which stands in the ledger: look it up before you choose a new id"
-    if status in IMPORT_REFUSALS:
-        return "see the rules for imports: docs/reference/ledger.md#importing-history"
-    if status in (Status.EXCEEDS_CREDITS, Status.EXCEEDS_DEBITS):
-        return (
-            "the available balance doesn't cover it, or a new limit is below what is drawn; "
-            "what was refused had no effect: to try again on purpose, use a new id"
-        )
-    if status in BURNING:
-        return "what was refused had no effect: to try again on purpose, use a new id"
-    return "what was refused had no effect"
 
 
 class HistoryChanged(Error):

@@ -26,11 +26,11 @@ class IdGenerator:
         self._clock = clock
         self._randomness = randomness
         self._last = 0
-        #: By process: after a fork, the parent's may be held by a thread that no longer exists.
+        #: Each process id has its own lock: after a fork, the parent's may be held by a thread that no longer exists.
         self._locks: dict[int, threading.Lock] = {}
 
     def next(self) -> int:
-        """The next id, above all before it."""
+        """Returns the next id, which is above all earlier ones."""
         with self._locks.setdefault(os.getpid(), threading.Lock()):
             milliseconds = min(self._clock(), _MILLISECONDS_MAX)
             if milliseconds > self._last >> _RANDOM_BITS:

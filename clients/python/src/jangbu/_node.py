@@ -13,22 +13,28 @@ from ._connection import Connection
 from ._errors import InvalidRequest
 from ._pool import PollPool, Pool
 
+_ADDRESS = re.compile(
+    r"(?P<scheme>https?://)?"
+    r"(?P<host>[\w-]{1,63}(?:\.[\w-]{1,63})*\.?|\[[0-9a-fA-F:.]+\])"  # a name, an IPv4 address, or [an IPv6 address]
+    r":(?P<port>\d{1,5})/?",
+    re.ASCII,
+)
+
 
 class Node:
-    """Thread-safe: each request has a connection of its own, which is kept for the next one."""
+    """A node of the cluster. Thread-safe: each request has a connection of its own, which is kept for the next one."""
 
     def __init__(self, address: str, tls: ssl.SSLContext, attempt_timeout: float):
-        form = r"(https?://)?([\w-]{1,63}(?:\.[\w-]{1,63})*\.?|\[[0-9a-fA-F:.]+\]):(\d{1,5})/?"
-        parts = re.fullmatch(form, address, re.ASCII) if isinstance(address, str) else None
-        if not parts or not 0 < int(parts[3]) < 65536:
+        parts = _ADDRESS.fullmatch(address) if isinstance(address, str) else None
+        if not parts or not 0 < int(parts["port"]) < 65536:
             raise InvalidRequest("nodes", f"{address!r} must be host:port or https://host:port (listen.api of a node)")
-        self.address = f"{parts[2]}:{parts[3]}"
-        self.is_plain = parts[1] == "http://"
-        #: Other nodes are preferred until then.
+        self.address = f"{parts['host']}:{parts['port']}"
+        self.is_plain = parts["scheme"] == "http://"
+        #: Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response.
         self.avoided_until = 0.0
         #: When the node last sent a response, on any connection.
         self.responded_at = float("-inf")
-        connect = partial(Connection, parts[2].strip("[]"), int(parts[3]), None if self.is_plain else tls)
+        connect = partial(Connection, parts["host"].strip("[]"), int(parts["port"]), None if self.is_plain else tls)
         self._pool = Pool(connect, attempt_timeout)
         self._poll_pool = PollPool(connect)
 
@@ -43,7 +49,7 @@ class Node:
         except BaseException:
             connection.close()
             raise
-        connection.is_cancelled = bool  # so that an idle connection doesn't keep the request in memory
+        connection.is_cancelled = None  # so that an idle connection doesn't keep the request in memory
         if connection.will_close:
             connection.close()
         else:

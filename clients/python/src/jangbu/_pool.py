@@ -69,6 +69,7 @@ class Pool:
                     raise NotSent("the client is closed")
                 opening = self._next_opening()
             if opening and not self._start(opening):
+                # No thread could be started, so the request opens its own connection.
                 return self._connect(ends_at, ends_at)
             received = mailbox.get(timeout=max(0.0, ends_at - time.monotonic()))
         except queue.Empty:
@@ -93,7 +94,7 @@ class Pool:
             _close_idle(self._idle)
 
     def close(self) -> None:
-        """Closes the idle connections, and fails the waiting requests. Other connections are closed when they arrive."""
+        """Closes the idle connections, and fails the waiting requests. A busy connection is closed when it returns."""
         with self._lock:
             self._is_closed = True
             self._fail_waiters(NotSent("the client is closed"))
@@ -185,13 +186,16 @@ class PollPool:
 def _take_idle(idle: list[Connection]) -> Connection | None:
     """Removes and returns the most recently used connection that the node hasn't closed."""
     with suppress(IndexError):
-        while (connection := idle.pop()).is_closed_by_node():
+        while True:
+            connection = idle.pop()
+            if not connection.is_closed_by_node():
+                return connection
             connection.close()
-        return connection
     return None
 
 
 def _close_idle(idle: list[Connection]) -> None:
+    """Empties the list, and closes its connections. `pop` is atomic, so other threads may use the list meanwhile."""
     with suppress(IndexError):
         while True:
             idle.pop().close()

@@ -69,32 +69,27 @@ fn the_document_lists_every_flag() {
     assert_lists("NewAccount/properties/flags/items", AccountFlags::ALL.without(AccountFlags::FROZEN).names());
 }
 
-/// The other reasons belong to administration and to calls between nodes, which have no HTTP route.
+/// The reasons of administration and of calls between nodes, which have no HTTP route.
+const REASONS_WITHOUT_ROUTE: &[&str] = &[
+    reason::NOT_LEADER,
+    reason::WRONG_NODE,
+    reason::WRONG_INCARNATION,
+    reason::ALREADY_INITIALIZED,
+    reason::NOT_INITIALIZED,
+    reason::NODE_IN_USE,
+    reason::UNKNOWN_NODE,
+    reason::MEMBERSHIP_BUSY,
+    reason::LAGGING,
+    reason::NO_QUORUM_LEFT,
+    reason::GONE_BY,
+    reason::HISTORY_DIFFERS,
+    reason::WRONG_VERSION,
+    reason::REFUSED,
+    reason::SNAPSHOT_UNUSABLE,
+];
+
 #[test]
 fn the_document_lists_the_reasons_that_a_client_can_get() {
-    let reasons = [
-        reason::MALFORMED,
-        NOT_FOUND,
-        reason::OVERLOADED,
-        reason::QUOTA_EXCEEDED,
-        reason::LOW_DISK_SPACE,
-        reason::HISTORY_CHANGED,
-        reason::NO_LEADER,
-        reason::NO_QUORUM,
-        reason::STALE,
-        reason::NOT_READY,
-        reason::SHUTTING_DOWN,
-        reason::FENCED,
-        reason::NOT_PROPOSED,
-        reason::OUTCOME_UNKNOWN,
-        reason::WRONG_CLUSTER,
-        reason::NOT_A_MEMBER,
-        reason::NO_IDENTITY,
-        reason::IDENTITY_EXPIRED,
-        reason::IDENTITY_REVOKED,
-        reason::ROLE_MISSING,
-        reason::LEDGER_NOT_GRANTED,
-        reason::INTERNAL,
-    ];
-    assert_lists("Reason", reasons);
+    let reasons = reason::ALL.iter().copied().filter(|reason| !REASONS_WITHOUT_ROUTE.contains(reason));
+    assert_lists("Reason", reasons.chain([NOT_FOUND]));
 }

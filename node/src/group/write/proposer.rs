@@ -66,7 +66,7 @@ impl Proposer {
     /// Proposes to expire what is due by now. Blocks on a quorum, without a limit.
     pub async fn expire(&self) -> ProposalOutcome {
         let Some(time) = self.clock_skew.timestamp() else { return ProposalOutcome::NotProposed };
-        self.write(batch::pulse(time), None).await
+        self.write(batch::expiry(time), None).await
     }
 
     /// Proposes an administrative action (`cluster.v1.AdminCommand`, packed). Blocks on a quorum, without a limit.

@@ -5,8 +5,8 @@
 //!     encrypted   "JBV1" 1 0 0 0   salt [u8; 16]   ciphertext   tag of ChaCha20-Poly1305
 //! ```
 //!
-//! Each encrypted object has its own key: HKDF-SHA256 of the backup's key, a random salt and the object's name. So no nonce is
-//! ever used twice, and none has to be counted. Objects are bounded in size, and decrypted whole.
+//! Each encrypted object has its own key: HKDF-SHA256 of the backup's key, a random salt and the object's name. So no
+//! nonce is ever used twice, and none has to be counted. Objects are bounded in size, and decrypted whole.
 //!
 //! Invariants
 //! * An object that was changed, truncated, or stored under another name is refused.
@@ -31,7 +31,11 @@ const SALT_BYTES: usize = 16;
 const HEAD_BYTES: usize = 8 + SALT_BYTES;
 const TAIL_BYTES: usize = 16;
 
-/// Size of an object beyond its payload.
+// The byte after the magic says how an object is protected.
+const PLAIN: u8 = 0;
+const ENCRYPTED: u8 = 1;
+
+/// The number of bytes by which an object is larger than its payload.
 pub const OVERHEAD_BYTES: u64 = (HEAD_BYTES + TAIL_BYTES) as u64;
 
 /// A backup's key: 256 bits.
@@ -39,7 +43,7 @@ pub const OVERHEAD_BYTES: u64 = (HEAD_BYTES + TAIL_BYTES) as u64;
 pub struct Key(Secret);
 
 impl Key {
-    /// 64 hexadecimal digits, as `openssl rand -hex 32` prints them.
+    /// Reads a key from a file of 64 hexadecimal digits, as `openssl rand -hex 32` prints them.
     pub fn from_file(path: &Path) -> Result<Key, Failure> {
         let invalid = "a key is 64 hexadecimal digits: make one with `openssl rand -hex 32`, and keep a copy where the backup isn't";
         small_file::read_secret(path, |text| Key::parse(text).ok_or(invalid))
@@ -48,30 +52,33 @@ impl Key {
     fn parse(text: &str) -> Option<Key> {
         let text = text.trim();
         let is_key = text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_key.then(|| Key(Secret::new(text)))
+        if is_key { Some(Key(Secret::new(text))) } else { None }
     }
 
-    /// Identifies the key without revealing anything of it.
+    /// Returns a short text that identifies the key without revealing anything of it.
     pub fn fingerprint(&self) -> String {
-        let mut check = [0; 8];
+        let mut fingerprint = [0; 8];
         let derived = self.derive(&[0; SALT_BYTES]);
-        let okm = derived.expand(&[b"fingerprint"], Length(check.len())).expect("eight bytes can be derived");
-        okm.fill(&mut check).expect("the lengths are the same");
-        text::hex(&check)
+        let key_material =
+            derived.expand(&[b"fingerprint"], Length(fingerprint.len())).expect("eight bytes can be derived");
+        key_material.fill(&mut fingerprint).expect("the lengths are the same");
+        text::hex(&fingerprint)
     }
 
     fn derive(&self, salt: &[u8]) -> hkdf::Prk {
         hkdf::Salt::new(hkdf::HKDF_SHA256, salt).extract(self.0.reveal().to_ascii_lowercase().as_bytes())
     }
 
+    /// Returns the cipher with the key of the one object that has this salt and name.
     fn cipher(&self, salt: &[u8], name: &str) -> LessSafeKey {
         let derived = self.derive(salt);
         let info = [b"object ", name.as_bytes()];
-        let okm = derived.expand(&info, &CHACHA20_POLY1305).expect("a key can be derived");
-        LessSafeKey::new(UnboundKey::from(okm))
+        let key_material = derived.expand(&info, &CHACHA20_POLY1305).expect("a key can be derived");
+        LessSafeKey::new(UnboundKey::from(key_material))
     }
 }
 
+/// The number of bytes that HKDF is to derive.
 struct Length(usize);
 
 impl hkdf::KeyType for Length {
@@ -80,13 +87,15 @@ impl hkdf::KeyType for Length {
     }
 }
 
-/// Wraps a payload into an object.
+/// Wraps a payload into an object, which is encrypted if there is a key, and has a checksum otherwise.
 pub fn seal(key: Option<&Key>, name: &str, payload: &[u8]) -> Vec<u8> {
     let mut object = Vec::with_capacity(payload.len() + OVERHEAD_BYTES as usize);
     object.extend_from_slice(MAGIC);
-    object.extend_from_slice(&[u8::from(key.is_some()), 0, 0, 0]);
+    let protection = if key.is_some() { ENCRYPTED } else { PLAIN };
+    object.extend_from_slice(&[protection, 0, 0, 0]);
     let salt: [u8; SALT_BYTES] = if key.is_some() { rand::random() } else { [0; SALT_BYTES] };
     object.extend_from_slice(&salt);
+
     match key {
         None => {
             object.extend_from_slice(payload);
@@ -105,19 +114,22 @@ pub fn seal(key: Option<&Key>, name: &str, payload: &[u8]) -> Vec<u8> {
 /// Unwraps the payload of an object, or says what is wrong with it.
 pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'static str> {
     let (head, body) = object.split_at_checked(HEAD_BYTES).ok_or("it is truncated")?;
-    if !head.starts_with(MAGIC) || head[5..8] != [0; 3] {
+    let protection = head[4];
+    let reserved = &head[5..8];
+    let salt = &head[8..];
+    if !head.starts_with(MAGIC) || *reserved != [0; 3] {
         return Err("it is no backup object, or its header is damaged");
     }
-    let salt = &head[8..];
-    match (head[4], key) {
-        (0, None) => {
+
+    match (protection, key) {
+        (PLAIN, None) => {
             let (payload, expected) = body.split_last_chunk::<TAIL_BYTES>().ok_or("it is truncated")?;
             if checksum(name, payload) != *expected {
                 return Err("checksum mismatch: it was damaged, truncated, or belongs to another name or cluster");
             }
             Ok(payload.to_vec())
         }
-        (1, Some(key)) => {
+        (ENCRYPTED, Some(key)) => {
             let mut body = body.to_vec();
             let cipher = key.cipher(salt, name);
             let opened = cipher.open_in_place(nonce(), Aad::empty(), &mut body);
@@ -127,13 +139,13 @@ pub fn open(key: Option<&Key>, name: &str, object: &[u8]) -> Result<Vec<u8>, &'s
             body.truncate(length);
             Ok(body)
         }
-        (1, None) => Err("it is encrypted: name the key with --key-file"),
-        (0, Some(_)) => Err("it isn't encrypted, but this place is"),
+        (ENCRYPTED, None) => Err("it is encrypted: name the key with --key-file"),
+        (PLAIN, Some(_)) => Err("it isn't encrypted, but this place is"),
         _ => Err("its format is unknown to this version, or its header is damaged"),
     }
 }
 
-/// Constant, as each derived key encrypts one object.
+/// Returns the nonce. It can be constant, because each derived key encrypts only one object.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     jangbu-backup                        marker: whose backups these are, and whether they are encrypted
-//!     files/<xxh3-128>-<bytes>/<piece>     a snapshot's files in pieces, named by their content: known ones aren't sent again
+//!     files/<xxh3-128>-<bytes>/<piece>     a snapshot's files in pieces, named by their content, so sent only once
 //!     full/<index>-<term>                  a full backup: its snapshot's manifest. Written last
 //!     log/<first>-<last>                   log entries, with the digest of the state after them
 //! ```
@@ -10,8 +10,9 @@
 //! Invariants
 //! * An object is complete or absent; its size is checked after it was stored, and a failed put is retried.
 //! * An intact object is never changed, only removed (`jangbu backup prune`).
-//! * Every object is protected together with its name and the marker's cluster id (`encryption.rs`), so neither the marker nor an
-//!   object can be exchanged for another cluster's. A whole repository of the same key can: only its cluster id shows that.
+//! * Every object is protected together with its name and the marker's cluster id (`encryption.rs`), so neither the
+//!   marker nor an object can be exchanged for another cluster's. A whole repository can be exchanged for another that
+//!   has the same key: only its cluster id shows that.
 //! * Damage is reported by name.
 //!
 //! Not here: what the objects contain (`segment.rs`, `ops/cli/src/recovery/backup/catalog.rs`).
@@ -27,20 +28,21 @@ use crate::failure::{Failure, Kind};
 const MARKER: &str = "jangbu-backup";
 const FORMAT: u32 = 6;
 
-/// A short outage of the storage must not end a backup of hours. (The S3 client also retries within each attempt.)
-const ATTEMPTS: u32 = 4;
-const PAUSE: Duration = Duration::from_millis(250);
+/// How often a storage call is tried, so that a short outage doesn't end a backup of hours. The S3 client also retries
+/// within each attempt.
+const ATTEMPTS_MAX: u32 = 4;
+const BACKOFF_BASE: Duration = Duration::from_millis(250);
 
-/// Objects are smaller; a larger one isn't read into memory.
+/// The size of the largest object that is read into memory. The objects that a backup writes are smaller.
 const OBJECT_BYTES_MAX: u64 = 64 << 20;
 
-/// Describes the repository; the only object that is never encrypted.
+/// The object that describes a repository. It is the only object that is never encrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Marker {
     format: u32,
-    /// Hexadecimal.
+    /// The id of the cluster whose backups these are, in hexadecimal.
     cluster_id: String,
-    /// Empty: nothing is encrypted.
+    /// The fingerprint of the repository's key. It is empty if nothing is encrypted.
     key_fingerprint: String,
 }
 
@@ -48,38 +50,48 @@ struct Marker {
 pub struct Place(Repository);
 
 impl Place {
-    /// `place`: a directory, or s3://bucket/prefix with the usual AWS_ variables in the environment. A directory is created by
-    /// [`Place::claim`].
+    /// Returns the place that `place` names: a directory, or s3://bucket/prefix with the usual AWS_ variables in the
+    /// environment. A missing directory is created only by [`Place::claim`].
     pub fn at(place: &str, key_file: Option<&Path>) -> Result<Place, Failure> {
         let key = key_file.map(Key::from_file).transpose()?;
         Ok(Place(Repository::over(Storage::at(place)?, key, place)))
     }
 
-    /// `None`: there are no backups here. Refuses a key other than the repository's.
+    /// Reads the marker, and returns the repository, or `None` if there are no backups here. Refuses another format,
+    /// and a key other than the repository's.
     pub async fn open(&self) -> Result<Option<Repository>, Failure> {
         let Place(unopened) = self;
         let Some(object) = unopened.read(MARKER).await? else { return Ok(None) };
         let payload = encryption::open(None, MARKER, &object).map_err(|why| unopened.damaged(MARKER, why))?;
         let marker: Marker =
             serde_json::from_slice(&payload).map_err(|error| unopened.damaged(MARKER, &error.to_string()))?;
+
         let place = &unopened.place;
         if marker.format != FORMAT {
             let why = format!("{place} has backups of format {}, and this binary reads format {FORMAT}", marker.format);
             return Err(Failure::new(Kind::Conflict, why)
                 .advise("use the version of jangbu that wrote them; for new backups, name another place"));
         }
+        self.check_key(&marker)?;
+        Ok(Some(self.of_cluster(marker.cluster_id)))
+    }
+
+    /// Fails unless the given key is the one that the marker names, or neither has a key. An empty fingerprint means
+    /// that there is no key.
+    fn check_key(&self, marker: &Marker) -> Result<(), Failure> {
+        let place = &self.0.place;
         let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Denied, why).advise(advice));
         match (marker.key_fingerprint.as_str(), self.key_fingerprint().as_str()) {
-            (theirs, ours) if theirs == ours => Ok(Some(self.of_cluster(marker.cluster_id))),
-            (theirs, "") => {
-                refuse(format!("{place} is encrypted with key {theirs}"), "name the key's file with --key-file")
+            (stored, given) if stored == given => Ok(()),
+            (stored, "") => {
+                refuse(format!("{place} is encrypted with key {stored}"), "name the key's file with --key-file")
             }
             ("", _) => refuse(
                 format!("a key was given, but the marker of {place} says that it isn't encrypted"),
                 "if these backups were made with a key, the storage was tampered with: neither write to it nor restore from it",
             ),
-            (theirs, ours) => refuse(
-                format!("{place} is encrypted with key {theirs}, and this is key {ours}"),
+            (stored, given) => refuse(
+                format!("{place} is encrypted with key {stored}, and this is key {given}"),
                 "name the file of the key that it was made with",
             ),
         }
@@ -96,20 +108,17 @@ impl Place {
     /// Creates the repository of a cluster, or opens it if it is this cluster's.
     pub async fn claim(&self, cluster_id: &str) -> Result<Repository, Failure> {
         let Place(unopened) = self;
-        match self.open().await? {
-            Some(repository) => repository.check_cluster(cluster_id).map(|()| repository),
-            None => {
-                unopened.storage.create().await.map_err(|error| unusable(&unopened.place, error))?;
-                let marker = Marker {
-                    format: FORMAT,
-                    cluster_id: cluster_id.to_owned(),
-                    key_fingerprint: self.key_fingerprint(),
-                };
-                let json = serde_json::to_vec(&marker).map_err(std::io::Error::other)?;
-                unopened.write(MARKER, encryption::seal(None, MARKER, &json)).await?;
-                Ok(self.of_cluster(marker.cluster_id))
-            }
+        if let Some(repository) = self.open().await? {
+            repository.check_cluster(cluster_id)?;
+            return Ok(repository);
         }
+
+        unopened.storage.create().await.map_err(|error| unusable(&unopened.place, error))?;
+        let marker =
+            Marker { format: FORMAT, cluster_id: cluster_id.to_owned(), key_fingerprint: self.key_fingerprint() };
+        let json = serde_json::to_vec(&marker).map_err(std::io::Error::other)?;
+        unopened.write(MARKER, encryption::seal(None, MARKER, &json)).await?;
+        Ok(self.of_cluster(marker.cluster_id))
     }
 
     fn key_fingerprint(&self) -> String {
@@ -126,23 +135,30 @@ impl Place {
 pub struct Repository {
     storage: Arc<Storage>,
     key: Option<Key>,
-    /// As named on the command line.
+    /// The directory or bucket, as it was named on the command line.
     place: String,
-    /// Hexadecimal.
+    /// The cluster's id from the marker, in hexadecimal.
     cluster_id: String,
-    pause: Duration,
+    backoff_base: Duration,
 }
 
 impl Repository {
     fn over(storage: Storage, key: Option<Key>, place: &str) -> Repository {
-        Repository { storage: Arc::new(storage), key, place: place.to_owned(), cluster_id: String::new(), pause: PAUSE }
+        Repository {
+            storage: Arc::new(storage),
+            key,
+            place: place.to_owned(),
+            cluster_id: String::new(),
+            backoff_base: BACKOFF_BASE,
+        }
     }
 
     pub fn place(&self) -> &str {
         &self.place
     }
 
-    /// The place, however it was spelled: a directory's absolute path without links, or a bucket's URL without spare slashes.
+    /// Returns a name of the place that doesn't depend on how it was spelled: a directory's absolute path without
+    /// links, or a bucket's URL without spare slashes.
     pub fn canonical_place(&self) -> Result<String, Failure> {
         match self.place.strip_prefix("s3://") {
             Some(rest) => {
@@ -156,7 +172,7 @@ impl Repository {
         }
     }
 
-    /// Hexadecimal.
+    /// Returns the id of the cluster whose backups these are, in hexadecimal.
     pub fn cluster_id(&self) -> &str {
         &self.cluster_id
     }
@@ -184,17 +200,17 @@ impl Repository {
         .await
     }
 
-    /// The full name of an object, for messages.
+    /// Returns the full name of an object, for messages.
     pub fn named(&self, name: &str) -> String {
         format!("{}/{name}", self.place.trim_end_matches('/'))
     }
 
-    /// Durable when it returns, as far as the storage keeps its promise.
+    /// Stores a payload as an object. The object is durable on return, as far as the storage keeps its promise.
     pub async fn put(&self, name: &str, payload: &[u8]) -> Result<(), Failure> {
         self.write(name, encryption::seal(self.key.as_ref(), &self.sealed_name(name), payload)).await
     }
 
-    /// A missing or damaged object is an error of [`Kind::Unhealthy`] that names it.
+    /// Returns an object's payload. A missing or damaged object is an error of [`Kind::Unhealthy`] that names it.
     pub async fn get(&self, name: &str) -> Result<Vec<u8>, Failure> {
         let object = self.read(name).await?.ok_or_else(|| {
             Failure::new(Kind::Unhealthy, format!("{} is missing", self.named(name))).advise(DAMAGE_ADVICE)
@@ -202,18 +218,18 @@ impl Repository {
         encryption::open(self.key.as_ref(), &self.sealed_name(name), &object).map_err(|why| self.damaged(name, why))
     }
 
-    /// The name that an object's key or checksum is derived from.
+    /// Returns the name that an object's key or checksum is derived from.
     fn sealed_name(&self, name: &str) -> String {
         format!("{}\0{name}", self.cluster_id)
     }
 
-    /// Succeeds if there is no such object.
+    /// Removes an object. Succeeds also if there is no such object.
     pub async fn remove(&self, name: &str) -> Result<(), Failure> {
         let failed = move |error: StorageError| self.failed("removing", name, &error);
         self.retry(|| async move { self.storage.remove(name).await.map_err(failed) }).await
     }
 
-    /// Names and payload sizes of all objects under a prefix, in order.
+    /// Returns the name and the payload size of each object under a prefix.
     pub async fn list(&self, directory: &str) -> Result<BTreeMap<String, u64>, Failure> {
         let listed = self.storage.list(directory).await.map_err(|error| self.failed("listing", directory, &error))?;
         Ok(listed.into_iter().map(|(name, bytes)| (name, bytes.saturating_sub(OVERHEAD_BYTES))).collect())
@@ -224,19 +240,21 @@ impl Repository {
         self.retry(|| self.write_once(name, object.clone())).await
     }
 
+    /// Tries `call` up to `ATTEMPTS_MAX` times, with exponential backoff. A denied call isn't retried.
     async fn retry<F: Future<Output = Result<(), Failure>>>(&self, call: impl Fn() -> F) -> Result<(), Failure> {
         let mut attempt = 1;
         loop {
             match call().await {
-                Err(failure) if attempt < ATTEMPTS && failure.kind != Kind::Denied => {
-                    tokio::time::sleep(self.pause * 2u32.pow(attempt)).await;
+                Err(failure) if attempt < ATTEMPTS_MAX && failure.kind != Kind::Denied => {
+                    tokio::time::sleep(self.backoff_base * 2u32.pow(attempt)).await;
                 }
-                ended => return ended,
+                result => return result,
             }
             attempt += 1;
         }
     }
 
+    /// Stores an object, and checks that the storage then reports its full size.
     async fn write_once(&self, name: &str, object: bytes::Bytes) -> Result<(), Failure> {
         let bytes = object.len() as u64;
         self.storage.put(name, object).await.map_err(|error| self.failed("writing", name, &error))?;
@@ -259,15 +277,18 @@ impl Repository {
         }
     }
 
-    /// The failure of an object that is damaged.
+    /// Returns the failure for an object that is damaged.
     pub fn damaged(&self, name: &str, why: &str) -> Failure {
         Failure::new(Kind::Unhealthy, format!("{}: {why}", self.named(name))).advise(DAMAGE_ADVICE)
     }
 
     fn failed(&self, doing: &str, name: &str, error: &StorageError) -> Failure {
-        let (kind, advice) =
-            if error.is_denied() { (Kind::Denied, DENIED_ADVICE) } else { (Kind::General, STORAGE_ADVICE) };
-        Failure::new(kind, format!("{doing} {}: {error}", self.named(name))).advise(advice)
+        let message = format!("{doing} {}: {error}", self.named(name));
+        if error.is_denied() {
+            Failure::new(Kind::Denied, message).advise(DENIED_ADVICE)
+        } else {
+            Failure::new(Kind::General, message).advise(STORAGE_ADVICE)
+        }
     }
 }
 
@@ -290,15 +311,15 @@ pub mod testing {
 
     use super::*;
 
-    /// In memory, with injected faults.
+    /// An object store in memory, with injected faults.
     #[derive(Debug, Default)]
     pub struct Faulty {
         inner: InMemory,
-        /// So many of the next puts fail.
+        /// How many of the next puts fail.
         pub fail: AtomicU32,
-        /// So many of the next puts store half of the object and report success.
+        /// How many of the next puts store half of the object and report success.
         pub halve: AtomicU32,
-        /// So many of the next puts take seconds.
+        /// How many of the next puts take seconds.
         pub delay: AtomicU32,
         pub puts: AtomicU32,
     }
@@ -373,13 +394,13 @@ pub mod testing {
         }
     }
 
-    /// Under a prefix, as in a bucket with other content.
+    /// Returns a repository under a prefix of a faulty store, as in a bucket with other content.
     pub fn repository() -> (Repository, Arc<Faulty>) {
         let store = Arc::new(Faulty::default());
         let prefix = path::Path::from("money/backups");
         let storage = Storage::Bucket { store: store.clone(), prefix };
         let mut repository = Repository::over(storage, None, "memory://money/backups");
-        repository.pause = Duration::from_millis(1);
+        repository.backoff_base = Duration::from_millis(1);
         (repository, store)
     }
 }

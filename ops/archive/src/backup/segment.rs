@@ -25,6 +25,9 @@ use crate::text;
 
 const FORMAT: u32 = 1;
 
+/// The size of the length that precedes the description and each entry.
+const LENGTH_BYTES: usize = size_of::<u32>();
+
 /// A log id, as backups store it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogId {
@@ -51,11 +54,12 @@ impl Span {
         format!("log/{:020}-{:020}", self.first, self.last)
     }
 
-    /// `None`: it is no segment's name.
+    /// Parses the name of a segment's object. Returns `None` for any other name.
     pub fn parse(name: &str) -> Option<Span> {
         let (first, last) = name.strip_prefix("log/")?.split_once('-')?;
         let span = Span { first: first.parse().ok()?, last: last.parse().ok()? };
-        (span.first <= span.last && span.name() == name).then_some(span)
+        let is_valid = span.first <= span.last && span.name() == name;
+        if is_valid { Some(span) } else { None }
     }
 }
 
@@ -63,11 +67,11 @@ impl Span {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateMark {
     pub log_index: u64,
-    /// Of the ledger's state, hexadecimal.
+    /// The digest of the ledger's state, in hexadecimal.
     pub digest: String,
-    /// Of the audit trail, hexadecimal.
+    /// The hash of the audit trail, in hexadecimal.
     pub audit_hash: String,
-    /// Log time.
+    /// The log time at the entry.
     pub timestamp: u64,
 }
 
@@ -88,7 +92,7 @@ struct Description {
     after: LogId,
     last: LogId,
     entries_count: u64,
-    /// Of the state after the last entry, if it was recorded.
+    /// The digest of the state after the last entry, if it was recorded.
     mark: Option<StateMark>,
 }
 
@@ -103,13 +107,16 @@ pub struct Builder {
 }
 
 impl Builder {
+    /// Starts an empty segment, whose first entry will follow the entry `after`.
     pub fn after(after: LogId) -> Builder {
         Builder { after, last: after, entries: Vec::new(), bytes: 0, mark: None }
     }
 
+    /// Appends an entry, and drops the recorded mark, which was of the entry before. Fails unless the entry is the next
+    /// one in the log.
     pub fn push(&mut self, entry: Bytes) -> Result<(), String> {
-        self.last = follow(self.last, &entry)?;
-        self.bytes += entry.len() + 4;
+        self.last = check_follows(self.last, &entry)?;
+        self.bytes += entry.len() + LENGTH_BYTES;
         self.entries.push(entry);
         self.mark = None;
         Ok(())
@@ -144,6 +151,7 @@ impl Builder {
         Span { first: self.after.index + 1, last: self.last.index }
     }
 
+    /// Returns the segment's bytes: its description, and then its entries.
     pub fn encode(&self) -> Vec<u8> {
         let description = Description {
             format: FORMAT,
@@ -153,10 +161,10 @@ impl Builder {
             mark: self.mark.clone(),
         };
         let json = serde_json::to_vec(&description).expect("text and numbers are always JSON");
-        let mut out = Vec::with_capacity(4 + json.len() + self.bytes);
-        for part in std::iter::once(&json[..]).chain(self.entries.iter().map(|entry| &entry[..])) {
-            out.put_u32_le(part.len() as u32);
-            out.extend_from_slice(part);
+        let mut out = Vec::with_capacity(LENGTH_BYTES + json.len() + self.bytes);
+        put_part(&mut out, &json);
+        for entry in &self.entries {
+            put_part(&mut out, entry);
         }
         out
     }
@@ -167,41 +175,56 @@ impl Builder {
 pub struct Segment {
     pub after: LogId,
     pub last: LogId,
+    /// The log index and the bytes of each entry.
     pub entries: Vec<(u64, Bytes)>,
     pub mark: Option<StateMark>,
 }
 
 impl Segment {
-    /// `Err`: what is wrong with it.
+    /// Parses a segment, and checks its entries against its description and against `span`, which comes from the
+    /// object's name. The error says what is wrong with the segment.
     pub fn parse(payload: Vec<u8>, span: Span) -> Result<Segment, String> {
         let mut rest = Bytes::from(payload);
-        let described = part(&mut rest)?;
-        let described: Description = serde_json::from_slice(&described).map_err(|error| error.to_string())?;
-        if described.format != FORMAT {
-            return Err(format!("unknown format {}", described.format));
+        let json = take_part(&mut rest)?;
+        let description: Description = serde_json::from_slice(&json).map_err(|error| error.to_string())?;
+        if description.format != FORMAT {
+            return Err(format!("unknown format {}", description.format));
         }
-        let (mut last, mut entries) = (described.after, Vec::new());
+
+        let mut last = description.after;
+        let mut entries = Vec::new();
         while rest.has_remaining() {
-            let entry = part(&mut rest)?;
-            last = follow(last, &entry)?;
+            let entry = take_part(&mut rest)?;
+            last = check_follows(last, &entry)?;
             entries.push((last.index, entry));
         }
-        let is_named = span == Span { first: described.after.index + 1, last: last.index };
-        if last != described.last || entries.len() as u64 != described.entries_count || !is_named {
+
+        let matches_name = span == Span { first: description.after.index + 1, last: last.index };
+        if last != description.last || entries.len() as u64 != description.entries_count || !matches_name {
             return Err("its entries don't match its description".into());
         }
-        Ok(Segment { after: described.after, last, entries, mark: described.mark })
+        Ok(Segment { after: description.after, last, entries, mark: description.mark })
     }
 
-    /// Whether it has this entry, or begins right after it.
+    /// Returns whether the segment contains the entry `id`, or begins right after it.
     pub fn continues(&self, id: LogId) -> bool {
-        let entry = id.index.checked_sub(self.after.index + 1).and_then(|place| self.entries.get(place as usize));
-        let entry = entry.and_then(|(_, entry)| Entry::parse(entry.clone()).ok());
-        id == self.after || entry.is_some_and(|entry| (entry.term, entry.node_id) == (id.term, id.node_id))
+        if id == self.after {
+            return true;
+        }
+        let Some(position) = id.index.checked_sub(self.after.index + 1) else { return false };
+        let Some((_, encoded)) = self.entries.get(position as usize) else { return false };
+        let Ok(entry) = Entry::parse(encoded.clone()) else { return false };
+        entry.term == id.term && entry.node_id == id.node_id
     }
 }
 
-fn part(rest: &mut Bytes) -> Result<Bytes, String> {
+fn put_part(out: &mut Vec<u8>, part: &[u8]) {
+    out.put_u32_le(part.len() as u32);
+    out.extend_from_slice(part);
+}
+
+/// Splits the next length-prefixed part off `rest`.
+fn take_part(rest: &mut Bytes) -> Result<Bytes, String> {
     let length = rest.try_get_u32_le().map_err(|_| "it is truncated")? as usize;
     if rest.len() < length {
         return Err("it is truncated".into());
@@ -210,16 +233,15 @@ fn part(rest: &mut Bytes) -> Result<Bytes, String> {
 }
 
 /// Checks that an entry may follow `last`, and returns its log id.
-fn follow(last: LogId, entry: &Bytes) -> Result<LogId, String> {
+fn check_follows(last: LogId, entry: &Bytes) -> Result<LogId, String> {
     let Entry { term, node_id, index, .. } = Entry::parse(entry.clone()).map_err(|malformed| malformed.to_string())?;
-    let at = LogId { term, node_id, index };
     if index != last.index + 1 || (term, node_id) < (last.term, last.node_id) {
         return Err(format!(
             "entry {index} of term {term} doesn't follow on entry {} of term {}",
             last.index, last.term
         ));
     }
-    Ok(at)
+    Ok(LogId { term, node_id, index })
 }
 
 #[cfg(test)]

@@ -12,10 +12,10 @@ use crate::text;
 pub trait Record: Clone + Default + Send + Sync + 'static {
     const TABLE: &'static str;
     const COLUMNS: &'static [Column<Self>];
-    /// They follow the other columns.
+    /// The names of the text columns, which follow the numeric `COLUMNS`.
     const TEXT_COLUMNS: &'static [&'static str] = &["reference", "memo"];
 
-    /// In the order of `TEXT_COLUMNS`.
+    /// Returns the record's texts, in the order of `TEXT_COLUMNS`.
     fn texts(&self) -> [&str; 2];
     fn set_text(&mut self, text: Text);
 
@@ -42,22 +42,24 @@ pub struct Column<R: 'static> {
     pub name: &'static str,
     pub kind: Kind,
     pub get: fn(&R) -> u128,
-    /// Expects a number of at most `kind.max()`. Fails if the field doesn't fit the record's flags.
+    /// Sets the field to a number of at most `kind.max()`. Fails if the field doesn't fit the record's flags.
     set: fn(&mut R, u128) -> Result<(), Invalid>,
 }
 
+/// The type of a numeric column, which decides how each file format writes it.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// 128 bits without arithmetic meaning.
+    /// A value of 128 bits without arithmetic meaning.
     Id,
-    /// Money, 128 bits.
+    /// An amount of money, of 128 bits.
     Amount,
-    /// Unsigned, of 16, 32 or 64 bits.
+    /// An unsigned integer with this number of bits: 16, 32 or 64.
     Number(u32),
-    /// 16 bits, written by name.
+    /// A set of flags in 16 bits, which is written as their names.
     Flags(Names),
 }
 
+/// The conversions between the bits of flags and their names, joined by `|`.
 #[derive(Clone, Copy, Debug)]
 pub struct Names {
     pub to_text: fn(u128) -> String,
@@ -78,7 +80,7 @@ impl Kind {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expiry {
     pub pending_id: TransferId,
-    /// Log time.
+    /// The log time at which the pending transfer expired.
     pub timestamp: u64,
 }
 
@@ -96,6 +98,7 @@ fn names(names: impl Iterator<Item = &'static str>) -> String {
     names.collect::<Vec<_>>().join("|")
 }
 
+/// Defines the column of a record's field. The optional third argument is the newtype that wraps the field's number.
 macro_rules! column {
     ($name:ident, $kind:expr, $type:ident) => {
         Column {

@@ -28,21 +28,22 @@ pub const FORMAT_VERSION: u32 = 3;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// [`FORMAT_VERSION`]; a binary that doesn't know it refuses the export.
+    /// The [`FORMAT_VERSION`] of the binary that wrote the export. A binary with another one refuses the export.
     pub format_version: u32,
     pub format: Format,
     pub cluster_id: String,
     /// The last log entry that the export includes.
     pub log_index: u64,
-    /// Log time of that entry: RFC 3339, and nanoseconds since 1970.
+    /// The log time of the last included entry, as RFC 3339.
     pub time: String,
+    /// The log time of the last included entry, in nanoseconds since 1970.
     pub timestamp: String,
-    /// Digest of the whole state at that entry: kept by the replicas, and recomputed from what was written.
+    /// The digest of the whole state at `log_index`. The replicas keep it, and it is recomputed from what was written.
     pub state_digest: String,
-    /// By the clock of the exporting machine.
+    /// The time of the export, by the clock of the exporting machine.
     pub exported_at: String,
     pub pendings_open_count: u64,
-    /// Those that have a timeout.
+    /// The number of open pending transfers that have a timeout.
     pub pendings_expiring_count: u64,
     #[serde(flatten)]
     pub sums: Sums,
@@ -55,13 +56,13 @@ pub struct Sums {
     pub accounts_count: u64,
     pub transfers_count: u64,
     pub expiries_count: u64,
-    /// SHA-256, hexadecimal, over one line per account in order of creation, each ended by a line feed:
+    /// The SHA-256, in hexadecimal, of one line per account in order of creation, each ended by a line feed:
     /// `id,ledger,debits_pending,debits_posted,credits_pending,credits_posted`.
     pub balances_digest: String,
     pub ledgers: Vec<LedgerSums>,
 }
 
-/// Decimal, as sums over many can pass 128 bits.
+/// The counts and sums of one ledger. The sums are decimal text, because they can exceed 128 bits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerSums {
     pub ledger: u32,
@@ -71,7 +72,7 @@ pub struct LedgerSums {
     pub credits_pending: String,
     pub credits_posted: String,
     pub transfers_count: u64,
-    /// Sum of all transfers' amounts, whatever their kind.
+    /// The sum of all transfers' amounts, whatever their kind.
     pub transfers_amount: String,
 }
 
@@ -83,6 +84,7 @@ impl Manifest {
         fs::File::open(&path).and_then(|file| file.sync_all()).during(|| path.display().to_string())
     }
 
+    /// Reads the manifest of the export in `directory`, and refuses another format version.
     pub fn read(directory: &Path) -> Result<Manifest, Failure> {
         let path = directory.join(FILE_NAME);
         let bytes = fs::read(&path).map_err(|error| {
@@ -108,10 +110,20 @@ impl Manifest {
 
 /// Sums up the rows of the tables.
 pub struct Tally {
-    ledgers: BTreeMap<u32, (Totals, u64, Sum)>,
+    ledgers: BTreeMap<u32, LedgerTally>,
+    /// The running hash that becomes `Sums::balances_digest`.
     balances: Context,
     sums: Sums,
+    /// A buffer for one account's line, which is reused.
     line: String,
+}
+
+/// The running sums of one ledger.
+#[derive(Default)]
+struct LedgerTally {
+    totals: Totals,
+    transfers_count: u64,
+    transfers_amount: Sum,
 }
 
 impl Default for Tally {
@@ -121,11 +133,12 @@ impl Default for Tally {
 }
 
 impl Tally {
-    /// In order of creation.
+    /// Adds an account to the sums and to the digest of balances. Accounts must be added in order of creation.
     pub fn account(&mut self, account: &Account) {
         use std::fmt::Write as _;
         self.sums.accounts_count += 1;
-        self.ledgers.entry(account.ledger).or_default().0.add(account);
+        self.ledgers.entry(account.ledger).or_default().totals.add(account);
+
         self.line.clear();
         // Writing to a String cannot fail.
         let _ = writeln!(
@@ -143,31 +156,31 @@ impl Tally {
 
     pub fn transfer(&mut self, transfer: &Transfer) {
         self.sums.transfers_count += 1;
-        let (_, count, amount) = self.ledgers.entry(transfer.ledger).or_default();
-        *count += 1;
-        amount.add(transfer.amount);
+        let tally = self.ledgers.entry(transfer.ledger).or_default();
+        tally.transfers_count += 1;
+        tally.transfers_amount.add(transfer.amount);
     }
 
     pub fn expiry(&mut self, _: &Expiry) {
         self.sums.expiries_count += 1;
     }
 
+    /// Returns the sums of all rows that were added, as the manifest stores them.
     pub fn finish(self) -> Sums {
-        let ledger = |(ledger, (totals, transfers_count, amount)): (u32, (Totals, u64, Sum))| LedgerSums {
-            ledger,
-            accounts_count: totals.accounts as u64,
-            debits_pending: totals.debits_pending.to_string(),
-            debits_posted: totals.debits_posted.to_string(),
-            credits_pending: totals.credits_pending.to_string(),
-            credits_posted: totals.credits_posted.to_string(),
-            transfers_count,
-            transfers_amount: amount.to_string(),
-        };
-        Sums {
-            balances_digest: text::hex(self.balances.finish().as_ref()),
-            ledgers: self.ledgers.into_iter().map(ledger).collect(),
-            ..self.sums
+        let mut ledgers = Vec::new();
+        for (ledger, LedgerTally { totals, transfers_count, transfers_amount }) in self.ledgers {
+            ledgers.push(LedgerSums {
+                ledger,
+                accounts_count: totals.accounts as u64,
+                debits_pending: totals.debits_pending.to_string(),
+                debits_posted: totals.debits_posted.to_string(),
+                credits_pending: totals.credits_pending.to_string(),
+                credits_posted: totals.credits_posted.to_string(),
+                transfers_count,
+                transfers_amount: transfers_amount.to_string(),
+            });
         }
+        Sums { balances_digest: text::hex(self.balances.finish().as_ref()), ledgers, ..self.sums }
     }
 }
 

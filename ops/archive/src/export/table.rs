@@ -34,7 +34,7 @@ pub enum Format {
 impl Format {
     pub const ALL: [Format; 2] = [Format::Csv, Format::Parquet];
 
-    /// Also the extension of its files.
+    /// Returns the format's name, which is also the extension of its files.
     pub fn name(self) -> &'static str {
         match self {
             Format::Csv => "csv",
@@ -42,7 +42,7 @@ impl Format {
         }
     }
 
-    /// `accounts.csv`.
+    /// Returns the name of the file that holds the table of `R`, such as `accounts.csv`.
     pub fn file_of<R: Record>(self) -> String {
         format!("{}.{}", R::TABLE, self.name())
     }
@@ -59,7 +59,7 @@ impl Format {
 /// Writes the rows of a table.
 pub trait Sink<R> {
     fn push(&mut self, row: &R) -> Result<(), Failure>;
-    /// Writes what is buffered. Durable when it returns.
+    /// Writes what is buffered. The file is durable on return.
     fn finish(self: Box<Self>) -> Result<Written, Failure>;
 }
 
@@ -69,7 +69,7 @@ pub struct Written {
     pub name: String,
     pub rows_count: u64,
     pub bytes: u64,
-    /// Hexadecimal, as `sha256sum` prints it.
+    /// The file's SHA-256 in hexadecimal, as `sha256sum` prints it.
     pub sha256: String,
 }
 
@@ -87,15 +87,17 @@ impl Output {
         Ok(Output { path, file: BufWriter::with_capacity(1 << 20, file), sha256: Context::new(&SHA256), bytes: 0 })
     }
 
+    /// Returns the failure for an error in writing this file.
     pub fn failed(&self, error: impl std::fmt::Display) -> Failure {
         Failure::general(format!("{}: {error}", self.path.display())).advise(
             "the export is incomplete and will be removed: free disk space or name another directory, and repeat it",
         )
     }
 
+    /// Syncs the file to the disk, and returns its entry for the manifest.
     pub fn finish(mut self, rows_count: u64) -> Result<Written, Failure> {
-        let done = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
-        done.map_err(|error| self.failed(error))?;
+        self.file.flush().map_err(|error| self.failed(error))?;
+        self.file.get_ref().sync_all().map_err(|error| self.failed(error))?;
         Ok(Written {
             name: self.path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
             rows_count,
@@ -122,13 +124,15 @@ impl Write for Output {
 pub fn check(directory: &Path, written: &Written) -> Result<(), Failure> {
     let path = directory.join(&written.name);
     let mut file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
-    let (mut sha256, mut buffer) = (Context::new(&SHA256), vec![0; 1 << 20]);
+    let mut sha256 = Context::new(&SHA256);
+    let mut buffer = vec![0; 1 << 20];
     loop {
         match file.read(&mut buffer).during(|| path.display().to_string())? {
             0 => break,
             count => sha256.update(&buffer[..count]),
         }
     }
+
     let found = text::hex(sha256.finish().as_ref());
     if found == written.sha256 {
         return Ok(());
@@ -140,7 +144,7 @@ pub fn check(directory: &Path, written: &Written) -> Result<(), Failure> {
     .advise("copy or export it again; to import files of your own, use --format csv"))
 }
 
-/// The failure of a row that can't be read.
+/// Returns the failure for a row that can't be read.
 pub fn malformed(path: &Path, row: u64, field: &str, why: &str) -> Failure {
     Failure::usage(format!("{}, row {row}: {field}: {why}", path.display())).advise(
         "rows are counted from 1, below the header; export again, or correct the file and import it with --format csv",

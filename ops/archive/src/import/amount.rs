@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::text;
 
-/// How a file separates thousands and decimals. As text it is the number 1234.56: `1.234,56`.
+/// How a file separates thousands and decimals. A notation is named by how it writes 1234.56, such as `1.234,56`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Notation {
     thousands: Option<char>,
@@ -19,17 +19,18 @@ impl FromStr for Notation {
     type Err = String;
 
     fn from_str(example: &str) -> Result<Notation, String> {
-        let (thousands, decimal) = match common(example).chars().collect::<Vec<char>>()[..] {
-            ['1', '2', '3', '4', decimal, '5', '6'] => (None, decimal),
-            ['1', thousands, '2', '3', '4', decimal, '5', '6'] => (Some(thousands), decimal),
-            _ => (None, ' '),
+        const ADVICE: &str = "write the number 1234.56 as the file would, such as 1,234.56 or 1.234,56";
+
+        let characters: Vec<char> = normalize_characters(example).chars().collect();
+        let notation = match characters[..] {
+            ['1', '2', '3', '4', decimal, '5', '6'] => Notation { thousands: None, decimal },
+            ['1', thousands, '2', '3', '4', decimal, '5', '6'] => Notation { thousands: Some(thousands), decimal },
+            _ => return Err(ADVICE.into()),
         };
-        let is_known =
-            ['.', ','].contains(&decimal) && thousands.is_none_or(|thousands| THOUSANDS.contains(&thousands));
-        if !is_known || thousands == Some(decimal) {
-            return Err("write the number 1234.56 as the file would, such as 1,234.56 or 1.234,56".into());
+        if !notation.is_valid() {
+            return Err(ADVICE.into());
         }
-        Ok(Notation { thousands, decimal })
+        Ok(notation)
     }
 }
 
@@ -40,53 +41,82 @@ impl fmt::Display for Notation {
     }
 }
 
-const THOUSANDS: [char; 4] = [',', '.', ' ', '\''];
+const THOUSANDS_SEPARATORS: [char; 4] = [',', '.', ' ', '\''];
+const DECIMAL_SEPARATORS: [char; 2] = ['.', ','];
 
 impl Notation {
+    /// Returns every valid notation that has a thousands separator.
     fn all() -> impl Iterator<Item = Notation> {
-        let with = |thousands| ['.', ','].map(|decimal| Notation { thousands: Some(thousands), decimal });
-        THOUSANDS.into_iter().flat_map(with).filter(|notation| notation.thousands != Some(notation.decimal))
+        THOUSANDS_SEPARATORS
+            .into_iter()
+            .flat_map(|thousands| DECIMAL_SEPARATORS.map(|decimal| Notation { thousands: Some(thousands), decimal }))
+            .filter(|notation| notation.is_valid())
     }
 
-    /// The number without separators of thousands and with a decimal point; `None` if it isn't written like this.
+    fn is_valid(self) -> bool {
+        let is_thousands_valid = match self.thousands {
+            Some(thousands) => THOUSANDS_SEPARATORS.contains(&thousands) && thousands != self.decimal,
+            None => true,
+        };
+        is_thousands_valid && DECIMAL_SEPARATORS.contains(&self.decimal)
+    }
+
+    /// Rewrites a number without thousands separators and with a decimal point: `1.234,5` becomes `1234.5`. Returns
+    /// `None` if `text` isn't a number in this notation.
     fn plain(self, text: &str) -> Option<String> {
         let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
         let sign = &text[..text.len() - digits.len()];
-        let (whole, fraction) = match digits.split_once(self.decimal) {
-            Some((whole, fraction)) if !fraction.is_empty() => (whole, format!(".{fraction}")),
-            Some(_) => return None,
-            None if digits.is_empty() => return None,
+        if digits.is_empty() {
+            return None;
+        }
+        let (whole, point_and_fraction) = match digits.split_once(self.decimal) {
+            Some((_, "")) => return None,
+            Some((whole, fraction)) => (whole, format!(".{fraction}")),
             None => (digits, String::new()),
         };
-        let groups: Vec<&str> =
-            self.thousands.map_or_else(|| vec![whole], |thousands| whole.split(thousands).collect());
-        if let [first, middle @ .., last] = &groups[..] {
-            // India writes 12,34,567.
-            let have = |length| middle.iter().all(|group| group.len() == length);
-            if !(1..=3).contains(&first.len()) || first.starts_with('0') || last.len() != 3 || !(have(3) || have(2)) {
-                return None;
-            }
+
+        let groups: Vec<&str> = match self.thousands {
+            Some(thousands) => whole.split(thousands).collect(),
+            None => vec![whole],
+        };
+        if !is_valid_grouping(&groups) {
+            return None;
         }
+
         let whole = groups.concat();
-        let is_number = whole.bytes().chain(fraction.bytes().skip(1)).all(|byte| byte.is_ascii_digit());
-        is_number.then(|| format!("{sign}{whole}{fraction}"))
+        let fraction = point_and_fraction.bytes().skip(1);
+        if !whole.bytes().chain(fraction).all(|byte| byte.is_ascii_digit()) {
+            return None;
+        }
+        Some(format!("{sign}{whole}{point_and_fraction}"))
     }
 }
 
-/// Characters that mean the same, replaced by the most common one.
-fn common(text: &str) -> String {
-    let common = |character| match character {
+/// Returns whether the digits between thousands separators are grouped as in 1,234,567, or as in India's 12,34,567.
+/// A number without separators is one group of any length.
+fn is_valid_grouping(groups: &[&str]) -> bool {
+    let [first, middle @ .., last] = groups else { return true };
+    let is_first_valid = (1..=3).contains(&first.len()) && !first.starts_with('0');
+    let is_western = middle.iter().all(|group| group.len() == 3);
+    let is_indian = middle.iter().all(|group| group.len() == 2);
+    is_first_valid && (is_western || is_indian) && last.len() == 3
+}
+
+/// Replaces typographic spaces, apostrophes and minus signs by their ASCII forms.
+fn normalize_characters(text: &str) -> String {
+    let to_ascii = |character| match character {
         '\u{a0}' | '\u{2009}' | '\u{202f}' => ' ',
         '\u{2019}' => '\'',
         '\u{2212}' => '-',
         other => other,
     };
-    text.chars().map(common).collect()
+    text.chars().map(to_ascii).collect()
 }
 
 /// The decimal places between a source's unit and the ledger's: with 2, the source's 12.50 is 1250.
 #[derive(Clone, Debug)]
 pub enum Scale {
+    /// Every ledger has this number of decimal places.
     All(u32),
     /// The places of each ledger. The rows of any other ledger are invalid.
     ByLedger(BTreeMap<u32, u32>),
@@ -96,7 +126,7 @@ impl Scale {
     /// The most decimal places, which are those of the finest currencies in use.
     pub const PLACES_MAX: u32 = 18;
 
-    /// Returns the decimal places of a ledger; `None` if it isn't listed.
+    /// Returns the decimal places of a ledger, or `None` if the ledger isn't listed.
     pub fn of(&self, ledger: u32) -> Option<u32> {
         match self {
             Scale::All(places) => Some(*places),
@@ -120,30 +150,36 @@ impl fmt::Display for Scale {
     }
 }
 
-/// An exact amount, in units of 10^-scale.
+/// Reads an exact amount, in units of 10^-scale.
+///
+/// Without a `notation`, only a plain number that has one meaning is accepted. The error then lists each possible
+/// meaning with the option that selects it.
 pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, String> {
-    // Most amounts have one reading, and trying every notation is slow. Only three digits can follow a separator of thousands.
-    let places = text.split_once('.').map(|(_, fraction)| fraction.len() as u32);
+    // Most amounts have one reading, and trying every notation is slow. A point can be a thousands separator only if
+    // three digits follow it.
+    let is_unambiguous = match text.split_once('.') {
+        Some((_, fraction)) => fraction.len() != 3 && (1..=scale as usize).contains(&fraction.len()),
+        None => true,
+    };
     if notation.is_none()
-        && places.is_none_or(|places| places != 3 && (1..=scale).contains(&places))
+        && is_unambiguous
         && let Ok(amount) = text::decimal(text, scale)
     {
         return Ok(amount);
     }
-    let written = common(text);
+
+    let written = normalize_characters(text);
     if let Some(notation) = notation {
-        let plain =
-            notation.plain(&written).ok_or_else(|| format!("`{text}` isn't written like {notation}; {PLAIN}"))?;
+        let plain = notation
+            .plain(&written)
+            .ok_or_else(|| format!("`{text}` isn't written like {notation}; {SYNTAX_ADVICE}"))?;
         return text::decimal(&plain, scale);
     }
-    let mut readings: Vec<(String, Notation)> = Vec::new();
-    for notation in Notation::all() {
-        let plain = notation.plain(&written).filter(|plain| readings.iter().all(|(known, _)| known != plain));
-        readings.extend(plain.map(|plain| (plain, notation)));
-    }
+
+    let readings = distinct_readings(&written);
     match &readings[..] {
-        [] => Err(format!("`{text}` is no amount; {PLAIN}")),
-        [(plain, notation)] if *plain == written => without_notation(plain, *notation, scale),
+        [] => Err(format!("`{text}` is no amount; {SYNTAX_ADVICE}")),
+        [(plain, notation)] if *plain == written => read_without_notation(plain, *notation, scale),
         readings => {
             let readings = readings.iter().map(|(plain, notation)| format!("{plain} with --amounts \"{notation}\""));
             Err(format!("`{text}` is {}", readings.collect::<Vec<_>>().join(", but ")))
@@ -151,21 +187,47 @@ pub fn read(text: &str, notation: Option<Notation>, scale: u32) -> Result<i128, 
     }
 }
 
-const PLAIN: &str =
-    "write digits, with a minus in front if it is negative, and no brackets; --currency names a currency sign";
-
-/// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` are `-5`. A code stays before a point or comma, so that the amount is
-/// refused: `Rs.50` may be 50 or 0.50.
-pub(super) fn without_currency(text: &str, currency: &str) -> String {
-    let (sign, rest) = text.split_at(text.len() - text.trim_start_matches(['-', '+', '\u{2212}']).len());
-    let is_ambiguous = |number: &str| currency.ends_with(char::is_alphabetic) && number.starts_with(['.', ',']);
-    let number = rest.strip_prefix(currency).filter(|number| !is_ambiguous(number));
-    let number = number.or_else(|| rest.strip_suffix(currency));
-    format!("{sign}{}", number.map_or(rest, str::trim))
+/// Returns each plain number that `text` can mean, with the first notation under which it means that number.
+fn distinct_readings(text: &str) -> Vec<(String, Notation)> {
+    let mut readings: Vec<(String, Notation)> = Vec::new();
+    for notation in Notation::all() {
+        let Some(plain) = notation.plain(text) else { continue };
+        let is_new = readings.iter().all(|(known, _)| *known != plain);
+        if is_new {
+            readings.push((plain, notation));
+        }
+    }
+    readings
 }
 
-/// Refuses zeros beyond the scale, too: 100.00 at scale 0 can be 100, or 10000 of a smaller unit.
-fn without_notation(plain: &str, notation: Notation, scale: u32) -> Result<i128, String> {
+const SYNTAX_ADVICE: &str =
+    "write digits, with a minus in front if it is negative, and no brackets; --currency names a currency sign";
+
+/// Removes one currency sign or code: `-$5`, `$-5` and `-5 $` all become `-5`.
+///
+/// A code that is followed by a point or a comma is kept, so that the amount is refused: `Rs.50` may be 50 or 0.50.
+pub(super) fn without_currency(text: &str, currency: &str) -> String {
+    let unsigned = text.trim_start_matches(['-', '+', '\u{2212}']);
+    let sign = &text[..text.len() - unsigned.len()];
+    let is_ambiguous = |number: &str| currency.ends_with(char::is_alphabetic) && number.starts_with(['.', ',']);
+
+    let number = if let Some(number) = unsigned.strip_prefix(currency)
+        && !is_ambiguous(number)
+    {
+        number.trim()
+    } else if let Some(number) = unsigned.strip_suffix(currency) {
+        number.trim()
+    } else {
+        unsigned
+    };
+    format!("{sign}{number}")
+}
+
+/// Reads a plain number from a file whose notation wasn't named. `notation` is only suggested in the error.
+///
+/// Decimal places beyond the scale are refused even if they are zeros: 100.00 at scale 0 can mean 100, or 10000 of a
+/// smaller unit.
+fn read_without_notation(plain: &str, notation: Notation, scale: u32) -> Result<i128, String> {
     let amount = text::decimal(plain, scale)?;
     let places = plain.split_once('.').map_or(0, |(_, fraction)| fraction.len() as u32);
     if places <= scale {

@@ -5,14 +5,18 @@
 //! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `original_id` `limit` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `journal` `debit_balance_after` `credit_balance_after` |
 //! | accounts | `id` `ledger` `code` | `user_data_128` `user_data_64` `user_data_32` `flags` `balance` `reference` `memo` |
 //!
-//! Ids are numbers from 1 to 2^128 - 2, in decimal or after `0x`, or UUIDs. Amounts are described in `amount.rs`, timestamps in
-//! `date.rs`. Flags are names joined by `|`, or a number. A balance is credits less debits. Cells are separated by commas,
-//! semicolons, tabs or `|`: by the one that separates the header into the columns that are needed. It is never guessed from a
-//! row, whose text a payer may have chosen.
+//! Ids are numbers from 1 to 2^128 - 2, in decimal, or UUIDs. Amounts are described in `amount.rs`, and timestamps in
+//! `date.rs`. Flags are names joined by `|`, or a number. A balance is credits less debits.
+//!
+//! The separator is a comma, a semicolon, a tab or `|`: whichever splits the header into the required columns. It is
+//! never guessed from a row, whose text a payer may have chosen.
 //!
 //! [`Reading`] finds transfers in files with other columns, too. A bank's statement of one account has amounts in both
-//! directions. What moves from the credit to the debit account is in a second column, `reverse_amount`; or all amounts are in
-//! `signed_amount`, and these are negative; or a column names the direction.
+//! directions. A *reverse* row moves money from its credit account to its debit account, and is marked in one of these
+//! ways:
+//! * Its amount is in a second column, `reverse_amount`.
+//! * Its amount is negative, in the column `signed_amount`.
+//! * A direction column says so.
 //!
 //! Invariants
 //! * What can be read in two ways is refused: an amount, a date, a direction, two columns of one name.
@@ -32,22 +36,25 @@ use self::{
     records::{Cells, RECORD_BYTES_MAX, Records},
     row::Row,
 };
+pub use super::origin::Origin;
 use super::{
     amount::{Notation, Scale},
     date,
-    problem::{Problem, Record},
+    problem::{NO_LINE, Problem, Record},
 };
 use crate::failure::Failure;
 
-/// How to read the tables. Accounts have a header with their fields' names: only `notation`, `scale`, `multiline`, `text_ids` and
-/// `currency` apply to them.
+/// The options that say how to read the tables.
+///
+/// A table of accounts has a header with its fields' names, so only `notation`, `scale`, `multiline`, `text_ids` and
+/// `currency` apply to it.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
-    /// From a field's name to the name of its column.
+    /// The name of the column that holds a field, by the field's name.
     pub map: BTreeMap<String, String>,
-    /// From a field's name to its value in every row.
+    /// The value that a field has in every row, by the field's name.
     pub set: BTreeMap<String, String>,
-    /// The columns, or fields of `set`, that ids are derived from; empty if the file has ids.
+    /// The columns, or fields of `set`, that ids are derived from. The list is empty if the file has ids.
     pub id_from: Vec<String>,
     pub notation: Option<Notation>,
     pub scale: Scale,
@@ -56,27 +63,29 @@ pub struct Reading {
     /// Whether an id is hashed unless it is a decimal number without zeros in front, or a UUID in lower case.
     pub text_ids: bool,
     pub dates: date::Order,
-    /// Of timestamps that have none.
+    /// The offset from UTC of the timestamps that don't name one.
     pub utc_offset: Option<date::Offset>,
-    /// The direction column, with each value of rows that move from the credit to the debit account.
+    /// Pairs of the direction column's name and a value that marks a row as moving from the credit to the debit
+    /// account.
     pub reverse_if: Vec<(String, String)>,
-    /// The same column, with each of its other values.
+    /// Pairs of the direction column's name and a value that marks a row as moving from the debit to the credit
+    /// account.
     pub forward_if: Vec<(String, String)>,
     /// A sign or code that amounts may have before or after them.
     pub currency: Option<String>,
     /// Whether the first line is a row. The columns are then called 1, 2, 3 and so on.
     pub no_header: bool,
-    /// Between cells; required without a header.
+    /// The byte between two cells. A file without a header requires it.
     pub separator: Option<u8>,
-    /// Lines above the header.
+    /// The number of lines above the header, which are ignored.
     pub skip_lines: u64,
     /// Whether the rows are in reverse order.
     pub newest_first: bool,
 }
 
 impl Reading {
-    /// Returns how to read the accounts, and how the transfers.
-    pub(super) fn of_tables(&self) -> Result<(Reading, Reading), Failure> {
+    /// Fails if options contradict each other, or if an option lacks another that it needs.
+    pub(super) fn check(&self) -> Result<(), Failure> {
         let directions = self.reverse_if.iter().chain(&self.forward_if);
         let columns: BTreeSet<String> = directions.map(|(column, _)| column.trim().to_lowercase()).collect();
         if columns.len() > 1 || self.reverse_if.is_empty() != self.forward_if.is_empty() {
@@ -91,30 +100,26 @@ impl Reading {
                 "keep the one that earlier imports of this source have used: with the other, their rows would be booked again",
             ));
         }
+        Ok(())
+    }
+
+    /// Returns only the options that apply to the table of accounts.
+    pub(super) fn for_accounts(&self) -> Reading {
         let Reading { notation, scale, multiline, text_ids, currency, .. } = self.clone();
+        Reading { notation, scale, multiline, text_ids, currency, ..Reading::default() }
+    }
+
+    /// Returns the options for the table of transfers, with `id_from` in a canonical order.
+    pub(super) fn for_transfers(&self) -> Reading {
         // Ids must not depend on the order or the case in which columns are named, nor on how often.
         let mut transfers = self.clone();
         transfers.id_from.sort_by_key(|name| name.trim().to_lowercase());
         transfers.id_from.dedup_by_key(|name| name.trim().to_lowercase());
-        Ok((Reading { notation, scale, multiline, text_ids, currency, ..Reading::default() }, transfers))
+        transfers
     }
 }
 
-/// Where the CSV comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    File,
-    /// PostgreSQL's `COPY` with a header: separated by commas, with cells that may span lines. Its rows have no line numbers.
-    Query,
-}
-
-impl Origin {
-    pub(super) fn choose<T>(self, of_file: T, of_query: T) -> T {
-        if self == Origin::File { of_file } else { of_query }
-    }
-}
-
-/// The fields of transfers, the required ones first; then those that only accounts have.
+/// The names of all fields, in the order of `Field`. The fields that only accounts have come last.
 const FIELDS: &[&str] = &[
     "id",
     "debit_account_id",
@@ -156,10 +161,10 @@ const ACCOUNT_FIELDS: &[&str] = &[
     "reference",
     "memo",
 ];
-/// One of them is required.
+/// The fields that can hold a transfer's amount. A table of transfers needs at least one of them.
 const AMOUNTS: [Field; 3] = [Field::Amount, Field::ReverseAmount, Field::SignedAmount];
 
-/// An index into `FIELDS`.
+/// A field of a row. Its discriminant is the index of its name in `FIELDS`.
 #[derive(Clone, Copy, PartialEq)]
 enum Field {
     Id,
@@ -207,98 +212,158 @@ pub(super) struct Table<'a> {
 #[derive(Default)]
 pub(super) struct Summary {
     pub(super) problems: Vec<Problem>,
+    /// The fields that the table's rows have.
     pub(super) fields: BTreeSet<&'static str>,
     pub(super) unused_columns: Vec<String>,
 }
 
+/// What the first record of a table says about its rows.
+struct Header {
+    separator: u8,
+    columns: Columns,
+}
+
 impl Table<'_> {
-    /// Reads `source` once, and gives each row to `take`, whose error is the row's problem.
+    /// Reads `source` once, and calls `visit` with each row. An error of `visit` becomes that row's problem in the
+    /// summary, and reading continues.
     pub(super) fn each_row(
         self,
         mut source: impl Read,
-        take: impl FnMut(&Row) -> Result<(), String>,
+        visit: impl FnMut(&Row) -> Result<(), String>,
     ) -> Result<Summary, Failure> {
-        // The header is tried with each separator, and a pipe can't be read again.
+        // The beginning is kept in memory, because the header is tried with each separator, and a pipe can't be reread.
         let mut head = Vec::new();
         let read = source.by_ref().take(RECORD_BYTES_MAX as u64).read_to_end(&mut head);
-        let head = head.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&head);
-        read.and_then(|_| self.read(head, source, take)).map_err(|error| {
-            let failure = Failure::usage(format!("the {}s can't be read: {error}", self.record.name()));
-            if error.kind() != io::ErrorKind::InvalidData {
-                return failure;
-            }
-            // CSV doesn't name its encoding, so only UTF-8 is read, which no other encoding is mistaken for.
-            let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
-            let (encoding, others) =
-                if is_utf16 { ("utf-16", "") } else { ("cp949", " (Korean; Western: windows-1252)") };
-            failure.advise(format!("convert it first: iconv -f {encoding} -t utf-8 OLD.csv > NEW.csv{others}"))
-        })
+        let byte_order_mark = "\u{feff}".as_bytes();
+        let head = head.strip_prefix(byte_order_mark).unwrap_or(&head);
+        read.map_err(|error| self.unreadable(&error, head))?;
+
+        self.read_rows(head, source, visit).map_err(|error| self.unreadable(&error, head))
     }
 
-    fn read(
+    /// Returns the failure for a read error. If the table isn't UTF-8, the advice guesses its encoding from `head`, the
+    /// table's first bytes.
+    fn unreadable(self, error: &io::Error, head: &[u8]) -> Failure {
+        let failure = Failure::usage(format!("the {}s can't be read: {error}", self.record.name()));
+        if error.kind() != io::ErrorKind::InvalidData {
+            return failure;
+        }
+        // CSV doesn't name its encoding, so only UTF-8 is read, which no other encoding is mistaken for.
+        let is_utf16 = head.starts_with(b"\xff\xfe") || head.starts_with(b"\xfe\xff");
+        let advice = if is_utf16 {
+            "convert it first: iconv -f utf-16 -t utf-8 OLD.csv > NEW.csv"
+        } else {
+            "convert it first: iconv -f cp949 -t utf-8 OLD.csv > NEW.csv (Korean; Western: windows-1252)"
+        };
+        failure.advise(advice)
+    }
+
+    /// Reads the table whose bytes are `head` followed by `rest`, and collects the problems of its rows. If the header
+    /// is refused, that is the only problem, and no row is read.
+    fn read_rows(
         self,
         head: &[u8],
         rest: impl Read,
-        mut take: impl FnMut(&Row) -> Result<(), String>,
+        mut visit: impl FnMut(&Row) -> Result<(), String>,
     ) -> io::Result<Summary> {
-        let (separator, columns) = match self.header(head)? {
-            Ok(found) => found,
+        let Header { separator, columns } = match self.header(head)? {
+            Ok(header) => header,
             Err(problem) => return Ok(Summary { problems: vec![problem], ..Summary::default() }),
         };
-        let (mut records, mut cells) = (self.records(head.chain(rest), separator), Cells::default());
+        let mut records = self.records(head.chain(rest), separator);
+        let mut cells = Cells::default();
         if !self.reading.no_header {
+            // Skip the header.
             records.read(&mut cells)?;
         }
+
         let mut problems = Vec::new();
         while records.read(&mut cells)? {
             let row = Row { cells: &cells, columns: &columns, table: self };
-            let defect = cells.defect.clone().or_else(|| row.encoding_defect());
-            let taken = match (defect, cells.count()) {
-                (Some(defect), _) => Err(defect),
-                // Spreadsheets leave such rows at the end.
-                (None, count) if self.origin == Origin::File && (0..count).all(|at| cells.get(at).is_empty()) => Ok(()),
-                (None, count) if count == columns.count => take(&row),
-                (None, count) => Err(format!(
-                    "{count} cells under {} columns; a cell that contains the separator needs quotes: \"12,500\"",
-                    columns.count
-                )),
-            };
-            problems.extend(taken.err().map(|reason| Problem::invalid(self.record, row.line(), row.key(), reason)));
+            if let Err(reason) = self.visit_row(&row, &mut visit) {
+                problems.push(Problem::invalid(self.record, row.line(), row.key(), reason));
+            }
         }
         Ok(Summary { problems, fields: columns.present, unused_columns: columns.unused })
     }
 
-    /// Finds the separator by which the first record has the columns that are needed.
-    fn header(self, head: &[u8]) -> io::Result<Result<(u8, Columns), Problem>> {
-        let (mut most, mut line, mut refused) = (0, 1, "the file is empty".to_string());
+    /// Calls `visit` if the row is well-formed CSV with one cell for each column. Skips a file's row of empty cells.
+    fn visit_row(self, row: &Row, visit: &mut impl FnMut(&Row) -> Result<(), String>) -> Result<(), String> {
+        if let Some(defect) = &row.cells.defect {
+            return Err(defect.clone());
+        }
+        if let Some(defect) = row.encoding_defect() {
+            return Err(defect);
+        }
+        // Spreadsheets leave blank rows at the end.
+        if self.origin == Origin::File && row.cells.is_blank() {
+            return Ok(());
+        }
+        if row.cells.count() != row.columns.count {
+            return Err(format!(
+                "{} cells under {} columns; a cell that contains the separator needs quotes: \"12,500\"",
+                row.cells.count(),
+                row.columns.count
+            ));
+        }
+        visit(row)
+    }
+
+    /// Finds the separator that splits the first record of `head` into the required columns.
+    ///
+    /// If no separator does, returns the problem with the one that gave the most cells, as that is likely the real one.
+    fn header(self, head: &[u8]) -> io::Result<Result<Header, Problem>> {
+        let separators: &[u8] = match (&self.reading.separator, self.origin) {
+            (Some(named), _) => std::slice::from_ref(named),
+            (None, Origin::Query) => b",",
+            (None, Origin::File) => b"\t;|,",
+        };
+
+        let mut problem = Problem::invalid(self.record, self.reported_line(1), "", "the file is empty");
+        let mut cells_count_max = 0;
         let mut cells = Cells::default();
-        let named = self.reading.separator.or(self.origin.choose(None, Some(b',')));
-        let separators = if named.is_some() { named.as_slice() } else { b"\t;|," };
         for &separator in separators {
-            let is_there = self.records(head, separator).read(&mut cells)?;
-            let count = cells.count();
-            if !is_there || (count == 1 && separators.last() != Some(&separator)) {
+            let has_record = self.records(head, separator).read(&mut cells)?;
+            // A record that no separator splits is taken as one column, but only after all separators were tried.
+            let is_last_separator = separators.last() == Some(&separator);
+            if !has_record || (cells.count() == 1 && !is_last_separator) {
                 continue;
             }
-            let name =
-                |at: usize| if self.reading.no_header { (at + 1).to_string() } else { cells.get(at).to_string() };
-            let names: Vec<String> = (0..count).map(name).collect();
-            match cells.defect.clone().map_or_else(|| Columns::find(self, &names), Err) {
-                Ok(columns) => return Ok(Ok((separator, columns))),
-                Err(reason) if count > most => (most, line, refused) = (count, cells.line, reason),
+            match self.columns(&cells) {
+                Ok(columns) => return Ok(Ok(Header { separator, columns })),
+                Err(reason) if cells.count() > cells_count_max => {
+                    cells_count_max = cells.count();
+                    problem = Problem::invalid(self.record, self.reported_line(cells.line), "", reason);
+                }
                 Err(_) => {}
             }
         }
-        Ok(Err(Problem::invalid(self.record, self.origin.choose(line, 0), "", refused)))
+        Ok(Err(problem))
+    }
+
+    /// Finds the fields among the columns of the first record. Without a header, columns are named by their numbers.
+    fn columns(self, first_record: &Cells) -> Result<Columns, String> {
+        if let Some(defect) = &first_record.defect {
+            return Err(defect.clone());
+        }
+        let names: Vec<String> = if self.reading.no_header {
+            (1..=first_record.count()).map(|number| number.to_string()).collect()
+        } else {
+            (0..first_record.count()).map(|column| first_record.get(column).to_string()).collect()
+        };
+        Columns::find(self, &names)
+    }
+
+    /// Returns the line number that a problem reports. The lines of a query's output mean nothing to the user.
+    fn reported_line(self, line: u64) -> u64 {
+        match self.origin {
+            Origin::File => line,
+            Origin::Query => NO_LINE,
+        }
     }
 
     fn records<R: Read>(self, source: R, separator: u8) -> Records<R> {
-        Records::new(
-            source,
-            self.origin,
-            separator,
-            self.reading.multiline || self.origin == Origin::Query,
-            self.reading.skip_lines,
-        )
+        let multiline = self.reading.multiline || self.origin == Origin::Query;
+        Records::new(source, self.origin, separator, multiline, self.reading.skip_lines)
     }
 }

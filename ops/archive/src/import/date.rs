@@ -1,22 +1,24 @@
 //! Reads the dates and times of a source as nanoseconds since the Unix epoch.
 //!
 //! Invariants
-//! * Nothing is guessed: not the order of day and month, not the century, not the time zone, not the unit of an integer.
+//! * Nothing is guessed: not the order of day and month, not the century, not the time zone, not the unit of an
+//!   integer.
 
 use std::{fmt, str::FromStr};
 
 use time::{Date, Month};
 
-use super::csv::Origin;
+use super::origin::Origin;
 use crate::text;
 
 const SECOND_NS: i128 = 1_000_000_000;
 /// The start of 2262, during which nanoseconds outgrow the 63 bits of a ledger's timestamp.
 const END_NS: i128 = 9_214_646_400 * SECOND_NS;
-/// The least integer of 19 digits, in 2001. Shorter ones may be in another unit, or a compact time such as yyyyMMddHHmmssSSS.
+/// The least integer that is read as nanoseconds: it has 19 digits, and lies in 2001. A shorter integer may be in
+/// another unit, or a compact time such as yyyyMMddHHmmssSSS.
 const INTEGER_NS_MIN: i128 = 10_i128.pow(18);
 
-/// The order of year, month and day. A date such as `2026-12-24` is read under each.
+/// The order of year, month and day in a date. A date such as `2026-12-24` is accepted under every order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
     #[default]
@@ -29,14 +31,22 @@ impl FromStr for Order {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Order, String> {
-        let found = [Order::Ymd, Order::Dmy, Order::Mdy].into_iter().find(|order| order.to_string() == text);
-        found.ok_or_else(|| "write ymd, dmy or mdy".into())
+        match text {
+            "ymd" => Ok(Order::Ymd),
+            "dmy" => Ok(Order::Dmy),
+            "mdy" => Ok(Order::Mdy),
+            _ => Err("write ymd, dmy or mdy".into()),
+        }
     }
 }
 
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(["ymd", "dmy", "mdy"][*self as usize])
+        f.write_str(match self {
+            Order::Ymd => "ymd",
+            Order::Dmy => "dmy",
+            Order::Mdy => "mdy",
+        })
     }
 }
 
@@ -45,7 +55,7 @@ impl fmt::Display for Order {
 pub struct Offset(i32);
 
 impl Offset {
-    /// Positive east of Greenwich.
+    /// Returns the offset in seconds, which is positive east of Greenwich.
     pub fn seconds(self) -> i32 {
         self.0
     }
@@ -55,41 +65,38 @@ impl FromStr for Offset {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Offset, String> {
-        let seconds = || {
-            let (hours, rest) = text.strip_prefix(['+', '-'])?.split_at_checked(2)?;
-            let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
-            let (hours, minutes): (i32, i32) = (digits(hours)?, digits(minutes).filter(|_| minutes.len() == 2)?);
-            let sign = if text.starts_with('-') { -1 } else { 1 };
-            (hours < 24 && minutes < 60).then_some(sign * (hours * 3_600 + minutes * 60))
-        };
-        let seconds = if matches!(text, "Z" | "UTC") { Some(0) } else { seconds() };
-        seconds.map(Offset).ok_or_else(|| "write an offset such as +09:00".into())
+        offset_seconds(text).map(Offset).ok_or_else(|| "write an offset such as +09:00".into())
     }
 }
 
-/// Reads a date with an optional time and offset, or an integer of nanoseconds. The result is not 0. `offset` is that of values
-/// without one. `origin` selects the advice in an error.
+/// Parses an [`Offset`] into seconds east of Greenwich.
+fn offset_seconds(text: &str) -> Option<i32> {
+    if matches!(text, "Z" | "UTC") {
+        return Some(0);
+    }
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    let (hours, rest) = text.strip_prefix(['+', '-'])?.split_at_checked(2)?;
+    let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
+    if minutes.len() != 2 {
+        return None;
+    }
+
+    let hours: i32 = digits(hours)?;
+    let minutes: i32 = digits(minutes)?;
+    if hours >= 24 || minutes >= 60 {
+        return None;
+    }
+    Some(sign * (hours * 3_600 + minutes * 60))
+}
+
+/// Reads a date with an optional time and offset, or an integer of nanoseconds. The result is at least 1, because 0
+/// means that a row has no date.
+///
+/// `offset` applies to a date that has no offset of its own. `origin` selects the advice in an error.
 pub(super) fn read(text: &str, order: Order, offset: Option<Offset>, origin: Origin) -> Result<u64, String> {
-    let is_compact_time = || date(&text[..8], order).is_some_and(|day| (1970..2262).contains(&day.year()));
-    let nanoseconds = match digits(text).filter(|integer: &i128| *integer >= INTEGER_NS_MIN && !is_compact_time()) {
-        Some(integer) => integer,
-        None => {
-            let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
-            let (clock, zone) = rest.split_at(rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len()));
-            let day = date(day, order).ok_or_else(|| {
-                origin.choose(
-                    format!("`{text}` is no date in the order {order} with a year of four digits; --dates names the order"),
-                    format!("`{text}` is no time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be"),
-                )
-            })?;
-            let clock = clock_ns(clock.trim()).ok_or_else(|| format!("`{text}` has no time such as 23:59:59"))?;
-            let advice = origin.choose("name it with --utc-offset", "add AT TIME ZONE 'ZONE' to the column");
-            let offset: Offset = match zone {
-                "" => offset.ok_or_else(|| format!("`{text}` has no offset from UTC: {advice}"))?,
-                zone => zone.parse().map_err(|reason| format!("`{text}`: {reason}"))?,
-            };
-            (i128::from(day.midnight().assume_utc().unix_timestamp()) - i128::from(offset.0)) * SECOND_NS + clock
-        }
+    let nanoseconds = match integer_ns(text, order) {
+        Some(nanoseconds) => nanoseconds,
+        None => date_time_ns(text, order, offset, origin)?,
     };
     match nanoseconds {
         0..END_NS => Ok(nanoseconds.max(1) as u64),
@@ -97,33 +104,86 @@ pub(super) fn read(text: &str, order: Order, offset: Option<Offset>, origin: Ori
     }
 }
 
-fn date(text: &str, order: Order) -> Option<Date> {
-    let parts: Vec<&str> = match order {
-        _ if text.len() != 8 || digits::<u32>(text).is_none() => text.split(['-', '.', '/']).collect(),
-        Order::Ymd => vec![&text[..4], &text[4..6], &text[6..]],
-        Order::Dmy | Order::Mdy => vec![&text[..2], &text[2..4], &text[4..]],
+/// Parses an integer that can only mean nanoseconds: it has at least 19 digits, and doesn't begin with a date.
+fn integer_ns(text: &str, order: Order) -> Option<i128> {
+    let integer: i128 = digits(text)?;
+    if integer < INTEGER_NS_MIN {
+        return None;
+    }
+    let begins_with_date = date(&text[..8], order).is_some_and(|day| (1970..2262).contains(&day.year()));
+    if begins_with_date { None } else { Some(integer) }
+}
+
+/// Parses text such as `2026-12-24 10:00+09` into nanoseconds since the Unix epoch. A date alone means its midnight.
+fn date_time_ns(text: &str, order: Order, default_offset: Option<Offset>, origin: Origin) -> Result<i128, String> {
+    let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
+    let zone_start = rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len());
+    let (clock, zone) = rest.split_at(zone_start);
+
+    let day = date(day, order).ok_or_else(|| match origin {
+        Origin::File => {
+            format!("`{text}` is no date in the order {order} with a year of four digits; --dates names the order")
+        }
+        Origin::Query => {
+            format!("`{text}` is no time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be")
+        }
+    })?;
+    let since_midnight_ns = clock_ns(clock.trim()).ok_or_else(|| format!("`{text}` has no time such as 23:59:59"))?;
+    let offset: Offset = if zone.is_empty() {
+        let advice = match origin {
+            Origin::File => "name it with --utc-offset",
+            Origin::Query => "add AT TIME ZONE 'ZONE' to the column",
+        };
+        default_offset.ok_or_else(|| format!("`{text}` has no offset from UTC: {advice}"))?
+    } else {
+        zone.parse().map_err(|reason| format!("`{text}`: {reason}"))?
     };
+
+    let midnight_seconds = day.midnight().assume_utc().unix_timestamp() - i64::from(offset.seconds());
+    Ok(i128::from(midnight_seconds) * SECOND_NS + since_midnight_ns)
+}
+
+/// Parses a date of three parts that `-`, `.` or `/` separate, or a date of eight digits. The year has four digits.
+/// If the first of three separated parts is the year, `order` is ignored.
+fn date(text: &str, order: Order) -> Option<Date> {
+    let is_compact = text.len() == 8 && digits::<u32>(text).is_some();
+    let parts: Vec<&str> = if is_compact {
+        match order {
+            Order::Ymd => vec![&text[..4], &text[4..6], &text[6..]],
+            Order::Dmy | Order::Mdy => vec![&text[..2], &text[2..4], &text[4..]],
+        }
+    } else {
+        text.split(['-', '.', '/']).collect()
+    };
+
     let (year, month, day) = match (&parts[..], order) {
         (&[year, month, day], _) if year.len() == 4 => (year, month, day),
         (&[day, month, year], Order::Dmy) | (&[month, day, year], Order::Mdy) if year.len() == 4 => (year, month, day),
         _ => return None,
     };
-    Date::from_calendar_date(digits(year)?, Month::try_from(digits::<u8>(month)?).ok()?, digits(day)?).ok()
+    let month = Month::try_from(digits::<u8>(month)?).ok()?;
+    Date::from_calendar_date(digits(year)?, month, digits(day)?).ok()
 }
 
-/// `9:30`, `09:30:15` or `09:30:15.123`, since midnight.
+/// Parses a time such as `9:30`, `09:30:15` or `09:30:15.123` into nanoseconds since midnight.
 fn clock_ns(clock: &str) -> Option<i128> {
     let (hours, rest) = clock.split_once(':')?;
     let (minutes, seconds) = rest.split_once(':').unwrap_or((rest, "0"));
-    let (hours, minutes): (i128, i128) = (digits(hours)?, digits(minutes)?);
+    let hours: i128 = digits(hours)?;
+    let minutes: i128 = digits(minutes)?;
     let nanoseconds = text::decimal(seconds, 9).ok()?;
-    let is_valid = hours < 24 && minutes < 60 && nanoseconds < 60 * SECOND_NS;
-    is_valid.then(|| (hours * 60 + minutes) * 60 * SECOND_NS + nanoseconds)
+    if hours >= 24 || minutes >= 60 || nanoseconds >= 60 * SECOND_NS {
+        return None;
+    }
+    Some((hours * 60 + minutes) * 60 * SECOND_NS + nanoseconds)
 }
 
-/// A number without a sign.
+/// Parses a number that has no sign.
 fn digits<N: FromStr>(text: &str) -> Option<N> {
-    text.parse().ok().filter(|_| !text.starts_with(['+', '-']))
+    if text.starts_with(['+', '-']) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

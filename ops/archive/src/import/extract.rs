@@ -1,7 +1,11 @@
-//! The rows of a source, read once and checked: transfers in a temporary file with an index in memory, accounts in memory.
+//! An extract holds the rows of a source, read once and checked.
+//!
+//! Accounts are kept in memory. Transfers are kept in a temporary file, with an index in memory. A *key* is an id as
+//! the source writes it.
 //!
 //! Invariants
-//! * An extract depends on the source alone: the same ids in the same order. So an import can be repeated after an interruption.
+//! * An extract depends on the source alone: the same source gives the same ids in the same order. So an import can be
+//!   repeated after an interruption.
 //! * Each row of the source is among the rows or among the problems, and no two rows have one id.
 //! * A transfer takes 44 bytes of memory, whatever its row holds; more only if it has a problem or names another.
 //!
@@ -24,8 +28,9 @@ use super::{
     amount::Scale,
     csv::{
         Reading, Table,
-        row::{Parsed, Row, repeated_id},
+        row::{BalancesAfter, ParsedAccount, ParsedTransfer, Row, repeated_id},
     },
+    problem::NO_LINE,
 };
 pub use super::{
     csv::{
@@ -39,20 +44,22 @@ use crate::{
     text,
 };
 
-/// The reason of the problem of a file that has only a header.
+/// The reason that is reported for a file that has only a header.
 pub const NO_ROWS: &str = "no row follows the header";
 
+/// The valid accounts and transfers of a source, and the problems of its other rows.
 pub struct Extract {
     pub origin: Origin,
-    /// The valid ones, in the source's order.
+    /// The valid accounts, in the source's order.
     pub accounts: Vec<AccountRow>,
-    /// Every account that a row of either table names, as the source writes it.
+    /// The key of every account that a row of either table names.
     pub account_keys: HashMap<AccountId, String>,
-    /// Every `pending_id` and `original_id`.
+    /// The ids that the transfers name as their `pending_id` or `original_id`.
     pub originals: HashSet<TransferId>,
-    /// The invalid rows, ordered by record and line. Of two rows with one id, the later one.
+    /// The problems of the invalid rows, ordered by record and line. If two rows have one id, the later row is invalid.
     pub problems: Vec<Problem>,
-    /// The rows whose recorded balance doesn't follow from the account's previous one, or whose journal doesn't balance.
+    /// The rows whose recorded balance doesn't follow from the account's previous balance, or whose journal doesn't
+    /// balance.
     pub unbalanced: Vec<Problem>,
     /// A warning of the first row whose id or reference isn't in Unicode's normal form. The row is valid.
     pub first_not_normalized: Option<Problem>,
@@ -60,22 +67,29 @@ pub struct Extract {
     pub has_refunds: bool,
     /// The balance that an account's last row records, if it does.
     pub closing_balances: BTreeMap<AccountId, i128>,
-    /// The fields that have a column or a value for all rows, and a derived id.
+    /// The fields that have a column in the table of accounts.
     pub account_fields: BTreeSet<&'static str>,
+    /// The fields of the transfers that have a column, have a value for all rows, or are derived.
     pub transfer_fields: BTreeSet<&'static str>,
-    /// Columns of the transfers that aren't loaded.
+    /// The names of the columns in the table of transfers that aren't read.
     pub unused_columns: Vec<String>,
     scale: Scale,
     /// The ledger of the first row that names each account.
     account_ledgers: HashMap<AccountId, u32>,
     /// The transfers, as `encode` writes them.
     file: File,
-    /// Oldest first.
+    /// The place of each transfer in `file`, oldest first.
     entries: Vec<Entry>,
-    /// Indexes of `entries`, ordered by id.
+    /// The indexes into `entries`, ordered by the entries' ids.
     by_id: Vec<u32>,
     /// The count and the sum of each ledger's transfers.
-    ledgers: BTreeMap<u32, (u64, Sum)>,
+    ledgers: BTreeMap<u32, LedgerTally>,
+}
+
+#[derive(Default)]
+struct LedgerTally {
+    transfers_count: u64,
+    amount: Sum,
 }
 
 #[derive(Clone, Debug)]
@@ -83,20 +97,20 @@ pub struct AccountRow {
     pub line: u64,
     pub key: String,
     pub account: Account,
-    /// As the source records it: credits less debits.
+    /// The balance that the source records: credits less debits.
     pub balance: Option<i128>,
-    /// As the source records them: what holds reserve of it.
+    /// The part of the balance that holds reserve, as the source records it.
     pub debits_pending: Option<i128>,
 }
 
 #[derive(Clone, Debug)]
 pub struct TransferRow {
     pub line: u64,
-    /// The id as the source writes it; a derived one in decimal.
+    /// The id as the source writes it. A derived id is written in decimal.
     pub key: String,
-    /// Its timestamp is 0.
+    /// The transfer to create, whose timestamp is 0.
     pub transfer: Transfer,
-    /// Nanoseconds since the Unix epoch; 0 without a column `timestamp`.
+    /// The row's time in nanoseconds since the Unix epoch, or 0 if the table has no column `timestamp`.
     pub date: u64,
 }
 
@@ -125,18 +139,20 @@ pub struct ControlTotals {
 pub struct LedgerTotal {
     pub ledger: u32,
     pub transfers: u64,
-    /// The sum of their amounts.
+    /// The sum of the amounts of the ledger's transfers.
     pub amount: String,
 }
 
 /// A transfer's place in the file.
 struct Entry {
-    /// As bytes, because the alignment of a `u128` would cost 8 more. Of a repeated row, the file has the first one's id.
+    /// The transfer's id, as bytes because the alignment of a `u128` would cost 8 more. It overrides the id in the
+    /// file, where a repeated row has the derived id of the first such row.
     id: [u8; 16],
     date: u64,
     offset: u64,
-    /// 0 marks a duplicate until it is removed.
     bytes: u32,
+    /// Whether an earlier row has this id, so that the entry is about to be removed.
+    is_duplicate: bool,
 }
 
 impl Entry {
@@ -145,17 +161,20 @@ impl Entry {
     }
 }
 
-/// What a transfer adds to the posted sums: its amount, or 0 for a pending transfer and a void.
+/// Returns what a transfer adds to the posted sums: its amount, or 0 for a pending transfer and a void.
 pub fn posted(transfer: &Transfer) -> u128 {
     let is_unposted = transfer.flags.intersects(TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER));
     if is_unposted { 0 } else { transfer.amount.0 }
 }
 
 impl Extract {
-    /// Reads each table once, so it can be a pipe. Blocks on the disk. Fails at an I/O error, at a file that isn't UTF-8, and at an
-    /// incomplete direction column.
+    /// Reads and checks the tables of a source. Blocks on the disk. Each table is read once, so it can be a pipe.
     ///
-    /// With `is_whole_history`, an account's balance before its first row is 0; otherwise that row's balance isn't checked.
+    /// Fails on an I/O error, on a file that isn't UTF-8, and on options that contradict each other. An invalid row is
+    /// no failure: it is listed in `problems`.
+    ///
+    /// With `is_whole_history`, an account's balance before its first row is 0. Otherwise the first balance that is
+    /// recorded for an account isn't checked.
     pub fn read(
         transfers: impl io::Read,
         accounts: Option<impl io::Read>,
@@ -163,7 +182,7 @@ impl Extract {
         origin: Origin,
         is_whole_history: bool,
     ) -> Result<Extract, Failure> {
-        let (of_accounts, of_transfers) = reading.of_tables()?;
+        reading.check()?;
         let mut extract = Extract {
             origin,
             accounts: Vec::new(),
@@ -179,22 +198,27 @@ impl Extract {
             unused_columns: Vec::new(),
             scale: reading.scale.clone(),
             account_ledgers: HashMap::new(),
-            file: tempfile::tempfile().during(temporary_file)?,
+            file: tempfile::tempfile().during(temporary_file_failed)?,
             entries: Vec::new(),
             by_id: Vec::new(),
             ledgers: BTreeMap::new(),
         };
+
         if let Some(accounts) = accounts {
-            extract.read_accounts(accounts, Table { record: Record::Account, origin, reading: &of_accounts })?;
+            let table = Table { record: Record::Account, origin, reading: &reading.for_accounts() };
+            extract.read_accounts(accounts, table)?;
         }
-        extract.read_transfers(transfers, Table { record: Record::Transfer, origin, reading: &of_transfers })?;
+        let table = Table { record: Record::Transfer, origin, reading: &reading.for_transfers() };
+        extract.read_transfers(transfers, table)?;
         if reading.newest_first {
             extract.entries.reverse();
         }
-        extract.index(!reading.id_from.is_empty()).during(temporary_file)?;
-        extract.add_up(is_whole_history).during(temporary_file)?;
+
+        let are_ids_derived = !reading.id_from.is_empty();
+        extract.build_index(are_ids_derived).during(temporary_file_failed)?;
+        extract.add_up(is_whole_history).during(temporary_file_failed)?;
         if extract.problems.is_empty() {
-            extract.check_ends().during(temporary_file)?;
+            extract.check_chain_ends().during(temporary_file_failed)?;
             if origin == Origin::File && extract.is_empty() && extract.accounts.is_empty() {
                 let line = reading.skip_lines.saturating_add(1);
                 extract.problems.push(Problem::invalid(Record::Transfer, line, "", NO_ROWS));
@@ -204,7 +228,7 @@ impl Extract {
         Ok(extract)
     }
 
-    /// The count of valid transfers.
+    /// Returns the number of valid transfers.
     pub fn len(&self) -> usize {
         self.entries.len()
     }
@@ -215,25 +239,27 @@ impl Extract {
 
     /// Reads a transfer from the temporary file. The oldest has index 0.
     pub fn row(&self, index: usize) -> io::Result<TransferRow> {
-        Ok(self.row_and_balances(index)?.0)
+        let (row, _) = self.row_and_balances(index)?;
+        Ok(row)
     }
 
     pub fn rows(&self) -> impl Iterator<Item = io::Result<TransferRow>> + '_ {
         (0..self.len()).map(|index| self.row(index))
     }
 
-    /// The index of the transfer with this id, from memory.
+    /// Returns the index of the transfer with this id, without reading the disk.
     pub fn find(&self, id: TransferId) -> Option<usize> {
         let found = self.by_id.binary_search_by_key(&id.0, |index| self.entries[*index as usize].id());
         found.ok().map(|at| self.by_id[at] as usize)
     }
 
-    /// A transfer's [`TransferRow::date`], from memory.
+    /// Returns a transfer's [`TransferRow::date`], without reading the disk.
     pub fn date(&self, index: usize) -> u64 {
         self.entries[index].date
     }
 
-    /// Returns the decimal places between the source's unit and a ledger's. It is 0 for a ledger that can have no valid row.
+    /// Returns the decimal places between the source's unit and a ledger's unit. Returns 0 for a ledger that the scale
+    /// doesn't list, which can have no valid row.
     pub fn scale_of_ledger(&self, ledger: u32) -> u32 {
         self.scale.of(ledger).unwrap_or_default()
     }
@@ -244,23 +270,23 @@ impl Extract {
     }
 
     pub fn control_totals(&self) -> ControlTotals {
-        let total = |(ledger, (transfers, amount)): (&u32, &(u64, Sum))| LedgerTotal {
-            ledger: *ledger,
-            transfers: *transfers,
-            amount: amount.to_string(),
-        };
-        let (rows, accounts) = (self.len() as u64, self.accounts.len() as u64);
-        ControlTotals { rows, accounts, transfers: rows, ledgers: self.ledgers.iter().map(total).collect() }
+        let mut ledgers = Vec::new();
+        for (&ledger, tally) in &self.ledgers {
+            ledgers.push(LedgerTotal { ledger, transfers: tally.transfers_count, amount: tally.amount.to_string() });
+        }
+        let rows = self.len() as u64;
+        ControlTotals { rows, accounts: self.accounts.len() as u64, transfers: rows, ledgers }
     }
 
+    /// Reads the valid accounts into memory, and notes a problem for each row that is invalid or repeats an id.
     fn read_accounts(&mut self, source: impl io::Read, table: Table) -> Result<(), Failure> {
         let mut lines: HashMap<AccountId, u64> = HashMap::new();
         let summary = table.each_row(source, |row| {
-            let (account, [balance, debits_pending]) = row.account()?;
-            self.name_account(account.id, account.ledger, row.key())?;
-            self.note_form(row);
+            let ParsedAccount { account, balance, debits_pending } = row.account()?;
+            self.note_account(account.id, account.ledger, row.key())?;
+            self.note_if_not_normalized(row);
             if let Some(first) = lines.get(&account.id) {
-                return Err(duplicate(row.key(), *first));
+                return Err(duplicate_reason(row.key(), *first));
             }
             lines.insert(account.id, row.line());
             self.accounts.push(AccountRow {
@@ -272,44 +298,62 @@ impl Extract {
             });
             Ok(())
         })?;
+
         self.problems.extend(summary.problems);
         self.account_fields = summary.fields;
         Ok(())
     }
 
+    /// Writes the valid transfers to the temporary file, with an entry in memory for each. Notes the invalid rows, and
+    /// the journals that don't balance.
     fn read_transfers(&mut self, source: impl io::Read, table: Table) -> Result<(), Failure> {
-        let mut out = BufWriter::new(self.file.try_clone().during(temporary_file)?);
-        let (mut encoded, mut offset, mut written) = (Vec::new(), 0, io::Result::Ok(()));
+        let mut out = BufWriter::new(self.file.try_clone().during(temporary_file_failed)?);
+        let mut encoded = Vec::new();
+        let mut offset = 0;
+        // A write error is no problem of a row, so the first one is kept here and returned at the end.
+        let mut written: io::Result<()> = Ok(());
         let mut journals = Journals::default();
         let summary = table.each_row(source, |row| {
-            let parsed = row.transfer().inspect_err(|_| journals.add_invalid(row))?;
+            let parsed = match row.transfer() {
+                Ok(parsed) => parsed,
+                Err(reason) => {
+                    journals.add_invalid(row);
+                    return Err(reason);
+                }
+            };
             journals.add(row, &parsed);
-            self.note_form(row);
-            self.name_account(parsed.transfer.debit_account_id, parsed.transfer.ledger, parsed.account_keys[0])?;
-            self.name_account(parsed.transfer.credit_account_id, parsed.transfer.ledger, parsed.account_keys[1])?;
+            self.note_if_not_normalized(row);
+            self.note_account(parsed.transfer.debit_account_id, parsed.transfer.ledger, parsed.debit_account_key)?;
+            self.note_account(parsed.transfer.credit_account_id, parsed.transfer.ledger, parsed.credit_account_key)?;
+
             encode(row, &parsed, &mut encoded);
             if written.is_ok() {
                 written = out.write_all(&encoded);
             }
-            let (id, bytes) = (parsed.transfer.id.0.to_ne_bytes(), encoded.len() as u32);
-            self.entries.push(Entry { id, date: parsed.date, offset, bytes });
+            let id = parsed.transfer.id.0.to_ne_bytes();
+            let bytes = encoded.len() as u32;
+            self.entries.push(Entry { id, date: parsed.date, offset, bytes, is_duplicate: false });
             offset += u64::from(bytes);
             Ok(())
         })?;
+
         self.problems.extend(summary.problems);
         self.unbalanced.extend(journals.unbalanced(&self.scale));
-        (self.transfer_fields, self.unused_columns) = (summary.fields, summary.unused_columns);
-        written.and_then(|()| out.flush()).during(temporary_file)
+        self.transfer_fields = summary.fields;
+        self.unused_columns = summary.unused_columns;
+        written.during(temporary_file_failed)?;
+        out.flush().during(temporary_file_failed)
     }
 
-    fn note_form(&mut self, row: &Row) {
+    fn note_if_not_normalized(&mut self, row: &Row) {
         if self.first_not_normalized.is_none() {
             self.first_not_normalized = row.not_normalized();
         }
     }
 
-    /// Refuses an account's id that is a number here and a UUID there: the source may mean two accounts.
-    fn name_account(&mut self, id: AccountId, ledger: u32, key: &str) -> Result<(), String> {
+    /// Remembers the key and the ledger with which an account is first named. Refuses an id that one row writes as a
+    /// number and another as a UUID, because the source may mean two accounts.
+    fn note_account(&mut self, id: AccountId, ledger: u32, key: &str) -> Result<(), String> {
         self.account_ledgers.entry(id).or_insert(ledger);
         let first = self.account_keys.entry(id).or_insert_with(|| key.to_string()).as_str();
         if first != key {
@@ -318,51 +362,63 @@ impl Extract {
         Ok(())
     }
 
-    /// Orders `by_id`. A row with the id of an earlier one gets another id if ids are derived, and is invalid otherwise.
-    fn index(&mut self, are_ids_derived: bool) -> io::Result<()> {
-        self.sort();
-        let (mut first, mut has_repeats) = (0, false);
-        for at in 1..self.by_id.len() {
-            let (original, index) = (self.by_id[first] as usize, self.by_id[at] as usize);
+    /// Builds `by_id`, and makes ids unique. A row that repeats the id of an earlier row gets another id if ids are
+    /// derived. Otherwise it is removed, and noted as a problem.
+    fn build_index(&mut self, are_ids_derived: bool) -> io::Result<()> {
+        self.sort_by_id();
+        // Rows with equal ids form a run in `by_id`, with the oldest row at its start.
+        let mut run_start = 0;
+        let mut has_repeats = false;
+        for position in 1..self.by_id.len() {
+            let original = self.by_id[run_start] as usize;
+            let index = self.by_id[position] as usize;
             let id = self.entries[index].id();
             if id != self.entries[original].id() {
-                first = at;
+                run_start = position;
                 continue;
             }
             has_repeats = true;
             if are_ids_derived {
-                self.entries[index].id = repeated_id(id, (at - first + 1) as u64).to_ne_bytes();
+                let occurrence = (position - run_start + 1) as u64;
+                self.entries[index].id = repeated_id(id, occurrence).to_ne_bytes();
             } else {
                 let row = self.row(index)?;
-                let reason = duplicate(&row.key, self.row(original)?.line);
+                let reason = duplicate_reason(&row.key, self.row(original)?.line);
                 self.problems.push(row.problem(ProblemKind::Invalid, reason));
-                self.entries[index].bytes = 0;
+                self.entries[index].is_duplicate = true;
             }
         }
+
         if has_repeats {
-            self.entries.retain(|entry| entry.bytes != 0);
-            self.sort();
+            self.entries.retain(|entry| !entry.is_duplicate);
+            self.sort_by_id();
         }
         Ok(())
     }
 
-    fn sort(&mut self) {
+    fn sort_by_id(&mut self) {
         self.by_id.clear();
         self.by_id.extend(0..u32::try_from(self.entries.len()).expect("2^32 entries would take 160 GiB"));
         self.by_id.sort_unstable_by_key(|index| (self.entries[*index as usize].id(), *index));
     }
 
-    /// Sums the transfers by ledger, and checks their recorded balances. The check continues from a recorded balance, so a wrong row
-    /// is named once or twice, not with all that follow.
+    /// Reads all transfers, oldest first, to sum them by ledger, to collect the ids that they name, and to check their
+    /// recorded balances.
+    ///
+    /// An account's running balance continues from each recorded balance, even a wrong one. So one wrong row causes one
+    /// or two problems, and not one for every row that follows.
     fn add_up(&mut self, is_whole_history: bool) -> io::Result<()> {
-        let has_balances = self.transfer_fields.iter().any(|field| field.ends_with("_balance_after"));
+        let has_balances = self.transfer_fields.contains("debit_balance_after")
+            || self.transfer_fields.contains("credit_balance_after");
+        // A running balance is `None` while it is unknown.
+        let opening_balance = if is_whole_history { Some(0) } else { None };
         let mut balances: HashMap<AccountId, Option<i128>> = HashMap::new();
         for index in 0..self.len() {
-            let (row, [debit_after, credit_after]) = self.row_and_balances(index)?;
+            let (row, recorded) = self.row_and_balances(index)?;
             let transfer = &row.transfer;
-            let (count, sum) = self.ledgers.entry(transfer.ledger).or_default();
-            *count += 1;
-            sum.add(transfer.amount);
+            let tally = self.ledgers.entry(transfer.ledger).or_default();
+            tally.transfers_count += 1;
+            tally.amount.add(transfer.amount);
             self.has_refunds |= transfer.flags.contains(TransferFlags::REFUND);
             if transfer.named_id() != TransferId::ZERO {
                 self.originals.insert(transfer.named_id());
@@ -370,43 +426,60 @@ impl Extract {
             if !has_balances {
                 continue;
             }
+
             let amount = i128::try_from(posted(transfer)).expect("an amount is read as an i128");
-            for (account, change, recorded) in
-                [(transfer.debit_account_id, -amount, debit_after), (transfer.credit_account_id, amount, credit_after)]
-            {
-                let balance = balances.entry(account).or_insert(is_whole_history.then_some(0));
+            let debit_side = (transfer.debit_account_id, -amount, recorded.debit);
+            let credit_side = (transfer.credit_account_id, amount, recorded.credit);
+            for (account, change, recorded) in [debit_side, credit_side] {
+                let balance = balances.entry(account).or_insert(opening_balance);
                 let expected = balance.map(|balance| balance.saturating_add(change));
                 *balance = recorded.or(expected);
-                let Some(recorded) = recorded else {
-                    self.closing_balances.remove(&account);
-                    continue;
-                };
-                self.closing_balances.insert(account, recorded);
-                if let Some(expected) = expected.filter(|expected| *expected != recorded) {
-                    let scale = self.scale_of_ledger(transfer.ledger);
-                    let [recorded, expected] = [recorded, expected].map(|value| text::decimal_text(value, scale));
-                    let key = &self.account_keys[&account];
-                    let reason =
-                        format!("the balance of account {key} is recorded as {recorded}, but the rows give {expected}");
-                    self.unbalanced.push(row.problem(ProblemKind::BalanceAfter, reason));
-                }
+                self.check_balance(&row, account, recorded, expected);
             }
         }
         Ok(())
     }
 
-    /// Refuses a chain of linked rows that has no end.
-    fn check_ends(&mut self) -> io::Result<()> {
+    /// Keeps the balance that `row` records for `account` as its closing balance so far, and notes the row as
+    /// unbalanced if another balance was expected. A row that records no balance leaves the closing balance unknown.
+    fn check_balance(&mut self, row: &TransferRow, account: AccountId, recorded: Option<i128>, expected: Option<i128>) {
+        let Some(recorded) = recorded else {
+            self.closing_balances.remove(&account);
+            return;
+        };
+        self.closing_balances.insert(account, recorded);
+
+        if let Some(expected) = expected
+            && expected != recorded
+        {
+            let scale = self.scale_of_ledger(row.transfer.ledger);
+            let recorded = text::decimal_text(recorded, scale);
+            let expected = text::decimal_text(expected, scale);
+            let key = &self.account_keys[&account];
+            let reason =
+                format!("the balance of account {key} is recorded as {recorded}, but the rows give {expected}");
+            self.unbalanced.push(row.problem(ProblemKind::BalanceAfter, reason));
+        }
+    }
+
+    /// Notes a problem if the last row of a table has the flag `linked`, which leaves its chain without an end.
+    fn check_chain_ends(&mut self) -> io::Result<()> {
         let reason = "flags: `linked`, but no row follows";
-        let account = self.accounts.last().filter(|row| row.account.flags.contains(AccountFlags::LINKED));
-        self.problems.extend(account.map(|row| row.problem(ProblemKind::Invalid, reason)));
-        let last = self.len().checked_sub(1).map(|index| self.row(index)).transpose()?;
-        let transfer = last.filter(|row| row.transfer.flags.contains(TransferFlags::LINKED));
-        self.problems.extend(transfer.map(|row| row.problem(ProblemKind::Invalid, reason)));
+        if let Some(last) = self.accounts.last()
+            && last.account.flags.contains(AccountFlags::LINKED)
+        {
+            self.problems.push(last.problem(ProblemKind::Invalid, reason));
+        }
+        if !self.is_empty() {
+            let last = self.row(self.len() - 1)?;
+            if last.transfer.flags.contains(TransferFlags::LINKED) {
+                self.problems.push(last.problem(ProblemKind::Invalid, reason));
+            }
+        }
         Ok(())
     }
 
-    fn row_and_balances(&self, index: usize) -> io::Result<(TransferRow, [Option<i128>; 2])> {
+    fn row_and_balances(&self, index: usize) -> io::Result<(TransferRow, BalancesAfter)> {
         let entry = &self.entries[index];
         let mut encoded = vec![0; entry.bytes as usize];
         self.file.read_exact_at(&mut encoded, entry.offset)?;
@@ -414,24 +487,25 @@ impl Extract {
     }
 }
 
-/// Stands for no balance in the temporary file. No amount is read as it.
+/// The value that the temporary file has where a row records no balance. No amount is parsed to this value.
 const NO_BALANCE: i128 = i128::MIN;
 
 /// Replaces `out` by the transfer, the line, the two balances, the text and the key.
-fn encode(row: &Row, parsed: &Parsed, out: &mut Vec<u8>) {
+fn encode(row: &Row, parsed: &ParsedTransfer, out: &mut Vec<u8>) {
     let mut transfer = [0; Transfer::BYTES];
     parsed.transfer.encode(&mut transfer);
     out.clear();
     out.extend_from_slice(&transfer);
     out.extend_from_slice(&row.line().to_ne_bytes());
-    for balance in parsed.balances_after {
+    for balance in [parsed.balances_after.debit, parsed.balances_after.credit] {
         out.extend_from_slice(&balance.unwrap_or(NO_BALANCE).to_ne_bytes());
     }
     parsed.transfer.text.encode(out);
     out.extend_from_slice(row.key().as_bytes());
 }
 
-fn decode(entry: &Entry, encoded: &[u8]) -> Option<(TransferRow, [Option<i128>; 2])> {
+/// Decodes what `encode` wrote. The id and the date come from `entry`, and a derived id serves as its own key.
+fn decode(entry: &Entry, encoded: &[u8]) -> Option<(TransferRow, BalancesAfter)> {
     let (transfer, rest) = encoded.split_first_chunk::<{ Transfer::BYTES }>()?;
     let (line, rest) = rest.split_first_chunk::<8>()?;
     let (debit, rest) = rest.split_first_chunk::<16>()?;
@@ -439,19 +513,26 @@ fn decode(entry: &Entry, encoded: &[u8]) -> Option<(TransferRow, [Option<i128>; 
     let text = Text::decode(&mut rest).ok()?;
     let transfer = Transfer { id: TransferId(entry.id()), text, ..Transfer::decode(transfer) };
     let key = if rest.is_empty() { transfer.id.to_string() } else { String::from_utf8(rest.to_vec()).ok()? };
-    let balances = [debit, credit].map(|bytes| Some(i128::from_ne_bytes(*bytes)).filter(|value| *value != NO_BALANCE));
+    let balances = BalancesAfter { debit: decode_balance(*debit), credit: decode_balance(*credit) };
     Some((TransferRow { line: u64::from_ne_bytes(*line), key, transfer, date: entry.date }, balances))
 }
 
-fn duplicate(key: &str, first_line: u64) -> String {
-    if first_line == 0 {
+fn decode_balance(bytes: [u8; 16]) -> Option<i128> {
+    match i128::from_ne_bytes(bytes) {
+        NO_BALANCE => None,
+        balance => Some(balance),
+    }
+}
+
+fn duplicate_reason(key: &str, first_line: u64) -> String {
+    if first_line == NO_LINE {
         "an earlier row has this id".into()
     } else {
         format!("id {key} is already on line {first_line}")
     }
 }
 
-fn temporary_file() -> String {
+fn temporary_file_failed() -> String {
     format!("the rows can't be kept in a temporary file in {} (TMPDIR)", std::env::temp_dir().display())
 }
 

@@ -4,6 +4,9 @@ use std::fmt;
 
 use serde::Serialize;
 
+/// The line number of a query's row, which has none. The lines of a file are counted from 1.
+pub(super) const NO_LINE: u64 = 0;
+
 /// What a row holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -26,14 +29,14 @@ impl Record {
 pub enum ProblemKind {
     /// The row can't be read, or has the id of an earlier one.
     Invalid,
-    /// The ledger's rules refuse it.
+    /// The ledger's rules refuse the row.
     Refused,
-    /// Its id exists with other fields.
+    /// A record with the row's id exists, and has other fields.
     Different,
-    /// A record of another ledger has its id, so it can't be a row that was updated after its copy.
+    /// A record of another ledger has the row's id. So the row can't be one that was updated after it was copied.
     #[serde(rename = "different")]
     Taken,
-    /// The balance that it records isn't the previous one plus its amount.
+    /// The balance that the row records isn't the previous balance plus the row's amount.
     BalanceAfter,
     /// The row is the last line of a journal entry whose lines don't add up to zero.
     Journal,
@@ -41,13 +44,14 @@ pub enum ProblemKind {
     Position,
 }
 
+/// What is wrong with one row, and where the row is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Problem {
     pub kind: ProblemKind,
     pub record: Record,
-    /// 0 if the source is a query.
+    /// The row's first line in its file, or 0 if the source is a query.
     pub line: u64,
-    /// The id as the source writes it; empty if it has none.
+    /// The row's id as the source writes it. It is empty if the row has none.
     pub key: String,
     pub reason: String,
 }
@@ -61,12 +65,19 @@ impl Problem {
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Problem { kind, record, line, key, reason } = self;
-        let (file, name) = (if *record == Record::Account { "accounts, " } else { "" }, record.name());
-        match *line {
-            0 if key.is_empty() => write!(f, "{name}s: {reason}"),
-            0 => write!(f, "{name} {key}: {reason}"),
-            _ if *kind == ProblemKind::Invalid || key.is_empty() => write!(f, "{file}line {line}: {reason}"),
-            _ => write!(f, "{file}line {line}, {name} {key}: {reason}"),
+        let name = record.name();
+        if *line == NO_LINE {
+            return if key.is_empty() { write!(f, "{name}s: {reason}") } else { write!(f, "{name} {key}: {reason}") };
+        }
+
+        let file = match record {
+            Record::Account => "accounts, ",
+            Record::Transfer => "",
+        };
+        if *kind == ProblemKind::Invalid || key.is_empty() {
+            write!(f, "{file}line {line}: {reason}")
+        } else {
+            write!(f, "{file}line {line}, {name} {key}: {reason}")
         }
     }
 }

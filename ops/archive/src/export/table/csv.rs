@@ -29,22 +29,24 @@ impl Writer {
     pub fn new<R: Record>(output: Output) -> Result<Writer, Failure> {
         let mut writer = Writer { output, line: String::new(), rows_count: 0 };
         writer.line = R::column_names().join(",");
-        writer.put()?;
+        writer.write_line()?;
         Ok(writer)
     }
 
-    fn put(&mut self) -> Result<(), Failure> {
+    /// Ends the buffered line, writes it, and clears the buffer.
+    fn write_line(&mut self) -> Result<(), Failure> {
         self.line.push('\n');
-        let put = self.output.write_all(self.line.as_bytes());
+        let written = self.output.write_all(self.line.as_bytes());
         self.line.clear();
-        put.map_err(|error| self.output.failed(error))
+        written.map_err(|error| self.output.failed(error))
     }
 }
 
 impl<R: Record> Sink<R> for Writer {
+    /// Writes a row as one line: its numeric columns, and then its texts.
     fn push(&mut self, row: &R) -> Result<(), Failure> {
-        for (place, column) in R::COLUMNS.iter().enumerate() {
-            if place > 0 {
+        for (index, column) in R::COLUMNS.iter().enumerate() {
+            if index > 0 {
                 self.line.push(',');
             }
             let number = (column.get)(row);
@@ -61,7 +63,7 @@ impl<R: Record> Sink<R> for Writer {
             self.line.push_str(&text::csv_cell(value));
         }
         self.rows_count += 1;
-        self.put()
+        self.write_line()
     }
 
     fn finish(self: Box<Self>) -> Result<Written, Failure> {
@@ -69,16 +71,18 @@ impl<R: Record> Sink<R> for Writer {
     }
 }
 
-/// The rows of a table, one by one.
+/// An iterator over the rows of an exported table.
 pub struct Reader<R> {
     path: PathBuf,
     records: csv::Reader<File>,
     record: ByteRecord,
+    /// The number of the row that was read last, counted from 1 below the header.
     row: u64,
-    of: PhantomData<R>,
+    row_type: PhantomData<R>,
 }
 
 impl<R: Record> Reader<R> {
+    /// Opens the table of `R` in `directory`, and checks that its header has exactly the expected columns.
     pub fn open(directory: &Path) -> Result<Reader<R>, Failure> {
         let path = directory.join(Format::Csv.file_of::<R>());
         let file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
@@ -88,15 +92,18 @@ impl<R: Record> Reader<R> {
         if !header.iter().eq(expected.iter().map(|name| name.as_bytes())) {
             return Err(malformed(&path, 0, "header", &format!("the columns are not {}", expected.join(","))));
         }
-        Ok(Reader { path, records, record: ByteRecord::new(), row: 0, of: PhantomData })
+        Ok(Reader { path, records, record: ByteRecord::new(), row: 0, row_type: PhantomData })
     }
 
+    /// Reads and parses the next row. Returns `None` at the end of the file.
     fn read(&mut self) -> Result<Option<R>, Failure> {
         self.row += 1;
         let read = self.records.read_byte_record(&mut self.record);
-        if !read.map_err(|error| malformed(&self.path, self.row, "line", &error.to_string()))? {
+        let has_row = read.map_err(|error| malformed(&self.path, self.row, "line", &error.to_string()))?;
+        if !has_row {
             return Ok(None);
         }
+
         let mut numbers = Vec::with_capacity(R::COLUMNS.len());
         for (column, field) in R::COLUMNS.iter().zip(&self.record) {
             let number = parse(column.kind, field).map_err(|why| malformed(&self.path, self.row, column.name, &why))?;
@@ -104,16 +111,19 @@ impl<R: Record> Reader<R> {
         }
         let refused = |invalid: Invalid| malformed(&self.path, self.row, invalid.field, invalid.reason);
         let mut row = R::from_numbers(&numbers).map_err(refused)?;
-        if let [reference, memo] = R::TEXT_COLUMNS {
-            let (reference, memo) = (self.text(0, reference)?, self.text(1, memo)?);
+
+        if let [reference_column, memo_column] = R::TEXT_COLUMNS {
+            let reference = self.text(0, reference_column)?;
+            let memo = self.text(1, memo_column)?;
             let text = Text::new(&reference, &memo);
             row.set_text(text.map_err(refused)?);
         }
         Ok(Some(row))
     }
 
-    fn text(&self, place: usize, name: &str) -> Result<String, Failure> {
-        let cell = std::str::from_utf8(&self.record[R::COLUMNS.len() + place]);
+    /// Returns the unescaped cell of the text column with this index in `TEXT_COLUMNS`. An error calls it `name`.
+    fn text(&self, index: usize, name: &str) -> Result<String, Failure> {
+        let cell = std::str::from_utf8(&self.record[R::COLUMNS.len() + index]);
         cell.map(text::from_csv_cell).map_err(|_| malformed(&self.path, self.row, name, "is not UTF-8"))
     }
 }
@@ -126,6 +136,7 @@ impl<R: Record> Iterator for Reader<R> {
     }
 }
 
+/// Parses the cell of a numeric column, and checks that the number fits the column's kind.
 fn parse(kind: Kind, field: &[u8]) -> Result<u128, String> {
     let text = std::str::from_utf8(field).map_err(|error| error.to_string())?;
     let number = match kind {

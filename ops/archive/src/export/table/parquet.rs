@@ -8,12 +8,14 @@
 //! | flags | BYTE_ARRAY | STRING: the names, joined by a bar |
 //! | reference, memo | BYTE_ARRAY | STRING, not escaped; empty if there is none |
 //!
-//! Timestamps are numbers (nanoseconds since 1970): readers that keep microseconds would merge two events of one moment.
+//! Timestamps are numbers (nanoseconds since 1970), because a reader that keeps timestamps in microseconds would give
+//! two events the same time.
 //!
 //! Invariants
 //! * An amount of more than 38 digits is refused, as no reader's decimal holds it; CSV does.
 //!
-//! Not here: reading. The library trusts what a file says of itself, which an untrusted file can abuse; exports are imported as CSV.
+//! Not here: reading. The library trusts what a file says of itself, which an untrusted file can abuse. Exports
+//! are imported as CSV.
 
 use std::sync::Arc;
 
@@ -34,12 +36,14 @@ use crate::{
     failure::Failure,
 };
 
-/// Rows of one row group: some 20 MiB and their text while they are gathered, and enough for readers to skip by.
+/// The number of rows in a row group. They take some 20 MiB and their text while they are buffered, and are enough for
+/// readers to gain by skipping a group.
 const ROWS_PER_GROUP: usize = 131_072;
 
 /// The largest amount that a decimal of 38 digits holds.
 const AMOUNT_MAX: u128 = 10u128.pow(38) - 1;
 
+/// Returns the Parquet schema of the table of `R`.
 fn schema<R: Record>() -> Result<Arc<Type>, ParquetError> {
     let column = |column: &Column<R>| {
         let (physical, logical) = match column.kind {
@@ -58,7 +62,9 @@ fn schema<R: Record>() -> Result<Arc<Type>, ParquetError> {
 
 pub struct Writer<R: Record> {
     file: SerializedFileWriter<Output>,
+    /// The rows that are buffered for the next row group.
     group: Vec<R>,
+    /// The number of rows in the row groups that have been written.
     rows_count: u64,
 }
 
@@ -73,17 +79,9 @@ impl<R: Record> Writer<R> {
         Ok(Writer { file, group: Vec::with_capacity(ROWS_PER_GROUP), rows_count: 0 })
     }
 
+    /// Writes the buffered rows as one row group, and clears the buffer.
     fn write_group(&mut self) -> Result<(), Failure> {
-        let written = (|| {
-            let mut group = self.file.next_row_group()?;
-            for place in 0..R::COLUMNS.len() + R::TEXT_COLUMNS.len() {
-                let mut writer =
-                    group.next_column()?.ok_or_else(|| ParquetError::General("a column is missing".into()))?;
-                write_column(&mut writer, place, &self.group)?;
-                writer.close()?;
-            }
-            group.close().map(drop)
-        })();
+        let written = write_row_group(&mut self.file, &self.group);
         written.map_err(|error| self.file.inner().failed(error))?;
         self.rows_count += self.group.len() as u64;
         self.group.clear();
@@ -92,17 +90,20 @@ impl<R: Record> Writer<R> {
 }
 
 impl<R: Record> Sink<R> for Writer<R> {
+    /// Buffers a row, and writes the row group once it is full. Refuses an amount of more than 38 digits.
     fn push(&mut self, row: &R) -> Result<(), Failure> {
         let too_large = |column: &&Column<R>| matches!(column.kind, Kind::Amount) && (column.get)(row) > AMOUNT_MAX;
         if let Some(column) = R::COLUMNS.iter().find(too_large) {
-            let (number, what) = (self.rows_count + self.group.len() as u64 + 1, (column.get)(row));
+            let number = self.rows_count + self.group.len() as u64 + 1;
+            let amount = (column.get)(row);
             return Err(Failure::general(format!(
-                "row {number} of {}: {} is {what}, which no Parquet decimal holds (38 digits)",
+                "row {number} of {}: {} is {amount}, which no Parquet decimal holds (38 digits)",
                 R::TABLE,
                 column.name
             ))
             .advise("export as CSV: --format csv"));
         }
+
         self.group.push(row.clone());
         if self.group.len() == ROWS_PER_GROUP { self.write_group() } else { Ok(()) }
     }
@@ -118,22 +119,34 @@ impl<R: Record> Sink<R> for Writer<R> {
     }
 }
 
+fn write_row_group<R: Record>(file: &mut SerializedFileWriter<Output>, rows: &[R]) -> Result<(), ParquetError> {
+    let mut group = file.next_row_group()?;
+    for column_index in 0..R::COLUMNS.len() + R::TEXT_COLUMNS.len() {
+        let mut writer = group.next_column()?.ok_or_else(|| ParquetError::General("a column is missing".into()))?;
+        write_column(&mut writer, column_index, rows)?;
+        writer.close()?;
+    }
+    group.close()?;
+    Ok(())
+}
+
+/// Writes one column of all `rows`. `column_index` counts the numeric columns first, and then the text columns.
 fn write_column<R: Record>(
     writer: &mut SerializedColumnWriter<'_>,
-    place: usize,
+    column_index: usize,
     rows: &[R],
 ) -> Result<(), ParquetError> {
-    let Some(column) = R::COLUMNS.get(place) else {
-        let texts = rows.iter().map(|row| ByteArray::from(row.texts()[place - R::COLUMNS.len()]));
+    let Some(column) = R::COLUMNS.get(column_index) else {
+        let texts = rows.iter().map(|row| ByteArray::from(row.texts()[column_index - R::COLUMNS.len()]));
         return write_values::<ByteArrayType>(writer, texts);
     };
     let numbers = rows.iter().map(column.get);
     match column.kind {
         Kind::Id | Kind::Amount => {
+            // The values are slices of one buffer, which saves an allocation for each row.
             let bytes: Vec<u8> = numbers.flat_map(u128::to_be_bytes).collect();
             let bytes = bytes::Bytes::from(bytes);
-            let value =
-                |place: usize| FixedLenByteArray::from(ByteArray::from(bytes.slice(place * 16..(place + 1) * 16)));
+            let value = |row: usize| FixedLenByteArray::from(ByteArray::from(bytes.slice(row * 16..(row + 1) * 16)));
             write_values::<FixedLenByteArrayType>(writer, (0..rows.len()).map(value))
         }
         // Parquet stores unsigned numbers in the bits of signed ones.

@@ -1,146 +1,278 @@
 //! Finds the fields of accounts or transfers among the columns of a header.
+//!
+//! A table is *made for import* if none of `--map`, `--set` and `--id-from` is given: each of its columns must then be
+//! named after a field. Any other table, such as a bank's statement, may have further columns, which are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ACCOUNT_FIELDS, AMOUNTS, FIELDS, Origin, Reading, TRANSFER_FIELDS, Table};
 use crate::import::problem::Record;
 
-/// In a file that wasn't made for import, these are read only by `--map`. A bank's text may be personal data, which can't be erased
-/// from the ledger, and a column called `Timestamp` or `Position` can mean anything.
+/// The fields that a table of transfers must have, besides one of `AMOUNTS`.
+const REQUIRED_TRANSFER_FIELDS: &[&str] = &["id", "debit_account_id", "credit_account_id", "ledger", "code"];
+const REQUIRED_ACCOUNT_FIELDS: &[&str] = &["id", "ledger", "code"];
+
+/// The fields that are read only through `--map`, unless the table was made for import. A bank's text may be personal
+/// data, which can't be erased from the ledger, and a column called `Timestamp` or `Position` can mean anything.
 const ONLY_BY_MAP: [&str; 8] =
     ["reference", "memo", "timestamp", "position", "journal", "limit", "debit_balance_after", "credit_balance_after"];
 
-/// In such a file these are neither guessed nor ignored: a bank's `Flags` would make a payment a hold, and without the column a
-/// hold would become a payment.
+/// The fields whose columns must be mapped or ignored explicitly, unless the table was made for import. Reading a
+/// bank's `Flags` could make a payment a hold, and ignoring real flags would make a hold a payment.
 const NEVER_GUESSED: [&str; 4] = ["flags", "timeout", "pending_id", "original_id"];
 
 /// Where the rows have a value.
 pub(super) enum Place {
     Absent,
     Column(usize),
-    /// The same in every row.
+    /// Every row has this value, which `--set` gave.
     Value(String),
+}
+
+/// One of the values from which a transfer's id is derived.
+pub(super) struct IdPart {
+    pub(super) place: Place,
+    /// Whether the value is in an amount's column, which may be empty.
+    pub(super) is_amount: bool,
 }
 
 /// Where a table has its fields.
 pub(super) struct Columns {
-    /// In the order of `FIELDS`.
+    /// The place of each field, in the order of `FIELDS`.
     pub(super) places: Vec<Place>,
-    /// In the order of `Reading::id_from`, each with whether it is the column of an amount.
-    pub(super) id_from: Vec<(Place, bool)>,
+    /// The values that ids are derived from, in the order of `Reading::id_from`.
+    pub(super) id_from: Vec<IdPart>,
+    /// The column that says in which direction a row moves money.
     pub(super) direction: Option<usize>,
+    /// The fields that have a column, have a value for all rows, or are derived.
     pub(super) present: BTreeSet<&'static str>,
+    /// The names of the columns that aren't read.
     pub(super) unused: Vec<String>,
+    /// The number of columns in the header.
     pub(super) count: usize,
 }
 
 impl Columns {
+    /// Finds each field among the column names in `header`. Fails if a column is missing, ambiguous or unknown.
     pub(super) fn find(table: Table, header: &[String]) -> Result<Columns, String> {
-        let Table { record, reading, .. } = table;
-        let (known, required) = match record {
-            Record::Transfer => (TRANSFER_FIELDS, &TRANSFER_FIELDS[..5]),
-            Record::Account => (ACCOUNT_FIELDS, &ACCOUNT_FIELDS[..3]),
+        let mut search = Search {
+            table,
+            header,
+            fields: BTreeMap::new(),
+            id_from: Vec::new(),
+            direction: None,
+            missing: Vec::new(),
         };
-        let (mut fields, mut id_from, mut missing) = (BTreeMap::new(), Vec::new(), Vec::new());
+        search.find_by_options()?;
+        search.find_by_field_names()?;
+        search.finish()
+    }
+}
+
+/// The columns of a header that have been assigned so far.
+struct Search<'a> {
+    table: Table<'a>,
+    header: &'a [String],
+    /// The column of each field, by the field's name.
+    fields: BTreeMap<&'static str, usize>,
+    /// The column of each name in `Reading::id_from`, or `None` where `--set` gives the value.
+    id_from: Vec<Option<usize>>,
+    direction: Option<usize>,
+    /// The names of the needed columns that the header lacks.
+    missing: Vec<&'a str>,
+}
+
+impl Search<'_> {
+    /// Finds the columns that `--id-from`, `--map` and `--reverse-if` name, and notes those that are missing.
+    fn find_by_options(&mut self) -> Result<(), String> {
+        let reading = self.table.reading;
         for name in &reading.id_from {
-            match column(header, name)? {
-                None if !reading.set.contains_key(name) => missing.push(name.as_str()),
-                column => id_from.push(column),
+            let column = find_column(self.header, name)?;
+            if column.is_some() || reading.set.contains_key(name) {
+                self.id_from.push(column);
+            } else {
+                self.missing.push(name);
             }
         }
+
         for (field, name) in &reading.map {
-            let field =
-                known.iter().find(|known| *known == field).ok_or_else(|| format!("there is no field `{field}`"))?;
-            match column(header, name)? {
-                Some(column) => _ = fields.insert(*field, column),
-                None => missing.push(name),
+            let Some(&field) = self.known_fields().iter().find(|known| *known == field) else {
+                return Err(format!("there is no field `{field}`"));
+            };
+            if let Some(column) = find_column(self.header, name)? {
+                self.fields.insert(field, column);
+            } else {
+                self.missing.push(name);
             }
         }
-        let mut direction = None;
+
         if let Some((name, _)) = reading.reverse_if.first() {
-            direction = column(header, name)?;
-            missing.extend(direction.is_none().then_some(name.as_str()));
+            self.direction = find_column(self.header, name)?;
+            if self.direction.is_none() {
+                self.missing.push(name);
+            }
         }
-        let is_derived = |field: &str| field == "id" && !reading.id_from.is_empty();
-        let is_set = |field: &str| reading.set.contains_key(field);
-        let is_made_for_import = reading.map.is_empty() && reading.set.is_empty() && reading.id_from.is_empty();
-        for &field in known {
-            if reading.map.contains_key(field) || is_set(field) || (!is_made_for_import && ONLY_BY_MAP.contains(&field))
-            {
+        Ok(())
+    }
+
+    /// Gives each field that no option covers the column of its own name, and notes required fields that have none.
+    fn find_by_field_names(&mut self) -> Result<(), String> {
+        let reading = self.table.reading;
+        for &field in self.known_fields() {
+            let has_option = reading.map.contains_key(field) || reading.set.contains_key(field);
+            let needs_map = !self.is_made_for_import() && ONLY_BY_MAP.contains(&field);
+            if has_option || needs_map {
                 continue;
             }
-            // A column that an option names is not also the field of its name.
-            let is_taken = |column: &usize| {
-                fields.values().chain(&direction).any(|taken| taken == column)
-                    || (field == "id" && id_from.contains(&Some(*column)))
+
+            let free_column = find_column(self.header, field)?.filter(|column| !self.is_taken(*column, field));
+            let Some(column) = free_column else {
+                if self.is_required(field) && !self.is_derived(field) {
+                    self.missing.push(field);
+                }
+                continue;
             };
-            match column(header, field)?.filter(|column| !is_taken(column)) {
-                Some(_) if is_derived(field) => {
-                    return Err("id is a column of the file: leave --id-from out, or rename the column".into());
-                }
-                Some(column) if !is_made_for_import && NEVER_GUESSED.contains(&field) => {
-                    let name = &header[column];
-                    return Err(format!(
-                        "column `{name}` may or may not be a transfer's `{field}`: read it with --map {field}={name}, or \
-                         ignore it with --set {field}="
-                    ));
-                }
-                Some(column) => _ = fields.insert(field, column),
-                None if required.contains(&field) && !is_derived(field) => missing.push(field),
-                None => {}
+            if self.is_derived(field) {
+                return Err("id is a column of the file: leave --id-from out, or rename the column".into());
             }
+            if !self.is_made_for_import() && NEVER_GUESSED.contains(&field) {
+                let name = &self.header[column];
+                return Err(format!(
+                    "column `{name}` may or may not be a transfer's `{field}`: read it with --map {field}={name}, or \
+                     ignore it with --set {field}="
+                ));
+            }
+            self.fields.insert(field, column);
         }
-        let is_present = |field: &&str| fields.contains_key(*field) || is_set(field) || is_derived(field);
-        let present: BTreeSet<&'static str> = known.iter().copied().filter(is_present).collect();
-        if record == Record::Transfer && !AMOUNTS.iter().any(|field| present.contains(field.name())) {
-            missing.push("amount");
+        Ok(())
+    }
+
+    /// Checks that no column is missing or unknown, and returns where each field is.
+    fn finish(mut self) -> Result<Columns, String> {
+        let present: BTreeSet<&'static str> =
+            self.known_fields().iter().copied().filter(|field| self.is_present(field)).collect();
+        let has_amount = AMOUNTS.iter().any(|field| present.contains(field.name()));
+        if self.table.record == Record::Transfer && !has_amount {
+            self.missing.push("amount");
         }
-        if !missing.is_empty() {
-            return Err(missing_columns(table, &missing, header));
+        if !self.missing.is_empty() {
+            return Err(missing_columns(self.table, &self.missing, self.header));
         }
+
         let has_both_directions =
-            present.contains("signed_amount") || present.contains("reverse_amount") || direction.is_some();
+            present.contains("signed_amount") || present.contains("reverse_amount") || self.direction.is_some();
         if present.contains("journal") && !has_both_directions {
             return Err(
                 "`journal` needs `signed_amount`: the signed amounts of a journal's lines must add up to zero".into()
             );
         }
-        let used: BTreeSet<usize> =
-            fields.values().chain(id_from.iter().flatten()).chain(&direction).copied().collect();
-        let unused: Vec<String> =
-            (0..header.len()).filter(|column| !used.contains(column)).map(|column| header[column].clone()).collect();
-        if let Some(misspelt) = unused.first().filter(|_| is_made_for_import) {
-            return Err(format!("column `{misspelt}` is unknown; there are: {}", known.join(", ")));
+
+        let unused = self.unused_columns();
+        if self.is_made_for_import()
+            && let Some(misspelt) = unused.first()
+        {
+            return Err(format!("column `{misspelt}` is unknown; there are: {}", self.known_fields().join(", ")));
         }
-        let places = FIELDS.iter().map(|field| place(reading, field, fields.get(field).copied())).collect();
-        let amounts: Vec<usize> = AMOUNTS.iter().filter_map(|field| fields.get(field.name()).copied()).collect();
-        let part = |(name, column): (&String, Option<usize>)| {
-            (place(reading, name, column), column.is_some_and(|column| amounts.contains(&column)))
-        };
-        let id_from = reading.id_from.iter().zip(id_from).map(part).collect();
-        Ok(Columns { places, id_from, direction, present, unused, count: header.len() })
+
+        let reading = self.table.reading;
+        let places = FIELDS.iter().map(|field| place(reading, field, self.fields.get(field).copied())).collect();
+        Ok(Columns {
+            places,
+            id_from: self.id_parts(),
+            direction: self.direction,
+            present,
+            unused,
+            count: self.header.len(),
+        })
+    }
+
+    fn id_parts(&self) -> Vec<IdPart> {
+        let reading = self.table.reading;
+        let amount_columns: Vec<usize> =
+            AMOUNTS.iter().filter_map(|field| self.fields.get(field.name()).copied()).collect();
+        let mut parts = Vec::new();
+        for (name, &column) in reading.id_from.iter().zip(&self.id_from) {
+            let is_amount = column.is_some_and(|column| amount_columns.contains(&column));
+            parts.push(IdPart { place: place(reading, name, column), is_amount });
+        }
+        parts
+    }
+
+    fn unused_columns(&self) -> Vec<String> {
+        let mut unused = Vec::new();
+        for (column, name) in self.header.iter().enumerate() {
+            if !self.is_assigned(column) && !self.id_from.contains(&Some(column)) {
+                unused.push(name.clone());
+            }
+        }
+        unused
+    }
+
+    /// Returns whether a column holds a field or the direction.
+    fn is_assigned(&self, column: usize) -> bool {
+        self.direction == Some(column) || self.fields.values().any(|assigned| *assigned == column)
+    }
+
+    /// Returns whether an option uses the column that is named like `field`, so that the column isn't also that field.
+    /// A column of `--id-from` can still be any field but the id.
+    fn is_taken(&self, column: usize, field: &str) -> bool {
+        self.is_assigned(column) || (field == "id" && self.id_from.contains(&Some(column)))
+    }
+
+    fn known_fields(&self) -> &'static [&'static str] {
+        match self.table.record {
+            Record::Transfer => TRANSFER_FIELDS,
+            Record::Account => ACCOUNT_FIELDS,
+        }
+    }
+
+    fn is_required(&self, field: &str) -> bool {
+        match self.table.record {
+            Record::Transfer => REQUIRED_TRANSFER_FIELDS.contains(&field),
+            Record::Account => REQUIRED_ACCOUNT_FIELDS.contains(&field),
+        }
+    }
+
+    fn is_present(&self, field: &str) -> bool {
+        self.fields.contains_key(field) || self.table.reading.set.contains_key(field) || self.is_derived(field)
+    }
+
+    fn is_derived(&self, field: &str) -> bool {
+        field == "id" && !self.table.reading.id_from.is_empty()
+    }
+
+    fn is_made_for_import(&self) -> bool {
+        let reading = self.table.reading;
+        reading.map.is_empty() && reading.set.is_empty() && reading.id_from.is_empty()
     }
 }
 
+/// Returns where the value called `name` is: in its column if it has one, and otherwise in `--set`.
 fn place(reading: &Reading, name: &str, column: Option<usize>) -> Place {
-    column.map(Place::Column).or_else(|| reading.set.get(name).cloned().map(Place::Value)).unwrap_or(Place::Absent)
+    match (column, reading.set.get(name)) {
+        (Some(column), _) => Place::Column(column),
+        (None, Some(value)) => Place::Value(value.clone()),
+        (None, None) => Place::Absent,
+    }
 }
 
+/// Returns the message for a header that lacks columns, with advice that fits the kind of table.
 fn missing_columns(table: Table, missing: &[&str], header: &[String]) -> String {
-    let (missing, there) = (quoted(missing), quoted(header));
+    let missing = quoted(missing);
+    let found = quoted(header);
     match (table.origin, table.record) {
-        (Origin::Query, _) => format!("the query has no column {missing}, only {there}: name a column with AS"),
-        (Origin::File, Record::Account) => format!("there is no column {missing}; the header has {there}"),
+        (Origin::Query, _) => format!("the query has no column {missing}, only {found}: name a column with AS"),
+        (Origin::File, Record::Account) => format!("there is no column {missing}; the header has {found}"),
         (Origin::File, Record::Transfer) => format!(
-            "there is no column {missing}; the header has {there}. To name a column: --map id=COLUMN; a value for all rows: \
+            "there is no column {missing}; the header has {found}. To name a column: --map id=COLUMN; a value for all rows: \
              --set ledger=700; the columns that make an id: --id-from COLUMN; if the first line is no header: --skip-lines N \
              or --no-header. `jangbu import --help` shows how to load a bank's statement"
         ),
     }
 }
 
-/// The column of this name, in capitals or not.
-fn column(header: &[String], name: &str) -> Result<Option<usize>, String> {
+/// Returns the index of the column with this name, ignoring case. Fails if two columns have the name.
+fn find_column(header: &[String], name: &str) -> Result<Option<usize>, String> {
     let name = name.trim().to_lowercase();
     let mut found = (0..header.len()).filter(|column| header[*column].to_lowercase() == name);
     match (found.next(), found.next()) {

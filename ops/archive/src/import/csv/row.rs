@@ -1,4 +1,6 @@
 //! Parses the cells of one row into an account or a transfer.
+//!
+//! A *key* is an id as the source writes it. An error is the reason why the row is invalid, for the user.
 
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, Invalid, SharedFields, Text, Transfer, TransferFlags, TransferId,
@@ -20,35 +22,67 @@ use crate::{
 /// What is wrong with text whose letters aren't composed, as the end of a sentence.
 pub const NOT_NFC: &str = "isn't in Unicode's normal form NFC, so it differs from text that looks the same";
 
+/// One row of a table, with what is needed to find and parse its fields.
 pub(crate) struct Row<'a> {
     pub(super) cells: &'a Cells,
     pub(super) columns: &'a Columns,
     pub(super) table: Table<'a>,
 }
 
-/// A transfer, and what else its row has. The pairs are of the transfer's debit and credit account.
-pub(crate) struct Parsed<'a> {
+/// A transfer, with the other values of its row.
+pub(crate) struct ParsedTransfer<'a> {
     pub(crate) transfer: Transfer,
     /// The amount, which is negative if it moves from the row's credit account to its debit account.
     pub(crate) signed_amount: i128,
+    /// The row's time in nanoseconds since the Unix epoch, or 0 if the table has no column `timestamp`.
     pub(crate) date: u64,
-    pub(crate) account_keys: [&'a str; 2],
-    pub(crate) balances_after: [Option<i128>; 2],
+    pub(crate) debit_account_key: &'a str,
+    pub(crate) credit_account_key: &'a str,
+    pub(crate) balances_after: BalancesAfter,
+}
+
+/// The balances that a row records for its transfer's debit and credit account, after the transfer.
+pub(crate) struct BalancesAfter {
+    pub(crate) debit: Option<i128>,
+    pub(crate) credit: Option<i128>,
+}
+
+/// An account, with the sums that its row records.
+pub(crate) struct ParsedAccount {
+    pub(crate) account: Account,
+    pub(crate) balance: Option<i128>,
+    pub(crate) debits_pending: Option<i128>,
+}
+
+/// The direction in which a row moves money.
+#[derive(Clone, Copy, PartialEq)]
+enum Direction {
+    /// The money moves from the row's debit account to its credit account.
+    Forward,
+    /// The money moves from the row's credit account to its debit account.
+    Reverse,
+}
+
+/// The fields in which a row describes one of its two accounts.
+struct Side {
+    account_id: Field,
+    balance_after: Field,
 }
 
 impl Row<'_> {
     pub(crate) fn line(&self) -> u64 {
-        self.table.origin.choose(self.cells.line, 0)
+        self.table.reported_line(self.cells.line)
     }
 
-    /// The id as the source writes it; empty if it is derived.
+    /// Returns the id as the source writes it, or an empty string if ids are derived.
     pub(crate) fn key(&self) -> &str {
         if self.columns.id_from.is_empty() { self.text(Field::Id) } else { "" }
     }
 
     /// Returns the journal entry that the row is a line of.
     pub(crate) fn journal(&self) -> Option<&str> {
-        Some(self.text(Field::Journal)).filter(|journal| !journal.is_empty())
+        let journal = self.text(Field::Journal);
+        if journal.is_empty() { None } else { Some(journal) }
     }
 
     /// Returns a warning if a text by which the record is found isn't normalized.
@@ -70,7 +104,7 @@ impl Row<'_> {
     }
 
     /// Returns the account, with its recorded balance and pending debits.
-    pub(crate) fn account(&self) -> Result<(Account, [Option<i128>; 2]), String> {
+    pub(crate) fn account(&self) -> Result<ParsedAccount, String> {
         let account = Account {
             id: AccountId(self.id(Field::Id)?),
             user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
@@ -85,31 +119,29 @@ impl Row<'_> {
         if account.flags.contains(AccountFlags::FROZEN) {
             return Err("flags: an account can't be created `frozen`; add a transfer with the flag `freezing`".into());
         }
-        Ok((account, [self.money(Field::Balance)?, self.money(Field::DebitsPending)?]))
+        Ok(ParsedAccount {
+            account,
+            balance: self.money(Field::Balance)?,
+            debits_pending: self.money(Field::DebitsPending)?,
+        })
     }
 
-    pub(crate) fn transfer(&self) -> Result<Parsed<'_>, String> {
-        let (amount, is_reverse) = self.amount()?;
-        let mut sides =
-            [(Field::DebitAccountId, Field::DebitBalanceAfter), (Field::CreditAccountId, Field::CreditBalanceAfter)];
+    /// Parses the row as a transfer. In a reverse row the two accounts change places, with their recorded balances.
+    pub(crate) fn transfer(&self) -> Result<ParsedTransfer<'_>, String> {
+        let (amount, direction_of_amount) = self.amount()?;
+        let mut debit = Side { account_id: Field::DebitAccountId, balance_after: Field::DebitBalanceAfter };
+        let mut credit = Side { account_id: Field::CreditAccountId, balance_after: Field::CreditBalanceAfter };
         let mut signed_amount = amount.0.cast_signed();
-        if self.is_reverse(is_reverse)? {
+        if self.direction(direction_of_amount)? == Direction::Reverse {
             signed_amount = -signed_amount;
-            sides.reverse();
+            std::mem::swap(&mut debit, &mut credit);
         }
-        let [(debit, debit_balance), (credit, credit_balance)] = sides;
-        let flags = self.parsed(Field::Flags, text::transfer_flags)?.unwrap_or_default();
-        if flags.contains(TransferFlags::LINKED) && self.table.origin == Origin::Query {
-            return Err("flags: leave `linked` out: the next row can be of another transaction".into());
-        }
-        // What it moves would depend on when it arrives, and on which holds have expired by then.
-        if flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT)) {
-            return Err("flags: a row can't be balancing: leave the flag out, and write the amount that moved".into());
-        }
+
+        let flags = self.transfer_flags()?;
         let mut transfer = Transfer {
             id: TransferId(self.transfer_id()?),
-            debit_account_id: AccountId(self.id(debit)?),
-            credit_account_id: AccountId(self.id(credit)?),
+            debit_account_id: AccountId(self.id(debit.account_id)?),
+            credit_account_id: AccountId(self.id(credit.account_id)?),
             amount,
             user_data_64: self.number(Field::UserData64)?,
             user_data_32: self.number(Field::UserData32)?,
@@ -121,22 +153,45 @@ impl Row<'_> {
             ..Transfer::default()
         };
         transfer.set_shared_fields(self.shared_fields(flags)?).map_err(|invalid| invalid.to_string())?;
-        let is_empty = |field: &Field| self.has(*field) && self.text(*field).is_empty();
-        if let Some(field) = [Field::Timestamp, Field::Position].into_iter().find(is_empty) {
-            return Err(format!("{}: this row has none", field.name()));
+
+        // These columns are optional, but a table that has one must fill it in every row.
+        for field in [Field::Timestamp, Field::Position] {
+            if self.has(field) && self.text(field).is_empty() {
+                return Err(format!("{}: this row has none", field.name()));
+            }
         }
-        let reading = self.table.reading;
-        let date = self
-            .parsed(Field::Timestamp, |text| date::read(text, reading.dates, reading.utc_offset, self.table.origin))?;
-        Ok(Parsed {
+        Ok(ParsedTransfer {
             transfer,
             signed_amount,
-            date: date.unwrap_or_default(),
-            account_keys: [self.text(debit), self.text(credit)],
-            balances_after: [self.money(debit_balance)?, self.money(credit_balance)?],
+            date: self.date()?.unwrap_or_default(),
+            debit_account_key: self.text(debit.account_id),
+            credit_account_key: self.text(credit.account_id),
+            balances_after: BalancesAfter {
+                debit: self.money(debit.balance_after)?,
+                credit: self.money(credit.balance_after)?,
+            },
         })
     }
 
+    /// Parses a transfer's flags, and refuses those that can't be imported.
+    fn transfer_flags(&self) -> Result<TransferFlags, String> {
+        let flags = self.parsed(Field::Flags, text::transfer_flags)?.unwrap_or_default();
+        if flags.contains(TransferFlags::LINKED) && self.table.origin == Origin::Query {
+            return Err("flags: leave `linked` out: the next row can be of another transaction".into());
+        }
+        // What a balancing transfer moves would depend on when it arrives, and on which holds have expired by then.
+        if flags.intersects(TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT)) {
+            return Err("flags: a row can't be balancing: leave the flag out, and write the amount that moved".into());
+        }
+        Ok(flags)
+    }
+
+    fn date(&self) -> Result<Option<u64>, String> {
+        let Table { reading, origin, .. } = self.table;
+        self.parsed(Field::Timestamp, |text| date::read(text, reading.dates, reading.utc_offset, origin))
+    }
+
+    /// Parses the fields that share their storage in a transfer's record.
     fn shared_fields(&self, flags: TransferFlags) -> Result<SharedFields, String> {
         let limit = match self.money(Field::Limit)? {
             Some(cell) if cell < 0 => return Err("limit: must not be negative".into()),
@@ -169,7 +224,7 @@ impl Row<'_> {
         }
     }
 
-    /// `None` where the text is empty.
+    /// Parses a field's text with `parse`, and puts the field's name before an error. Returns `None` for empty text.
     fn parsed<T>(&self, field: Field, parse: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
         let text = self.text(field);
         if text.is_empty() {
@@ -181,6 +236,7 @@ impl Row<'_> {
         })
     }
 
+    /// Parses a number. An empty or absent field is 0.
     fn number<N: TryFrom<u128> + Default>(&self, field: Field) -> Result<N, String> {
         let parse = |text: &str| N::try_from(text::number(text)?).map_err(|_| format!("{text} is out of range"));
         Ok(self.parsed(field, parse)?.unwrap_or_default())
@@ -191,63 +247,91 @@ impl Row<'_> {
         if number == N::default() { Err(format!("{}: must not be zero", field.name())) } else { Ok(number) }
     }
 
-    /// A key has one id whatever the options: `text_ids` only accepts more keys. If `007` were 7 without it, a file that is
-    /// imported again with it would be booked twice.
+    /// Parses an id that is optional. An empty or absent field is 0.
     fn id_or_zero(&self, field: Field) -> Result<u128, String> {
-        let parse = |text: &str| match canonical_id(text) {
-            Some(id) => Ok(id),
-            None if text == "0" && matches!(field, Field::PendingId | Field::OriginalId) => Ok(0),
-            // It may be part of the key, or padding that the application doesn't have.
-            None if text != text.trim() => Err(format!(
-                "`{text}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
-            )),
-            None if self.table.reading.text_ids => self.check_hashed(text).map(|()| text_id(text)),
-            // No record has these: `id` refuses them with the bounds.
-            None => text::id(text).ok().filter(|id| [0, u128::MAX].contains(id)).ok_or_else(|| {
-                let option = self.table.origin.choose("--text-ids", "`text_ids = true`");
-                let ids = "a decimal number without leading zeros or a lower-case UUID";
-                format!("`{text}` is no id: write {ids}; ids that are text need {option}")
-            }),
-        };
-        Ok(self.parsed(field, parse)?.unwrap_or_default())
+        Ok(self.parsed(field, |key| self.id_of_key(field, key))?.unwrap_or_default())
     }
 
+    /// Returns the id that a key means: the number itself if the key is canonical, and else its hash under `text_ids`.
+    ///
+    /// A key has one id whatever the options, and `text_ids` only accepts more keys. If `007` meant 7 without that
+    /// option, a file that is imported again with the option would be booked twice.
+    fn id_of_key(&self, field: Field, key: &str) -> Result<u128, String> {
+        if let Some(id) = canonical_id(key) {
+            return Ok(id);
+        }
+        if key == "0" && matches!(field, Field::PendingId | Field::OriginalId) {
+            return Ok(0);
+        }
+        // White space may be part of the key, or padding that the application doesn't have.
+        if key != key.trim() {
+            return Err(format!(
+                "`{key}` has white space at an end: `::text` drops the padding of char(n); else map it to another key"
+            ));
+        }
+        if self.table.reading.text_ids {
+            self.check_hashable(key)?;
+            return Ok(text_id(key));
+        }
+        // The two reserved ids pass here, so that `Row::id` can refuse them with a message that names the bounds.
+        if let Ok(reserved @ (0 | u128::MAX)) = text::id(key) {
+            return Ok(reserved);
+        }
+
+        let option = match self.table.origin {
+            Origin::File => "--text-ids",
+            Origin::Query => "`text_ids = true`",
+        };
+        let ids = "a decimal number without leading zeros or a lower-case UUID";
+        Err(format!("`{key}` is no id: write {ids}; ids that are text need {option}"))
+    }
+
+    /// Parses an id that is required.
     fn id(&self, field: Field) -> Result<u128, String> {
         match self.id_or_zero(field)? {
-            0 if self.text(field).is_empty() => {
-                Err(format!("{}: is {}", field.name(), self.table.origin.choose("empty", "NULL")))
-            }
+            0 if self.text(field).is_empty() => match self.table.origin {
+                Origin::File => Err(format!("{}: is empty", field.name())),
+                Origin::Query => Err(format!("{}: is NULL", field.name())),
+            },
             0 | u128::MAX => Err(format!("{}: must lie between 1 and 2^128 - 2", field.name())),
             id => Ok(id),
         }
     }
 
-    /// The id, or the hash of the cells that it is derived from. It depends on nothing else: a row that is imported again with
-    /// other flags is refused, and not created twice.
+    /// Returns the transfer's id: the field `id`, or the hash of the cells that `--id-from` names.
+    ///
+    /// The hash depends on nothing else, so a row that is imported again with other flags is refused, and not created
+    /// twice.
     fn transfer_id(&self) -> Result<u128, String> {
         let parts = &self.columns.id_from;
         if parts.is_empty() {
             return self.id(Field::Id);
         }
-        for (place, _) in parts {
-            self.check_hashed(self.text_at(place))?;
+        for part in parts {
+            self.check_hashable(self.text_at(&part.place))?;
         }
-        // A row of totals has no time or balance. One of two amounts is always empty.
-        match parts.iter().position(|(place, is_amount)| !is_amount && self.text_at(place).is_empty()) {
-            Some(empty) => Err(format!("`{}` is empty, and --id-from needs it", self.table.reading.id_from[empty])),
-            None => Ok(hash(parts.iter().map(|(place, _)| self.text_at(place)))),
+        // An empty cell suggests a row of totals, which has no time or balance. An amount may be empty, because a row
+        // fills only one of two amount columns.
+        for (part, name) in parts.iter().zip(&self.table.reading.id_from) {
+            if !part.is_amount && self.text_at(&part.place).is_empty() {
+                return Err(format!("`{name}` is empty, and --id-from needs it"));
+            }
         }
+        Ok(hash(parts.iter().map(|part| self.text_at(&part.place))))
     }
 
-    /// Refuses a file's text that is to be hashed to an id, unless it is normalized. Programs change the form of text when they
-    /// save a file, and its rows would then be booked again under other ids. A database keeps its keys as they are.
-    fn check_hashed(&self, text: &str) -> Result<(), String> {
+    /// Refuses a file's text that is to be hashed to an id, unless it is in Unicode's normal form NFC.
+    ///
+    /// Editors change the form of text when they save a file, whose rows would then be booked again under other ids. A
+    /// database keeps its keys as they are.
+    fn check_hashable(&self, text: &str) -> Result<(), String> {
         if self.table.origin == Origin::File && !is_nfc(text) {
             return Err(format!("`{text}` {NOT_NFC}, and would get another id: convert the file with `uconv -x nfc`"));
         }
         Ok(())
     }
 
+    /// Parses an amount or a balance into the smallest unit of the row's ledger. Returns `None` for an empty field.
     fn money(&self, field: Field) -> Result<Option<i128>, String> {
         let reading = self.table.reading;
         let ledger = self.number(Field::Ledger)?;
@@ -264,44 +348,63 @@ impl Row<'_> {
         })
     }
 
-    /// The amount, and whether its sign or its column moves it from the credit to the debit account.
-    fn amount(&self) -> Result<(Amount, bool), String> {
+    /// Returns the row's one amount, and the direction that the amount's sign or column gives it.
+    fn amount(&self) -> Result<(Amount, Direction), String> {
         let mut amounts = Vec::with_capacity(AMOUNTS.len());
         for field in AMOUNTS {
-            amounts.extend(self.money(field)?.map(|amount| (field, amount)));
+            if let Some(amount) = self.money(field)? {
+                amounts.push((field, amount));
+            }
         }
+        // Some files write 0 in the amount column that a row doesn't use.
         if amounts.len() > 1 {
             amounts.retain(|(_, amount)| *amount != 0);
         }
-        match amounts[..] {
-            [(field, amount)] if amount >= 0 || field == Field::SignedAmount => {
-                Ok((Amount(amount.unsigned_abs()), amount < 0 || field == Field::ReverseAmount))
-            }
-            [(field, _)] if self.has(Field::ReverseAmount) && self.table.origin == Origin::File => Err(format!(
-                "{}: must not be negative. If what was paid out has a minus: --map signed_amount=OUT --map amount=IN, with \
-                 the statement's account as credit_account_id",
-                field.name()
-            )),
-            [(field, _)] => Err(format!("{}: must not be negative; only a `signed_amount` can be", field.name())),
-            [] => Err("amount: this row has none".into()),
-            _ => Err("amount: this row has more than one".into()),
+        let (field, amount) = match amounts[..] {
+            [only] => only,
+            [] => return Err("amount: this row has none".into()),
+            _ => return Err("amount: this row has more than one".into()),
+        };
+
+        if amount < 0 && field != Field::SignedAmount {
+            return Err(self.negative_amount_error(field));
+        }
+        let is_reverse = amount < 0 || field == Field::ReverseAmount;
+        let direction = if is_reverse { Direction::Reverse } else { Direction::Forward };
+        Ok((Amount(amount.unsigned_abs()), direction))
+    }
+
+    fn negative_amount_error(&self, field: Field) -> String {
+        let name = field.name();
+        if self.has(Field::ReverseAmount) && self.table.origin == Origin::File {
+            format!(
+                "{name}: must not be negative. If what was paid out has a minus: --map signed_amount=OUT \
+                 --map amount=IN, with the statement's account as credit_account_id"
+            )
+        } else {
+            format!("{name}: must not be negative; only a `signed_amount` can be")
         }
     }
 
-    /// Whether the row moves from the credit to the debit account: by the direction column, if there is one.
-    fn is_reverse(&self, is_reverse_by_amount: bool) -> Result<bool, String> {
-        let Some(column) = self.columns.direction else { return Ok(is_reverse_by_amount) };
-        let (reading, cell) = (self.table.reading, self.cells.get(column));
-        let is_in = |values: &[(String, String)]| values.iter().any(|(_, value)| value.trim() == cell);
-        match (is_in(&reading.reverse_if), is_in(&reading.forward_if)) {
-            _ if is_reverse_by_amount => {
-                Err("amount: it has a direction of its own: leave --reverse-if and --forward-if out".into())
-            }
-            (is_reverse, is_forward) if is_reverse != is_forward => Ok(is_reverse),
+    /// Returns the direction that the direction column names, or `direction_of_amount` if the table has no such column.
+    fn direction(&self, direction_of_amount: Direction) -> Result<Direction, String> {
+        let Some(column) = self.columns.direction else { return Ok(direction_of_amount) };
+        if direction_of_amount == Direction::Reverse {
+            return Err("amount: it has a direction of its own: leave --reverse-if and --forward-if out".into());
+        }
+
+        let reading = self.table.reading;
+        let cell = self.cells.get(column);
+        let is_reverse = reading.reverse_if.iter().any(|(_, value)| value.trim() == cell);
+        let is_forward = reading.forward_if.iter().any(|(_, value)| value.trim() == cell);
+        match (is_reverse, is_forward) {
+            (true, false) => Ok(Direction::Reverse),
+            (false, true) => Ok(Direction::Forward),
             _ => Err(format!("the direction `{cell}` must be a value of either --reverse-if or --forward-if")),
         }
     }
 
+    /// Returns the row's reference and memo. An error names the refused character, or else the length in bytes.
     fn reference_and_memo(&self) -> Result<Text, String> {
         let text = Text::new(self.text(Field::Reference), self.text(Field::Memo));
         text.map_err(|Invalid { field, reason }| {
@@ -325,21 +428,30 @@ fn advice_for_amount(text: &str) -> &'static str {
     }
 }
 
-/// The id that a key has where ids are text.
+/// Returns the id of a key when ids may be text: a canonical number or UUID is itself, and any other key is hashed.
 pub fn text_id(key: &str) -> u128 {
     canonical_id(key).unwrap_or_else(|| hash([key]))
 }
 
-/// A valid id that is written as a database writes a number or a UUID.
+/// Parses a valid id that is written as a database writes it: as a UUID in lower case, or as a decimal number without a
+/// sign or leading zeros.
 fn canonical_id(text: &str) -> Option<u128> {
-    let id: Option<u128> = match text.contains('-') {
-        true => text::id(text).ok().filter(|_| !text.bytes().any(|byte| byte.is_ascii_uppercase())),
-        false => text.parse().ok().filter(|_| !text.starts_with(['0', '+'])),
+    let is_uuid = text.contains('-');
+    let id: u128 = if is_uuid {
+        if text.bytes().any(|byte| byte.is_ascii_uppercase()) {
+            return None;
+        }
+        text::id(text).ok()?
+    } else {
+        if text.starts_with(['0', '+']) {
+            return None;
+        }
+        text.parse().ok()?
     };
-    id.filter(|id| (1..u128::MAX).contains(id))
+    if id == 0 || id == u128::MAX { None } else { Some(id) }
 }
 
-/// The first half of the SHA-256 of the cells, each after its length.
+/// Returns the first half of the SHA-256 of the cells, each prefixed with its length.
 fn hash<'a>(cells: impl IntoIterator<Item = &'a str>) -> u128 {
     let mut context = Context::new(&SHA256);
     for cell in cells {
@@ -349,7 +461,7 @@ fn hash<'a>(cells: impl IntoIterator<Item = &'a str>) -> u128 {
     first_half(context)
 }
 
-/// The id of the `count`th row, from 2 on, whose cells derive `id`.
+/// Returns the id of the `count`th row whose cells derive `id`. `count` is at least 2, as the first row keeps `id`.
 pub(crate) fn repeated_id(id: u128, count: u64) -> u128 {
     let mut context = Context::new(&SHA256);
     // No cell has this length, so no cells give the same id.

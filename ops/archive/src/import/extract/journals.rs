@@ -1,7 +1,7 @@
 //! Checks that the lines of each journal entry add up to zero, in each ledger.
 //!
-//! A source with journals is mapped to one transfer for each line, between the line's account and a clearing account. The column
-//! `journal` names the line's entry. Only the entries that don't balance so far take memory.
+//! A source with journals is mapped to one transfer for each line, between the line's account and a clearing account.
+//! The column `journal` names the line's entry. Only the entries that don't balance so far take memory.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,7 +9,7 @@ use super::{Problem, ProblemKind, Record};
 use crate::{
     import::{
         amount::Scale,
-        csv::row::{Parsed, Row},
+        csv::row::{ParsedTransfer, Row},
     },
     text,
 };
@@ -24,13 +24,15 @@ pub(super) struct Journals {
 
 struct OpenJournal {
     sum: i128,
-    /// The line and the key of the journal's last row.
+    /// The line number of the journal's last row.
     line: u64,
+    /// The id of the journal's last row, as the source writes it.
     key: String,
 }
 
 impl Journals {
-    pub(super) fn add(&mut self, row: &Row, parsed: &Parsed) {
+    /// Adds a row's amount to its journal's sum, and forgets the journal if the sum is then zero.
+    pub(super) fn add(&mut self, row: &Row, parsed: &ParsedTransfer) {
         let Some(journal) = row.journal() else { return };
         let id = (journal.to_owned(), parsed.transfer.ledger);
         let before = self.open.remove(&id).map_or(0, |open| open.sum);
@@ -40,8 +42,11 @@ impl Journals {
         }
     }
 
+    /// Notes that a row of a journal can't be read, so that the journal's sum means nothing.
     pub(super) fn add_invalid(&mut self, row: &Row) {
-        self.incomplete.extend(row.journal().map(String::from));
+        if let Some(journal) = row.journal() {
+            self.incomplete.insert(journal.to_owned());
+        }
     }
 
     /// Returns a problem for each journal and ledger that doesn't balance.

@@ -85,7 +85,8 @@ fn of(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     pairs.iter().map(|(field, value)| (field.to_string(), value.to_string())).collect()
 }
 
-/// One account's view, as banks write it: no ids, no ledger, a column for each direction, newest first, a row without cells.
+/// One account's view, as banks write it: no ids, no ledger, a column for each direction, newest first, a row
+/// without cells.
 const STATEMENT: &str = "거래일자;적요;출금액;입금액;잔액\n\
         2026-12-02;coffee;\"4,500\";0;\"8,000\"\n2026-12-01;salary;;\"12,500\";\"12,500\"\n;;;;\n";
 
@@ -412,7 +413,7 @@ fn a_statement_with_a_title_and_currency_signs_and_no_header_is_read() {
 #[test]
 fn a_memo_does_not_choose_the_separator() {
     let mut reading = Reading { no_header: true, ..reading_of(&[("amount", "2")]) };
-    assert!(reading.of_tables().is_err());
+    assert!(reading.check().is_err());
     reading.separator = Some(b',');
     assert_eq!(debits(&from_files("TX1,5,\"x;1000000;y\"\n", None, &reading)), [(9000, 5)]);
 }

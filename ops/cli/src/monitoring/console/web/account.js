@@ -10,6 +10,7 @@ import {
   dateTime,
   day,
   dayBegins,
+  firstOfMonth,
   isDebitSide,
   isOutgoing,
   ledgerName,
@@ -45,22 +46,30 @@ import {
 } from "./parts.js";
 import { fileName, rowsMax, save, sheet } from "./statement.js";
 
-const ROWS = 100;
+const ROWS_PER_PAGE = 100;
+/** The number of rows that one call reads while a statement is saved. */
+const ROWS_PER_SAVING_CALL = 8189;
 
+/**
+ * Opens the page of an account, and returns the function that renders it. The newest rows of the statement and the open
+ * holds are loaded at once. Older rows and the CSV file are loaded when the user asks for them.
+ */
 export function accountPage(page) {
   const id = parseId(page.parameter);
-  const [from, to] = ["from", "to"].map((name) => validDate(page.query.get(name)));
+  const from = validDate(page.query.get("from"));
+  const to = validDate(page.query.get("to"));
+  // A statement is read newest first, so `until` is the cursor of its pages. A bound of 0 means no bound.
   const period = (until) => {
     const since = from ? dayBegins(from) : 0n;
     const end = until ?? (to ? dayBegins(to, 1) - 1n : 0n);
     return `since=${since}&until=${end}`;
   };
-  const read = (until, limit = ROWS) => page.call(`accounts/${id}/statement?limit=${limit}&${period(until)}`);
+  const read = (until, limit = ROWS_PER_PAGE) => page.call(`accounts/${id}/statement?limit=${limit}&${period(until)}`);
 
   const statement = reading(page, async () => {
     const first = await read();
     page.title(title(first.account));
-    if (first.account.debits_pending !== "0" || first.account.credits_pending !== "0") holds.load();
+    if (hasOpenHolds(first.account)) holds.load();
     return first;
   });
   const holds = reading(page, () => page.call(`accounts/${id}/holds`));
@@ -70,79 +79,89 @@ export function accountPage(page) {
     statement.value = { ...known, rows: [...known.rows, ...next.rows], next_until: next.next_until };
   });
   const saving = reading(page, async () => {
-    const all = await read(undefined, 8189);
+    const all = await read(undefined, ROWS_PER_SAVING_CALL);
     let until = all.next_until;
     while (until && all.rows.length < rowsMax) {
-      const part = await read(until, 8189);
+      const part = await read(until, ROWS_PER_SAVING_CALL);
       all.rows.push(...part.rows);
       until = part.next_until;
     }
-    // A file that is cut opens with the balance before its own first row.
-    if (until) all.opening = (await read(until, 1)).closing;
-    save(fileName(id, from, to), sheet(all, until ? "" : from, to || today()));
-    return { isCut: Boolean(until) };
+    const isCut = Boolean(until);
+    // A file that lacks the oldest rows opens with the balance before its own first row.
+    if (isCut) all.opening = (await read(until, 1)).closing;
+    save(fileName(id, from, to), sheet(all, isCut ? "" : from, to || today()));
+    return { isCut };
   });
   if (id) statement.load();
 
   const choose = (first, last) => page.go(address(`/accounts/${id}`, { from: first, to: last }));
-  return () => html`
-    ${id ? nothing : html`<p class="note">${t("find.no_id", { text: page.parameter })}</p>`}
-    ${statement.problem?.kind === "absent" ? html`<h1>${t("find.nothing")}</h1>` : nothing}
-    ${
-      id && statement.problem?.kind !== "absent"
-        ? shown(
-            statement,
-            (value) => html`
-          ${head(value)}
-          ${staleness(value.read_at, dateTime(value.read_at.at_ms))}
-          ${openHolds(holds, value.account)}
-          <h2>${t("statement")}</h2>
-          ${ignoredDates(page, "from", "to")}
-          ${periods(from, to, choose)}
-          ${summary(value, saving)}
-          ${value.rows.length ? table(value) : html`<p class="quiet">${t("statement.empty")}</p>`}
-          ${problemText(older.problem)}
-          ${
-            value.next_until
-              ? html`<p class="actions">
-                  <button ?disabled=${older.isBusy} @click=${() => older.load()}>${t("older")}</button>
-                </p>`
-              : nothing
-          }
-          <p class="quiet">${zones()}</p>`,
-          )
-        : nothing
-    }`;
+  const view = (value) => html`
+    ${head(value)}
+    ${staleness(value.read_at, dateTime(value.read_at.at_ms))}
+    ${openHolds(holds, value.account)}
+    <h2>${t("statement")}</h2>
+    ${ignoredDates(page, "from", "to")}
+    ${periods(from, to, choose)}
+    ${summary(value, saving)}
+    ${value.rows.length ? table(value) : html`<p class="quiet">${t("statement.empty")}</p>`}
+    ${problemText(older.problem)}
+    ${value.next_until ? olderButton(older) : nothing}
+    <p class="quiet">${zones()}</p>`;
+  return () => {
+    if (!id) return html`<p class="note">${t("find.no_id", { text: page.parameter })}</p>`;
+    if (statement.problem?.kind === "absent") return html`<h1>${t("find.nothing")}</h1>`;
+    return shown(statement, view);
+  };
 }
 
+function hasOpenHolds(account) {
+  return account.debits_pending !== "0" || account.credits_pending !== "0";
+}
+
+function olderButton(older) {
+  return html`<p class="actions">
+    <button ?disabled=${older.isBusy} @click=${() => older.load()}>${t("older")}</button>
+  </p>`;
+}
+
+/** Returns an account's name, else its reference as `view` formats it, else its id. */
 function title({ id, reference }, view = (text) => `${t("reference")}: ${text}`) {
   return accountName(id) ?? (reference ? view(reference) : `${t("account")} ${id}`);
 }
 
-/** What the account's rule still admits, with the message that names it. Empty for an account without such a rule. */
+/**
+ * Returns a row for `facts` with the amount that the account's balance rule still admits. The row is empty if the
+ * account has no such rule.
+ */
 function available(account) {
   const { flags, ledger, limit } = account;
-  const rest = (cover, posted, pending, stops) => {
-    const sum = BigInt(cover) + BigInt(limit) - BigInt(posted) - BigInt(pending);
-    return amount(stops.some((flag) => flags.includes(flag)) ? 0n : sum, ledger);
-  };
+  const headroom = (cover, posted, pending) => BigInt(cover) + BigInt(limit) - BigInt(posted) - BigInt(pending);
+  const isClosed = flags.includes("closed");
+
   if (flags.includes("debits_must_not_exceed_credits")) {
-    return [t("available"), rest(account.credits_posted, account.debits_posted, account.debits_pending, ["frozen", "closed"])];
+    const isBlocked = isClosed || flags.includes("frozen");
+    const rest = isBlocked ? 0n : headroom(account.credits_posted, account.debits_posted, account.debits_pending);
+    return [t("available"), amount(rest, ledger)];
   }
   if (flags.includes("credits_must_not_exceed_debits")) {
     const name = t(isDebitSide(account.code) ? "available" : "receivable");
-    return [name, rest(account.debits_posted, account.credits_posted, account.credits_pending, ["closed"])];
+    const rest = isClosed ? 0n : headroom(account.debits_posted, account.credits_posted, account.credits_pending);
+    return [name, amount(rest, ledger)];
   }
   return [];
 }
 
+/** Renders an account's title, balance and properties. */
 function head({ account, frozen_by: freeze }) {
   const { id, ledger, code, limit } = account;
-  // With a limit, "can't be overdrawn" would be wrong.
-  const rules = ["history", ...(limit === "0" ? ["debits_must_not_exceed_credits", "credits_must_not_exceed_debits"] : [])];
+  const shownFlags = ["history"];
+  // With an overdraft limit, "can't be overdrawn" would be wrong.
+  if (limit === "0") shownFlags.push("debits_must_not_exceed_credits", "credits_must_not_exceed_debits");
+  const rules = account.flags.filter((flag) => shownFlags.includes(flag)).map((flag) => t(`flag.${flag}`));
+
   const unlessZero = (number) => (number === "0" ? "" : amount(number, ledger));
-  const held = [account.debits_pending, account.credits_pending];
-  const [heldOut, heldIn] = isDebitSide(code) ? held.reverse() : held;
+  const heldOut = isDebitSide(code) ? account.credits_pending : account.debits_pending;
+  const heldIn = isDebitSide(code) ? account.debits_pending : account.credits_pending;
   return html`
     <div class="head">
       <h1>${title(account, referenceAsName)}${badges(account)}</h1>
@@ -158,35 +177,37 @@ function head({ account, frozen_by: freeze }) {
       ...textFacts(account),
       [t("ledger"), ledgerName(ledger)],
       [t("kind"), accountKind(code)],
-      [t("rules"), account.flags.filter((flag) => rules.includes(flag)).map((flag) => t(`flag.${flag}`)).join(" · ")],
+      [t("rules"), rules.join(" · ")],
       [t("opened"), dateTime(milliseconds(account.timestamp))],
       ...idFacts(id),
     ])}`;
 }
 
+/** Renders the notice of a frozen account, with the transfer that froze it if that is known. */
 function frozen(freeze) {
   const cause = () => html`<p>${t("frozen.by", { when: dateTime(milliseconds(freeze.timestamp)) })}
     ${transferLink(freeze.id)}</p>${texts(freeze)}`;
   return html`<div class="problem"><p>${t("frozen.effect")}</p>${freeze ? cause() : nothing}</div>`;
 }
 
+/** Renders the buttons and date fields that select the statement's period. `choose` gets its first and last day. */
 function periods(from, to, choose) {
-  const [now, yesterday] = [today(), today(-1)];
-  const month = now.slice(0, 8);
-  const lastDay = addDays(`${month}01`, -1);
-  const ready = [
+  const now = today();
+  const yesterday = today(-1);
+  const endOfLastMonth = addDays(firstOfMonth(now), -1);
+  const presets = [
     ["period.all", "", ""],
     ["period.today", now, now],
     ["period.yesterday", yesterday, yesterday],
-    ["period.month", `${month}01`, now],
-    ["period.last_month", `${lastDay.slice(0, 8)}01`, lastDay],
+    ["period.month", firstOfMonth(now), now],
+    ["period.last_month", firstOfMonth(endOfLastMonth), endOfLastMonth],
   ];
   const changed = (event) => {
     const { from: first, to: last } = event.currentTarget.form.elements;
     choose(first.value, last.value);
   };
   return html`<form class="periods" @submit=${(event) => event.preventDefault()}>
-    ${ready.map(
+    ${presets.map(
       ([key, first, last]) => html`<button type="button" aria-pressed=${first === from && last === to}
       @click=${() => choose(first, last)}>${t(key)}</button>`,
     )}
@@ -195,19 +216,22 @@ function periods(from, to, choose) {
   </form>`;
 }
 
+/** Renders the period's opening and closing balance, and the button that saves the statement. */
 function summary({ account, opening, closing }, saving) {
   const balance = (sum) => (sum === null ? "–" : amount(shownBalance(sum, account.code), account.ledger));
+  const label = t(saving.isBusy ? "reading" : "save_csv");
   return html`<div class="summary">
       ${facts([
         [t("opening"), balance(opening)],
         [t("closing"), balance(closing)],
       ])}
-      <button ?disabled=${saving.isBusy} @click=${() => saving.load()}>${t(saving.isBusy ? "reading" : "save_csv")}</button>
+      <button ?disabled=${saving.isBusy} @click=${() => saving.load()}>${label}</button>
     </div>
     ${problemText(saving.problem)}
     ${saving.value?.isCut ? html`<p class="note">${rich(t("csv_cut", { count: rowsMax }))}</p>` : nothing}`;
 }
 
+/** Renders the statement's rows, grouped by day. */
 function table({ account, rows }) {
   const { ledger } = account;
   const days = [];
@@ -219,7 +243,8 @@ function table({ account, rows }) {
   return html`<table class="statement">
     <thead><tr>
       <th scope="col">${t("time")}</th><th scope="col">${t("what")}</th>
-      <th scope="col" class="number">${t("amount")} ${currency(ledger)}</th><th scope="col" class="number">${t("balance")}</th>
+      <th scope="col" class="number">${t("amount")} ${currency(ledger)}</th>
+      <th scope="col" class="number">${t("balance")}</th>
     </tr></thead>
     ${days.map(
       ({ name, rows: movements }) => html`<tbody>
@@ -230,13 +255,13 @@ function table({ account, rows }) {
   </table>`;
 }
 
-/** What a transfer was for this account. */
-function what(id, transfer) {
-  const isOut = transfer.debit_account_id === id;
+/** Renders a transfer as the account `id` sees it: its purpose, the other account, and its texts. */
+function description(id, transfer) {
+  const isDebited = transfer.debit_account_id === id;
   // The other account of a control transfer would read as the one that it acts on.
-  if (isOut && controlOf(transfer)) return html`${purpose(transfer)}${texts(transfer)}`;
-  const other = isOut ? transfer.credit_account_id : transfer.debit_account_id;
-  const side = controlOf(transfer) ? "" : t(isOut ? "party.to" : "party.from");
+  if (isDebited && controlOf(transfer)) return html`${purpose(transfer)}${texts(transfer)}`;
+  const other = isDebited ? transfer.credit_account_id : transfer.debit_account_id;
+  const side = controlOf(transfer) ? "" : t(isDebited ? "party.to" : "party.from");
   return html`${purpose(transfer)} <span class="party">${side} ${accountLink(other)}</span>${texts(transfer)}`;
 }
 
@@ -245,39 +270,41 @@ function movement(account, { transfer, balance_after: balance }) {
   const sum = controlOf(transfer) ? "" : `${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}`;
   return html`<tr>
     <td>${transferLink(transfer.id, time(transfer.timestamp))}</td>
-    <td>${what(account.id, transfer)}</td>
+    <td>${description(account.id, transfer)}</td>
     <td class="number ${isOut ? "out" : "in"}">${sum}</td>
     <td class="number">${money(shownBalance(balance, account.code), transfer.ledger)}</td>
   </tr>`;
 }
 
+/** Renders the account's open holds, and the sums of older holds that the server didn't list. */
 function openHolds(holds, account) {
-  if (account.debits_pending === "0" && account.credits_pending === "0") return nothing;
-  const unlisted = (found) => [found.unlisted_debits, found.unlisted_credits].filter((sum) => sum !== "0");
+  if (!hasOpenHolds(account)) return nothing;
+  const unlistedNote = (sum) => html`<p class="quiet">${t("holds.older", { sum: money(sum, account.ledger) })}</p>`;
+  const view = (found) => {
+    const unlistedSums = [found.unlisted_debits, found.unlisted_credits].filter((sum) => sum !== "0");
+    return html`
+      ${found.holds.length ? holdsTable(account, found.holds) : nothing}
+      ${unlistedSums.map(unlistedNote)}`;
+  };
   return html`<h2>${t("holds")}</h2>
-    ${shown(
-      holds,
-      (found) => html`
-      ${
-        found.holds.length
-          ? html`<table>
-        <thead><tr>
-          <th scope="col">${t("since")}</th><th scope="col">${t("what")}</th><th scope="col">${t("until")}</th>
-          <th scope="col" class="number">${t("amount")} ${currency(account.ledger)}</th>
-        </tr></thead>
-        <tbody>${found.holds.map((hold) => openHold(account, hold))}</tbody>
-      </table>`
-          : nothing
-      }
-      ${unlisted(found).map((sum) => html`<p class="quiet">${t("holds.older", { sum: money(sum, account.ledger) })}</p>`)}`,
-    )}`;
+    ${shown(holds, view)}`;
+}
+
+function holdsTable(account, holds) {
+  return html`<table>
+    <thead><tr>
+      <th scope="col">${t("since")}</th><th scope="col">${t("what")}</th><th scope="col">${t("until")}</th>
+      <th scope="col" class="number">${t("amount")} ${currency(account.ledger)}</th>
+    </tr></thead>
+    <tbody>${holds.map((hold) => openHold(account, hold))}</tbody>
+  </table>`;
 }
 
 function openHold(account, { transfer, expires_at: expiresAt }) {
   const isOut = isOutgoing(account, transfer);
   return html`<tr>
     <td>${transferLink(transfer.id, shortTime(transfer.timestamp))}</td>
-    <td>${what(account.id, transfer)}</td>
+    <td>${description(account.id, transfer)}</td>
     <td>${expiresAt ? shortTime(expiresAt) : t("no_end")}</td>
     <td class="number">${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}</td>
   </tr>`;

@@ -15,21 +15,22 @@ import {
   texts,
 } from "./parts.js";
 
+/** Loads the first accounts, and returns the function that renders the page. A button appends the next accounts. */
 export function accountsPage(page) {
-  const [ledger, code] = [chosenLedger(page), page.query.get("code")];
+  const ledger = chosenLedger(page);
+  const code = page.query.get("code");
   const list = reading(page, async (known) => {
     const next = await page.call(address("accounts", { ledger, code, after: known?.next_after }));
     return { ...next, accounts: [...(known?.accounts ?? []), ...next.accounts] };
   });
   list.load();
+
+  const moreButton = (value) =>
+    html`<button ?disabled=${list.isBusy} @click=${() => list.load(value)}>${t("more")}</button>`;
   const view = (value) => html`
     ${staleness(value.read_at, dateTime(value.read_at.at_ms))}
     ${value.accounts.length ? accountsTable(value.accounts) : html`<p class="quiet">${t("accounts.none")}</p>`}
-    ${
-      value.next_after
-        ? html`<p class="actions"><button ?disabled=${list.isBusy} @click=${() => list.load(value)}>${t("more")}</button></p>`
-        : nothing
-    }`;
+    ${value.next_after ? html`<p class="actions">${moreButton(value)}</p>` : nothing}`;
   return () => html`
     <h1>${t("accounts")}${code ? `: ${accountKind(code)}` : ""}</h1>
     ${ledgerChoice(ledger, (chosen) => page.go(address("/accounts", { ledger: chosen })))}
@@ -39,8 +40,10 @@ export function accountsPage(page) {
 export function accountsTable(accounts) {
   const row = (account) => {
     const { id, ledger, code, reference, memo } = account;
+    // The link of an account without a name shows the reference already.
+    const referenceBelow = accountName(id) ? reference : "";
     return html`<tr>
-      <td>${accountLink(id, reference)}${badges(account)}${texts({ reference: accountName(id) ? reference : "", memo })}</td>
+      <td>${accountLink(id, reference)}${badges(account)}${texts({ reference: referenceBelow, memo })}</td>
       <td><a href=${address("/accounts", { ledger, code })}>${accountKind(code)}</a></td>
       <td class="wide">${ledgerName(ledger)}</td>
       <td class="number">${amount(shownBalance(account.balance, code), ledger)}</td>

@@ -2,14 +2,17 @@
 
 let token = "";
 
-/** Short beside a trial balance. */
+/** The pause before a call is repeated that the server was too busy for. A trial balance takes much longer. */
 const BUSY_PAUSE_MS = 500;
 
 export function signIn(text) {
   token = text.trim();
 }
 
-/** Why there is no response: `sign_in`, `denied`, `absent`, `unavailable`, `too_long`, `error`, or `gone`: the console itself is. */
+/**
+ * A failed call. Its `kind` comes from the server, such as `sign_in`, `denied`, `absent`, `unavailable`, `too_long` or
+ * `error`. The kind is `gone` if the server itself can't be reached.
+ */
 export class Problem extends Error {
   constructor(kind, message) {
     super(message);
@@ -17,21 +20,22 @@ export class Problem extends Error {
   }
 }
 
+/** Returns the JSON response of `/api/PATH`, or throws a `Problem`. Repeats the call while the server is busy. */
 export async function call(path, { method = "GET", signal } = {}) {
   const headers = token ? { authorization: `Bearer ${token}` } : {};
-  let answer;
+  let response;
   try {
-    answer = await fetch(`/api/${path}`, { method, headers, signal });
+    response = await fetch(`/api/${path}`, { method, headers, signal });
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new Problem("gone", "");
   }
-  const body = await answer.json().catch(() => ({}));
-  if (answer.ok) return body;
+  const body = await response.json().catch(() => ({}));
+  if (response.ok) return body;
   if (body.kind === "busy") {
     // This ledger is being summed for another tab, or for a cancelled request that the console hasn't dropped yet.
     await new Promise((resolve) => setTimeout(resolve, BUSY_PAUSE_MS));
     return call(path, { method, signal });
   }
-  throw new Problem(body.kind ?? "error", body.message ?? answer.statusText);
+  throw new Problem(body.kind ?? "error", body.message ?? response.statusText);
 }

@@ -14,7 +14,10 @@ import { statusPage } from "./status.js";
 import { transferPage } from "./transfer.js";
 import { trialBalancePage } from "./trial-balance.js";
 
-/** Each page with what its reader must be allowed to see, and its place in the menu. */
+/**
+ * The pages. `open` takes a context, and returns the function that renders the page. `may` names the permission that
+ * the page needs, and `menu` is the address of its menu item.
+ */
 const PAGES = [
   { path: /^\/$/, open: statusPage, may: "see_cluster", menu: "/", title: "menu.status" },
   { path: /^\/find\/?(.*)$/, open: findPage, title: "menu.find" },
@@ -31,43 +34,50 @@ let session;
 let problem;
 let needsToken = false;
 let shownPage;
-let leave = new AbortController();
+/** The controller that is aborted when the user leaves the shown page, which ends that page's calls. */
+let pageLifetime = new AbortController();
 
-let isPlanned = false;
+let isRenderQueued = false;
 
-/** Draws soon, and once, however often it is called until then. */
+/** Queues one rendering of the document, however often it is called until then. */
 function update() {
-  if (isPlanned) return;
-  isPlanned = true;
+  if (isRenderQueued) return;
+  isRenderQueued = true;
   queueMicrotask(() => {
-    isPlanned = false;
+    isRenderQueued = false;
     render(frame(), document.body);
   });
 }
 
-/** What a page gets: its address, a signal that ends with it, and ways to change what is shown. */
+/**
+ * Closes the shown page, and opens the page of the current address. An unknown or forbidden address opens the search
+ * page. The page gets a context: its parameters, a signal that ends with it, and ways to change what is shown.
+ */
 function open() {
-  leave.abort();
-  leave = new AbortController();
+  pageLifetime.abort();
+  pageLifetime = new AbortController();
   const path = decodeURIComponent(location.pathname);
   const allowed = PAGES.filter((page) => !page.may || session.may[page.may]);
   const found = allowed.find((page) => page.path.test(path)) ?? PAGES.find((page) => page.open === findPage);
-  const { signal } = leave;
+
+  const { signal } = pageLifetime;
   const context = {
     parameter: found.path.exec(path)?.[1] ?? "",
     query: new URLSearchParams(location.search),
     may: session.may,
     signal,
-    call: (call_path, options) => call(call_path, { signal, ...options }),
-    update: () => signal.aborted || update(),
+    call: (apiPath, options) => call(apiPath, { signal, ...options }),
+    update: () => {
+      if (!signal.aborted) update();
+    },
     go,
     askForToken,
     title: (text) => (document.title = `${text} · Jangbu`),
-    /** Calls `step` again and again, each time `pause` after it has ended. */
-    repeat: async (step, pause) => {
+    /** Calls `step` until the page is closed, with a pause after each call. */
+    repeat: async (step, pauseMs) => {
       while (!signal.aborted) {
         await step();
-        await new Promise((resolve) => setTimeout(resolve, pause));
+        await new Promise((resolve) => setTimeout(resolve, pauseMs));
       }
     },
   };
@@ -76,12 +86,17 @@ function open() {
   update();
 }
 
+/** Navigates to an address. With `replace` it redirects: the address takes the current one's place in the history. */
 function go(address, { replace = false } = {}) {
-  history[replace ? "replaceState" : "pushState"](null, "", address);
+  if (replace) {
+    history.replaceState(null, "", address);
+    open();
+    return;
+  }
+  history.pushState(null, "", address);
   open();
-  if (replace) return;
   scrollTo(0, 0);
-  // People who listen to the page begin at its content.
+  // A screen reader then begins at the new page's content.
   document.querySelector("main").focus({ preventScroll: true });
 }
 
@@ -90,14 +105,20 @@ function askForToken() {
   update();
 }
 
+function mainContent() {
+  if (needsToken) return tokenForm();
+  if (!session) return problemText(problem);
+  return shownPage.view();
+}
+
 function frame() {
-  const content = needsToken ? tokenForm() : session ? shownPage.view() : problemText(problem);
+  const content = mainContent();
   return html`
     <a class="skip" href="#content">${t("skip")}</a>
     <header>
       <a class="brand" href="/"><img src="/assets/icon.svg" alt="" width="24" height="24">${t("brand")}</a>
       ${session && !needsToken ? html`${menu()}${search()}` : nothing}
-      <button class="plain" lang=${language === "ko" ? "en" : "ko"} @click=${otherLanguage}>${
+      <button class="plain" lang=${language === "ko" ? "en" : "ko"} @click=${toggleLanguage}>${
         language === "ko" ? "English" : "한국어"
       }</button>
     </header>
@@ -113,6 +134,7 @@ function menu() {
   return html`<nav aria-label=${t("menu")}>${items.map(item)}</nav>`;
 }
 
+/** Renders the search field of the header. */
 function search() {
   const submit = (event) => {
     event.preventDefault();
@@ -128,13 +150,15 @@ function search() {
   </form>`;
 }
 
+/** Renders the form that asks for a token, with a note if the last token was refused. */
 function tokenForm() {
   const submit = (event) => {
     event.preventDefault();
     signIn(event.target.elements.token.value);
+    /** Reads the session, and opens the current page. If that fails, asks for a token or shows the problem. */
     start();
   };
-  const isRefused = problem?.kind === "sign_in" && problem.wasSent;
+  const isRefused = problem?.kind === "sign_in" && problem.wasTokenSent;
   return html`<h1>${t("token.title")}</h1>
     <p>${t("token.why")}</p>
     <form class="token" @submit=${submit}>
@@ -144,42 +168,48 @@ function tokenForm() {
     ${isRefused ? html`<p class="note bad" role="alert">${t("token.refused")}</p>` : nothing}`;
 }
 
-function otherLanguage() {
+function toggleLanguage() {
   setLanguage(language === "ko" ? "en" : "ko");
   if (session && !needsToken) document.title = `${t(shownPage.page.title)} · Jangbu`;
   update();
 }
 
 async function start() {
-  const wasAsked = needsToken;
+  const wasTokenSent = needsToken;
   try {
     session = await call("session");
-    [needsToken, problem] = [false, undefined];
+    needsToken = false;
+    problem = undefined;
     setNames(session.names);
     open();
   } catch (failure) {
     problem = failure;
-    failure.wasSent = wasAsked;
+    failure.wasTokenSent = wasTokenSent;
     needsToken = failure.kind === "sign_in";
     update();
   }
 }
 
+// A plain click on a link to another page opens that page without a reload.
 document.addEventListener("click", (event) => {
   const link = event.target.closest?.("a[href^='/']");
-  const isPlain = event.button === 0 && !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
-  if (!link || !isPlain || link.hasAttribute("download") || link.pathname.startsWith("/assets/")) return;
+  const isPlainClick = event.button === 0 && !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
+  if (!link || !isPlainClick || link.hasAttribute("download") || link.pathname.startsWith("/assets/")) return;
   event.preventDefault();
   go(link.getAttribute("href"));
 });
 
+// The key "/" moves the focus to the search field, unless the user is typing.
 document.addEventListener("keydown", (event) => {
   if (event.key !== "/" || /^(INPUT|SELECT|TEXTAREA)$/.test(document.activeElement?.tagName)) return;
   const field = document.querySelector("[role=search] input");
-  if (field) event.preventDefault();
-  field?.focus();
+  if (!field) return;
+  event.preventDefault();
+  field.focus();
 });
 
-addEventListener("popstate", () => session && open());
+addEventListener("popstate", () => {
+  if (session) open();
+});
 update();
 start();

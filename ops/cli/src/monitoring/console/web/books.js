@@ -1,4 +1,4 @@
-/** Verification: every node counts all accounts and all transfers again, when somebody asks. */
+/** Verification: every node counts all accounts and all transfers again, on request. */
 
 import { html, nothing } from "./lit-html.js";
 import { currency, dateTime, duration, group, ledgerName, money, t } from "./format.js";
@@ -18,19 +18,19 @@ export function booksPage(page) {
     ${count.value || count.problem ? shown(count, view) : nothing}`;
 }
 
+/** Returns the CSS class and the message key of the headline. */
+function verdict(result) {
+  if (!result.debits_equal_credits || !result.digests_are_equal) return { style: "bad", key: "books.wrong" };
+  if (result.problems.length) return { style: "bad", key: "books.partly" };
+  return { style: "well", key: "books.well" };
+}
+
+/** Renders the result of a verification: the verdict, its problems, and the sums if any replica responded. */
 function view(result) {
-  const isWell = result.debits_equal_credits && result.digests_are_equal && !result.problems.length;
-  const one = result.replicas[0];
-  // On a phone one column is enough, as long as both say the same.
-  const credits = result.debits_equal_credits ? "number wide" : "number";
-  const verdict = isWell
-    ? "books.well"
-    : result.debits_equal_credits && result.digests_are_equal
-      ? "books.partly"
-      : "books.wrong";
+  const { style, key } = verdict(result);
   return html`
-    <div class="verdict ${isWell ? "well" : "bad"}" role="status">
-      <h2>${t(verdict)}</h2>
+    <div class="verdict ${style}" role="status">
+      <h2>${t(key)}</h2>
       <p>${t("books.compared", {
         nodes: result.replicas.length,
         voters: result.voters,
@@ -40,15 +40,20 @@ function view(result) {
       })}</p>
     </div>
     ${result.problems.map((problem) => html`<p class="note bad">${problem}</p>`)}
-    ${
-      one
-        ? html`<table>
+    ${result.replicas.length ? tables(result) : nothing}`;
+}
+
+/** Renders the first replica's sums of each ledger, and each replica's counts and digest. */
+function tables(result) {
+  // The class `wide` hides a column on a phone, where the debits are enough as long as the credits equal them.
+  const creditsClass = result.debits_equal_credits ? "number wide" : "number";
+  return html`<table>
       <thead><tr>
         <th scope="col">${t("ledger")}</th><th scope="col" class="number">${t("debits")}</th>
-        <th scope="col" class=${credits}>${t("credits")}</th>
+        <th scope="col" class=${creditsClass}>${t("credits")}</th>
         <th scope="col" class="number wide">${t("held")}</th><th scope="col">${t("equal")}</th>
       </tr></thead>
-      <tbody>${one.ledgers.map((sums) => ledger(sums, credits))}</tbody>
+      <tbody>${result.replicas[0].ledgers.map((sums) => ledgerRow(sums, creditsClass))}</tbody>
     </table>
     <p class="quiet">${t("books.lifetime")} <a href="/trial-balance">${t("trial")}</a></p>
     <h2>${t("books.replicas")}</h2>
@@ -57,24 +62,24 @@ function view(result) {
         <th scope="col">${t("node")}</th><th scope="col" class="number">${t("accounts")}</th>
         <th scope="col" class="number wide">${t("events")}</th><th scope="col">${t("digest")}</th>
       </tr></thead>
-      <tbody>${result.replicas.map(
-        (replica) => html`<tr>
-        <td>${replica.node_id}</td><td class="number">${group(replica.accounts)}</td>
-        <td class="number wide">${group(replica.events)}</td>
-        <td class="id" title=${replica.digest}>${replica.digest.slice(0, 16)}</td>
-      </tr>`,
-      )}</tbody>
-    </table>`
-        : nothing
-    }`;
+      <tbody>${result.replicas.map(replicaRow)}</tbody>
+    </table>`;
 }
 
-function ledger(sums, credits) {
+function replicaRow(replica) {
+  return html`<tr>
+    <td>${replica.node_id}</td><td class="number">${group(replica.accounts)}</td>
+    <td class="number wide">${group(replica.events)}</td>
+    <td class="id" title=${replica.digest}>${replica.digest.slice(0, 16)}</td>
+  </tr>`;
+}
+
+function ledgerRow(sums, creditsClass) {
   const isEqual = sums.debits_posted === sums.credits_posted && sums.debits_pending === sums.credits_pending;
   return html`<tr>
     <th scope="row">${ledgerName(sums.ledger)} <span class="unit">${currency(sums.ledger)}</span></th>
     <td class="number">${money(sums.debits_posted, sums.ledger)}</td>
-    <td class=${credits}>${money(sums.credits_posted, sums.ledger)}</td>
+    <td class=${creditsClass}>${money(sums.credits_posted, sums.ledger)}</td>
     <td class="number wide">${money(sums.debits_pending, sums.ledger)}</td>
     <td class="state ${isEqual ? "follows" : "silent"}">${t(isEqual ? "yes" : "no")}</td>
   </tr>`;

@@ -4,30 +4,38 @@ import { html, svg } from "./lit-html.js";
 import { t } from "./format.js";
 
 const SPAN_MS_MAX = 600_000;
-/** Of a console that has just been opened. */
+/** The least time that the chart spans, which applies while a new console has few samples. */
 const SPAN_MS_MIN = 60_000;
-/** Browsers wake a hidden tab once a minute. */
+/** The time between two samples above which the line has a gap. Browsers wake a hidden tab only once a minute. */
 const GAP_MS = 90_000;
 const WIDTH = 300;
 const HEIGHT = 48;
 /** The share of the height that the greatest value reaches. */
 const TOP = 0.85;
 
-/** `write`: a value for people, for those who don't see the line. */
-export function line(points, value, write, style = "") {
+/**
+ * Renders `value(point)` over time, and skips the points where that is null. `formatValue` formats the least and the
+ * greatest value for screen readers. `style` is a CSS class.
+ */
+export function line(points, value, formatValue, style = "") {
   const known = points.filter((point) => value(point) !== null);
   const values = known.map(value);
-  const [least, most] = [Math.min(...values), Math.max(...values)];
-  const label = known.length ? t("chart", { least: write(least), most: write(most) }) : t("chart_empty");
+  const least = Math.min(...values);
+  const most = Math.max(...values);
+  const label = known.length ? t("chart", { least: formatValue(least), most: formatValue(most) }) : t("chart_empty");
+
+  const start = points[0]?.at_ms ?? 0;
   const end = points.at(-1)?.at_ms ?? 0;
-  const span = Math.min(SPAN_MS_MAX, Math.max(SPAN_MS_MIN, end - (points[0]?.at_ms ?? 0)));
+  const span = Math.min(SPAN_MS_MAX, Math.max(SPAN_MS_MIN, end - start));
+  // A run is a list of coordinates without a gap, and is drawn as one line.
   const runs = [];
-  known.forEach((point, index) => {
+  for (const [index, point] of known.entries()) {
     if (index === 0 || point.at_ms - known[index - 1].at_ms > GAP_MS) runs.push([]);
     const x = WIDTH * (1 - (end - point.at_ms) / span);
     const y = HEIGHT - 1 - HEIGHT * TOP * (value(point) / (most || 1));
     runs.at(-1).push([x.toFixed(1), y.toFixed(1)]);
-  });
+  }
+
   const path = runs.map((run) => `M${run.join("L")}`).join("");
   const area = runs.map((run) => `M${run.join("L")}V${HEIGHT}H${run[0][0]}Z`).join("");
   return html`<svg class="line ${style}" viewBox="0 0 ${WIDTH} ${HEIGHT}" preserveAspectRatio="none"

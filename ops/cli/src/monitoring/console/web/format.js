@@ -9,9 +9,9 @@ import en from "./en.js";
 import ko from "./ko.js";
 
 const LANGUAGES = { en, ko };
-const STORED = "jangbu.language";
+const LANGUAGE_STORAGE_KEY = "jangbu.language";
 
-/** What the names file says; set once at the start. */
+/** The content of the names file, which is set when the session starts. */
 let names = { time_zone: "", debit_side_codes: [], ledgers: {}, account_codes: {}, transfer_codes: {}, accounts: {} };
 
 export function setNames(read) {
@@ -20,18 +20,19 @@ export function setNames(read) {
 
 // --- language
 
-export let language = localStorage.getItem(STORED) ?? (navigator.language.startsWith("ko") ? "ko" : "en");
+const browserLanguage = navigator.language.startsWith("ko") ? "ko" : "en";
+export let language = localStorage.getItem(LANGUAGE_STORAGE_KEY) ?? browserLanguage;
 document.documentElement.lang = language;
 
 export function setLanguage(chosen) {
   language = chosen;
-  localStorage.setItem(STORED, chosen);
+  localStorage.setItem(LANGUAGE_STORAGE_KEY, chosen);
   document.documentElement.lang = chosen;
 }
 
 export const hasMessage = (key) => key in LANGUAGES[language];
 
-/** A message, with its blanks filled in: `{name}`. */
+/** Returns the message `key` in the current language, with each `{name}` replaced from `values`. */
 export function t(key, values = {}) {
   const message = LANGUAGES[language][key];
   if (message === undefined) throw new Error(`there is no message ${key}`);
@@ -42,7 +43,7 @@ export function t(key, values = {}) {
 
 const ID_MAX = (1n << 128n) - 1n;
 
-/** An id as people paste it (decimal, hexadecimal, UUID) as a decimal number; null: it is none. */
+/** Converts a pasted id (decimal, hexadecimal or a UUID) to decimal. Returns null if the text is no valid id. */
 export function parseId(text) {
   const plain = text.replace(/[\s,_'"=]/g, "").toLowerCase();
   const isUuid = /^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$/.test(plain);
@@ -57,7 +58,7 @@ export function uuid(id) {
   return hex.replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
 }
 
-/** Long ids differ at both ends. */
+/** Shortens a long id to its first and last digits, because ids may differ at either end. */
 export function shortId(id) {
   return id.length <= 14 ? id : `${id.slice(0, 5)}…${id.slice(-6)}`;
 }
@@ -66,7 +67,7 @@ export function accountName(id) {
   return names.accounts[id];
 }
 
-/** The ids of the accounts whose names have this text. */
+/** Returns the ids of the accounts whose names contain this text, ignoring case. */
 export function accountsNamed(text) {
   const wanted = text.trim().toLowerCase();
   return wanted ? Object.keys(names.accounts).filter((id) => names.accounts[id].toLowerCase().includes(wanted)) : [];
@@ -80,12 +81,12 @@ export function transferKind(code) {
   return names.transfer_codes[code] ?? t("code", { code });
 }
 
-/** The flag of a control transfer; undefined for others. */
+/** Returns the flag by which a transfer freezes, unfreezes or sets a limit, or undefined for any other transfer. */
 export function controlOf({ flags }) {
   return ["freezing", "unfreezing", "setting_limit"].find((flag) => flags.includes(flag));
 }
 
-/** What a transfer is: its kind, unless its flags say more. */
+/** Returns a transfer's label: what a control transfer does, "refund", or else the name of the transfer's code. */
 export function purpose(transfer) {
   const control = controlOf(transfer);
   if (control) return t(`control.${control}`, { limit: money(transfer.limit ?? "0", transfer.ledger) });
@@ -94,19 +95,20 @@ export function purpose(transfer) {
 
 // --- numbers
 
-/** Whether accounts of this code grow with debits, as assets do. */
+/** Returns whether accounts of this code grow with debits, as assets do. */
 export function isDebitSide(code) {
   return names.debit_side_codes.includes(code);
 }
 
-/** A balance of the ledger, credits less debits, as it is shown for an account of this code. */
+/** Returns a balance (credits less debits) as it is shown: negated if accounts of this code grow with debits. */
 export function shownBalance(balance, code) {
   return balance !== null && isDebitSide(code) ? String(-BigInt(balance)) : balance;
 }
 
-/** Whether a transfer lowers the balance that is shown for one of its accounts. */
+/** Returns whether a transfer lowers the balance that is shown for one of its accounts. */
 export function isOutgoing(account, transfer) {
-  return (transfer.debit_account_id === account.id) !== isDebitSide(account.code);
+  const isDebited = transfer.debit_account_id === account.id;
+  return isDebitSide(account.code) ? !isDebited : isDebited;
 }
 
 export function namedLedgers() {
@@ -125,7 +127,7 @@ export function decimals(ledger) {
   return names.ledgers[ledger]?.decimals ?? 0;
 }
 
-/** An amount in the ledger's smallest unit, as a decimal number without groups: `-12.50`. */
+/** Formats an amount of the ledger's smallest unit as a decimal number without thousands separators: `-12.50`. */
 export function plainAmount(amount, ledger) {
   const places = decimals(ledger);
   const sign = amount.startsWith("-") ? "-" : "";
@@ -134,19 +136,20 @@ export function plainAmount(amount, ledger) {
   return sign + digits.slice(0, point) + (places ? `.${digits.slice(point)}` : "");
 }
 
-/** The same for people: `−1,234.50`. */
+/** Formats an amount of the ledger's smallest unit for people: `−1,234.50`. */
 export function money(amount, ledger) {
   const [whole, fraction] = plainAmount(String(amount), ledger).split(".");
   return group(whole) + (fraction ? `.${fraction}` : "");
 }
 
+/** Formats an integer with thousands separators and a typographic minus. */
 export function group(number) {
   return String(number)
     .replace("-", "−")
     .replace(/\B(?=(\d{3})+$)/g, ",");
 }
 
-/** Three digits are enough to see what happens. */
+/** Formats a rate, with one decimal place only if it is below 100 and no integer. */
 export function rate(number) {
   if (number === null || number === undefined) return "–";
   return number >= 100 || Number.isInteger(number) ? group(Math.round(number)) : number.toFixed(1);
@@ -154,7 +157,9 @@ export function rate(number) {
 
 export function duration(seconds) {
   if (seconds === null || seconds === undefined) return "–";
-  return seconds < 1 ? `${(seconds * 1000).toFixed(seconds < 0.01 ? 1 : 0)} ms` : `${seconds.toFixed(1)} s`;
+  if (seconds < 0.01) return `${(seconds * 1000).toFixed(1)} ms`;
+  if (seconds < 1) return `${(seconds * 1000).toFixed(0)} ms`;
+  return `${seconds.toFixed(1)} s`;
 }
 
 // --- times
@@ -167,14 +172,16 @@ function booksZone() {
   return names.time_zone || "UTC";
 }
 
-/** In which zones days and times are shown. */
+/** Returns the sentence that says in which time zones days and times are shown. */
 export function zones() {
-  const [days, times] = [booksZone(), readerZone];
+  const days = booksZone();
+  const times = readerZone;
   return days === times ? t("zone_one", { days }) : t("zones_two", { days, times });
 }
 
 const formats = new Map();
 
+/** Returns a cached date formatter for the current language. */
 function format(timeZone, options) {
   const key = language + timeZone + JSON.stringify(options);
   if (!formats.has(key)) formats.set(key, new Intl.DateTimeFormat(language, { timeZone, ...options }));
@@ -183,7 +190,7 @@ function format(timeZone, options) {
 
 const TIME = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" };
 
-/** Milliseconds from the ledger's nanoseconds. */
+/** Converts a ledger's timestamp from nanoseconds to milliseconds. */
 export function milliseconds(timestamp) {
   return Number(BigInt(timestamp) / 1_000_000n);
 }
@@ -197,7 +204,7 @@ export function dateTime(ms) {
   return format(readerZone, options).format(ms);
 }
 
-/** For times near now, such as those of open holds. */
+/** Formats a timestamp without year and seconds, which suits times near now, such as those of open holds. */
 export function shortTime(timestamp) {
   const options = { month: "short", day: "numeric", hour: "2-digit", minute: "2-digit", hourCycle: "h23" };
   return format(readerZone, options).format(milliseconds(timestamp));
@@ -208,7 +215,7 @@ export function day(timestamp) {
   return format(booksZone(), options).format(milliseconds(timestamp));
 }
 
-/** The parts of a time in the books' zone: `2026-12-24` and `14:03:22`. */
+/** Returns the date and the time of day in the books' zone: `["2026-12-24", "14:03:22"]`. */
 export function bookTime(ms) {
   const parts = new Intl.DateTimeFormat("en", {
     timeZone: booksZone(),
@@ -221,19 +228,26 @@ export function bookTime(ms) {
   return [`${part("year")}-${part("month")}-${part("day")}`, `${part("hour")}:${part("minute")}:${part("second")}`];
 }
 
-/** When a day of the books begins, in the ledger's nanoseconds. `days` later than the date. */
+/** Returns the timestamp, in nanoseconds, at which the day `days` after `date` begins in the books' zone. */
 export function dayBegins(date, days = 0) {
   const [year, month, dayOfMonth] = date.split("-").map(Number);
-  const wanted = Date.UTC(year, month - 1, dayOfMonth + days);
-  const offset = (ms) => Date.parse(`${bookTime(ms).join("T")}Z`) - ms;
-  // When the clocks change, midnight may be skipped or come twice: the day begins when its date is first shown.
-  const midnights = [wanted - DAY_MS, wanted + DAY_MS].map((ms) => wanted - offset(ms));
-  return BigInt(Math.min(...midnights.filter((ms) => ms + offset(ms) >= wanted))) * 1_000_000n;
+  const utcMidnight = Date.UTC(year, month - 1, dayOfMonth + days);
+  const zoneOffsetAt = (ms) => Date.parse(`${bookTime(ms).join("T")}Z`) - ms;
+
+  // When the clocks change, midnight may be skipped or come twice. So midnight is computed with the offsets of the day
+  // before and of the day after, and the day begins at the earliest candidate at which the clocks show its date.
+  const candidates = [utcMidnight - DAY_MS, utcMidnight + DAY_MS].map((ms) => utcMidnight - zoneOffsetAt(ms));
+  const withinDay = candidates.filter((ms) => ms + zoneOffsetAt(ms) >= utcMidnight);
+  return BigInt(Math.min(...withinDay)) * 1_000_000n;
 }
 
-/** Today in the books' zone, or so many days later: `2026-12-24`. */
+/** Returns the date `days` after today in the books' zone: `2026-12-24`. */
 export function today(days = 0) {
   return addDays(bookTime(Date.now())[0], days);
+}
+
+export function firstOfMonth(date) {
+  return `${date.slice(0, 8)}01`;
 }
 
 export function addDays(date, days) {

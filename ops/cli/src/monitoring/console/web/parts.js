@@ -3,7 +3,18 @@
 import { html, nothing } from "./lit-html.js";
 import { accountName, currency, ledgerName, money, namedLedgers, shortId, t, uuid, validDate } from "./format.js";
 
-/** What a page reads: `value` once it is there, else `problem`. Keeps the last value while it reads again. */
+/** The ledger number that selects all ledgers. */
+const ALL_LEDGERS = "0";
+
+/** The replica staleness from which a page warns that its data is old. */
+const STALE_MS = 5000;
+
+/**
+ * Returns the state of data that a page loads. `state.load()` calls `read`, and renders the page before and after.
+ *
+ * `state.value` is the last result, and is kept while a later load runs or fails. `state.problem` is the error of the
+ * last load, if that failed.
+ */
 export function reading(page, read) {
   const state = { value: undefined, problem: undefined, isBusy: false };
   state.load = async (...parameters) => {
@@ -23,9 +34,14 @@ export function reading(page, read) {
   return state;
 }
 
-/** The value's view, or why there is none. */
+/**
+ * Renders a state that `reading` returned: its problem, its value through `view`, or else a note that it is loading.
+ */
 export function shown(state, view) {
-  return html`${problemText(state.problem)}${state.value ? view(state.value) : state.problem ? nothing : waiting()}`;
+  let content = nothing;
+  if (state.value) content = view(state.value);
+  else if (!state.problem) content = waiting();
+  return html`${problemText(state.problem)}${content}`;
 }
 
 function waiting() {
@@ -34,10 +50,11 @@ function waiting() {
 
 export function problemText(problem) {
   if (!problem) return nothing;
-  const known = ["denied", "unavailable", "too_long", "gone"].includes(problem.kind);
+  const isTranslated = ["denied", "unavailable", "too_long", "gone"].includes(problem.kind);
   // A role that sees less is no failure.
   const style = problem.kind === "denied" ? "note" : "note bad";
-  return html`<p class=${style} role="status">${known ? rich(t(`why.${problem.kind}`)) : problem.message}</p>`;
+  const text = isTranslated ? rich(t(`why.${problem.kind}`)) : problem.message;
+  return html`<p class=${style} role="status">${text}</p>`;
 }
 
 /** Returns a note for each of the named dates in the page's address that isn't valid, and so has no effect. */
@@ -46,28 +63,30 @@ export function ignoredDates(page, ...names) {
   return ignored.map((text) => html`<p class="note bad" role="status">${t("period.invalid", { text })}</p>`);
 }
 
-/** Text with `code` in it. */
+/** Renders text in which backticks enclose code. */
 export function rich(text) {
   return text.split("`").map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
 }
 
-/** `reference` stands in for a missing name. */
+/** Renders a link to an account. Its text is the account's name, else `reference`, else the shortened id. */
 export function accountLink(id, reference) {
   const name = accountName(id) ?? (reference && referenceAsName(reference));
   return html`<a href="/accounts/${id}" title=${id} class=${name ? "text" : "id"}>${name || shortId(id)}</a>`;
 }
 
-/** Any writer chooses a reference, so it must not look like a name from the names file. */
+/** Renders a reference with a label. Any writer chooses references, so they must not look like configured names. */
 export function referenceAsName(reference) {
   return html`<bdi class="reference" data-label=${t("reference")}>${reference}</bdi>`;
 }
 
-/** The reference and the memo of a row, on a line of their own. Clients write them: they are only ever text nodes. */
+/** Renders a record's reference and memo on a line of their own. Clients write them, so they are never markup. */
 export function texts({ reference, memo }) {
   if (!reference && !memo) return nothing;
-  return html`<div class="quiet text"><bdi>${reference}</bdi>${reference && memo ? " · " : ""}<bdi>${memo}</bdi></div>`;
+  const separator = reference && memo ? " · " : "";
+  return html`<div class="quiet text"><bdi>${reference}</bdi>${separator}<bdi>${memo}</bdi></div>`;
 }
 
+/** Returns a record's reference and memo as rows for `facts`. */
 export function textFacts({ reference, memo }) {
   const search = `/find/${encodeURIComponent(reference)}`;
   return [
@@ -82,24 +101,27 @@ export function badges({ flags }) {
   return states.map((flag) => html` <span class="badge">${t(`flag.${flag}`)}</span>`);
 }
 
-/** An address with those of its parameters that aren't empty. */
+/** Returns `path` with a query string of the parameters that aren't empty. */
 export function address(path, parameters) {
   const query = String(new URLSearchParams(Object.entries(parameters).filter(([, value]) => value)));
   return query ? `${path}?${query}` : path;
 }
 
-/** The ledger of a page's address, else the first with a name: a viewer may not be allowed to read all ("0"). */
+/**
+ * Returns the ledger in the page's address. The default is the first ledger with a name, because a viewer may not be
+ * allowed to read all ledgers.
+ */
 export function chosenLedger(page) {
-  return page.query.get("ledger") ?? namedLedgers()[0] ?? "0";
+  return page.query.get("ledger") ?? namedLedgers()[0] ?? ALL_LEDGERS;
 }
 
 export function ledgerChoice(ledger, choose) {
   const button = (number) => html`<button type="button" aria-pressed=${number === ledger}
-    @click=${() => choose(number)}>${number === "0" ? t("ledger.all") : ledgerName(number)}</button>`;
+    @click=${() => choose(number)}>${number === ALL_LEDGERS ? t("ledger.all") : ledgerName(number)}</button>`;
   return html`<div class="periods">
-    ${[...namedLedgers(), "0"].map(button)}
-    <label>${t("ledger")} <input type="number" min="1" max="4294967295" .value=${ledger === "0" ? "" : ledger}
-      @change=${(event) => choose(event.target.value || "0")}></label>
+    ${[...namedLedgers(), ALL_LEDGERS].map(button)}
+    <label>${t("ledger")} <input type="number" min="1" max="4294967295" .value=${ledger === ALL_LEDGERS ? "" : ledger}
+      @change=${(event) => choose(event.target.value || ALL_LEDGERS)}></label>
   </div>`;
 }
 
@@ -123,20 +145,21 @@ function copyButton(text, label) {
   return html`<button class="copy" @click=${copy} aria-label=${`${t("copy")}: ${label}`}>${t("copy")}</button>`;
 }
 
-/** An id in the forms in which other systems have it, to copy. */
+/** Returns rows for `facts` from which an id can be copied: in decimal, and also as a UUID if it is long. */
 export function idFacts(id) {
   const form = (name, text) => [name, html`<span class="id">${text}</span> ${copyButton(text, name)}`];
   return id === shortId(id) ? [form(t("id"), id)] : [form(t("id"), id), form("UUID", uuid(id))];
 }
 
-/** Names on the left, values on the right; what is empty is left out. */
+/** Renders pairs of a name and a value as a list, and leaves out the pairs whose value is empty. */
 export function facts(rows) {
   const known = rows.filter(([, value]) => value !== "" && value !== null && value !== undefined && value !== nothing);
-  return html`<dl class="facts">${known.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+  const items = known.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`);
+  return html`<dl class="facts">${items}</dl>`;
 }
 
-/** Says how old the state is that was read, when that isn't now. */
+/** Renders a warning that the data is as of `when`, unless the replica is known to be up to date. */
 export function staleness(readAt, when) {
-  const isFresh = readAt.staleness_ms !== undefined && readAt.staleness_ms < 5000;
+  const isFresh = readAt.staleness_ms !== undefined && readAt.staleness_ms < STALE_MS;
   return isFresh ? nothing : html`<p class="note bad" role="status">${t("stale", { when })}</p>`;
 }

@@ -1,18 +1,19 @@
-/** A page of the runbook, from its Markdown: as much of that as the runbook uses. */
+/** Shows a page of the runbook. Only the subset of Markdown that the runbook uses is rendered. */
 
 import { html, nothing } from "./lit-html.js";
 import { reading, shown } from "./parts.js";
 
 export function runbookPage(page) {
   const text = reading(page, async () => {
-    const answer = await fetch(`/assets/runbook/${page.parameter}.md`, { signal: page.signal });
-    if (!answer.ok) throw new Error(page.parameter);
-    return answer.text();
+    const response = await fetch(`/assets/runbook/${page.parameter}.md`, { signal: page.signal });
+    if (!response.ok) throw new Error(page.parameter);
+    return response.text();
   });
   text.load();
   return () => html`<article lang="en">${shown(text, (markdown) => markdown.split(/\n{2,}/).map(block))}</article>`;
 }
 
+/** Renders the Markdown between two blank lines: a heading, code, a list, a table or a paragraph. */
 function block(text) {
   const lines = text.trimEnd().split("\n");
   const [, marks, heading] = /^(#+) (.*)/.exec(text) ?? [];
@@ -20,7 +21,7 @@ function block(text) {
   if (marks) return html`<h2>${inline(heading)}</h2>`;
   if (/^ {4}/.test(text)) return html`<pre tabindex="0">${lines.map((row) => row.trim()).join("\n")}</pre>`;
   if (text.startsWith("- ")) return html`<ul>${items(text, /^- /m)}</ul>`;
-  // A command between two steps ends a list; the next one counts on.
+  // A command between two steps ends a list, so the next list starts at its own first number.
   if (/^\d+\. /.test(text)) return html`<ol start=${parseInt(text)}>${items(text, /^\d+\. /m)}</ol>`;
   if (text.startsWith("|")) return table(lines);
   return text.trim() ? html`<p>${inline(text)}</p>` : nothing;
@@ -42,7 +43,7 @@ function table(lines) {
   </table>`;
 }
 
-/** `code`, **strong**, *emphasis* and [links](to.md): to other pages of the runbook only. */
+/** Renders `code`, **strong**, *emphasis* and [links](to.md). A link that leaves the runbook becomes plain text. */
 function inline(text) {
   return text.split(/(`[^`]+`|\*\*[^*]+\*\*|\*[^*]+\*|\[[^\]]+\]\([^)]+\))/).map((part) => {
     if (part.startsWith("`")) return html`<code>${part.slice(1, -1)}</code>`;

@@ -1,4 +1,4 @@
-/** A statement as CSV that spreadsheets open as it is meant: Hangul, long ids, exact amounts. */
+/** Writes a statement as CSV in which spreadsheets keep Hangul, long ids and exact amounts intact. */
 
 import {
   accountName,
@@ -12,19 +12,22 @@ import {
   t,
 } from "./format.js";
 
-/** A spreadsheet takes a million rows; for more there is `jangbu export`. */
+/** The number of rows after which a file is cut. A spreadsheet takes a million; for more there is `jangbu export`. */
 export const rowsMax = 500_000;
 
 /** Spreadsheets keep fifteen digits of a number. */
 const DIGITS_MAX = 15;
 
-/** Digits as they are: a formula whose value is text. */
-function exact(number) {
+/** Returns a number's cell. A number that a spreadsheet would round becomes a formula whose value is text. */
+function numberCell(number) {
   return number.replace(/[-.]/g, "").length > DIGITS_MAX ? `="${number}"` : number;
 }
 
-/** Text that can't be taken for a formula, also where a semicolon separates cells; nor, if it is digits, for a number. */
-function plain(text) {
+/**
+ * Returns a text's cell, which a spreadsheet takes neither for a number nor for a formula. An apostrophe is put before
+ * whatever could start a formula, also after a semicolon or a tab, which some spreadsheets take as separators.
+ */
+function textCell(text) {
   return /^\d+$/.test(text) ? `="${text}"` : text.replace(/(^|[;\t])(?=[\s"]*[=+\-@＝＋－＠])/g, "$1'");
 }
 
@@ -34,12 +37,15 @@ function line(cells) {
 
 const COLUMNS = "date time kind party party_name out in balance currency transfer reference memo".split(" ");
 
-/** Oldest first, between the opening and the closing balance. `rows` are newest first; `from` and `to` may be empty. */
+/**
+ * Returns the statement as CSV: a header, the opening balance, the rows oldest first, and the closing balance. `rows`
+ * are given newest first. `from` and `to` are the dates of the two balances, and may be empty.
+ */
 export function sheet({ account, rows, opening, closing }, from, to) {
   const { ledger, code } = account;
   const balance = (sum) => ({
-    balance: sum === null ? "" : exact(plainAmount(shownBalance(sum, code), ledger)),
-    currency: plain(currency(ledger)),
+    balance: sum === null ? "" : numberCell(plainAmount(shownBalance(sum, code), ledger)),
+    currency: textCell(currency(ledger)),
   });
   const movement = ({ transfer, balance_after: after }) => {
     const other = transfer.debit_account_id === account.id ? transfer.credit_account_id : transfer.debit_account_id;
@@ -47,14 +53,14 @@ export function sheet({ account, rows, opening, closing }, from, to) {
     return {
       date,
       time,
-      kind: plain(purpose(transfer)),
-      party: exact(other),
-      party_name: plain(accountName(other) ?? ""),
-      [isOutgoing(account, transfer) ? "out" : "in"]: exact(plainAmount(transfer.amount, ledger)),
+      kind: textCell(purpose(transfer)),
+      party: numberCell(other),
+      party_name: textCell(accountName(other) ?? ""),
+      [isOutgoing(account, transfer) ? "out" : "in"]: numberCell(plainAmount(transfer.amount, ledger)),
       ...balance(after),
-      transfer: exact(transfer.id),
-      reference: plain(transfer.reference),
-      memo: plain(transfer.memo),
+      transfer: numberCell(transfer.id),
+      reference: textCell(transfer.reference),
+      memo: textCell(transfer.memo),
     };
   };
   const records = [
@@ -70,9 +76,10 @@ export function fileName(id, from, to) {
   return [t("statement"), id, from, to].filter(Boolean).join("-").replace(/\s+/g, "-") + ".csv";
 }
 
+/** Lets the browser download `text` as a CSV file. */
 export function save(name, text) {
-  // Without the mark, Excel takes UTF-8 for the encoding of its country.
   const link = document.createElement("a");
+  // Without the byte order mark, Excel reads the file in its country's legacy encoding.
   link.href = URL.createObjectURL(new Blob(["\ufeff", text], { type: "text/csv;charset=utf-8" }));
   link.download = name;
   link.click();

@@ -5,9 +5,9 @@ import { line } from "./chart.js";
 import { dateTime, duration, group, rate, t } from "./format.js";
 import { reading, rich, shown } from "./parts.js";
 
-/** Each sample costs every node a TLS handshake and its metrics (docs/operating/console.md). */
+/** The pause between samples. Each costs every node a TLS handshake and its metrics (docs/operating/console.md). */
 const PAUSE_MS = 10_000;
-/** Rates take two samples, at least so far apart (cluster.rs). */
+/** The pause before the second sample. A rate needs two samples that are at least this far apart (cluster.rs). */
 const FIRST_PAUSE_MS = 2000;
 
 export function statusPage(page) {
@@ -17,14 +17,16 @@ export function statusPage(page) {
     ${shown(status, view)}`;
 }
 
+/** Renders the cluster's status: the headline, its problems, four charts, the nodes, and the totals. */
 function view(status) {
-  const [style, sentence] = verdict(status);
+  const { style, key } = verdict(status);
   const isTurnedAway = status.points.some((point) => point.turned_away_per_second > 0);
-  // What explains the headline comes right below it.
-  const [above, below] = style === "well" ? [[], status.wrong] : [status.wrong, []];
+  // Problems come above the charts if they explain a bad headline, and below the charts otherwise.
+  const above = style === "well" ? [] : status.wrong;
+  const below = style === "well" ? status.wrong : [];
   return html`
     <div class="verdict ${style}">
-      <h1 aria-live="polite">${sentence}</h1>
+      <h1 aria-live="polite">${t(key)}</h1>
       <p>${margin(status)}</p>
     </div>
     ${above.map(problem)}
@@ -66,18 +68,23 @@ function view(status) {
     <p class="quiet">${t("as_of", { time: dateTime(status.at_ms) })}</p>`;
 }
 
+/** Returns the CSS class and the message key of the headline. */
 function verdict(status) {
-  if (status.quorum_margin === null) return ["bad", t("verdict.unknown")];
-  if (!status.leader_id) return ["bad", t("verdict.no_leader")];
-  if (status.nodes_paying === 0) return ["bad", t("verdict.stalled")];
-  if (status.wrong.some((problem) => problem.critical)) return ["bad", t("verdict.partly")];
-  return status.quorum_margin > 0 ? ["well", t("verdict.well")] : ["held", t("verdict.at_risk")];
+  if (status.quorum_margin === null) return { style: "bad", key: "verdict.unknown" };
+  if (!status.leader_id) return { style: "bad", key: "verdict.no_leader" };
+  if (status.nodes_paying === 0) return { style: "bad", key: "verdict.stalled" };
+  if (status.wrong.some((problem) => problem.critical)) return { style: "bad", key: "verdict.partly" };
+  if (status.quorum_margin > 0) return { style: "well", key: "verdict.well" };
+  return { style: "held", key: "verdict.at_risk" };
 }
 
+/** Returns the sentence that says how many more voters may fail, or how many are missing for a quorum. */
 function margin({ quorum_margin: margin, leader_id: leader, voters, nodes: all }) {
   if (margin === null) return "";
   if (!leader) {
-    const missing = Math.floor(voters / 2) + 1 - all.filter((node) => !node.error).length;
+    const quorum = Math.floor(voters / 2) + 1;
+    const reachable = all.filter((node) => !node.error).length;
+    const missing = quorum - reachable;
     return missing > 0 ? t("margin.missing", { count: missing }) : t("margin.electing");
   }
   if (margin <= 0) return t("margin.none");
@@ -99,20 +106,26 @@ function tile(name, value, unit, chart) {
 }
 
 function nodes(status) {
-  const centres = [...status.nodes].sort((one, other) => one.data_center.localeCompare(other.data_center));
+  const sorted = [...status.nodes].sort((one, other) => one.data_center.localeCompare(other.data_center));
   return html`<table class="nodes">
     <thead><tr>
       <th scope="col">${t("data_centre")}</th><th scope="col">${t("node")}</th><th scope="col">${t("state")}</th>
       <th scope="col" class="number">${t("lag")}</th><th scope="col" class="number wide">${t("load")}</th>
       <th scope="col" class="number wide">${t("sync")}</th><th scope="col" class="number wide">${t("disk_free")}</th>
     </tr></thead>
-    <tbody>${centres.map((node) => nodeRow(node, status.leader_id))}</tbody>
+    <tbody>${sorted.map((node) => nodeRow(node, status.leader_id))}</tbody>
   </table>`;
 }
 
-function nodeRow(node, leader) {
+function nodeState(node, leader) {
+  if (node.error) return "silent";
+  if (node.not_ready_because) return "not_ready";
   const isLeader = node.node_id !== null && node.node_id === leader;
-  const state = node.error ? "silent" : node.not_ready_because ? "not_ready" : isLeader ? "leads" : "follows";
+  return isLeader ? "leads" : "follows";
+}
+
+function nodeRow(node, leader) {
+  const state = nodeState(node, leader);
   return html`<tr>
     <td>${node.data_center || "–"}</td>
     <td>${node.node_id ?? "–"}<div class="quiet id">${node.endpoint}</div></td>
@@ -128,6 +141,7 @@ function percent(share) {
   return share === null ? "–" : `${Math.round(Math.min(share, 1) * 100)} %`;
 }
 
+/** Returns the sentence about the last backup. Its time is in seconds: null if unknown, and 0 if there is none. */
 function backup({ backup_at: at }) {
   if (at === null) return t("backup.unknown");
   return at === 0 ? "" : t("backup.at", { time: dateTime(at * 1000) });

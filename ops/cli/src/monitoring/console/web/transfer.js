@@ -1,4 +1,4 @@
-/** A transfer: what became of it, between which accounts, and with which others it stands or falls. */
+/** A transfer: what became of it, between which accounts, and which other transfers are linked to it. */
 
 import { html, nothing } from "./lit-html.js";
 import {
@@ -27,8 +27,8 @@ import {
   transferLink,
 } from "./parts.js";
 
-/** As an amount: all that is held, or all that is left to refund. */
-const ALL = String((1n << 128n) - 1n);
+/** The amount that means all that is held, or all that is left to refund. */
+const AMOUNT_ALL = String((1n << 128n) - 1n);
 
 export function transferPage(page) {
   const id = parseId(page.parameter);
@@ -36,7 +36,7 @@ export function transferPage(page) {
     try {
       return await page.call(`transfers/${id}`);
     } catch (problem) {
-      // That page says why there may be none.
+      // The search page explains why a transfer may be missing.
       if (problem.kind === "absent") page.go(`/find/${id}`, { replace: true });
       throw problem;
     }
@@ -45,43 +45,56 @@ export function transferPage(page) {
   return () => (id ? shown(details, view) : html`<h1>${t("find.no_id", { text: page.parameter })}</h1>`);
 }
 
-function fate({ transfer, hold, resolves, refunded }) {
-  if (transfer.flags.includes("refund")) return ["well", "fate.refund"];
-  if (refunded !== "0") return ["", refunded === (hold?.by ?? transfer).amount ? "fate.refunded" : "fate.refunded_part"];
-  if (!hold)
-    return transfer.flags.includes("void_pending_transfer")
-      ? ["", "fate.void"]
-      : ["well", resolves ? "fate.post" : "fate.paid"];
-  if (hold.state === "open") return ["held", hold.expires_at ? "fate.open_until" : "fate.open"];
-  if (hold.state === "posted" && !hold.by) return ["well", "fate.posted_unknown"];
-  return [hold.state === "posted" ? "well" : "", `fate.${hold.state}`];
+/** Returns the CSS class and the message key of the headline that says what became of a created transfer. */
+function outcome({ transfer, hold, resolves, refunded }) {
+  if (transfer.flags.includes("refund")) return { style: "well", key: "fate.refund" };
+  if (refunded !== "0") {
+    const paid = (hold?.by ?? transfer).amount;
+    return { style: "", key: refunded === paid ? "fate.refunded" : "fate.refunded_part" };
+  }
+  if (hold) return holdOutcome(hold);
+  if (transfer.flags.includes("void_pending_transfer")) return { style: "", key: "fate.void" };
+  return { style: "well", key: resolves ? "fate.post" : "fate.paid" };
 }
 
+function holdOutcome(hold) {
+  if (hold.state === "open") return { style: "held", key: hold.expires_at ? "fate.open_until" : "fate.open" };
+  if (hold.state === "posted") return { style: "well", key: hold.by ? "fate.posted" : "fate.posted_unknown" };
+  return { style: "", key: `fate.${hold.state}` };
+}
+
+/**
+ * Renders a transfer with what the server found about it:
+ * - `hold` is the state of a pending transfer, and `hold.by` is the transfer that posted or voided it.
+ * - `resolves` is the pending transfer that this one posts or voids.
+ * - `original` is the transfer that this one refunds.
+ * - `chain` lists the linked transfers, and `sides` has the balances of the debit and the credit account.
+ */
 function view(details) {
   if (details.refused) return refusal(details);
   const { transfer, hold, resolves, original, chain, sides, read_at: readAt } = details;
   const { id, ledger } = transfer;
   const isControl = Boolean(controlOf(transfer));
-  const [style, key] = fate(details);
+  const { style, key } = outcome(details);
+  const settled = hold?.by ?? transfer;
   const until = hold?.expires_at ? dateTime(milliseconds(hold.expires_at)) : "";
-  const data = ["user_data_128", "user_data_64", "user_data_32"].filter((name) => String(transfer[name]) !== "0");
+  const userData = ["user_data_128", "user_data_64", "user_data_32"].filter((name) => String(transfer[name]) !== "0");
+  const related = (message, other) =>
+    html`<p>${t(message, { sum: money(other.amount, ledger) })} ${transferLink(other.id)}</p>`;
+
   return html`
     <div class="verdict ${isControl ? "" : style}">
       <h1>${isControl ? purpose(transfer) : t(key, { until })}</h1>
-      <p class="sum">${isControl ? accountLink(transfer.debit_account_id) : amount((hold?.by ?? transfer).amount, ledger)}</p>
+      <p class="sum">${isControl ? accountLink(transfer.debit_account_id) : amount(settled.amount, ledger)}</p>
     </div>
     ${textsOf(transfer)}
     ${staleness(readAt, dateTime(readAt.at_ms))}
     ${hold?.by ? resolution(transfer, hold) : nothing}
-    ${resolves
-      ? html`<p>${t("resolves", { sum: money(resolves.amount, ledger) })} ${transferLink(resolves.id)}</p>`
-      : nothing}
-    ${original
-      ? html`<p>${t("refund.of", { sum: money(original.amount, ledger) })} ${transferLink(original.id)}</p>${texts(original)}`
-      : nothing}
-    ${isControl ? nothing : accounts(transfer, sides, beforeAndAfter(sides))}
-    ${details.refunds.length ? refunds(hold?.by ?? transfer, details) : nothing}
-    ${chain.length ? together(id, chain, "chain.why") : nothing}
+    ${resolves ? related("resolves", resolves) : nothing}
+    ${original ? html`${related("refund.of", original)}${texts(original)}` : nothing}
+    ${isControl ? nothing : balancesTable(transfer, sides, beforeAndAfter(sides))}
+    ${details.refunds.length ? refunds(settled, details) : nothing}
+    ${chain.length ? chainTable(id, chain, "chain.why") : nothing}
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), dateTime(milliseconds(transfer.timestamp))],
@@ -89,7 +102,7 @@ function view(details) {
       [t("ledger"), ledgerName(ledger)],
       [t("csv.party"), isControl ? accountLink(transfer.credit_account_id) : ""],
       ...idFacts(id),
-      ...data.map((name) => [name, html`<span class="id">${transfer[name]}</span>`]),
+      ...userData.map((name) => [name, html`<span class="id">${transfer[name]}</span>`]),
       [t("flags"), transfer.flags.join(" · ")],
     ])}`;
 }
@@ -98,9 +111,11 @@ function textsOf(transfer) {
   return transfer.reference || transfer.memo ? facts(textFacts(transfer)) : nothing;
 }
 
+/** Renders a payment's refunds, what is left to refund, and the sum of older refunds that the server didn't list. */
 function refunds({ amount: paid, ledger }, { refunded, refunds: listed }) {
   const rest = BigInt(paid) - BigInt(refunded);
-  const older = listed.reduce((sum, refund) => sum - BigInt(refund.amount), BigInt(refunded));
+  const listedSum = listed.reduce((sum, refund) => sum + BigInt(refund.amount), 0n);
+  const older = BigInt(refunded) - listedSum;
   const row = (refund) => html`<tr>
     <td>${transferLink(refund.id, dateTime(milliseconds(refund.timestamp)))}${texts(refund)}</td>
     <td class="number">${amount(refund.amount, ledger)}</td>
@@ -118,14 +133,20 @@ function reason(status) {
   return t(hasMessage(`refusal.${status}`) ? `refusal.${status}` : "refusal.other");
 }
 
+/** Returns whether a transfer was refused for a reason of its own, and not because a linked transfer was. */
 function isCause({ refused }) {
   return Boolean(refused) && refused !== "linked_event_failed";
 }
 
-/** What a refusal's own status leaves out: which transfer made its chain fail, and what those before that one took. */
+/**
+ * Explains the refusal of a chain: which transfer caused it, if that was another one. If that transfer lacked funds,
+ * also says how much the chain's earlier transfers would have taken from the same account.
+ */
 function chainCause({ transfer, refused, chain }) {
-  const cause = isCause({ refused }) ? chain.find((leg) => leg.id === transfer.id) : chain.find(isCause);
-  if (!cause) return isCause({ refused }) ? nothing : html`<p>${t("chain.cause_unknown")}</p>`;
+  const isOwnCause = isCause({ refused });
+  const cause = isOwnCause ? chain.find((leg) => leg.id === transfer.id) : chain.find(isCause);
+  if (!cause) return isOwnCause ? nothing : html`<p>${t("chain.cause_unknown")}</p>`;
+
   const earlier = chain.slice(0, chain.indexOf(cause)).filter((leg) => leg.debit_account_id === cause.debit_account_id);
   const taken = earlier.filter(hasOwnAmount).reduce((sum, leg) => sum + BigInt(leg.amount), 0n);
   return html`
@@ -142,63 +163,76 @@ function namedId(transfer) {
   return transfer.flags.includes("refund") ? transfer.original_id : transfer.pending_id;
 }
 
-/** A post, void or refund may leave accounts, ledger and amount to the transfer that it names. */
-function hasOwnAmount(transfer) {
-  return namedId(transfer) === "0" && transfer.amount !== ALL && !controlOf(transfer);
+/** Returns the label of the link to the transfer that `namedId` returns. */
+function namedLabel(transfer) {
+  return t(transfer.flags.includes("refund") ? "refusal.original" : "refusal.hold");
 }
 
+/**
+ * Returns whether a transfer's `amount` is the money that it moves. A post, void or refund may leave accounts, ledger
+ * and amount to the transfer that it names, and a control transfer moves nothing.
+ */
+function hasOwnAmount(transfer) {
+  return namedId(transfer) === "0" && transfer.amount !== AMOUNT_ALL && !controlOf(transfer);
+}
+
+/** Renders a refused transfer: the reason, whether the refusal is final, and what is known of the request. */
 function refusal(details) {
   const { transfer, refused, is_final: isFinal, sides, chain, read_at: readAt } = details;
   const { id, ledger } = transfer;
   const named = namedId(transfer);
+  // With this status, only the id of the refused transfer is known.
   const isKnown = refused !== "id_already_failed";
-  const isWhole = isKnown && hasOwnAmount(transfer);
+  const showsAmount = isKnown && hasOwnAmount(transfer);
   return html`
     <div class="verdict bad">
       <h1>${t("fate.refused")}</h1>
-      ${isWhole ? html`<p class="sum">${amount(transfer.amount, ledger)}</p>` : nothing}
+      ${showsAmount ? html`<p class="sum">${amount(transfer.amount, ledger)}</p>` : nothing}
     </div>
     ${staleness(readAt, dateTime(readAt.at_ms))}
     ${textsOf(transfer)}
     <p><strong>${reason(refused)}</strong></p>
     ${chainCause(details)}
     <p>${t(isFinal ? "refusal.final" : "refusal.not_final")}</p>
-    ${isWhole ? accounts(transfer, sides, [["refusal.balance", "balance_after"]]) : nothing}
-    ${chain.length > 1 ? together(id, chain, "chain.refused") : nothing}
+    ${showsAmount ? balancesTable(transfer, sides, [{ key: "refusal.balance", field: "balance_after" }]) : nothing}
+    ${chain.length > 1 ? chainTable(id, chain, "chain.refused") : nothing}
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), isKnown ? dateTime(milliseconds(transfer.timestamp)) : ""],
       [t("kind"), transfer.code ? purpose(transfer) : ""],
       [t("ledger"), ledger ? ledgerName(ledger) : ""],
-      [t(transfer.flags.includes("refund") ? "refusal.original" : "refusal.hold"), named === "0" ? "" : transferLink(named)],
+      [namedLabel(transfer), named === "0" ? "" : transferLink(named)],
       [t("refusal.status"), html`<code>${refused}</code>`],
       ...idFacts(id),
     ])}`;
 }
 
-/** What posted or voided a hold. */
+/** Renders the sentence that says which transfer posted or voided a hold, and when. */
 function resolution(transfer, { state, by }) {
   const posted = by.amount === transfer.amount ? "resolved.posted_all" : "resolved.posted";
-  const [sum, held] = [by, transfer].map((each) => money(each.amount, each.ledger));
+  const sum = money(by.amount, by.ledger);
+  const held = money(transfer.amount, transfer.ledger);
   const values = { sum, held, when: dateTime(milliseconds(by.timestamp)) };
   return html`<p>${t(state === "posted" ? posted : "resolved.voided", values)} ${transferLink(by.id)}</p>`;
 }
 
-function together(id, chain, why) {
-  // A transfer that was refused is as it was sent.
+/** Renders the transfers of a linked chain, and marks the transfer `id` as the current one. */
+function chainTable(id, chain, explanationKey) {
+  // A refused post, void or refund is stored as it was sent, perhaps without accounts. So it shows what it names.
   const parties = (other) =>
     other.refused && namedId(other) !== "0"
-      ? html`${t(other.flags.includes("refund") ? "refusal.original" : "refusal.hold")} ${transferLink(namedId(other))}`
+      ? html`${namedLabel(other)} ${transferLink(namedId(other))}`
       : html`${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}`;
-  const hasAmount = (other) => other.ledger && other.amount !== ALL && !controlOf(other);
+  const hasAmount = (other) => other.ledger && other.amount !== AMOUNT_ALL && !controlOf(other);
+  const cause = (other) => (isCause(other) ? html`<div class="cause">${reason(other.refused)}</div>` : nothing);
   const row = (other) => html`<tr aria-current=${other.id === id ? "true" : nothing}>
     <td>${other.id === id ? t("chain.this") : transferLink(other.id)}</td>
     <td class="wide">${other.code ? purpose(other) : ""}</td>
-    <td>${parties(other)}${texts(other)}${isCause(other) ? html`<div class="cause">${reason(other.refused)}</div>` : nothing}</td>
+    <td>${parties(other)}${texts(other)}${cause(other)}</td>
     <td class="number">${hasAmount(other) ? amount(other.amount, other.ledger) : "–"}</td>
   </tr>`;
   return html`<h2>${t("chain")}</h2>
-    <p class="quiet">${t(why)}</p>
+    <p class="quiet">${t(explanationKey)}</p>
     <table class="chain">
       <thead><tr>
         <th scope="col">${t("transfer")}</th><th scope="col" class="wide">${t("kind")}</th>
@@ -208,37 +242,43 @@ function together(id, chain, why) {
     </table>`;
 }
 
+/** Returns the columns for `balancesTable`: the balances, and also the held sums if either account has any. */
 function beforeAndAfter(sides) {
-  const isHeld = sides.some((side) => Number(side.held_before) || Number(side.held_after));
+  const hasHolds = sides.some((side) => Number(side.held_before) || Number(side.held_after));
   const columns = [
-    ["before", "balance_before"],
-    ["after", "balance_after"],
+    { key: "before", field: "balance_before" },
+    { key: "after", field: "balance_after" },
   ];
-  if (isHeld) columns.push(["held_before", "held_before"], ["held_after", "held_after"]);
+  if (hasHolds) {
+    columns.push({ key: "held_before", field: "held_before", isHeld: true });
+    columns.push({ key: "held_after", field: "held_after", isHeld: true });
+  }
   return columns;
 }
 
-/** `columns`: the message of each, and its field in a side. */
-function accounts(transfer, sides, columns) {
-  const parties = [
-    ["party.from", transfer.debit_account_id],
-    ["party.to", transfer.credit_account_id],
-  ];
-  const style = (name) => (name.startsWith("held") ? "number wide" : "number");
-  const sum = (side, name) => {
-    const number = name.startsWith("held") ? side[name] : shownBalance(side[name], side.code);
-    return number === null ? "–" : money(number, transfer.ledger);
+/**
+ * Renders a row of sums for each of the transfer's two accounts. A column has the message `key` of its heading, the
+ * `field` of a side that it shows, and `isHeld` if that field is a held sum and no balance.
+ */
+function balancesTable(transfer, sides, columns) {
+  const [debitSide, creditSide] = sides;
+  const style = (column) => (column.isHeld ? "number wide" : "number");
+  const cell = (side, column) => {
+    const sum = column.isHeld ? side[column.field] : shownBalance(side[column.field], side.code);
+    return html`<td class=${style(column)}>${sum === null ? "–" : money(sum, transfer.ledger)}</td>`;
   };
+  const row = (key, id, side) => html`<tr>
+    <th scope="row"><span class="quiet">${t(key)}</span> ${accountLink(id)}</th>
+    ${columns.map((column) => cell(side, column))}
+  </tr>`;
   return html`<table class="sides">
     <thead><tr>
       <th scope="col">${t("account")}</th>
-      ${columns.map(([key, name]) => html`<th scope="col" class=${style(name)}>${t(key)}</th>`)}
+      ${columns.map((column) => html`<th scope="col" class=${style(column)}>${t(column.key)}</th>`)}
     </tr></thead>
-    <tbody>${parties.map(
-      ([key, id], index) => html`<tr>
-      <th scope="row"><span class="quiet">${t(key)}</span> ${accountLink(id)}</th>
-      ${columns.map(([, name]) => html`<td class=${style(name)}>${sum(sides[index], name)}</td>`)}
-    </tr>`,
-    )}</tbody>
+    <tbody>
+      ${row("party.from", transfer.debit_account_id, debitSide)}
+      ${row("party.to", transfer.credit_account_id, creditSide)}
+    </tbody>
   </table>`;
 }

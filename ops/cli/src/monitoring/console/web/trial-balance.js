@@ -1,4 +1,4 @@
-/** The trial balance at the end of a day: the balances of each kind of account, summed when somebody asks. */
+/** The trial balance at the end of a day: the balances of each kind of account, summed on request. */
 
 import { html, nothing } from "./lit-html.js";
 import {
@@ -8,6 +8,7 @@ import {
   dateTime,
   day,
   dayBegins,
+  firstOfMonth,
   group,
   ledgerName,
   milliseconds,
@@ -19,28 +20,31 @@ import {
 } from "./format.js";
 import { address, chosenLedger, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
 
+/** Returns the function that renders the page. The day defaults to yesterday, and only the button starts the sum. */
 export function trialBalancePage(page) {
   const ledger = chosenLedger(page);
   const date = validDate(page.query.get("day")) || today(-1);
+  // A past day is summed at its last nanosecond. Without `at`, the server sums the current balances.
   const at = date < today() ? String(dayBegins(date, 1) - 1n) : "";
   const sums = reading(page, () => page.call(address("trial-balance", { ledger, at })));
   const choose = (chosen) => page.go(address("/trial-balance", { ledger, day: date, ...chosen }));
-  const ready = [
+  const presets = [
     ["period.today", today()],
     ["period.yesterday", today(-1)],
-    ["period.last_month", addDays(`${today().slice(0, 8)}01`, -1)],
+    ["period.last_month", addDays(firstOfMonth(today()), -1)],
   ];
+  const presetButton = ([key, preset]) =>
+    html`<button aria-pressed=${preset === date} @click=${() => choose({ day: preset })}>${t(key)}</button>`;
   return () => html`
     <h1>${t("trial")}</h1>
     <p>${t("trial.how")}</p>
     ${ledgerChoice(ledger, (chosen) => choose({ ledger: chosen }))}
     ${ignoredDates(page, "day")}
     <div class="periods">
-      ${ready.map(
-        ([key, last]) => html`<button aria-pressed=${last === date} @click=${() => choose({ day: last })}>${t(key)}</button>`,
-      )}
+      ${presets.map(presetButton)}
       <label>${t("csv.date")}
-        <input type="date" .value=${date} max=${today()} @change=${(event) => choose({ day: event.target.value })}></label>
+        <input type="date" .value=${date} max=${today()}
+          @change=${(event) => choose({ day: event.target.value })}></label>
     </div>
     <p class="actions">
       <button ?disabled=${sums.isBusy} @click=${() => sums.load()}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
@@ -50,29 +54,42 @@ export function trialBalancePage(page) {
 }
 
 function view({ at, codes, ledgers }, isPast) {
-  const isWell = ledgers.every((total) => total.balance === "0");
+  const isBalanced = ledgers.every((total) => total.balance === "0");
   return html`
-    <div class="verdict ${isWell ? "well" : "bad"}" role="status">
-      <h2>${t(isWell ? "trial.well" : "trial.wrong")}</h2>
+    <div class="verdict ${isBalanced ? "well" : "bad"}" role="status">
+      <h2>${t(isBalanced ? "trial.well" : "trial.wrong")}</h2>
       <p>${isPast ? t("trial.at", { day: day(at) }) : t("as_of", { time: dateTime(milliseconds(at)) })}</p>
     </div>
     ${ledgers.map((total) => table(total, codes.filter((kind) => kind.ledger === total.ledger)))}`;
 }
 
-/** Each balance is on its side, as in a trial balance on paper. */
+/** Sums the debit balances and the credit balances separately. A balance is credits less debits. */
+function balancesBySide(kinds) {
+  let debit = 0n;
+  let credit = 0n;
+  for (const kind of kinds) {
+    const balance = BigInt(kind.balance);
+    if (balance < 0n) debit -= balance;
+    else credit += balance;
+  }
+  return { debit, credit };
+}
+
+/** Renders one ledger: a row for each kind of account, and the total. Each balance is on its debit or credit side. */
 function table(total, kinds) {
   const { ledger } = total;
-  const onSide = (sign, { balance }) => (sign * BigInt(balance) > 0n ? sign * BigInt(balance) : 0n);
-  const row = (name, sums, parts) => html`<tr class=${sums === total ? "edge" : ""}>
-    <th scope="row">${name}</th>
-    <td class="number wide">${group(sums.accounts_count)}</td>
-    <td class="number wide">${money(sums.debits, ledger)}</td>
-    <td class="number wide">${money(sums.credits, ledger)}</td>
-    ${[-1n, 1n].map((sign) => {
-      const sum = parts.reduce((before, part) => before + onSide(sign, part), 0n);
-      return html`<td class="number">${sum || sums === total ? money(sum, ledger) : ""}</td>`;
-    })}
-  </tr>`;
+  const row = (name, sums, summedKinds) => {
+    const isTotal = sums === total;
+    const { debit, credit } = balancesBySide(summedKinds);
+    const balanceCell = (sum) => html`<td class="number">${isTotal || sum !== 0n ? money(sum, ledger) : ""}</td>`;
+    return html`<tr class=${isTotal ? "edge" : ""}>
+      <th scope="row">${name}</th>
+      <td class="number wide">${group(sums.accounts_count)}</td>
+      <td class="number wide">${money(sums.debits, ledger)}</td>
+      <td class="number wide">${money(sums.credits, ledger)}</td>
+      ${balanceCell(debit)}${balanceCell(credit)}
+    </tr>`;
+  };
   const link = ({ code }) => html`<a href=${address("/accounts", { ledger, code })}>${accountKind(code)}</a>`;
   return html`<h2>${ledgerName(ledger)} <span class="unit">${currency(ledger)}</span></h2>
     <table class="trial">

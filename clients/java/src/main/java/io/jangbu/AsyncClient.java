@@ -28,7 +28,7 @@ public final class AsyncClient {
         this.timeout = timeout;
     }
 
-    /** The same client, with another timeout of each call. */
+    /** Returns this client with another timeout for each call. */
     public AsyncClient withTimeout(Duration timeout) {
         return new AsyncClient(batcher, Settings.positive("timeout", timeout));
     }
@@ -73,7 +73,7 @@ public final class AsyncClient {
         return start(() -> batcher.reads.lookupTransfers(ids));
     }
 
-    /** The first page; here and in queries, {@code limit} is the size of a page. */
+    /** Returns the first page of a statement. Here and in queries, {@code limit} is the size of a page. */
     public CompletableFuture<Page<Transfer>> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return start(() -> batcher.reads.accountTransfers(id, filter));
     }
@@ -86,19 +86,20 @@ public final class AsyncClient {
         return start(() -> batcher.reads.queryTransfers(filter));
     }
 
-    /** The page after one that {@link Page#hasNext}. */
+    /** Returns the page after one that {@link Page#hasNext}. */
     public <R> CompletableFuture<Page<R>> next(Page<R> page) {
         return start(() -> page.next.orElseThrow(() -> new InvalidRequest("page", "is the last one")));
     }
 
-    /** One page of change events, within 10 seconds and perhaps empty. Go on with its {@code cursor}. */
+    /** Returns a page of change events, within 10 seconds and perhaps empty. Go on with its {@code cursor}. */
     public CompletableFuture<Events> events(String cursor, Map<String, ?> filter) {
         return start(() -> batcher.reads.events(cursor, filter));
     }
 
     private <T> CompletableFuture<T> start(Supplier<Operation<?, T>> operation) {
         try {
-            return new CallFuture<>(batcher, batcher.submit(operation.get(), timeout)).follow();
+            Call<?, T> call = batcher.submit(operation.get(), timeout);
+            return new CallFuture<>(batcher, call).follow();
         } catch (InvalidRequest invalid) {
             return CompletableFuture.failedFuture(invalid);
         }
@@ -114,6 +115,7 @@ public final class AsyncClient {
             this.call = call;
         }
 
+        /** Passes the call's outcome to this future, and cancels the call if the future is completed first. */
         CallFuture<T> follow() {
             call.outcome.whenCompleteAsync(this::settle, Threads::callback);
             whenComplete((result, error) -> {

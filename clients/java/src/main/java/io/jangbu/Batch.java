@@ -20,11 +20,11 @@ import java.util.stream.Collectors;
 final class Batch {
     private final List<Call<?, ?>> calls;
     private final Retries retries;
-    /** Its lock guards the fields below, so that a call ends either before the batch is sealed, or after it. */
+    /** The batcher's lock guards the fields below, so that no call ends while the batch is being sealed. */
     private final Batcher batcher;
     /** The calls whose events are in the request, in order. */
     private List<Call<?, ?>> carried;
-    /** The request of those calls, or {@code null} before the first attempt. Its method and its path never change. */
+    /** The request of the carried calls, or {@code null} until it is needed. Its method and path never change. */
     private Request<? extends List<?>> request;
     /** How often the request was sent, without the times that a node refused it for its cluster id. */
     private int sentCount;
@@ -44,7 +44,7 @@ final class Batch {
         return retries;
     }
 
-    /** Blocks until the response, a pause or the calls' latest deadline. */
+    /** Sends the request. Blocks until the response, a pause or the calls' latest deadline. */
     List<?> send() throws Failed {
         Call<?, ?> latest = Collections.max(calls, Comparator.comparingDouble(call -> call.endsAt));
         return retries.send(request(), this, latest.endsAt, latest.timeout);
@@ -60,7 +60,7 @@ final class Batch {
             }
             if (sentCount == 0 && open.size() < carried.size()) {
                 carried = open;
-                request = null;
+                request = null; // `request()` makes it again, without the ended calls
             }
             sentCount++;
             return request();
@@ -74,7 +74,7 @@ final class Batch {
         }
     }
 
-    /** Whether the request was sent, and so may be sent again with the events of a call that ends now. */
+    /** Returns whether the request was sent, and so may be sent again with the events of a call that ends now. */
     boolean isSent() {
         synchronized (batcher) {
             return sentCount > 0;
@@ -110,8 +110,8 @@ final class Batch {
     }
 
     /**
-     * Returns the own records of each call that was sent: results by position, as two calls may have the same id;
-     * accounts by id.
+     * Returns each carried call's own records of the response. The results of transfers are assigned by position,
+     * because two calls may have the same id. Accounts are assigned by id.
      */
     Map<Call<?, ?>, List<?>> divide(List<?> records) {
         Map<Call<?, ?>, List<?>> own = new HashMap<>();
@@ -128,7 +128,8 @@ final class Batch {
             Map<BigInteger, Object> found = new HashMap<>();
             records.forEach(account -> found.put(((Account) account).id(), account));
             for (Call<?, ?> call : carried) {
-                own.put(call, call.operation.part().ids().stream().map(found::get).filter(Objects::nonNull).toList());
+                List<BigInteger> ids = call.operation.part().ids();
+                own.put(call, ids.stream().map(found::get).filter(Objects::nonNull).toList());
             }
         }
         return own;

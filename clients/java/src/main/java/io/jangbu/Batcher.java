@@ -55,11 +55,13 @@ final class Batcher {
     private final Lane alone = new Lane();
     private final Lane resent = new Lane();
     private final Lane polls = new Lane();
+    /** The lanes that share the connectionsMax connections. */
     private final List<Lane> pooled = List.of(transfers, lookups, alone, resent);
     /** The requests that count towards connectionsMax. */
     private final Set<Batch> connected = new HashSet<>();
-    /** The calls of paused requests, and those requests whose pause is over. */
+    /** The calls of the requests that wait for a retry. */
     private final Set<Call<?, ?>> paused = new HashSet<>();
+    /** The paused requests whose pause is over, and which wait for a connection. */
     private final Set<Batch> due = new LinkedHashSet<>();
     private final List<Node> nodes;
     private final Settings settings;
@@ -73,7 +75,7 @@ final class Batcher {
         reads = new Reads(settings.read());
     }
 
-    /** Whether a call with these events is small enough for a batch. */
+    /** Returns whether a call with these events is small enough for a batch. */
     static boolean isSmall(List<?> events) {
         return !events.isEmpty() && events.size() <= CALL_EVENTS_MAX;
     }
@@ -85,10 +87,12 @@ final class Batcher {
         return call;
     }
 
+    /** Sends a call if the bounds allow it, or else queues it. Ends it if the queue is full or the client closed. */
     private synchronized void enqueue(Call<?, ?> call) {
-        call.number = callCount++;
+        call.number = callCount;
+        callCount++;
         call.lane = laneOf(call.operation);
-        // First: if the timer's thread fails to start, nothing is sent.
+        // The timer comes first, so that nothing is sent if the timer's thread fails to start.
         Future<?> timer = Threads.after(call.endsAt - Threads.now(), () -> expire(call));
         call.outcome.whenComplete((result, error) -> timer.cancel(false));
         if (isClosed) {
@@ -110,7 +114,7 @@ final class Batcher {
     private Lane laneOf(Operation<?, ?> operation) {
         Part part = operation.part();
         if (part == null || !settings.batching()) {
-            return operation.request().poll().isZero() ? alone : polls;
+            return operation.request().isLongPoll() ? polls : alone;
         }
         return part.kind() == Kind.TRANSFERS ? transfers : lookups;
     }
@@ -120,12 +124,13 @@ final class Batcher {
         end(call, call.errorOnLeaving(why));
     }
 
-    /** The same with a {@link CancellationException}, whose cause is that error. */
+    /** Ends a call with a {@link CancellationException}, whose cause tells whether the call may have been sent. */
     synchronized void cancel(Call<?, ?> call) {
         JangbuException error = call.errorOnLeaving(new Unavailable("the call was cancelled", null));
         end(call, new CancellationException(error.getMessage()).initCause(error));
     }
 
+    /** Fails a call, and abandons its request if no other call waits for the response. */
     private void end(Call<?, ?> call, Throwable error) {
         call.outcome.completeExceptionally(error);
         call.lane.waiting.remove(call);
@@ -135,61 +140,108 @@ final class Batcher {
     }
 
     private synchronized void expire(Call<?, ?> call) {
-        leave(call, call.batch == null
-                ? overloaded("the call's time ended in the client's queue")
-                : new Unavailable("no response in time", null));
+        if (call.batch == null) {
+            leave(call, overloaded("the call's time ended in the client's queue"));
+        } else {
+            leave(call, new Unavailable("no response in time", null));
+        }
     }
 
     /** Ends all calls, and closes the connections. */
     synchronized void close() {
         isClosed = true;
         for (Lane lane : List.of(transfers, lookups, alone, resent, polls)) {
-            List.copyOf(lane.waiting).forEach(call -> leave(call, closed()));
-            List.copyOf(lane.started).forEach(batch -> batch.calls().forEach(call -> leave(call, closed())));
+            for (Call<?, ?> call : List.copyOf(lane.waiting)) {
+                leave(call, closed());
+            }
+            for (Batch batch : List.copyOf(lane.started)) {
+                batch.calls().forEach(call -> leave(call, closed()));
+            }
         }
         nodes.forEach(Node::close);
     }
 
-    /** Starts requests while calls wait and the bounds allow it. */
+    /** Starts requests while the bounds allow it: first the retries that are due, then for the oldest call. */
     private void dispatch() {
         while (!isClosed && connected.size() < settings.connectionsMax()) {
-            long resentCount = connected.stream().filter(batch -> batch.lane() == resent).count();
-            boolean mayResend = resentCount < Math.max(1, settings.connectionsMax() / 2);
-            Batch retry = due.stream().filter(batch -> mayResend || batch.lane() != resent).findFirst().orElse(null);
+            Batch retry = nextRetry();
             if (retry != null) {
                 execute(retry);
                 continue;
             }
-            Lane oldest = null;
-            for (Lane lane : pooled) {
-                boolean hasRoom =
-                        lane == resent ? mayResend : lane == alone || lane.started.size() < settings.batchesMax();
-                boolean isReady = hasRoom && !lane.waiting.isEmpty();
-                if (isReady && (oldest == null || lane.waiting.first().number < oldest.waiting.first().number)) {
-                    oldest = lane;
-                }
-            }
-            if (oldest == null) {
+
+            Lane lane = nextLane();
+            if (lane == null) {
                 return;
             }
-            start(oldest == alone || oldest == resent ? List.of(oldest.waiting.pollFirst()) : gather(oldest.waiting));
+            if (lane == alone || lane == resent) {
+                start(List.of(lane.waiting.pollFirst()));
+            } else {
+                start(gather(lane.waiting));
+            }
         }
     }
 
+    /** Returns the first retry that is due and may start, or {@code null}. */
+    private Batch nextRetry() {
+        boolean mayResend = hasRoom(resent);
+        for (Batch batch : due) {
+            if (mayResend || batch.lane() != resent) {
+                return batch;
+            }
+        }
+        return null;
+    }
+
+    /** Returns the lane with the oldest waiting call among the lanes that have room, or {@code null}. */
+    private Lane nextLane() {
+        Lane oldest = null;
+        for (Lane lane : pooled) {
+            if (lane.waiting.isEmpty() || !hasRoom(lane)) {
+                continue;
+            }
+            if (oldest == null || lane.waiting.first().number < oldest.waiting.first().number) {
+                oldest = lane;
+            }
+        }
+        return oldest;
+    }
+
+    /** Returns whether the lane's own limit allows another request. */
+    private boolean hasRoom(Lane lane) {
+        if (lane == alone) {
+            return true;
+        }
+        if (lane == resent) {
+            long resentCount = connected.stream().filter(batch -> batch.lane() == resent).count();
+            return resentCount < Math.max(1, settings.connectionsMax() / 2);
+        }
+        return lane.started.size() < settings.batchesMax();
+    }
+
+    /** Removes and returns as many of the oldest calls as fit in one batch. */
     private static List<Call<?, ?>> gather(TreeSet<Call<?, ?>> waiting) {
         List<Call<?, ?>> calls = new ArrayList<>();
-        int events = 0;
-        while (!waiting.isEmpty() && (events += waiting.first().operation.part().ids().size()) <= BATCH_EVENTS_MAX) {
+        int eventCount = 0;
+        while (!waiting.isEmpty()) {
+            eventCount += waiting.first().operation.part().ids().size();
+            if (eventCount > BATCH_EVENTS_MAX) {
+                break;
+            }
             calls.add(waiting.pollFirst());
         }
         return calls;
     }
 
     private void start(List<Call<?, ?>> calls) {
-        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), calls.size() > 1), this);
+        boolean isShared = calls.size() > 1;
+        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), isShared), this);
         batch.lane().started.add(batch);
         if (execute(batch)) {
-            calls.forEach(call -> call.batch = batch); // in time: `run` needs the lock to finish
+            // The request's thread runs already, but it can't proceed while this thread holds the lock.
+            for (Call<?, ?> call : calls) {
+                call.batch = batch;
+            }
         }
     }
 
@@ -203,15 +255,20 @@ final class Batcher {
             batch.calls().forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));
             return false;
         }
-        return batch.lane() == polls || connected.add(batch);
+        if (batch.lane() != polls) {
+            connected.add(batch);
+        }
+        return true;
     }
 
+    /** Sends a request, in the request's own thread. Then ends its calls, queues them again, or pauses the request. */
     private void run(Batch batch) {
         try {
             Map<Call<?, ?>, List<?>> records = batch.divide(batch.send());
-            // The other calls may have taken room at a limit that they didn't use.
+            boolean isShared = batch.calls().size() > 1;
+            // A call that a limit refused is sent again singly: the others may have taken room that they didn't use.
             Predicate<Call<?, ?>> isResent =
-                    call -> batch.calls().size() > 1 && records.containsKey(call) && Call.isNotAdmitted(records.get(call));
+                    call -> isShared && records.containsKey(call) && Call.isNotAdmitted(records.get(call));
             finish(batch, isResent);
             for (Call<?, ?> call : batch.calls()) {
                 if (records.containsKey(call) && !isResent.test(call)) {
@@ -219,8 +276,8 @@ final class Batcher {
                 }
             }
         } catch (Failed failed) {
-            batch.retries().last = failed;
-            if (batch.retries().pause > 0) {
+            batch.retries().lastFailure = failed;
+            if (batch.retries().isRetryPlanned) {
                 pause(batch);
             } else {
                 fail(batch);
@@ -231,10 +288,13 @@ final class Batcher {
         }
     }
 
-    /** Frees the request's connection until its retry. */
+    /**
+     * Frees the request's connection, and schedules its retry. The request is given up if the time for retries ends
+     * first, or if all of its calls end.
+     */
     private synchronized void pause(Batch batch) {
         if (batch.calls().size() == 1 && batch.lane() != polls && batch.lane() != resent) {
-            // The cause may be this call's own, so it holds up no batch either.
+            // The cause may be this call's own, so the call stops counting towards its lane's batchesMax.
             batch.lane().started.remove(batch);
             batch.calls().get(0).lane = alone;
             alone.started.add(batch);
@@ -242,7 +302,7 @@ final class Batcher {
         connected.remove(batch);
         paused.addAll(batch.calls());
         Retries retries = batch.retries();
-        Future<?> resuming = Threads.after(retries.pause, () -> resume(batch));
+        Future<?> resuming = Threads.after(retries.pauseMs, () -> resume(batch));
         Future<?> ending = Threads.after(retries.retriesEndAt - Threads.now(), () -> giveUp(batch));
         retries.abandoned.thenRun(() -> {
             resuming.cancel(false);
@@ -252,6 +312,7 @@ final class Batcher {
         dispatch();
     }
 
+    /** Ends a request's pause. A long poll starts at once, and any other request waits for a connection. */
     private synchronized void resume(Batch batch) {
         if (!isPaused(batch)) {
             return;
@@ -273,7 +334,8 @@ final class Batcher {
     }
 
     private boolean isPaused(Batch batch) {
-        return batch.calls().get(0).batch == batch && paused.contains(batch.calls().get(0));
+        Call<?, ?> first = batch.calls().get(0);
+        return first.batch == batch && paused.contains(first);
     }
 
     private void unpause(Batch batch) {
@@ -281,8 +343,9 @@ final class Batcher {
         due.remove(batch);
     }
 
+    /** Ends a request's calls with its last failure. If one of several calls may be the cause, resends each singly. */
     private void fail(Batch batch) {
-        Failed failed = batch.retries().last;
+        Failed failed = batch.retries().lastFailure;
         boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
         finish(batch, call -> isSplit);
         if (!isSplit) {
@@ -290,7 +353,7 @@ final class Batcher {
         }
     }
 
-    /** Frees the request's place. The calls for which {@code isResent} holds wait again, to be sent singly. */
+    /** Frees the request's connection. The calls for which {@code isResent} holds wait again, to be sent singly. */
     private synchronized void finish(Batch batch, Predicate<Call<?, ?>> isResent) {
         batch.lane().started.remove(batch);
         connected.remove(batch);

@@ -15,26 +15,26 @@ import java.util.stream.Stream;
 /**
  * An operation with its deadline and its outcome.
  *
- * <p>Invariant: a write in doubt never ends with an error that says that nothing was done ({@link #truthful}).
+ * <p>Invariant: a write in doubt never ends with an error that says that nothing was done ({@link #finalError}).
  */
 final class Call<R, T> {
     final Operation<R, T> operation;
     final Duration timeout;
-    /** By {@link Threads#now}. */
+    /** The call's deadline, on the clock of {@link Threads#now}. */
     final double endsAt;
-    /** Never given to the application, so completing it runs none of its code. */
+    /** The application never gets this future, so completing it runs no code of the application. */
     final CompletableFuture<T> outcome = new CompletableFuture<>();
     /** The address and the response of a node of another cluster, if an attempt has met one; else {@code null}. */
     volatile String wrongCluster;
 
-    // Guarded by the batcher's lock.
-    /** Its place in the order of arrival. */
+    // The batcher's lock guards the following fields.
+    /** The call's position in the order of arrival. */
     long number;
-    /** The queue that it waits in, or was sent from. */
+    /** The queue that the call waits in, or was sent from. */
     Batcher.Lane lane;
-    /** The request that carries it now, or {@code null}. */
+    /** The request that carries the call now, or {@code null}. */
     Batch batch;
-    /** Whether an earlier request may have carried it out. */
+    /** Whether an earlier request may have carried the call out. */
     boolean inDoubt;
 
     Call(Operation<R, T> operation, Duration timeout) {
@@ -48,6 +48,7 @@ final class Call<R, T> {
     void respond(List<?> records) {
         List<String> limits = statuses(records).filter(Refused::isAtLimit).toList();
         // A limit burns no id, so an earlier attempt may still create what this one wasn't admitted for.
+        // Because of the doubt, `fail` turns this error into `OutcomeUnknown`.
         if (inDoubt && !limits.isEmpty()) {
             fail(new NotAllowed(limits.get(0).toUpperCase(Locale.ROOT), "the cluster has reached a limit"));
             return;
@@ -59,27 +60,33 @@ final class Call<R, T> {
         }
     }
 
-    /** Whether a limit refused every event, itself or through its chain. */
+    /** Returns whether a limit refused every event, directly or through its chain. */
     static boolean isNotAdmitted(List<?> records) {
-        return statuses(records).anyMatch(Refused::isAtLimit) && statuses(records)
-                .allMatch(status -> Refused.isAtLimit(status) || status.equals(Status.LINKED_EVENT_FAILED));
+        if (statuses(records).noneMatch(Refused::isAtLimit)) {
+            return false;
+        }
+        return statuses(records)
+                .filter(status -> !status.equals(Status.LINKED_EVENT_FAILED))
+                .allMatch(Refused::isAtLimit);
     }
 
+    /** Returns the statuses of a write's results. The records of a read have none. */
     private static Stream<String> statuses(List<?> records) {
-        return records.stream().map(record -> record instanceof Created created ? created.status() : "");
+        return records.stream().filter(Created.class::isInstance).map(record -> ((Created) record).status());
     }
 
     /** Ends the call with the error of its request. A refusal by the rules resolves any doubt. */
     void fail(JangbuException error) {
-        outcome.completeExceptionally(error instanceof Refused ? error : truthful(error, inDoubt));
+        outcome.completeExceptionally(error instanceof Refused ? error : finalError(error, inDoubt));
     }
 
-    /** The error of a call that ends before its response. */
+    /** Returns the error of a call that ends before its response. */
     JangbuException errorOnLeaving(JangbuException why) {
-        return truthful(why, inDoubt || (batch != null && batch.isSent()));
+        return finalError(why, inDoubt || (batch != null && batch.isSent()));
     }
 
-    private JangbuException truthful(JangbuException error, boolean mayBeDone) {
+    /** Returns the error that the caller gets, given whether an attempt may have been carried out. */
+    private JangbuException finalError(JangbuException error, boolean mayBeDone) {
         List<BigInteger> ids = operation.request().ids();
         if (mayBeDone && !ids.isEmpty()) {
             return new OutcomeUnknown(ids, error, wrongCluster);

@@ -35,8 +35,8 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * {@code nodes}: host:port of each node's {@code listen.api}; the first is preferred. {@code http://host:port} is
-     * plain text.
+     * Returns a builder. {@code nodes} has the host:port of each node's {@code listen.api}; the first is preferred. An
+     * address of the form {@code http://host:port} is used without TLS.
      */
     public static Builder builder(String... nodes) {
         return new Builder(List.of(nodes));
@@ -65,24 +65,24 @@ public final class Client implements AutoCloseable {
             if (token != null && !token.strip().matches("[!-~]*")) {
                 throw new InvalidRequest("token", "has characters that no token has");
             }
-            this.token = token == null ? null : token.strip(); // its file ends with a newline
+            this.token = token == null ? null : token.strip(); // a token's file ends with a newline
             return this;
         }
 
-        /** The cluster's own authority, a PEM file. */
+        /** Sets the cluster's own authority, a PEM file. */
         public Builder ca(Path file) {
             ca = file;
             return this;
         }
 
-        /** A client certificate and its key, PEM files. */
+        /** Sets a client certificate and its key, PEM files. */
         public Builder certificate(Path certificate, Path key) {
             this.certificate = certificate;
             this.key = key;
             return this;
         }
 
-        /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
+        /** Sets the only cluster that the client may use. If left out, it is that of the first node that responds. */
         public Builder clusterId(String clusterId) {
             if (clusterId != null && !ClusterId.isValid(clusterId)) {
                 throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
@@ -91,21 +91,21 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Of a call; 10 s if left out. */
+        /** Sets how long a call may take, with its time in the queue and its retries; 10 s if left out. */
         public Builder timeout(Duration timeout) {
             this.timeout = Settings.positive("timeout", timeout);
             return this;
         }
 
-        /** Of each attempt; 2 s if left out. */
+        /** Sets how long each attempt may take; 2 s if left out. */
         public Builder attemptTimeout(Duration timeout) {
             attemptTimeout = Settings.positive("attemptTimeout", timeout);
             return this;
         }
 
         /**
-         * {@code linearizable} if left out, {@code local}, or the greatest staleness that a read may have, such as
-         * {@code 500ms}.
+         * Sets the consistency of reads: {@code linearizable} (the default), {@code local}, or the greatest staleness
+         * that a read may have, such as {@code 500ms}.
          */
         public Builder read(String consistency) {
             if (!consistency.matches("[\\w.]+")) {
@@ -115,25 +115,25 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Whether concurrent transfers and account lookups share requests; true if left out. */
+        /** Sets whether concurrent transfers and account lookups share requests; true if left out. */
         public Builder batching(boolean batching) {
             this.batching = batching;
             return this;
         }
 
-        /** The most batched requests in flight, of transfers and of lookups each; 2 if left out. */
+        /** Sets the most batched requests in flight, of transfers and of lookups each; 2 if left out. */
         public Builder batchesMax(int count) {
             batchesMax = Settings.atLeast(1, "batchesMax", count);
             return this;
         }
 
-        /** The most requests in flight, and so connections to a node, besides long polls; 16 if left out. */
+        /** Sets the most requests in flight, and so connections to a node, besides long polls; 16 if left out. */
         public Builder connectionsMax(int count) {
             connectionsMax = Settings.atLeast(1, "connectionsMax", count);
             return this;
         }
 
-        /** The most calls that wait to be sent or retried; more are {@code Overloaded}. 10,000 if left out. */
+        /** Sets the most calls that wait to be sent or retried; more are {@code Overloaded}. 10,000 if left out. */
         public Builder queueMax(int count) {
             queueMax = Settings.atLeast(0, "queueMax", count);
             return this;
@@ -145,19 +145,19 @@ public final class Client implements AutoCloseable {
             }
             SSLContext tls = Tls.context(ca, certificate, key);
             ClusterId cluster = new ClusterId(clusterId);
-            Batcher batcher = new Batcher(
-                    nodes.stream().map(address -> new Node(address, tls, attemptTimeout, token, cluster)).toList(),
-                    new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax));
-            return new Client(batcher, new IdGenerator(), timeout);
+            List<Node> members =
+                    nodes.stream().map(address -> new Node(address, tls, attemptTimeout, token, cluster)).toList();
+            Settings settings = new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax);
+            return new Client(new Batcher(members, settings), new IdGenerator(), timeout);
         }
     }
 
-    /** The same calls as futures, on this client's queue and connections. */
+    /** Returns a client whose calls return futures. It uses this client's queue and connections. */
     public AsyncClient async() {
         return new AsyncClient(batcher, timeout);
     }
 
-    /** The same client, with another timeout of each call. Closing either closes both. */
+    /** Returns this client with another timeout for each call. Closing either closes both. */
     public Client withTimeout(Duration timeout) {
         return new Client(batcher, ids, Settings.positive("timeout", timeout));
     }
@@ -171,7 +171,7 @@ public final class Client implements AutoCloseable {
         batcher.close();
     }
 
-    /** A new id for an account or a transfer, above all earlier ones of this client. Store it before you use it. */
+    /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
     public BigInteger nextId() {
         return ids.next();
     }
@@ -181,7 +181,7 @@ public final class Client implements AutoCloseable {
         return call(Writes.createAccount(account));
     }
 
-    /** Makes a transfer, or finds that it was made: when this returns, it stands in the ledger, once. */
+    /** Makes a transfer, or finds that it was made: when this returns, it is in the ledger, once. */
     public Created createTransfer(Transfer transfer) {
         return call(Writes.createTransfer(transfer));
     }
@@ -193,48 +193,52 @@ public final class Client implements AutoCloseable {
 
     /**
      * Makes up to 8,189 transfers with one request, among them chains ({@link Transfer#chain}). If any is refused,
-     * throws {@link Refused} with all results: the others may stand.
+     * throws {@link Refused} with all results: the others may be in the ledger.
      */
     public List<Created> createTransfers(List<Transfer> transfers) {
         return call(Writes.createTransfers(transfers));
     }
 
-    /** The account with its balances. */
+    /** Returns the account with its balances. */
     public Optional<Account> getAccount(BigInteger id) {
         return call(batcher.reads.getAccount(id));
     }
 
-    /** The account's posted balance as of a past time, inclusive. Empty: the account didn't exist then. */
+    /** Returns the account's posted balance as of a past time, inclusive, or nothing if it didn't exist then. */
     public Optional<BalanceAt> getBalanceAt(BigInteger id, Instant at) {
         return call(batcher.reads.getBalanceAt(id, at));
     }
 
-    /** The same, for nanoseconds since 1970, such as a transfer's timestamp. */
+    /** Returns the account's posted balance as of a time in nanoseconds since 1970, such as a transfer's timestamp. */
     public Optional<BalanceAt> getBalanceAt(BigInteger id, long at) {
         return call(batcher.reads.getBalanceAt(id, at));
     }
 
     /**
-     * The transfer; of a pending one, {@code pending} says what became of it; of a refundable one, {@code refunded} and
-     * {@code refunds} say what was refunded. Its absence isn't final while a request with this id may be in progress:
-     * only {@link #createTransfer} resolves an unknown outcome.
+     * Returns the transfer. If it is a hold, {@code pending} says what became of it. If it can be refunded, {@code
+     * refunded} and {@code refunds} say what was refunded.
+     *
+     * <p>Its absence isn't final while a request with this id may be in progress: only {@link #createTransfer} resolves
+     * an unknown outcome.
      */
     public Optional<Transfer> getTransfer(BigInteger id) {
         return call(batcher.reads.getTransfer(id));
     }
 
-    /** Up to 8,189 accounts in the order of {@code ids}, without those that don't exist. */
+    /** Returns up to 8,189 accounts in the order of {@code ids}, without those that don't exist. */
     public List<Account> lookupAccounts(List<BigInteger> ids) {
         return call(batcher.reads.lookupAccounts(ids));
     }
 
-    /** Up to 8,189 transfers in the order of {@code ids}, without those that don't exist. */
+    /** Returns up to 8,189 transfers in the order of {@code ids}, without those that don't exist. */
     public List<Transfer> lookupTransfers(List<BigInteger> ids) {
         return call(batcher.reads.lookupTransfers(ids));
     }
 
     /**
-     * An account's statement: its transfers, each with {@code balanceAfter}. Filters: {@code since}, {@code until}
+     * Returns an account's statement: its transfers, each with {@code balanceAfter}.
+     *
+     * <p>The filters are {@code since}, {@code until}
      * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}, {@code side} ({@code debit} or
      * {@code credit}), {@code control} (only freezes, unfreezes and changes of a limit).
      */
@@ -243,22 +247,23 @@ public final class Client implements AutoCloseable {
     }
 
     /**
-     * Accounts by {@code reference} (the whole of it; indexed), {@code ledger}, {@code code}, {@code user_data_128},
-     * {@code _64}, {@code _32}, {@code since}, {@code until}; with {@code limit} and {@code reversed}.
+     * Returns the accounts that match all filters: {@code reference} (an exact match, which is indexed), {@code
+     * ledger}, {@code code}, {@code user_data_128}, {@code user_data_64}, {@code user_data_32}, {@code since} and
+     * {@code until}. The map may also have {@code limit} and {@code reversed}.
      */
     public Stream<Account> queryAccounts(Map<String, ?> filter) {
         return stream(batcher.reads.queryAccounts(filter), filter);
     }
 
-    /** Transfers by the same filters as accounts. */
+    /** Returns transfers by the same filters as accounts. */
     public Stream<Transfer> queryTransfers(Map<String, ?> filter) {
         return stream(batcher.reads.queryTransfers(filter), filter);
     }
 
     /**
-     * All changes of balances after {@code cursor} ({@code "0-0"}: from the start), in order and without gaps, and then
-     * new ones as they happen. Returns a page at least every 10 seconds, perhaps without events. After an error, call it
-     * again with the last page's {@code cursor}, unless the error is {@code HistoryChanged}.
+     * Returns all changes of balances after {@code cursor} ({@code "0-0"}: from the start), in order and without gaps,
+     * and then new ones as they happen. A page comes at least every 10 seconds, perhaps without events. After an error,
+     * call this again with the last page's {@code cursor}, unless the error is {@code HistoryChanged}.
      *
      * @param filter {@code after} (an {@code Instant}, or nanoseconds since 1970) selects the events and chains that
      *     begin after a time (continue a read by its cursor, never by a time),
@@ -283,12 +288,23 @@ public final class Client implements AutoCloseable {
     }
 
     private <R> Stream<R> stream(Operation<?, Page<R>> first, Map<String, ?> filter) {
-        Stream<R> records = Stream.iterate(
-                        call(first), Objects::nonNull, page -> page.next.map(this::call).orElse(null))
-                .flatMap(page -> page.records().stream());
-        return filter.get("limit") instanceof Number limit ? records.limit(limit.longValue()) : records;
+        Stream<Page<R>> pages = Stream.iterate(call(first), Objects::nonNull, this::pageAfter);
+        Stream<R> records = pages.flatMap(page -> page.records().stream());
+        if (filter.get("limit") instanceof Number limit) {
+            return records.limit(limit.longValue());
+        }
+        return records;
     }
 
+    /** Reads the next page, or returns {@code null} after the last one. */
+    private <R> Page<R> pageAfter(Page<R> page) {
+        return page.hasNext() ? call(page.next.orElseThrow()) : null;
+    }
+
+    /**
+     * Submits a call, and blocks until it ends. An interrupt ends the call, but the outcome is still read: it may be a
+     * result that came first, and otherwise it tells whether the call was sent.
+     */
     private <T> T call(Operation<?, T> operation) {
         if (Thread.currentThread().isInterrupted()) {
             throw new Unavailable("the thread is interrupted", null);
@@ -305,7 +321,7 @@ public final class Client implements AutoCloseable {
                 }
             }
         } catch (ExecutionException failure) {
-            throw ((JangbuException) failure.getCause()).here();
+            throw ((JangbuException) failure.getCause()).copyForThisThread();
         } finally {
             if (isInterrupted) {
                 Thread.currentThread().interrupt();

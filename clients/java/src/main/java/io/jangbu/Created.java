@@ -21,8 +21,8 @@ public record Created(
 
     // These members are copied from clients/java/members/Created.java.in.
 
-    /** Returns whether the account or the transfer is in the ledger. */
-    public boolean stands() {
+    /** Returns whether the account or the transfer is in the ledger: the status is created or exists. */
+    public boolean succeeded() {
         return Status.CREATED.equals(status) || Status.EXISTS.equals(status);
     }
 

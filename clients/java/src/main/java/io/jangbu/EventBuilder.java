@@ -14,7 +14,7 @@ public abstract class EventBuilder<B extends EventBuilder<B>> {
 
     EventBuilder() {}
 
-    /** Adds flags to those that it has. */
+    /** Adds flags to the record, and keeps the flags that were added before. */
     public B flags(String... flags) {
         this.flags.addAll(List.of(flags));
         return set("flags", List.copyOf(this.flags));

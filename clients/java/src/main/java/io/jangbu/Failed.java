@@ -3,9 +3,9 @@ package io.jangbu;
 /** An attempt without a result. */
 final class Failed extends Exception {
     enum Why {
-        /** The request is refused, perhaps for one of its events. No retry. */
+        /** The request is refused, perhaps for one of its events. It isn't retried. */
         CONTENT,
-        /** The request is refused, whatever its events. No retry. */
+        /** The request is refused, whatever its events. It isn't retried. */
         CALLER,
         /** Nothing was sent. */
         NO_CONNECTION,
@@ -13,7 +13,7 @@ final class Failed extends Exception {
         NO_CONNECTION_IN_TIME,
         /** The node says that it did nothing. */
         NOT_DONE,
-        /** The same, at the tenant's limit on lookups: one call's repeated id can reach it for a whole batch. */
+        /** The node did nothing, at the tenant's limit on lookups. One call can exceed it for a whole batch. */
         TENANT_LOOKUPS,
         /** The node says that it doesn't know the outcome. */
         UNKNOWN,
@@ -30,22 +30,23 @@ final class Failed extends Exception {
     final JangbuException error;
 
     Failed(Why why, JangbuException error) {
+        // This exception never reaches the application, so it needs no stack trace.
         super(null, null, false, false);
         this.why = why;
         this.error = error;
     }
 
-    /** Whether there was a connection. */
+    /** Returns whether there was a connection. */
     boolean hasReachedNode() {
         return why != Why.NO_CONNECTION && why != Why.NO_CONNECTION_IN_TIME;
     }
 
-    /** Whether the time limit ended the attempt. */
+    /** Returns whether the time limit ended the attempt. */
     boolean isTimeout() {
         return why == Why.SILENT || why == Why.NO_CONNECTION_IN_TIME;
     }
 
-    /** Whether the request may have been carried out. */
+    /** Returns whether the request may have been carried out. */
     boolean inDoubt() {
         return why == Why.UNKNOWN || why == Why.SILENT || why == Why.BAD_CONNECTION || why == Why.BROKEN;
     }

@@ -32,7 +32,7 @@ public final class IdGenerator {
         this.randomness = randomness;
     }
 
-    /** The next id, above all before it. */
+    /** Returns the next id, which is above all earlier ones. */
     public synchronized BigInteger next() {
         long milliseconds = Math.min(clock.getAsLong(), MILLISECONDS_MAX);
         if (milliseconds > last.shiftRight(RANDOM_BITS).longValue()) {

@@ -6,7 +6,7 @@ import java.util.List;
 
 /** The errors of a call, divided by what the caller can do next. */
 public abstract sealed class JangbuException extends RuntimeException implements Cloneable {
-    /** The message without what it says of the whole call. */
+    /** The message without its verdict, which is the claim that the call did nothing. */
     private final String detail;
 
     private JangbuException(String message, Throwable cause) {
@@ -18,10 +18,12 @@ public abstract sealed class JangbuException extends RuntimeException implements
         this.detail = detail;
     }
 
-    /** A copy with this thread's stack trace: the error arose in another thread, perhaps for several calls. */
-    JangbuException here() {
+    /** Returns a copy with this thread's stack trace: the error arose in another thread, perhaps for several calls. */
+    JangbuException copyForThisThread() {
         try {
-            return (JangbuException) ((JangbuException) clone()).fillInStackTrace();
+            JangbuException copy = (JangbuException) clone();
+            copy.fillInStackTrace();
+            return copy;
         } catch (CloneNotSupportedException impossible) {
             throw new AssertionError(impossible);
         }
@@ -40,9 +42,15 @@ public abstract sealed class JangbuException extends RuntimeException implements
         private final String field;
 
         InvalidRequest(String field, String message) {
-            super("invalid request: " + (field.isEmpty() || message.startsWith(field + ":") ? "" : field + ": ") + message,
-                    null);
+            super("invalid request: " + withField(field, message), null);
             this.field = field;
+        }
+
+        private static String withField(String field, String message) {
+            if (field.isEmpty() || message.startsWith(field + ":")) {
+                return message;
+            }
+            return field + ": " + message;
         }
 
         public String field() {
@@ -59,13 +67,13 @@ public abstract sealed class JangbuException extends RuntimeException implements
             this.reason = reason;
         }
 
-        /** One of docs/security.md, or {@code WRONG_CLUSTER} if a node belongs to another cluster than the client. */
+        /** Returns a reason of docs/security.md, or {@code WRONG_CLUSTER} if a node belongs to another cluster. */
         public String reason() {
             return reason;
         }
     }
 
-    /** The rules of the ledger say no. */
+    /** The rules of the ledger refuse the call. */
     public static final class Refused extends JangbuException {
         private final String status;
         private final transient List<Created> results;
@@ -76,7 +84,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
             this.results = results;
         }
 
-        /** The refusal that a node reports, without the parts of {@code detail} that the constructor says itself. */
+        /** Returns the refusal that a node reports, without the parts of {@code detail} that the constructor adds. */
         static Refused reported(String status, String detail) {
             List<String> advised =
                     List.of(Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN);
@@ -88,23 +96,25 @@ public abstract sealed class JangbuException extends RuntimeException implements
             return new Refused(status, detail.replace(": " + status, ""), List.of());
         }
 
-        /** The first reason, as in docs/reference/ledger.md. */
+        /** Returns the first reason, as in docs/reference/ledger.md. */
         public String status() {
             return status;
         }
 
         /**
-         * Of a request with several events, one for each. Those {@code created} or {@code exists} stand in the ledger.
+         * Returns a result for each event, if the call had a list of events. The events with the status {@code created}
+         * or {@code exists} are in the ledger.
          */
         public List<Created> results() {
             return results;
         }
 
-        /** Whether a node didn't admit the event at a limit of the cluster. */
+        /** Returns whether a node didn't admit the event at a limit of the cluster. */
         static boolean isAtLimit(String status) {
             return Schema.AT_LIMIT.contains(status);
         }
 
+        /** Returns what the caller should do about a refusal with this status. */
         private static String advice(String status) {
             if (isAtLimit(status)) {
                 return "when an operator has made room, repeat it with the same id";
@@ -117,7 +127,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
                 return "less is left to refund: get the original for what is refunded already";
             }
             if (Schema.CONFLICTING.contains(status)) {
-                return "the id belongs to another record, which stands in the ledger: look it up before you choose a "
+                return "the id belongs to another record, which is in the ledger: look it up before you choose a "
                         + "new id";
             }
             if (Schema.IMPORT_REFUSALS.contains(status)) {
@@ -143,7 +153,10 @@ public abstract sealed class JangbuException extends RuntimeException implements
             this.lastCommon = lastCommon;
         }
 
-        /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
+        /**
+         * Returns the cursor of the last common event, unless an abandoned history was restored: check that you have
+         * seen that event.
+         */
         public String lastCommon() {
             return lastCommon;
         }

@@ -8,11 +8,13 @@ import java.util.Map;
 
 /** JSON as {@link Map}, {@link List}, {@link String}, {@link BigDecimal}, {@link Boolean} and {@code null}. */
 final class Json {
-    /** Deeper than any response. */
+    /** The limit on nesting, which is deeper than any response. */
     private static final int DEPTH_MAX = 32;
+    /** This character marks the end of the text. */
+    private static final char END = '\0';
 
     private final String text;
-    private int at;
+    private int position;
 
     private Json(String text) {
         this.text = text;
@@ -22,7 +24,7 @@ final class Json {
     static Object parse(String text) {
         Json json = new Json(text);
         Object value = json.value(0);
-        if (json.next() != '\0') {
+        if (json.peek() != END) {
             throw json.unexpected();
         }
         return value;
@@ -34,23 +36,28 @@ final class Json {
         return out.toString();
     }
 
+    /** Appends the JSON of a value to {@code out}. */
     private static void write(Object value, StringBuilder out) {
         if (value instanceof Map<?, ?> fields) {
-            String separator = "{";
+            out.append('{');
+            String separator = "";
             for (Map.Entry<?, ?> field : fields.entrySet()) {
                 out.append(separator);
                 write(field.getKey(), out);
-                write(field.getValue(), out.append(':'));
+                out.append(':');
+                write(field.getValue(), out);
                 separator = ",";
             }
-            out.append(fields.isEmpty() ? "{}" : "}");
+            out.append('}');
         } else if (value instanceof List<?> list) {
-            String separator = "[";
+            out.append('[');
+            String separator = "";
             for (Object element : list) {
-                write(element, out.append(separator));
+                out.append(separator);
+                write(element, out);
                 separator = ",";
             }
-            out.append(list.isEmpty() ? "[]" : "]");
+            out.append(']');
         } else if (value instanceof String string) {
             out.append('"');
             for (char c : string.toCharArray()) {
@@ -70,37 +77,45 @@ final class Json {
         if (depth > DEPTH_MAX) {
             throw new IllegalArgumentException("JSON with more than " + DEPTH_MAX + " levels");
         }
-        char first = next();
-        if (first == '{') {
-            Map<String, Object> fields = new LinkedHashMap<>();
-            at++;
-            while (next() != '}') {
-                String name = string();
-                expect(':');
-                fields.put(name, value(depth + 1));
-                separator('}');
-            }
-            at++;
-            return fields;
+        return switch (peek()) {
+            case '{' -> object(depth);
+            case '[' -> array(depth);
+            case '"' -> string();
+            default -> literal();
+        };
+    }
+
+    private Map<String, Object> object(int depth) {
+        Map<String, Object> fields = new LinkedHashMap<>();
+        expect('{');
+        while (peek() != '}') {
+            String name = string();
+            expect(':');
+            fields.put(name, value(depth + 1));
+            separator('}');
         }
-        if (first == '[') {
-            List<Object> list = new ArrayList<>();
-            at++;
-            while (next() != ']') {
-                list.add(value(depth + 1));
-                separator(']');
-            }
-            at++;
-            return list;
+        expect('}');
+        return fields;
+    }
+
+    private List<Object> array(int depth) {
+        List<Object> list = new ArrayList<>();
+        expect('[');
+        while (peek() != ']') {
+            list.add(value(depth + 1));
+            separator(']');
         }
-        if (first == '"') {
-            return string();
+        expect(']');
+        return list;
+    }
+
+    /** Reads a number, a boolean or {@code null}. */
+    private Object literal() {
+        int start = position;
+        while (position < text.length() && ",]} \t\r\n".indexOf(text.charAt(position)) < 0) {
+            position++;
         }
-        int start = at;
-        while (at < text.length() && ",]} \t\r\n".indexOf(text.charAt(at)) < 0) {
-            at++;
-        }
-        String word = text.substring(start, at);
+        String word = text.substring(start, position);
         return switch (word) {
             case "true" -> true;
             case "false" -> false;
@@ -117,53 +132,59 @@ final class Json {
             if (c == '"') {
                 return out.toString();
             }
-            if (c != '\\') {
-                out.append(c);
-                continue;
-            }
-            char escaped = take();
-            int control = "bfnrt".indexOf(escaped);
-            if (escaped == 'u') {
-                at += 4;
-                if (at > text.length()) {
-                    throw unexpected();
-                }
-                out.append((char) Integer.parseInt(text.substring(at - 4, at), 16));
-            } else {
-                out.append(control < 0 ? escaped : "\b\f\n\r\t".charAt(control));
-            }
+            out.append(c == '\\' ? escapedCharacter() : c);
         }
     }
 
-    /** The next character that is no space, or 0 at the end; not taken. */
-    private char next() {
-        while (at < text.length() && " \t\r\n".indexOf(text.charAt(at)) >= 0) {
-            at++;
+    /** Reads what follows a backslash, and returns the character that it encodes. */
+    private char escapedCharacter() {
+        char escaped = take();
+        return switch (escaped) {
+            case 'b' -> '\b';
+            case 'f' -> '\f';
+            case 'n' -> '\n';
+            case 'r' -> '\r';
+            case 't' -> '\t';
+            case 'u' -> {
+                position += 4;
+                if (position > text.length()) {
+                    throw unexpected();
+                }
+                yield (char) Integer.parseInt(text.substring(position - 4, position), 16);
+            }
+            default -> escaped;
+        };
+    }
+
+    /** Skips white space, and returns the next character without taking it, or {@link #END}. */
+    private char peek() {
+        while (position < text.length() && " \t\r\n".indexOf(text.charAt(position)) >= 0) {
+            position++;
         }
-        return at < text.length() ? text.charAt(at) : '\0';
+        return position < text.length() ? text.charAt(position) : END;
     }
 
     private char take() {
-        if (at >= text.length()) {
+        if (position >= text.length()) {
             throw unexpected();
         }
-        return text.charAt(at++);
+        return text.charAt(position++);
     }
 
     private void expect(char c) {
-        if (next() != c) {
+        if (peek() != c) {
             throw unexpected();
         }
-        at++;
+        position++;
     }
 
     private void separator(char end) {
-        if (next() != end) {
+        if (peek() != end) {
             expect(',');
         }
     }
 
     private IllegalArgumentException unexpected() {
-        return new IllegalArgumentException("no JSON: unexpected text or end at character " + at);
+        return new IllegalArgumentException("no JSON: unexpected text or end at character " + position);
     }
 }

@@ -39,7 +39,7 @@ final class Node {
     private final Connections connections;
     private final String token;
     private final ClusterId clusterId;
-    /** Other nodes are preferred until then, by {@link Threads#now}. */
+    /** Other nodes are preferred until this time of {@link Threads#now}. It is 0 while the node works. */
     volatile double avoidedUntil;
 
     Node(String address, SSLContext tls, Duration attemptTimeout, String token, ClusterId clusterId) {
@@ -80,10 +80,10 @@ final class Node {
         double endsAt = Threads.now() + limit;
         double overdueAt = Threads.now() + request.poll().toMillis() + fairLimit;
         while (true) {
-            String named = clusterId.get();
+            String sentClusterId = clusterId.get();
             Pool pool = connections.acquire();
             try {
-                return exchange(pool.http, request, batch, named, endsAt - Threads.now(), abandoned);
+                return exchange(pool.http, request, batch, sentClusterId, endsAt - Threads.now(), abandoned);
             } catch (Failed failed) {
                 // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
                 if (failed.why == Why.BAD_CONNECTION || (failed.why == Why.SILENT && Threads.now() >= overdueAt)) {
@@ -94,7 +94,8 @@ final class Node {
                 batch.unseal();
                 clusterId.learn(refused.clusterId);
                 // This holds at most once, because the id is known from now on.
-                boolean isLearned = named.equals(ClusterId.UNKNOWN) && refused.clusterId.equals(clusterId.get());
+                boolean isLearned =
+                        sentClusterId.equals(ClusterId.UNKNOWN) && refused.clusterId.equals(clusterId.get());
                 if (!isLearned) {
                     batch.noteWrongCluster(uri.getAuthority() + ": " + refused.getMessage());
                     throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
@@ -105,47 +106,62 @@ final class Node {
         }
     }
 
-    /** Sends the batch once, and names the cluster {@code named}. */
+    /** Sends the batch once, and names the cluster {@code sentClusterId}. */
     private List<?> exchange(
-            HttpClient http, Request<?> request, Batch batch, String named, double limit,
+            HttpClient http, Request<?> request, Batch batch, String sentClusterId, double limit,
             CompletableFuture<?> abandoned) throws Failed, WrongCluster {
-        String path = request.path();
-        if (request.poll().isZero()) {
-            // The node ends a little earlier, so that its response arrives: it knows whether anything was done.
-            path += (path.contains("?") ? "&" : "?") + "timeout=" + Math.max(1, (long) (limit * 0.9)) + "ms";
-        }
         Body body = new Body(batch);
         String requestId = Long.toHexString(ThreadLocalRandom.current().nextLong());
-        HttpRequest.Builder builder = HttpRequest.newBuilder(uri.resolve(path))
+        HttpRequest.Builder builder = HttpRequest.newBuilder(uri.resolve(pathWithTimeout(request, limit)))
                 .method(request.method(), body)
                 .header("Accept", "application/json")
                 .header("Content-Type", "application/json")
-                .header("jangbu-cluster-id", named)
+                .header("jangbu-cluster-id", sentClusterId)
                 .header("jangbu-request-id", requestId);
         if (token != null) {
             builder.header("Authorization", "Bearer " + token);
         }
+
         HttpResponse<String> response = send(http, builder.build(), body, limit, abandoned);
         Request<? extends List<?>> sent = body.close();
         if (sent == null) {
             throw unavailable(Why.NO_CONNECTION, "it has responded before the request was sent", null);
         }
-        if (!response.headers().firstValue("jangbu-request-id").orElse(requestId).equals(requestId)) {
+        // A proxy's own response has no request id.
+        String echoedId = response.headers().firstValue("jangbu-request-id").orElse(requestId);
+        if (!echoedId.equals(requestId)) {
             throw unavailable(Why.BAD_CONNECTION, "no response: that of another request has arrived", null);
         }
+        return recordsOf(response, sent);
+    }
+
+    /** Returns the request's path, with the node's timeout unless the request is a long poll. */
+    private static String pathWithTimeout(Request<?> request, double limit) {
+        if (request.isLongPoll()) {
+            return request.path();
+        }
+        // The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
+        long timeoutMs = Math.max(1, (long) (limit * 0.9));
+        String separator = request.path().contains("?") ? "&" : "?";
+        return request.path() + separator + "timeout=" + timeoutMs + "ms";
+    }
+
+    /** Returns the records in a response. Throws if it is an error, or isn't a node's response to {@code sent}. */
+    private List<?> recordsOf(HttpResponse<String> response, Request<? extends List<?>> sent)
+            throws Failed, WrongCluster {
         String type = response.headers().firstValue("Content-Type").orElse("").split(";")[0];
         int status = response.statusCode();
         try {
             @SuppressWarnings("unchecked")
-            Map<String, Object> answer = (Map<String, Object>) Objects.requireNonNull(Json.parse(response.body()));
+            Map<String, Object> json = (Map<String, Object>) Objects.requireNonNull(Json.parse(response.body()));
             // 422 with results: every event was refused.
-            if (status == 200 || status == 201 || (status == 422 && answer.containsKey("results"))) {
-                return sent.parse().apply(answer);
+            if (status == 200 || status == 201 || (status == 422 && json.containsKey("results"))) {
+                return sent.parse().apply(json);
             }
-            check(Objects.equals(answer.get("id"), sent.idInPath()), "the error is of another request");
-            Failed failed = failure(status, type, answer);
+            check(Objects.equals(json.get("id"), sent.idInPath()), "the error is of another request");
+            Failed failed = failure(status, type, json);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.
-            if (status == 404 && answer.containsKey("read_at") && sent.absent() != null) {
+            if (status == 404 && json.containsKey("read_at") && sent.absent() != null) {
                 return sent.absent();
             }
             throw failed;
@@ -161,8 +177,11 @@ final class Node {
     }
 
     /**
-     * The whole response within {@code limit}; a request's own timeout would end with its first bytes. Not
-     * {@code sendAsync}, which responds through the common pool.
+     * Sends an HTTP request, and blocks until the whole response has arrived. After {@code limit} milliseconds, or when
+     * {@code abandoned} completes, an interrupt ends the wait.
+     *
+     * <p>The JDK's own timeout isn't used, because it ends with the response's first bytes. Nor is {@code sendAsync},
+     * because it responds through the common pool.
      */
     private HttpResponse<String> send(
             HttpClient http, HttpRequest request, Body body, double limit, CompletableFuture<?> abandoned)
@@ -172,7 +191,8 @@ final class Node {
         abandoned.thenRun(() -> exchange.cancel(true));
         exchange.run();
         timer.cancel(false);
-        Thread.interrupted(); // that of `cancel`
+        Thread.interrupted(); // clears the interrupt that `cancel` may have caused
+
         boolean hadConnection = body.close() != null;
         try {
             return exchange.get();
@@ -182,32 +202,37 @@ final class Node {
             }
             throw unavailable(Why.SILENT, "no response in time", null);
         } catch (ExecutionException failure) {
-            Throwable cause = failure.getCause();
-            List<Throwable> causes = Stream.iterate(cause, Objects::nonNull, Throwable::getCause).toList();
-            if (causes.stream().anyMatch(Node::showsGrpc)) {
-                String message = "this is a gRPC port: give the address of the HTTP API (listen.api)";
-                throw unavailable(Why.NO_CONNECTION, message, null);
-            }
-            if (!hadConnection) {
-                throw unavailable(Why.NO_CONNECTION, "no connection: " + cause, cause);
-            }
-            // With this property the JDK resends a write by itself, and reports only the last failure.
-            boolean mayResend = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
-            boolean isNotSent = !mayResend && causes.stream().anyMatch(Node::showsRefusedCertificate);
-            throw unavailable(isNotSent ? Why.NO_CONNECTION : Why.BAD_CONNECTION, "no response: " + cause, cause);
+            throw transportFailure(failure.getCause(), hadConnection);
         }
     }
 
+    /** Classifies an exception of the JDK's HTTP client by whether a node may have read the request. */
+    private Failed transportFailure(Throwable cause, boolean hadConnection) {
+        List<Throwable> causes = Stream.iterate(cause, Objects::nonNull, Throwable::getCause).toList();
+        if (causes.stream().anyMatch(Node::showsGrpc)) {
+            String message = "this is a gRPC port: give the address of the HTTP API (listen.api)";
+            return unavailable(Why.NO_CONNECTION, message, null);
+        }
+        if (!hadConnection) {
+            return unavailable(Why.NO_CONNECTION, "no connection: " + cause, cause);
+        }
+        // With this property the JDK resends a write by itself, and reports only the last failure.
+        boolean mayResend = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
+        boolean isNotSent = !mayResend && causes.stream().anyMatch(Node::showsRefusedCertificate);
+        return unavailable(isNotSent ? Why.NO_CONNECTION : Why.BAD_CONNECTION, "no response: " + cause, cause);
+    }
+
     /**
-     * Whether the node has refused the client's certificate. In TLS 1.3 it does so after the handshake, and before it
-     * reads the request. The exception's class proves nothing: the JDK may report later errors as a failed handshake.
+     * Returns whether the node has refused the client's certificate. In TLS 1.3 it does so after the handshake, and
+     * before it reads the request. The exception's class proves nothing: the JDK may report later errors as a failed
+     * handshake.
      */
     private static boolean showsRefusedCertificate(Throwable error) {
         String refusal = "(?s).*Received fatal alert: \\w*(certificate|unknown_ca|handshake_failure).*";
         return error instanceof SSLException && String.valueOf(error.getMessage()).matches(refusal);
     }
 
-    /** Whether the error is an ALPN refusal, or quotes an HTTP/2 SETTINGS or GOAWAY frame as the status line. */
+    /** Returns whether the error is an ALPN refusal, or quotes an HTTP/2 SETTINGS or GOAWAY frame as status line. */
     private static boolean showsGrpc(Throwable error) {
         return String.valueOf(error.getMessage())
                 .matches("(?s).*(no_application_protocol|status line(: \"|, receiving \\[)\0\0.[\4\7]\0{5}).*");
@@ -219,6 +244,9 @@ final class Node {
         String done = (String) problem.get("done");
         check(type.equals("application/problem+json") && reason != null && done != null, "not a problem of ours");
         String message = String.valueOf(problem.getOrDefault("detail", problem.getOrDefault("title", reason)));
+
+        // `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.
+        // Any other value leaves the outcome unknown.
         if (done.equals("not_by_this_call")) {
             return new Failed(Why.CONTENT, Refused.reported(reason, message));
         }
@@ -242,10 +270,13 @@ final class Node {
         if (status >= 500 || status == 429 || status == 408) {
             return unavailable(Why.NOT_DONE, message + " (" + reason + ")", null);
         }
-        Why why = status == 400 || status == 403 || status == 413 ? Why.CONTENT : Why.CALLER;
-        return new Failed(why, status == 401 || status == 403
-                ? new NotAllowed(reason, message)
-                : new InvalidRequest((String) problem.getOrDefault("field", ""), message));
+
+        boolean mayBeOneEventsFault = status == 400 || status == 403 || status == 413;
+        Why why = mayBeOneEventsFault ? Why.CONTENT : Why.CALLER;
+        if (status == 401 || status == 403) {
+            return new Failed(why, new NotAllowed(reason, message));
+        }
+        return new Failed(why, new InvalidRequest((String) problem.getOrDefault("field", ""), message));
     }
 
     private Failed unavailable(Why why, String message, Throwable cause) {

@@ -14,6 +14,6 @@ import java.util.function.Function;
 record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Part part) {
     enum Kind { TRANSFERS, ACCOUNT_LOOKUPS }
 
-    /** {@code json}: the elements of the batch's array, one for each id, with commas between them. */
+    /** What a call adds to a batch. {@code json} has an array element for each id, with commas between them. */
     record Part(Kind kind, List<BigInteger> ids, String json) {}
 }

@@ -38,15 +38,16 @@ record Reads(String consistency) {
         return new Operation<>(record("transfer", Transfer.class, id), Reads::first, null);
     }
 
-    /** {@code at} is an {@link Instant}, or nanoseconds since 1970. */
+    /** Reads a balance as of {@code at}, which is an {@link Instant}, or nanoseconds since 1970. */
     Operation<BalanceAt, Optional<BalanceAt>> getBalanceAt(BigInteger id, Object at) {
         String path = "/v1/accounts/" + Records.checkId("id", id) + "/balance?at=" + encoded(at)
                 + "&read=" + consistency;
-        return new Operation<>(getIfPresent(path, answer -> {
-            check(idOf(answer).equals(id), "the balance is of another account");
-            check(answer.get("balance") != null, "the balance is missing");
-            return Records.fromJson(BalanceAt.class, answer);
-        }), Reads::first, null);
+        Request<List<BalanceAt>> request = getIfPresent(path, json -> {
+            check(idOf(json).equals(id), "the balance is of another account");
+            check(json.get("balance") != null, "the balance is missing");
+            return Records.fromJson(BalanceAt.class, json);
+        });
+        return new Operation<>(request, Reads::first, null);
     }
 
     Operation<Account, List<Account>> lookupAccounts(List<BigInteger> ids) {
@@ -73,6 +74,7 @@ record Reads(String consistency) {
         return list("/v1/transfers", "transfers", Transfer.class, filter, each -> true);
     }
 
+    /** Returns the long poll for the change events after {@code cursor}. */
     Operation<?, Events> events(String cursor, Map<String, ?> filter) {
         if (!isCursor(cursor)) {
             throw new InvalidRequest("cursor", "must be that of a page or an event, or \"0-0\"");
@@ -84,10 +86,12 @@ record Reads(String consistency) {
             }
             path += "&" + name + "=" + encoded(filter.get(name));
         }
-        return get(path + "&wait=" + POLL.toMillis() + "ms&read=" + consistency, POLL, answer -> {
-            Events events = Records.fromJson(Events.class, answer);
-            check(isCursor(events.cursor()) && events.events().stream().allMatch(event -> isCursor(event.cursor())),
-                    "the cursor is missing");
+        return get(path + "&wait=" + POLL.toMillis() + "ms&read=" + consistency, POLL, json -> {
+            Events events = Records.fromJson(Events.class, json);
+            check(isCursor(events.cursor()), "the cursor is missing");
+            for (Events.ChangeEvent event : events.events()) {
+                check(isCursor(event.cursor()), "the cursor is missing");
+            }
             return events;
         });
     }
@@ -95,11 +99,11 @@ record Reads(String consistency) {
     <R extends Record> Request<List<R>> lookup(String name, Class<R> type, List<BigInteger> ids, String elements) {
         String path = "/v1/" + name + "/lookup?read=" + consistency;
         Set<BigInteger> asked = new HashSet<>(ids);
-        return new Request<>("POST", path, "{\"ids\":[" + elements + "]}", List.of(), answer -> {
-            for (Object record : (List<?>) answer.get(name)) {
+        return new Request<>("POST", path, "{\"ids\":[" + elements + "]}", List.of(), json -> {
+            for (Object record : (List<?>) json.get(name)) {
                 check(asked.contains(idOf(record)), "the records are of another request");
             }
-            return Records.listFromJson(type, answer.get(name));
+            return Records.listFromJson(type, json.get(name));
         });
     }
 
@@ -108,21 +112,27 @@ record Reads(String consistency) {
         return new BigInteger((String) ((Map<?, ?>) record).get("id"));
     }
 
+    /** Checks the ids, and returns them as the elements of a JSON array, without the brackets. */
     private static String elements(List<BigInteger> ids) {
         Records.checkCount("ids", ids);
         return ids.stream().map(id -> "\"" + Records.checkId("ids", id) + "\"").collect(Collectors.joining(","));
     }
 
     private <R extends Record> Request<List<R>> record(String name, Class<R> type, BigInteger id) {
-        return getIfPresent("/v1/" + name + "s/" + Records.checkId("id", id) + "?read=" + consistency, answer -> {
-            check(idOf(answer.get(name)).equals(id), "the record is of another request");
+        return getIfPresent("/v1/" + name + "s/" + Records.checkId("id", id) + "?read=" + consistency, json -> {
+            check(idOf(json.get(name)).equals(id), "the record is of another request");
             // What became of a transfer is beside the record in the response.
-            Map<Object, Object> record = new HashMap<>(answer);
-            record.putAll((Map<?, ?>) answer.get(name));
+            Map<Object, Object> record = new HashMap<>(json);
+            record.putAll((Map<?, ?>) json.get(name));
             return Records.fromJson(type, record);
         });
     }
 
+    /**
+     * Checks a filter, and returns the operation that reads the first page of a list. {@code name} is the field that
+     * holds a page's records. {@code belongs} tells whether a record can be in this list, which exposes a response to
+     * another request.
+     */
     private <R extends Record> Operation<?, Page<R>> list(
             String path, String name, Class<R> type, Map<String, ?> filter, Predicate<R> belongs) {
         Map<String, Object> query = new LinkedHashMap<>(filter);
@@ -148,12 +158,13 @@ record Reads(String consistency) {
 
     private static <R extends Record> Operation<?, Page<R>> page(
             String path, String url, String name, Class<R> type, Predicate<R> belongs) {
-        return get(url, Duration.ZERO, answer -> {
-            String next = (String) answer.get("next");
+        return get(url, Duration.ZERO, json -> {
+            String next = (String) json.get("next");
             check(next == null || next.startsWith(path + "?"), "the next page is of another list");
-            List<R> records = Records.listFromJson(type, answer.get(name));
+            List<R> records = Records.listFromJson(type, json.get(name));
             check(records.stream().allMatch(belongs), "the records are of another list");
-            return new Page<>(records, next == null ? null : page(path, next, name, type, belongs));
+            Operation<?, Page<R>> nextPage = next == null ? null : page(path, next, name, type, belongs);
+            return new Page<>(records, nextPage);
         });
     }
 
@@ -162,6 +173,7 @@ record Reads(String consistency) {
         return new Operation<>(request, values -> values.get(0), null);
     }
 
+    /** Returns a request whose result is a list of one record, or an empty list if the record doesn't exist. */
     private static <R> Request<List<R>> getIfPresent(String path, Function<Map<String, Object>, R> parse) {
         return new Request<>("GET", path, null, List.of(), Duration.ZERO, parse.andThen(List::of), List.of());
     }
@@ -176,7 +188,7 @@ record Reads(String consistency) {
 
     private static String encoded(Object value) {
         Object sent = value instanceof Instant time ? clamped(time) : value;
-        return URLEncoder.encode("" + sent, StandardCharsets.UTF_8);
+        return URLEncoder.encode(String.valueOf(sent), StandardCharsets.UTF_8);
     }
 
     private static Instant clamped(Instant time) {

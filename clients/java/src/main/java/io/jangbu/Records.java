@@ -25,7 +25,7 @@ final class Records {
     /** A record's components, with their names in JSON. */
     private record Shape(Constructor<?> constructor, RecordComponent[] components, List<String> names) {}
 
-    /** Reflection for each record would cost more than its share of a batch. */
+    /** The shape of each class is cached, because reflection for each record would be slow. */
     private static final ClassValue<Shape> SHAPES = new ClassValue<>() {
         @Override
         protected Shape computeValue(Class<?> type) {
@@ -43,8 +43,8 @@ final class Records {
     private Records() {}
 
     /**
-     * The fields of an account or a transfer in a request, without those that aren't set. Throws for a value that a
-     * node would refuse, together with its whole batch.
+     * Returns the fields of an account or a transfer for a request, without those that aren't set. Throws for a value
+     * that a node would refuse, because the node would refuse the whole batch.
      */
     static Map<String, Object> toJson(Record record) {
         Shape shape = SHAPES.get(record.getClass());
@@ -52,33 +52,43 @@ final class Records {
         for (int index = 0; index < shape.components.length; index++) {
             String name = shape.names.get(index);
             Object value = read(shape.components[index], record);
-            boolean isSet = value != null && !value.equals(0L) && !value.equals(0) && !value.equals(List.of());
-            if (isSet && name.equals("timestamp")) {
-                if (!(fields.get("flags") instanceof List<?> flags && flags.contains("imported"))) {
-                    throw new InvalidRequest(name, "is set by the ledger, except with the flag imported");
-                }
-            } else if (isSet && Schema.SET_BY_LEDGER.get(record.getClass()).contains(name)) {
-                throw new InvalidRequest(name, "is set by the ledger, not in a request");
-            }
             if (name.equals("id")) {
                 checkId(name, (BigInteger) value);
             }
-            if (value instanceof String) {
-                checkText(name, value);
+            boolean isSet = value != null && !value.equals(0L) && !value.equals(0) && !value.equals(List.of());
+            if (!isSet) {
+                continue;
             }
-            if (isSet && value instanceof List<?> flags) {
-                checkFlags(flags, Schema.FLAGS.get(record.getClass()));
+
+            if (name.equals("timestamp")) {
+                // Each record declares its flags before its timestamp.
+                boolean isImported = fields.get("flags") instanceof List<?> flags && flags.contains("imported");
+                if (!isImported) {
+                    throw new InvalidRequest(name, "is set by the ledger, except with the flag imported");
+                }
+            } else if (Schema.SET_BY_LEDGER.get(record.getClass()).contains(name)) {
+                throw new InvalidRequest(name, "is set by the ledger, not in a request");
             }
-            if (isSet && value instanceof Number number) {
-                int bits = Schema.BITS.get(name);
-                checkWidth(name, number instanceof BigInteger big ? big : BigInteger.valueOf(number.longValue()), bits);
-                value = bits > 32 ? value.toString() : value;
-            }
-            if (isSet) {
-                fields.put(name, value);
-            }
+            fields.put(name, fieldToJson(record, name, value));
         }
         return fields;
+    }
+
+    /** Checks the value of a field, and returns it for JSON, where a field of more than 32 bits is a string. */
+    private static Object fieldToJson(Record record, String name, Object value) {
+        if (value instanceof String) {
+            checkText(name, value);
+        } else if (value instanceof List<?> flags) {
+            checkFlags(flags, Schema.FLAGS.get(record.getClass()));
+        } else if (value instanceof Number number) {
+            int bits = Schema.BITS.get(name);
+            BigInteger integer = number instanceof BigInteger big ? big : BigInteger.valueOf(number.longValue());
+            checkWidth(name, integer, bits);
+            if (bits > 32) {
+                return value.toString();
+            }
+        }
+        return value;
     }
 
     /** Returns the id, or throws unless it has 128 bits without a sign. */
@@ -107,7 +117,7 @@ final class Records {
         }
     }
 
-    /** Throws unless it is a valid reference or memo. The JDK would send {@code ?} for an unpaired surrogate. */
+    /** Throws unless the value is a valid reference or memo. The JDK would send {@code ?} for an unpaired surrogate. */
     static void checkText(String name, Object value) {
         if (!(value instanceof String text)) {
             throw new InvalidRequest(name, "must be a String");
@@ -125,15 +135,17 @@ final class Records {
     }
 
     /**
-     * The record in a response or a builder. Fields that this version doesn't know are ignored. Throws if the
+     * Returns the record in a response or a builder. Fields that this version doesn't know are ignored. Throws if the
      * response has another form.
      */
     static <R extends Record> R fromJson(Class<R> type, Object json) {
         Map<?, ?> fields = (Map<?, ?>) json;
         Shape shape = SHAPES.get(type);
         Object[] arguments = new Object[shape.components.length];
-        Arrays.setAll(arguments,
-                index -> convert(shape.components[index].getGenericType(), fields.get(shape.names.get(index))));
+        for (int index = 0; index < arguments.length; index++) {
+            Object value = fields.get(shape.names.get(index));
+            arguments[index] = convert(shape.components[index].getGenericType(), value);
+        }
         return type.cast(construct(shape, arguments));
     }
 
@@ -159,6 +171,7 @@ final class Records {
         return ((List<?>) json).stream().map(each -> fromJson(type, each)).toList();
     }
 
+    /** Converts a JSON value to a component's type. An absent value becomes an empty list, 0, false or null. */
     @SuppressWarnings("unchecked")
     private static Object convert(Type type, Object value) {
         if (type instanceof ParameterizedType list) {

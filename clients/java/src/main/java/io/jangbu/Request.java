@@ -12,9 +12,9 @@ import java.util.regex.Pattern;
  * An HTTP request, the same in each attempt.
  *
  * @param body JSON, or {@code null}
- * @param ids those that a write creates; empty for a read
- * @param poll how long the node may wait for news before it responds; zero, except in a long poll
- * @param parse throws if the response is not one of a node
+ * @param ids the ids that a write creates; empty for a read
+ * @param poll how long the node may wait for change events before it responds; zero, except in a long poll
+ * @param parse reads the response, and throws if that isn't a node's response to this request
  * @param absent the result if the node finds no such record; {@code null}: that is an error
  */
 record Request<R>(
@@ -24,6 +24,10 @@ record Request<R>(
 
     Request(String method, String path, String body, List<BigInteger> ids, Function<Map<String, Object>, R> parse) {
         this(method, path, body, ids, Duration.ZERO, parse, null);
+    }
+
+    boolean isLongPoll() {
+        return !poll.isZero();
     }
 
     /** Returns the id in the path, which each error of a node names, or {@code null} if the path has none. */

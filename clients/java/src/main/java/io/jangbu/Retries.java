@@ -39,18 +39,23 @@ final class Retries {
     private final Duration attemptTimeout;
     /** Whether the request carries several calls. */
     private final boolean isShared;
+    /** The number of attempts on each node, also of those that had no connection. */
     private final Map<Node, Integer> tries = new HashMap<>();
+    /** The node of the current or the next attempt, or {@code null} before the first one. */
     private Node node;
+    /** The number of attempts that reached a node. */
     private int attempts;
-    /** Completed when no call waits for the response: ends the attempt or the pause. */
+    /** This future completes when no call waits for the response any more, which ends the attempt or the pause. */
     final CompletableFuture<Void> abandoned = new CompletableFuture<>();
     /** Whether an attempt without a result may have been carried out. */
     boolean inDoubt;
     /** What {@link #send} threw last. */
-    Failed last;
-    /** After a failure: the milliseconds until {@link #send} is to be called again; 0: never. */
-    double pause;
-    /** No retry starts later, by {@link Threads#now}: without the time for a response it could only add doubt. */
+    Failed lastFailure;
+    /** Whether {@link #send}, which has thrown, is to be called again after {@link #pauseMs}. */
+    boolean isRetryPlanned;
+    /** The pause between the last attempt and the next one. */
+    double pauseMs;
+    /** No retry starts after this time of {@link Threads#now}: without time for a response, it could only add doubt. */
     double retriesEndAt;
 
     Retries(List<Node> nodes, Duration attemptTimeout, boolean isShared) {
@@ -60,15 +65,21 @@ final class Retries {
     }
 
     /**
-     * Makes attempts until a result, a {@link #pause} or {@code endsAt}, the end of a call's {@code timeout}. Throws
-     * the last attempt's failure.
+     * Makes attempts until one has a result, and blocks meanwhile. {@code endsAt} is the deadline, at which the call's
+     * {@code timeout} ends.
+     *
+     * <p>Throws the last attempt's failure if there is no retry, and also if the retry needs a pause. {@link
+     * #isRetryPlanned} tells the two apart.
      */
     List<?> send(Request<? extends List<?>> request, Batch batch, double endsAt, Duration timeout) throws Failed {
         retriesEndAt = endsAt - Math.min(100, timeout.toMillis() / 5);
         // With less time than this, because the call waited in the queue, silence isn't the node's fault.
         double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis()) / 2.0;
-        node = node == null ? pick() : node;
-        pause = 0;
+        if (node == null) {
+            node = pick();
+        }
+        isRetryPlanned = false;
+
         while (true) {
             double limit = Math.min(attemptTimeout.plus(request.poll()).toMillis(), endsAt - now());
             tries.merge(node, 1, Integer::sum);
@@ -86,33 +97,50 @@ final class Retries {
                     throw failed;
                 }
                 if (isShared && failed.why == Why.TENANT_LOOKUPS) {
+                    // This makes the batcher send the calls again singly.
                     throw new Failed(Why.CONTENT, failed.error);
                 }
-                attempts += failed.hasReachedNode() ? 1 : 0;
-                inDoubt |= failed.inDoubt();
-                double random = ThreadLocalRandom.current().nextDouble();
-                if (failed.error instanceof Overloaded overloaded) {
-                    // Callers that were refused together must not return together.
-                    pause = overloaded.retryAfter().toMillis() * (1 + random);
-                } else {
-                    // At the deadline the call ends, and abandons the request, about when the attempt does.
-                    boolean isCutShort = limit < fairLimit || (abandoned.isDone() && now() < retriesEndAt);
-                    if (failed.why != Why.UNKNOWN && !(failed.isTimeout() && isCutShort)) {
-                        node.avoidedUntil = now() + AVOIDED_FOR_MS * (0.5 + random);
-                    }
-                    node = pick();
-                    pause = pauseAfter(tries.values().stream().mapToInt(Integer::intValue).sum() - nodes.size());
+                if (failed.hasReachedNode()) {
+                    attempts++;
                 }
-                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pause >= retriesEndAt || abandoned.isDone();
-                if (isLast || pause > 0) {
-                    pause = isLast ? 0 : pause;
+                inDoubt |= failed.inDoubt();
+
+                boolean hadFairTime = limit >= fairLimit;
+                chooseNodeAndPause(failed, hadFairTime);
+                boolean isLast = attempts >= ATTEMPTS_MAX || now() + pauseMs >= retriesEndAt || abandoned.isDone();
+                if (isLast) {
+                    throw failed;
+                }
+                if (pauseMs > 0) {
+                    isRetryPlanned = true;
                     throw failed;
                 }
             }
         }
     }
 
-    /** Of those that this request has tried least often, the first that isn't avoided. */
+    /** Sets the node and the pause of the next attempt. If the failure is the node's fault, that node is avoided. */
+    private void chooseNodeAndPause(Failed failed, boolean hadFairTime) {
+        double random = ThreadLocalRandom.current().nextDouble();
+        if (failed.error instanceof Overloaded overloaded) {
+            // Callers that were refused together must not return together.
+            pauseMs = overloaded.retryAfter().toMillis() * (1 + random);
+            return;
+        }
+
+        // A call also abandons its request at the deadline, but that doesn't excuse a silent node.
+        boolean isAbandonedEarly = abandoned.isDone() && now() < retriesEndAt;
+        boolean isCutShort = failed.isTimeout() && (!hadFairTime || isAbandonedEarly);
+        if (failed.why != Why.UNKNOWN && !isCutShort) {
+            node.avoidedUntil = now() + AVOIDED_FOR_MS * (0.5 + random);
+        }
+
+        node = pick();
+        int tryCount = tries.values().stream().mapToInt(Integer::intValue).sum();
+        pauseMs = pauseAfter(tryCount - nodes.size());
+    }
+
+    /** Returns the node that was tried least often. A tie goes to the first node that is avoided least long. */
     private Node pick() {
         double now = now();
         Comparator<Node> byTries = Comparator.comparingInt(node -> tries.getOrDefault(node, 0));
@@ -121,7 +149,7 @@ final class Retries {
                 .orElseThrow();
     }
 
-    /** The random pause before the next attempt, in milliseconds: none until each node was tried once. */
+    /** Returns the random pause before the next attempt, in milliseconds: none until each node was tried once. */
     private static double pauseAfter(int retriesAfterFirstRound) {
         if (retriesAfterFirstRound < 0) {
             return 0;

@@ -33,7 +33,7 @@ final class Threads {
 
     private Threads() {}
 
-    /** A monotonic clock, in milliseconds. */
+    /** Returns the time of a monotonic clock, in milliseconds. */
     static double now() {
         return System.nanoTime() / 1e6;
     }
@@ -58,23 +58,27 @@ final class Threads {
         }
     }
 
+    /** Asks for one more thread that runs callbacks. If none can be started, tries again after a pause. */
     private static void startSpare() {
         try {
-            POOL.execute(() -> {
-                IS_WAKING.set(false);
-                for (Runnable callback = CALLBACKS.poll(); callback != null; callback = CALLBACKS.poll()) {
-                    wake();
-                    callback.run();
-                    Thread.interrupted(); // a callback's interrupt isn't meant for the next one
-                }
-            });
+            POOL.execute(Threads::runCallbacks);
         } catch (OutOfMemoryError noThread) {
             after(START_PAUSE_MS, Threads::startSpare);
         }
     }
 
+    private static void runCallbacks() {
+        IS_WAKING.set(false);
+        for (Runnable callback = CALLBACKS.poll(); callback != null; callback = CALLBACKS.poll()) {
+            wake();
+            callback.run();
+            Thread.interrupted(); // clears a callback's interrupt, which isn't meant for the next callback
+        }
+    }
+
     private static Thread daemon(Runnable task) {
-        Thread thread = new Thread(null, task, "jangbu", 0, false);
+        boolean inheritsThreadLocals = false;
+        Thread thread = new Thread(null, task, "jangbu", 0, inheritsThreadLocals);
         thread.setDaemon(true);
         return thread;
     }

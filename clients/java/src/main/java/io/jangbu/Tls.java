@@ -28,13 +28,15 @@ final class Tls {
     private Tls() {}
 
     /**
-     * {@code ca}, and {@code certificate} with {@code key}, may be {@code null}: the system's authorities, no
-     * certificate.
+     * Returns the TLS settings. If {@code ca} is {@code null}, the system's authorities are trusted. If {@code
+     * certificate} is {@code null}, the client presents no certificate.
      */
     static SSLContext context(Path ca, Path certificate, Path key) {
         try {
             SSLContext context = SSLContext.getInstance("TLS");
-            context.init(certificate == null ? null : identity(certificate, key), ca == null ? null : trust(ca), null);
+            KeyManager[] keyManagers = certificate == null ? null : identity(certificate, key);
+            TrustManager[] trustManagers = ca == null ? null : trust(ca);
+            context.init(keyManagers, trustManagers, null);
             return context;
         } catch (GeneralSecurityException | IOException error) {
             throw new InvalidRequest("tls", error.toString());
@@ -85,7 +87,7 @@ final class Tls {
                 try {
                     return KeyFactory.getInstance(algorithm).generatePrivate(encoded);
                 } catch (InvalidKeySpecException other) {
-                    // the next one
+                    // The key may be of the next algorithm.
                 }
             }
         }

@@ -84,7 +84,7 @@ public record Transfer(
 
     // These members are copied from clients/java/members/Transfer.java.in.
 
-    /** As the amount of a post or a refund: all that is left. 2^128 - 1. */
+    /** This amount, 2^128 - 1, posts or refunds all that is left. */
     public static final BigInteger ALL = BigInteger.ONE.shiftLeft(128).subtract(BigInteger.ONE);
 
     /** Reserves an amount until it is posted, voided, or {@code timeout} seconds have passed (0: never). */
@@ -119,7 +119,7 @@ public record Transfer(
         return refund(id, originalId, ledger, BigInteger.valueOf(amount));
     }
 
-    /** A chain, for {@link Client#createTransfers}: all succeed or none. Sets {@code linked} on all but the last. */
+    /** Returns a chain, of which all transfers succeed or none. Sets {@code linked} on all but the last. */
     public static List<Transfer> chain(Transfer... transfers) {
         return chain(List.of(transfers));
     }

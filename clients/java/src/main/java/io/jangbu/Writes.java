@@ -26,13 +26,17 @@ final class Writes {
             return new Operation<>(put("transfers", transfer.id(), fields), Writes::only, null);
         }
         Part part = new Part(Kind.TRANSFERS, List.of(transfer.id()), Json.write(fields));
-        return new Operation<>(put("transfers", transfer.id(), fields), results -> {
-            Created created = only(results);
-            BigInteger amount = Objects.requireNonNullElse(transfer.amount(), BigInteger.ZERO);
-            return created.amount() != null
-                    ? created
-                    : new Created(created.id(), created.status(), created.timestamp(), amount);
-        }, part);
+        Request<List<Created>> request = put("transfers", transfer.id(), fields);
+        return new Operation<>(request, results -> withAmount(only(results), transfer), part);
+    }
+
+    /** Returns the result with an amount. A batch's results have none, so the transfer's own amount is used then. */
+    private static Created withAmount(Created created, Transfer transfer) {
+        if (created.amount() != null) {
+            return created;
+        }
+        BigInteger amount = Objects.requireNonNullElse(transfer.amount(), BigInteger.ZERO);
+        return new Created(created.id(), created.status(), created.timestamp(), amount);
     }
 
     static Operation<Created, List<Created>> createAccounts(List<Account> accounts) {
@@ -48,66 +52,87 @@ final class Writes {
         return new Operation<>(post("transfers", ids, json), results -> all("transfers", results), part);
     }
 
-    /**
-     * An open chain would include the next call's transfer; a request is imported as a whole or not at all. A node
-     * admits control transfers, posts and voids first, but only in a request without other transfers. Near a quota,
-     * other calls' holds can take the room of one that expires, and only a single chain can be sent again as a whole.
-     */
+    /** Returns whether a call's transfers have the same outcome in a batch as in a request of their own. */
     private static boolean isBatchable(List<Transfer> transfers) {
-        return Batcher.isSmall(transfers)
-                && (transfers.stream().limit(transfers.size() - 1).allMatch(each -> each.has("linked"))
-                        || transfers.stream().noneMatch(each -> each.has("pending") && each.timeout() > 0))
-                && !transfers.get(transfers.size() - 1).has("linked")
-                && transfers.stream()
-                        .noneMatch(each -> hasAny(each, "imported", "freezing", "unfreezing", "setting_limit"))
-                && !transfers.stream().allMatch(each -> hasAny(each, "post_pending_transfer", "void_pending_transfer"));
+        if (!Batcher.isSmall(transfers)) {
+            return false;
+        }
+
+        // An open chain would include the next call's transfer.
+        int lastIndex = transfers.size() - 1;
+        if (transfers.get(lastIndex).has("linked")) {
+            return false;
+        }
+
+        // Near a quota, another call's hold can take the room of a hold with a timeout. The call must then be sent
+        // again, which is possible only if it was refused as a whole, as a single chain is.
+        boolean isOneChain = transfers.stream().limit(lastIndex).allMatch(each -> each.has("linked"));
+        if (!isOneChain && transfers.stream().anyMatch(each -> each.has("pending") && each.timeout() > 0)) {
+            return false;
+        }
+
+        // A request's events are all imported, or none is. A node admits a control transfer before other requests.
+        if (transfers.stream().anyMatch(each -> hasAny(each, "imported", "freezing", "unfreezing", "setting_limit"))) {
+            return false;
+        }
+
+        // A node admits a request first if it only resolves holds. A batch would lose that priority.
+        boolean onlyResolvesHolds =
+                transfers.stream().allMatch(each -> hasAny(each, "post_pending_transfer", "void_pending_transfer"));
+        return !onlyResolvesHolds;
     }
 
     private static boolean hasAny(Transfer transfer, String... flags) {
         return Stream.of(flags).anyMatch(transfer::has);
     }
 
-    /** Whether the request says what a batchable transfer moves. Otherwise only the response to a PUT does. */
+    /** Returns whether a transfer moves exactly the amount that it names. The results of a batch have no amounts. */
     private static boolean isAmountKnown(Transfer transfer) {
-        return !hasAny(transfer, "balancing_debit", "balancing_credit")
-                && !(transfer.has("refund") && Transfer.ALL.equals(transfer.amount()));
+        boolean isBalancing = hasAny(transfer, "balancing_debit", "balancing_credit");
+        boolean refundsAll = transfer.has("refund") && Transfer.ALL.equals(transfer.amount());
+        return !isBalancing && !refundsAll;
     }
 
+    /** Checks the records, and returns them as the elements of a JSON array, without the brackets. */
     private static String elements(String name, List<? extends Record> records) {
         Records.checkCount(name, records);
         return records.stream().map(Records::toJson).map(Json::write).collect(Collectors.joining(","));
     }
 
+    /** Returns the request that creates one record. Removes the id from {@code fields}, because the path has it. */
     private static Request<List<Created>> put(String name, BigInteger id, Map<String, Object> fields) {
         fields.remove("id");
-        return new Request<>("PUT", "/v1/" + name + "/" + id, Json.write(fields), List.of(id), answer -> {
-            Created created = Records.fromJson(Created.class, answer);
+        return new Request<>("PUT", "/v1/" + name + "/" + id, Json.write(fields), List.of(id), json -> {
+            Created created = Records.fromJson(Created.class, json);
             check(id.equals(created.id()), "the result is of another request");
-            check(created.stands(), "the status is " + created.status());
+            check(created.succeeded(), "the status is " + created.status());
             return List.of(created);
         });
     }
 
+    /** Returns the request that creates a list of {@code accounts} or {@code transfers}, as {@code name} says. */
     static Request<List<Created>> post(String name, List<BigInteger> ids, String elements) {
         String body = "{\"" + name + "\":[" + elements + "]}";
-        return new Request<>("POST", "/v1/" + name, body, ids, answer -> {
-            List<Created> results = Records.listFromJson(Created.class, answer.get("results"));
+        return new Request<>("POST", "/v1/" + name, body, ids, json -> {
+            List<Created> results = Records.listFromJson(Created.class, json.get("results"));
             check(results.stream().map(Created::id).toList().equals(ids), "the results are of another request");
             check(results.stream().allMatch(result -> result.status() != null), "a status is missing");
             return results;
         });
     }
 
+    /** Returns the result of a single event, or throws {@link Refused}. */
     private static Created only(List<Created> results) {
         Created created = results.get(0);
-        if (!created.stands()) {
+        if (!created.succeeded()) {
             throw new Refused(created.status(), "transfer " + created.id(), List.of());
         }
         return created;
     }
 
+    /** Returns the results of a list, or throws {@link Refused} with all of them if any event was refused. */
     private static List<Created> all(String name, List<Created> results) {
-        List<Created> refused = results.stream().filter(result -> !result.stands()).toList();
+        List<Created> refused = results.stream().filter(result -> !result.succeeded()).toList();
         if (!refused.isEmpty()) {
             // In a chain, only one event has a reason of its own.
             Created first = refused.stream()

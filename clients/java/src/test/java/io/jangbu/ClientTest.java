@@ -123,7 +123,7 @@ final class ClientTest {
         assert entered.await(PATIENCE_SECONDS, TimeUnit.SECONDS);
         CompletableFuture<Created> later = pay(51);
         respond(expect(51));
-        assert later.get(PATIENCE_SECONDS, TimeUnit.SECONDS).stands();
+        assert later.get(PATIENCE_SECONDS, TimeUnit.SECONDS).succeeded();
         blocked.release(Integer.MAX_VALUE);
     }
 
@@ -338,7 +338,7 @@ final class ClientTest {
             Created first = new Created(BigInteger.ONE, status, 0, null);
             List<Created> results = List.of(first, new Created(BigInteger.TWO, "exceeds_credits", 0, null));
             Throwable error = error(CompletableFuture.completedFuture(results).thenApply(result));
-            assert error.getMessage().contains("are in the ledger") == first.stands() : error;
+            assert error.getMessage().contains("are in the ledger") == first.succeeded() : error;
         }
     }
 

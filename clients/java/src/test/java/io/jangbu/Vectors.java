@@ -23,8 +23,8 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 
 /**
- * Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON, writes what
- * they reported.
+ * Makes the calls of clients/conformance with this library: reads a script's client and calls as a line of JSON,
+ * and writes what they reported.
  */
 @SuppressWarnings("unchecked")
 final class Vectors {

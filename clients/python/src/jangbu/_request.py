@@ -1,0 +1,154 @@
+"""The state of a call in progress (`Ticket`), and of the request that carries one or more calls (`Request`).
+
+A request is sealed when it has a connection: its content is fixed then, so that each retry sends the same bytes. A call
+that has ended before that is left out. All times are seconds of `time.monotonic`.
+
+Not here: the queues (`_dispatcher.py`), and the attempts (`_cluster.py`).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import Counter
+from typing import Any, Protocol
+
+from ._calls import Call, batch
+from ._errors import Error
+from ._node import Node
+
+
+class DispatcherState(Protocol):
+    """The attributes of a dispatcher that its requests use."""
+
+    #: This lock guards the dispatcher's queues and tickets.
+    lock: threading.Lock
+    #: The consistency of reads, such as `linearizable`.
+    read: str
+    is_closed: bool
+
+
+class Ticket:
+    """A call in progress. Its `waiter` is a held lock or an asyncio future, which is released when the call ends."""
+
+    has_ended = False
+    outcome: Any = None
+    #: Whether the call is in an attempt, or in a sealed batch, which may be sent again after the call has ended.
+    is_sent = False
+    #: The error of the call's last attempt, from a pause until the next attempt.
+    error: Error | None = None
+    #: Whether an attempt may have been carried out, also of a batch that was then refused as a whole.
+    in_doubt = False
+    #: The last request in which the call has paused.
+    paused_in: Request | None = None
+    #: The address and the response of a node of another cluster, if an attempt has met one.
+    wrong_cluster: str | None = None
+
+    def __init__(self, call: Call[Any], timeout: float, waiter: Any):
+        self.call = call
+        self.timeout = timeout
+        self.waiter = waiter
+        self.started = time.monotonic()
+        self.ends_at = self.started + timeout + call.wait
+
+    def result(self) -> Any:
+        """Returns the result of a call that has ended, or raises its error."""
+        if isinstance(self.outcome, BaseException):
+            raise self.outcome
+        return self.outcome
+
+
+class Request:
+    """The calls that travel together, through all attempts."""
+
+    def __init__(self, dispatcher: DispatcherState, tickets: list[Ticket]):
+        first = tickets[0]
+        self.tickets = tickets
+        self.lane = first.call.lane
+        self.wait = first.call.wait
+        self.is_long_poll = first.call.is_long_poll
+        self.timeout = max(ticket.timeout for ticket in tickets)
+        #: When the request loses its slot, even if no thread has run it.
+        self.expires_at = max(ticket.ends_at for ticket in tickets)
+        #: Whether an attempt may have been carried out.
+        self.in_doubt = False
+        #: The HTTP status of the final response, if there was one.
+        self.status: int | None = None
+        #: The number of attempts that reached a node.
+        self.attempts = 0
+        #: The number of attempts on each node, also of those that had no connection.
+        self.tries: Counter[Node] = Counter()
+        #: The node of the next attempt, once an attempt has failed.
+        self.node: Node | None = None
+        #: The error of the last attempt.
+        self.error: Error | None = None
+        #: Whether the request waits for its retry.
+        self.is_paused = False
+        #: When the request's latest pause ends.
+        self.resumes_at = 0.0
+        self._dispatcher = dispatcher
+        self._sealed: Call[Any] | None = None
+        #: How often the request was sent, without the times that a node refused it for its cluster id.
+        self._sent_count = 0
+
+    def has_open_calls(self) -> bool:
+        """Returns whether any call still waits for the response."""
+        return any(not ticket.has_ended for ticket in self.tickets)
+
+    def ends_at(self) -> float:
+        """Returns the latest deadline of the calls that haven't ended, or a past time if all have."""
+        return max((ticket.ends_at for ticket in self.tickets if not ticket.has_ended), default=0.0)
+
+    def retries_end_at(self) -> float:
+        """Returns when the last retry may start. Without the time for a response, a retry could only add doubt."""
+        return self.ends_at() - min(0.1, self.timeout / 5)
+
+    def is_cancelled(self) -> bool:
+        """Returns whether to abort the attempt, because the client is closed or a long poll's caller has left.
+
+        Other attempts run to their end even without a caller, which shows whether the node works.
+        """
+        if self._dispatcher.is_closed:
+            return True
+        return self.is_long_poll and self.tickets[0].has_ended
+
+    def pause(self, seconds: float) -> None:
+        """Marks the request as paused, unless `seconds` is 0. Doesn't block."""
+        self.resumes_at = time.monotonic() + seconds
+        self.is_paused = seconds != 0
+
+    def __lt__(self, other: Request) -> bool:
+        """Orders requests by the end of their pauses."""
+        return self.resumes_at < other.resumes_at
+
+    def seal(self) -> Call[Any] | None:
+        """Returns what to send now, or `None` if all calls have ended. The first time, drops the ended ones."""
+        with self._dispatcher.lock:
+            now = time.monotonic()
+            tickets = [ticket for ticket in self.tickets if not ticket.has_ended and ticket.ends_at > now]
+            if not tickets:
+                return None
+
+            for ticket in tickets:
+                ticket.is_sent = True
+                ticket.error = None
+            if not self._sealed:
+                self.tickets = tickets
+                calls = [ticket.call for ticket in tickets]
+                self._sealed = batch(calls, self._dispatcher.read) if len(calls) > 1 else calls[0]
+            self._sent_count += 1
+            return self._sealed
+
+    def unseal(self) -> None:
+        """Takes back the last `seal`, because the node has refused the request for its cluster id."""
+        with self._dispatcher.lock:
+            self._sent_count -= 1
+            if self._sent_count == 0:
+                self._sealed = None
+                for ticket in self.tickets:
+                    ticket.is_sent = False
+
+    def note_wrong_cluster(self, message: str) -> None:
+        """Records that a node belongs to another cluster, for the error of each call that ends without a result."""
+        for ticket in self.tickets:
+            ticket.wrong_cluster = message
