@@ -41,6 +41,7 @@ def call(method, path, body=None, request_id=None):
 
 DOCUMENT = call("GET", "/v1/openapi.json").json()
 ROUTES = {f"{verb.upper()} {path}": each for path, verbs in DOCUMENT["paths"].items() for verb, each in verbs.items()}
+REFUSED_ID = "1008"
 succeeded = set()
 
 
@@ -67,6 +68,8 @@ def seed():
     ]:
         client.create_transfer(jangbu.Transfer(**fields, **more))
     client.refund(1007, original_id=1006, ledger=700, amount=1000)
+    refused = {"debit_account_id": "1001", "credit_account_id": "1999", "amount": "1", "ledger": 700, "code": 1}
+    assert call("PUT", f"/v1/transfers/{REFUSED_ID}", refused).json()["reason"] == "credit_account_not_found"
 
 
 def check_names():
@@ -129,7 +132,8 @@ def before_call(context, case, kwargs):
 
 def check_unfiltered(route):
     """For a list that was empty under all generated filters."""
-    response = call(*route.format(id=1001).split())
+    body = {"ids": [REFUSED_ID]} if route == "POST /v1/refusals/lookup" else None
+    response = call(*route.format(id=1001).split(), body)
     assert response.status_code == 200 and [] not in response.json().values(), f"no 2xx with records from {route}"
     operation = schemathesis.openapi.from_dict(DOCUMENT).find_operation_by_label(route)
     operation.validate_response(response)

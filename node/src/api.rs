@@ -20,29 +20,32 @@ use tonic::metadata::MetadataMap;
 
 use crate::config::Limits;
 
-/// The largest request of an operator, of health and of reflection: names, addresses, the ledgers of a token.
+/// The size of the largest request to the operator, health and reflection services. Such requests hold only names,
+/// addresses, or the ledgers of a token.
 pub const SMALL_MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
 /// The longest verification: enough to read terabytes.
 const VERIFICATION_MAX: Duration = Duration::from_secs(24 * 3_600);
 
-/// When a call must be answered that has just arrived: the caller's deadline or the default, up to the maximum.
+/// Returns the deadline of a gRPC call that has just arrived: the caller's or the default, up to the maximum.
 pub fn deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
     deadline_within(Instant::now(), time_left(metadata), limits)
 }
 
-/// The same by the time that the caller waits; `None`: it doesn't say.
+/// Returns the deadline of a call, up to the maximum. `left` is the caller's timeout, if the caller gave one.
 fn deadline_within(arrived: Instant, left: Option<Duration>, limits: &Limits) -> Instant {
     let left = left.map_or(limits.deadline_default(), less_answer_margin);
     arrived + left.min(limits.deadline_max())
 }
 
-/// The deadline of a verification of all ledgers. It reads the whole history, so `limits.deadline_ms_max` doesn't apply.
+/// Returns the deadline of a verification of all ledgers. Such a verification reads the whole history, so
+/// `limits.deadline_ms_max` doesn't apply.
 pub fn verification_deadline(metadata: &MetadataMap, limits: &Limits) -> Instant {
-    Instant::now() + time_left(metadata).map_or(limits.deadline_default(), less_answer_margin).min(VERIFICATION_MAX)
+    let left = time_left(metadata).map_or(limits.deadline_default(), less_answer_margin);
+    Instant::now() + left.min(VERIFICATION_MAX)
 }
 
-/// The header `grpc-timeout`: up to eight digits and a unit.
+/// Parses the header `grpc-timeout`, which has up to eight digits and a unit. An invalid header counts as absent.
 pub fn time_left(metadata: &MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -1,16 +1,17 @@
-//! Decides what each caller may do: the roles that an RPC requires, the ledgers that a caller was granted, its request rate.
+//! Decides what each caller may do: the roles that an RPC requires, the granted ledgers, and the request rate.
 //!
 //! ```text
-//! certificate or token ─► credentials ─► Grant (name, roles, ledgers) ─► required_roles ─► Authorization, beside the call
+//! certificate or token ─► credentials ─► Grant (name, roles, ledgers) ─► required_roles ─► the call's Authorization
 //! ```
 //!
 //! Invariants
 //! * Deny by default: an RPC that is neither in `operations.rs` nor in the table here is refused to every caller.
-//! * A call is refused before a byte of its message is read, and nothing was done. The roles and ledgers that the events of
-//!   a write need are checked once it is decoded; nothing was done then either.
+//! * A call is refused before a byte of its message is read. The roles and ledgers that the events of a write need are
+//!   checked once the write is decoded. In both cases a refused call has no effect.
 //! * Without TLS no caller can be authenticated, and each may do everything: see `tls.mode` in `config.rs`.
 //!
-//! Not here: whether a certificate or a token is valid (`credentials.rs`), reading them from a call (`api/authentication.rs`).
+//! Not here: whether a certificate or a token is valid (`credentials.rs`), reading them from a call
+//! (`api/authentication.rs`).
 
 use std::{
     collections::BTreeMap,
@@ -40,12 +41,15 @@ use crate::{
     operations::OPERATIONS,
 };
 
+/// The roles that an RPC requires of its caller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequiredRoles {
-    /// Also for unauthenticated callers: load balancers ask whether a node serves.
+    /// The RPC is open to unauthenticated callers, because load balancers ask whether a node serves.
     None,
+    /// The caller needs one of these roles.
     AnyOf(Roles),
-    /// Also needs a grant of all ledgers: the call changes or reveals what all of them share.
+    /// The caller needs one of these roles and a grant of all ledgers, because the call changes or reveals what all
+    /// ledgers share.
     OfAllLedgers(Roles),
 }
 
@@ -86,7 +90,7 @@ const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", AUTHENTICATED),
 ];
 
-/// The roles of which a caller of this path needs one. No role is enough for a path that is in neither table.
+/// Returns the roles that a call to `path` requires. No role is enough for a path that is in neither table.
 pub fn required_roles(path: &str) -> RequiredRoles {
     if let Some(operation) = OPERATIONS.iter().find(|operation| operation.grpc_path == path) {
         return RequiredRoles::AnyOf(operation.roles);
@@ -97,43 +101,58 @@ pub fn required_roles(path: &str) -> RequiredRoles {
     }
 }
 
-/// What the caller of an RPC may do.
+/// The origin of a call that another node has authorized and forwarded.
+#[derive(Debug, Clone)]
+struct Forwarded {
+    by_node: u64,
+    /// The caller's name, as the forwarding node reports it.
+    caller_name: String,
+}
+
+/// The identity and the permissions of the caller of an RPC.
 #[derive(Debug, Clone, Default)]
 pub struct Authorization {
-    /// `None`: everything, because callers aren't authenticated.
+    /// The caller's roles and ledgers. Without a grant everything is allowed: either TLS is off, or another node has
+    /// authorized the call.
     grant: Option<Arc<Grant>>,
-    /// What proved the grant.
+    /// The certificate or token that proved the grant.
     credential: Option<Arc<VerifiedCredential>>,
-    /// The node that forwards the call, and the caller's name as that node reports it.
-    forwarded: Option<(u64, String)>,
-    /// Where the caller's connection came from.
+    forwarded: Option<Forwarded>,
+    /// The address that the caller's connection came from.
     address: Option<IpAddr>,
     rate_limit: Option<Arc<RateLimit>>,
 }
 
 impl Authorization {
-    /// Of a call that another node has authorized and forwards.
+    /// Returns the authorization of a call that node `by` has authorized and forwarded.
     pub fn forwarded(by: u64, name: String, address: Option<IpAddr>) -> Self {
-        Self { forwarded: Some((by, name)), address, ..Self::default() }
+        let forwarded = Forwarded { by_node: by, caller_name: name };
+        Self { forwarded: Some(forwarded), address, ..Self::default() }
     }
 
-    /// The node that forwards the call; `None`: the caller is connected to this one.
+    /// Returns the node that forwarded the call, or `None` if the caller is connected to this node.
     pub fn forwarded_by(&self) -> Option<u64> {
-        self.forwarded.as_ref().map(|(by, _)| *by)
+        self.forwarded.as_ref().map(|forwarded| forwarded.by_node)
     }
 
-    /// The caller's name; `-` if it isn't authenticated.
+    /// Returns the caller's name, or `-` if the caller isn't authenticated.
     pub fn name(&self) -> &str {
-        let own = self.grant.as_ref().map(|grant| grant.name.as_str());
-        self.forwarded.as_ref().map(|(_, name)| name.as_str()).or(own).unwrap_or("-")
+        if let Some(forwarded) = &self.forwarded {
+            return &forwarded.caller_name;
+        }
+        match &self.grant {
+            Some(grant) => grant.name.as_str(),
+            None => "-",
+        }
     }
 
-    /// Where the caller's connection came from; of a forwarded call, as the forwarding node reports. `None`: not known.
+    /// Returns the caller's address, if it is known. The address of a forwarded call is reported by the forwarding
+    /// node.
     pub fn address(&self) -> Option<IpAddr> {
         self.address
     }
 
-    /// The granted ledgers; `None`: all.
+    /// Returns the granted ledgers, or `None` if the caller may use all ledgers.
     pub fn ledgers(&self) -> Option<&[u32]> {
         match &self.grant.as_ref()?.ledgers {
             Ledgers::All => None,
@@ -141,16 +160,22 @@ impl Authorization {
         }
     }
 
-    /// The ledger that the caller's reads count against under overload: the first that it was granted; 0 if it may see all.
-    /// A caller without any counts against the last ledger, and not against the callers of all.
-    pub fn own_ledger(&self) -> u32 {
-        self.ledgers().map_or(0, |ledgers| ledgers.first().copied().unwrap_or(u32::MAX))
+    /// Returns the key under which the limits per tenant count this caller: its first granted ledger.
+    ///
+    /// Callers of all ledgers have the key 0. A caller without any ledger has the highest key, so that its load doesn't
+    /// count against the callers of all ledgers.
+    pub fn tenant_key(&self) -> u32 {
+        match self.ledgers() {
+            None => 0,
+            Some([]) => u32::MAX,
+            Some([first, ..]) => *first,
+        }
     }
 
     /// Returns whether the caller is a tenant, and which one.
     pub fn scope(&self) -> Scope {
         match self.ledgers() {
-            Some(_) => Scope::Tenant(Tenant(self.own_ledger())),
+            Some(_) => Scope::Tenant(Tenant(self.tenant_key())),
             None => Scope::AllLedgers,
         }
     }
@@ -161,11 +186,12 @@ impl Authorization {
         IdentityKey { name: self.name().to_owned(), address }
     }
 
+    /// Returns whether the caller was granted `ledger`. Only a grant of all ledgers includes ledger 0.
     pub fn includes(&self, ledger: u32) -> bool {
         self.grant.as_ref().is_none_or(|grant| grant.ledgers.include(ledger))
     }
 
-    /// Whether the caller was granted all ledgers of a token, which has all if it names none.
+    /// Returns whether the caller was granted every ledger of `token`. A token that names no ledger has all ledgers.
     pub fn includes_token(&self, token: &Token) -> bool {
         let named: &[u32] = if token.ledgers.is_empty() { &[0] } else { &token.ledgers };
         named.iter().all(|ledger| self.includes(*ledger))
@@ -173,22 +199,27 @@ impl Authorization {
 
     /// Refuses to create a token of ledgers that weren't granted.
     pub fn check_new_token(&self, token: &Token) -> Result<(), CallError> {
+        if self.includes_token(token) {
+            return Ok(());
+        }
         match token.ledgers.iter().find(|ledger| !self.includes(**ledger)) {
-            _ if self.includes_token(token) => Ok(()),
             Some(ledger) => Err(self.not_granted(&format!("the caller can't grant ledger {ledger}"))),
             None => Err(self.not_granted("the caller can't grant all ledgers")),
         }
     }
 
-    /// Refuses to revoke a token of ledgers that weren't granted. `None`: the token isn't known here, so it may be of any.
+    /// Refuses to revoke a token of ledgers that weren't granted. A token that this node doesn't know (`None`) may have
+    /// any ledger, so it is treated as a token of all ledgers.
     pub fn check_token(&self, token: Option<&Token>) -> Result<(), CallError> {
-        match self.includes_token(token.unwrap_or(&Token::default())) {
-            true => Ok(()),
-            false => Err(self.not_granted("the token has other ledgers, or isn't known here")),
+        let token_of_all_ledgers = Token::default();
+        if self.includes_token(token.unwrap_or(&token_of_all_ledgers)) {
+            return Ok(());
         }
+        Err(self.not_granted("the token has other ledgers, or isn't known here"))
     }
 
-    /// Refuses a request with an event that no role of the caller allows. `needed`: the weakest role for each of its events.
+    /// Refuses a request with an event that no role of the caller allows. `needed` holds the weakest sufficient role
+    /// for each event of the request.
     pub fn check_roles(&self, needed: Roles) -> Result<(), CallError> {
         let Some(grant) = &self.grant else { return Ok(()) };
         for role in needed.iter() {
@@ -204,8 +235,10 @@ impl Authorization {
         Ok(())
     }
 
-    /// Refuses a request with events of ledgers that weren't granted. Ledger 0, of a post, void or refund that leaves its ledger to
-    /// the transfer that it names, is one of them: which ledger it is shows only when it is applied.
+    /// Refuses a request with events of ledgers that weren't granted.
+    ///
+    /// A post, void or refund may give ledger 0, to inherit the ledger of the transfer that it names. That needs a
+    /// grant of all ledgers, because the real ledger is known only when the event is applied.
     pub fn check_request(&self, ledgers: &RequestLedgers) -> Result<(), CallError> {
         match ledgers.first_outside(|ledger| self.includes(ledger)) {
             None => Ok(()),
@@ -215,14 +248,16 @@ impl Authorization {
 
     /// Refuses a query over all ledgers, or over one that wasn't granted.
     pub fn check_query(&self, ledger: u32) -> Result<(), CallError> {
+        if self.includes(ledger) {
+            return Ok(());
+        }
         match ledger {
-            _ if self.includes(ledger) => Ok(()),
             0 => Err(self.not_granted("this query is over all ledgers: set the filter's `ledger`")),
             ledger => Err(self.not_granted(&format!("this query is over ledger {ledger}"))),
         }
     }
 
-    /// Refuses what can't be divided by ledgers.
+    /// Refuses a caller that was granted only some ledgers. Calls whose effect or result spans all ledgers use this.
     pub fn check_all_ledgers(&self) -> Result<(), CallError> {
         match self.ledgers() {
             None => Ok(()),
@@ -238,7 +273,10 @@ impl Authorization {
 
     /// Counts a call against the caller's rate limit.
     pub fn count_call(&self) -> Result<(), CallError> {
-        self.rate_limit.as_ref().map_or(Ok(()), |rate_limit| rate_limit.take())
+        match &self.rate_limit {
+            Some(rate_limit) => rate_limit.take(),
+            None => Ok(()),
+        }
     }
 
     /// Authorizes one more request of a stream: the credential shown when the stream began must still be valid.
@@ -249,10 +287,14 @@ impl Authorization {
 
     /// Refuses a caller whose credential has expired or was revoked since its call began. Called after every wait.
     pub fn check_credential(&self) -> Result<(), CallError> {
-        self.credential.as_ref().map_or(Ok(()), |credential| credential.verify_again())
+        match &self.credential {
+            Some(credential) => credential.verify_again(),
+            None => Ok(()),
+        }
     }
 
-    /// The same before a change. Blocks on a quorum if the caller has a token and this node hasn't caught up since its start.
+    /// Refuses a change by a caller whose credential has expired or was revoked. Blocks on a quorum if the caller has a
+    /// token and this node hasn't caught up since its start.
     pub async fn check_credential_for_change(&self, deadline: Instant) -> Result<(), CallError> {
         match &self.credential {
             Some(credential) => credential.verify_for_change(deadline).await,
@@ -291,62 +333,73 @@ impl RateLimit {
     }
 }
 
-/// Callers whose rate is counted. Names are those of certificates and tokens, so there are few; beyond this all counts restart.
+/// The most callers whose rate is tracked. With one more caller, all counts restart. That is rare, because there are
+/// few certificates and tokens.
 const RATE_LIMITS_MAX: usize = 10_000;
 
 /// Authorizes the calls of clients, whatever the protocol.
 pub struct ClientAuthorizer {
-    /// `None`: without TLS.
+    /// The verifier of certificates and tokens, which is absent if TLS is off.
     credentials: Option<Arc<Credentials>>,
     calls_per_second: u32,
     rate_limits: Mutex<BTreeMap<String, Arc<RateLimit>>>,
 }
 
 impl ClientAuthorizer {
-    /// `calls_per_second`: of each caller; 0: no limit.
+    /// Creates an authorizer that allows each caller `calls_per_second`. A rate of 0 means no limit.
     pub fn new(credentials: Option<Credentials>, calls_per_second: u32) -> Self {
         Self { credentials: credentials.map(Arc::new), calls_per_second, rate_limits: Mutex::default() }
     }
 
-    /// `token`: read only if the path requires a role.
+    /// Authenticates the caller, and checks that it has a role that the RPC at `path` requires.
+    ///
+    /// Also labels the connection with the caller's identity and tenant, for the limits on connections. `read_token` is
+    /// called only if the RPC requires a role.
     pub fn authorize(
         &self,
         client: &ConnectionInfo,
         path: &str,
-        token: impl FnOnce() -> Result<Option<BearerToken>, CallError>,
+        read_token: impl FnOnce() -> Result<Option<BearerToken>, CallError>,
     ) -> Result<Authorization, CallError> {
         let address = client.address();
         let required = required_roles(path);
         let (RequiredRoles::AnyOf(roles) | RequiredRoles::OfAllLedgers(roles)) = required else {
+            // The RPC is open to all. Its caller gets an empty grant, because an absent grant would allow everything.
             let nothing = Grant { name: "-".into(), roles: Roles::NONE, ledgers: Ledgers::Only(Vec::new()) };
             return Ok(Authorization { grant: Some(Arc::new(nothing)), address, ..Authorization::default() });
         };
-        let token = token()?;
+
+        let token = read_token()?;
         let Some(credentials) = &self.credentials else {
             if token.is_some() {
                 let message = "a token was sent in plain text, where others can read it: revoke it, and use TLS (--ca)";
                 return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
             }
+            // Without TLS every caller may do everything, and is identified by its address.
             let name = address.map(|address| address.to_string()).unwrap_or_default();
             client.set_identity(&name);
             let rate_limit = self.rate_limit(&name);
             return Ok(Authorization { address, rate_limit, ..Authorization::default() });
         };
+
         let (grant, credential) = credentials.authenticate(client, token)?;
         if !grant.roles.has_any_of(roles) {
-            return Err(role_missing(&grant, path.rsplit('/').next().unwrap_or(path), roles));
+            let method = path.rsplit('/').next().unwrap_or(path);
+            return Err(role_missing(&grant, method, roles));
         }
+
         client.set_identity(&grant.name);
         let rate_limit = self.rate_limit(&grant.name);
         let credential = Some(Arc::new(credential));
         let authorization = Authorization { grant: Some(grant), credential, forwarded: None, address, rate_limit };
-        client.set_tenant(authorization.own_ledger());
+        client.set_tenant(authorization.tenant_key());
         if let RequiredRoles::OfAllLedgers(_) = required {
             authorization.check_all_ledgers()?;
         }
         Ok(authorization)
     }
 
+    /// Returns the rate limit that all calls of the caller `name` share, or `None` if rates aren't limited.
     fn rate_limit(&self, name: &str) -> Option<Arc<RateLimit>> {
         if self.calls_per_second == 0 {
             return None;

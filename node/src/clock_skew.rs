@@ -11,8 +11,9 @@
 //!
 //! Invariants
 //! * A clock becomes wrong only by a majority: where none agrees, all nodes go on.
-//! * One that is wrong and was never confirmed stays wrong while peers are silent, which count with the time that the majority
-//!   had. If that holds for all nodes that are left, writes stop until a clock is corrected (decision 0022).
+//! * A wrong clock that was never confirmed stays wrong while peers are silent: a silent peer is assumed to have the
+//!   majority's last time. If all remaining nodes have such a clock, writes stop until one is corrected (decision
+//!   0022).
 //! * Only timestamping depends on a clock: a node whose clock is wrong still votes, follows and answers.
 //!
 //! Not here: how log time advances (`log_time.rs`), the order of entries, which no clock can break (`proto::batch`).
@@ -32,52 +33,80 @@ use crate::{
     metrics::Metrics,
 };
 
+/// This node's verdict on its own clock, and the log time that follows from it.
 pub struct ClockSkew {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
+    /// The largest difference at which two clocks still agree.
     max: Duration,
     log_time: Mutex<LogTime>,
-    /// While this node's clock is wrong: the time of the majority.
+    /// The time that the majority agrees on. It is set only while this node's clock is wrong.
     majority_time: Mutex<Option<Moment>>,
     is_wrong: watch::Sender<bool>,
 }
 
 impl ClockSkew {
     pub fn new(clock: Arc<dyn Clock>, metrics: Arc<Metrics>, max: Duration) -> Self {
-        let (log_time, majority_time) = Default::default();
-        Self { clock, metrics, max, log_time, majority_time, is_wrong: watch::Sender::new(false) }
+        Self {
+            clock,
+            metrics,
+            max,
+            log_time: Mutex::default(),
+            majority_time: Mutex::default(),
+            is_wrong: watch::Sender::new(false),
+        }
     }
 
-    /// This node's clock now.
+    /// Reads this node's wall clock and monotonic clock.
     pub fn read(&self) -> Moment {
         Moment { time_ns: self.clock.wall_ns(), uptime_ns: self.clock.uptime_ns() }
     }
 
-    /// A peer's clock less this node's, if the round trip was short enough for a useful estimate. `clock`: this node's
-    /// clock when the round of measurements began, so that a step in the middle of it isn't confirmed.
+    /// Returns how many nanoseconds a peer's clock is ahead of this node's, or `None` if the peer reported no time or
+    /// the round trip was too long for a useful estimate.
+    ///
+    /// `clock` is this node's clock when the round of measurements began. All peers are compared with that reading, so
+    /// that a step of the clock in the middle of the round isn't confirmed.
     pub fn estimate(&self, clock: Moment, peer_ns: u64, round_trip: Duration) -> Option<i128> {
         let is_useful = peer_ns > 0 && round_trip <= self.max / 4;
         let own_ns = clock.time_at(self.clock.uptime_ns());
-        is_useful.then(|| i128::from(peer_ns) + round_trip.as_nanos() as i128 / 2 - i128::from(own_ns))
+        if !is_useful {
+            return None;
+        }
+        let peer_now_ns = i128::from(peer_ns) + round_trip.as_nanos() as i128 / 2;
+        Some(peer_now_ns - i128::from(own_ns))
     }
 
-    /// Evaluates one round of measurements; `members` includes this node and those that didn't answer.
+    /// Decides from one round of measurements whether this node's clock is confirmed, wrong, or neither.
+    ///
+    /// `offsets` holds the result of [`Self::estimate`] by node id. `members` also counts this node and silent peers.
     pub fn judge(&self, clock: Moment, offsets: &BTreeMap<u64, i128>, members: usize) {
-        let (mut sizes, max) = (offsets.values().copied().collect::<Vec<_>>(), self.max.as_nanos() as i128);
-        if is_confirmed_by(&sizes, members, max) {
+        let mut offsets_ns: Vec<i128> = offsets.values().copied().collect();
+        let max_ns = self.max.as_nanos() as i128;
+        if is_confirmed_by(&offsets_ns, members, max_ns) {
             self.log_time().confirm(clock);
         }
         self.metrics.clock_offsets(offsets);
-        let (mut majority_time, own_ns) =
-            (self.majority_time.lock().unwrap_or_else(poisoned), i128::from(clock.time_ns));
-        if let Some(time) = majority_time.filter(|_| !self.is_confirmed()) {
-            sizes.resize(members.saturating_sub(1), i128::from(time.time_at(clock.uptime_ns)) - own_ns);
+
+        let mut majority_time = self.majority_time.lock().unwrap_or_else(poisoned);
+        let own_ns = i128::from(clock.time_ns);
+        if let Some(time) = *majority_time
+            && !self.is_confirmed()
+        {
+            // Silent peers are assumed to still have the majority's time.
+            let assumed_offset_ns = i128::from(time.time_at(clock.uptime_ns)) - own_ns;
+            offsets_ns.resize(members.saturating_sub(1), assumed_offset_ns);
         }
-        let majority = contradicted_by(&sizes, members, max);
-        *majority_time = majority.map(|offset| Moment { time_ns: (own_ns + offset) as u64, ..clock });
-        let changed = self.is_wrong.send_if_modified(|wrong| std::mem::replace(wrong, majority.is_some()) != *wrong);
-        self.metrics.clock_wrong.set(majority.is_some().into());
-        match majority {
+        let majority_offset_ns = contradicted_by(&offsets_ns, members, max_ns);
+        *majority_time = majority_offset_ns.map(|offset| Moment { time_ns: (own_ns + offset) as u64, ..clock });
+
+        let is_wrong = majority_offset_ns.is_some();
+        let changed = self.is_wrong.send_if_modified(|published| {
+            let was_wrong = std::mem::replace(published, is_wrong);
+            was_wrong != is_wrong
+        });
+        self.metrics.clock_wrong.set(is_wrong.into());
+        match majority_offset_ns {
             Some(offset_ns) if changed => tracing::error!(
                 behind_seconds = offset_ns as f64 / 1e9,
                 "this node's clock differs from those of a majority: it declines leadership until the clock is corrected"
@@ -87,31 +116,32 @@ impl ClockSkew {
         }
     }
 
-    /// Whether the clock is wrong.
+    /// Returns a receiver whose value is true while this node's clock is wrong.
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.is_wrong.subscribe()
     }
 
-    /// Whether a majority has agreed with this node's clock since the process started.
+    /// Returns whether a majority has agreed with this node's clock since the process started.
     pub fn is_confirmed(&self) -> bool {
         self.log_time().is_confirmed()
     }
 
-    /// Log time for an entry. `None`: this node has never had the right time, and knows it.
+    /// Returns the log time for a new entry, or `None` if this node's clock is wrong and was never confirmed.
     pub fn timestamp(&self) -> Option<u64> {
         let log_time = self.log_time();
         let is_known = log_time.is_confirmed() || !*self.is_wrong.borrow();
-        is_known.then(|| log_time.now(self.read()))
+        if is_known { Some(log_time.now(self.read())) } else { None }
     }
 
-    /// Lets log time go on from that of an applied entry. Returns log time.
+    /// Advances log time to at least `entry_ns`, the time of an applied entry, and returns the current log time.
     pub fn reach(&self, entry_ns: u64) -> u64 {
-        let (mut log_time, clock) = (self.log_time(), self.read());
+        let mut log_time = self.log_time();
+        let clock = self.read();
         log_time.reach(entry_ns, clock);
         log_time.now(clock)
     }
 
-    /// How far log time is ahead of the clocks.
+    /// Returns how far log time is ahead of the clocks.
     pub fn log_time_ahead(&self) -> Duration {
         Duration::from_nanos(self.log_time().ahead_ns(self.read()))
     }
@@ -121,21 +151,28 @@ impl ClockSkew {
     }
 }
 
-/// Whether this node's clock and enough others to make a majority are within `max` of it.
+/// Returns whether this node and the peers whose clocks are within `max` of its own form a majority.
 fn is_confirmed_by(offsets: &[i128], members: usize, max: i128) -> bool {
     let near = offsets.iter().filter(|offset| offset.abs() <= max).count();
     members > 0 && near + 1 > members / 2
 }
 
-/// The time that a majority agrees on within `max`, as an offset, if it isn't this node's.
+/// Looks for a majority whose clocks are within `max` of each other, and all further than `max` from this node's clock.
+/// Returns the median offset of that majority.
 fn contradicted_by(offsets: &[i128], members: usize, max: i128) -> Option<i128> {
     let mut sorted = offsets.to_vec();
     sorted.sort_unstable();
     let majority = members / 2 + 1;
-    let mut windows = sorted.windows(majority).map(|window| (window[0], window[majority / 2], window[majority - 1]));
-    let agrees_elsewhere =
-        |(least, _, most): &(i128, i128, i128)| most - least <= max && (*least > max || *most < -max);
-    windows.find(agrees_elsewhere).map(|(_, middle, _)| middle)
+    for window in sorted.windows(majority) {
+        let lowest = window[0];
+        let highest = window[majority - 1];
+        let agree_with_each_other = highest - lowest <= max;
+        let differ_from_this_node = lowest > max || highest < -max;
+        if agree_with_each_other && differ_from_this_node {
+            return Some(window[majority / 2]);
+        }
+    }
+    None
 }
 
 #[cfg(test)]

@@ -16,16 +16,16 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 /// The prefix of environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
 
-/// Connections of the peer port, and of the monitoring port: many times what a cluster and its monitoring use.
+/// The most connections of the peer port, and of the monitoring port. A cluster and its monitoring use far fewer.
 const INTERNAL_CONNECTIONS_MAX: usize = 256;
 
-/// Connections of a port that have yet to authenticate. An honest client does so with its first call.
+/// The most connections of a port that have yet to authenticate. An honest client authenticates with its first call.
 const ANONYMOUS_CONNECTIONS_MAX: usize = 1_000;
 
-/// File descriptors that no port may take: for tables of the state, segments of the log, and connections to other nodes.
+/// The file descriptors that are kept from the ports, for state tables, log segments and connections to other nodes.
 const RESERVED_DESCRIPTORS: usize = 1_500;
 
-/// Imports may use half of `limits.requests_bytes_max`, and a full request with full text takes 3.6 MiB.
+/// The lowest `limits.requests_bytes_max`. Imports may use half of it, and a full request with full text takes 3.6 MiB.
 pub(crate) const REQUESTS_BYTES_MIN: usize = 8 << 20;
 
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -45,7 +45,7 @@ pub struct NodeConfig {
     /// Where others reach this node, if it isn't where it listens.
     #[serde(default)]
     pub advertise: Advertise,
-    /// Has no default: plain text must be configured explicitly.
+    /// The TLS settings. Their `mode` has no default: plain text must be configured explicitly.
     #[serde(default)]
     pub tls: Tls,
     #[serde(default)]
@@ -56,27 +56,27 @@ pub struct NodeConfig {
     pub logging: Logging,
     #[serde(default)]
     pub tracing: Tracing,
-    /// Only a simulation sets these.
+    /// The overrides of HTTP/2 settings, which only a simulation sets.
     #[serde(skip)]
     pub http2: Http2Overrides,
-    /// Only a simulation sets these.
+    /// The overrides of the state's thresholds, which only a simulation sets.
     #[serde(skip)]
     pub state_overrides: StateOverrides,
 }
 
-/// host:port of each listener. Port 0 picks a free one.
+/// The address (host:port) of each listener. Port 0 picks a free port.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Listen {
     pub client: String,
     pub peer: String,
-    /// Metrics and health over HTTP. Absent: no such port.
+    /// The address of the monitoring port, which serves metrics and health over HTTP. The port is optional.
     pub http: Option<String>,
-    /// The HTTP/JSON API for clients, with the client port's certificates and authorization. Absent: no such port.
+    /// The address of the optional HTTP/JSON API, which uses the client port's certificates and authorization.
     pub api: Option<String>,
 }
 
-/// host:port as others see it.
+/// The addresses (host:port) at which clients and peers reach this node.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Advertise {
@@ -88,17 +88,18 @@ pub struct Advertise {
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Tls {
-    /// `on`, or `off`: plain text, and every caller may do everything.
+    /// Whether TLS is used. With `off`, traffic is plain text, and every caller may do everything.
     pub mode: Option<TlsMode>,
     /// Allows `off` on addresses that other machines can reach.
     pub off_beyond_loopback: bool,
     /// The cluster's name, as certificates have it. 1 to 64 letters, digits, dots, hyphens and underscores.
     pub cluster: String,
-    /// Whether a client needs a certificate to connect at all. Without one, and without a token, it may only check health.
+    /// Whether a client needs a certificate to connect at all. A client with neither a certificate nor a token may only
+    /// check health.
     pub client_certificates: ClientCertificates,
-    /// For the client port.
+    /// The files that the ports for clients use.
     pub client: Option<TlsFiles>,
-    /// For the peer port, and for calling other nodes.
+    /// The files that the peer port and the calls to other nodes use.
     pub peer: Option<TlsFiles>,
 }
 
@@ -133,12 +134,12 @@ pub struct TlsFiles {
     /// This node's certificate, followed by the intermediate ones, if any.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The authority whose certificates are accepted; during its replacement, both.
+    /// The authority whose certificates are accepted. While it is being replaced, the file holds the old and the new.
     pub authority: PathBuf,
 }
 
 impl Tls {
-    /// Plain text, wherever the node listens. For simulations and tests.
+    /// Returns settings that allow plain text on any address, for simulations and tests.
     pub fn off() -> Self {
         Self { mode: Some(TlsMode::Off), off_beyond_loopback: true, ..Self::default() }
     }
@@ -147,11 +148,12 @@ impl Tls {
         self.mode == Some(TlsMode::On)
     }
 
-    /// The cluster whose certificates are accepted; `None`: without TLS.
+    /// Returns the name of the cluster whose certificates are accepted, or `None` if TLS is off.
     pub fn accepted_cluster(&self) -> Option<String> {
-        self.is_on().then(|| self.cluster.clone())
+        if self.is_on() { Some(self.cluster.clone()) } else { None }
     }
 
+    /// Checks that a mode was chosen, and that the other settings suit that mode.
     fn check(&self, listen: &Listen) -> Result<(), String> {
         match self.mode {
             None => Err(
@@ -174,6 +176,7 @@ impl Tls {
         }
     }
 
+    /// Refuses plain text on an address that other machines can reach, unless `off_beyond_loopback` allows it.
     fn check_off(&self, listen: &Listen) -> Result<(), String> {
         let api = listen.api.iter().map(|address| ("api", address));
         for (name, address) in [("client", &listen.client), ("peer", &listen.peer)].into_iter().chain(api) {
@@ -202,21 +205,22 @@ pub enum Network {
     Continent,
 }
 
-/// What follows from the distance.
+/// The intervals and timeouts that follow from the distance between the nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Timings {
     /// How often a leader sends a heartbeat.
     pub heartbeat: Duration,
-    /// The upper end is also the lease: for this long after the leader's last heartbeat no node votes for another, and a leader
-    /// that has lost its quorum for this long accepts no more writes. A follower without heartbeats for the lease and a random
-    /// time in this range starts a pre-vote. A process that has died is noticed at once (`fast_failover.rs`).
+    /// The lower end of the election timeout. A follower starts a pre-vote when it has had no heartbeat for the lease
+    /// plus a random election timeout. A leader whose process has died is noticed at once (`fast_failover.rs`).
     pub election_min: Duration,
+    /// The upper end of the election timeout, which is also the lease. No node votes for another candidate for this
+    /// long after the leader's last heartbeat. A leader that has had no quorum for this long accepts no more writes.
     pub election_max: Duration,
-    /// To open a connection to a peer.
+    /// How long it may take to open a connection to a peer.
     pub connect_timeout: Duration,
-    /// How often an idle connection is probed, …
+    /// How often an idle connection is probed.
     pub keepalive_interval: Duration,
-    /// … and how long it may take to answer before it counts as dead.
+    /// How long a probe may be unanswered before its connection counts as dead.
     pub keepalive_timeout: Duration,
     /// How long an append may be unanswered before its connection is replaced.
     pub progress_timeout: Duration,
@@ -224,23 +228,23 @@ pub struct Timings {
     pub snapshot_progress_timeout: Duration,
     /// How often, at least, a replica asks for the leader's commit index, so that it knows its own staleness.
     pub freshness_interval: Duration,
-    /// How long responses may take on average before calls are refused for overload. Well above the two round trips and the sync
-    /// that a lone call takes; the slowest responses take twice the average and more.
+    /// How long responses may take on average before calls are refused for overload. The target is well above the two
+    /// round trips and the sync that a single call takes. The slowest responses take twice the average and more.
     pub latency_target: Duration,
 }
 
 impl Timings {
-    /// In this time after a leader has stopped, another one is nearly always elected.
+    /// Returns the time within which a stopped leader is nearly always replaced.
     pub fn takeover_max(&self) -> Duration {
         4 * self.election_max
     }
 
-    /// A leader that returns no read index within this time may be dead.
+    /// Returns how long to wait for a read index. A leader that takes longer may be dead.
     pub fn read_index_max(&self) -> Duration {
         2 * self.election_max
     }
 
-    /// A disk that syncs nothing for so long hangs. A slow one has pauses of a second.
+    /// Returns how long a disk may sync nothing before it counts as hung. A merely slow disk pauses for a second.
     pub fn disk_hang(&self) -> Duration {
         2 * self.progress_timeout
     }
@@ -250,8 +254,8 @@ impl Network {
     pub fn timings(self) -> Timings {
         let ms = Duration::from_millis;
         match self {
-            // A leader that hangs is replaced after 350 to 440 ms. Three nodes and their load on two cores delay a heartbeat by
-            // 100 ms now and then: shorter timeouts would depose healthy leaders.
+            // A leader that hangs is replaced after 350 to 440 ms. Three nodes and their load on two cores delay a
+            // heartbeat by 100 ms now and then: shorter timeouts would depose healthy leaders.
             Self::Loopback => Timings {
                 heartbeat: ms(40),
                 election_min: ms(130),
@@ -301,21 +305,24 @@ pub struct Limits {
     pub deadline_ms_default: u64,
     /// Milliseconds a call may take at most. 1 to 3,600,000.
     pub deadline_ms_max: u64,
-    /// Whether calls are refused when more arrive than can be answered in time. The limit follows what the node gets done
-    /// (`limits/concurrency.rs`), so there is nothing to tune. `false` is for experiments.
+    /// Whether calls are refused when more arrive than can be answered in time. The limit adapts to the node's
+    /// throughput (`limits/concurrency.rs`), so there is nothing to tune. `false` is for experiments.
     pub overload_control: bool,
     /// Requests waiting or in flight at once. 1 to 1,000,000.
     pub requests_max: usize,
     /// Bytes of records and text waiting or in flight at once. 8 MiB to 16 GiB.
     pub requests_bytes_max: usize,
-    /// Of those, the bytes from which callers of only some ledgers are refused, counted by their first ledger. 64 KiB to 16 GiB.
+    /// The bytes that one tenant may have waiting or in flight before its writes are refused. A tenant is a caller of
+    /// only some ledgers, and is counted by its first ledger. 64 KiB to 16 GiB.
     pub tenant_bytes_max: usize,
-    /// Ids and timestamps that the writes of such callers may cause to be looked up on disk, per second. 1 to 10,000,000.
+    /// The disk lookups of ids and timestamps that one tenant's writes may cause per second. 1 to 10,000,000.
     pub tenant_lookups_per_second: u32,
     /// Milliseconds that a new transfer may wait in the queue while a leader is known; then it is refused. 1 to 60,000.
     pub queue_wait_ms_max: u64,
-    /// Microseconds that a request may be delayed for batching, at most. While an entry is in flight, the delay is half of what an
-    /// entry takes; otherwise up to 2 ms more than one takes, for callers that were just answered. 0 to 100,000.
+    /// The most microseconds that a request may be delayed for batching. 0 to 100,000.
+    ///
+    /// While an entry is in flight, the delay is half of an entry's latency. Otherwise the delay is up to an entry's
+    /// latency plus 2 ms, so that callers which were just answered can join the batch.
     pub gather_us_max: u64,
     /// Entries proposed or forwarded and not yet answered. 1 to 256.
     pub entries_in_flight_max: usize,
@@ -327,28 +334,28 @@ pub struct Limits {
     pub message_bytes_max: usize,
     /// Milliseconds to finish what is in flight when stopping. 0 to 600,000.
     pub drain_ms_max: u64,
-    /// Threads that serve clients, and a third as many for Raft and other nodes. 1 to 1,024; three quarters of the CPUs if it
-    /// isn't set.
+    /// The number of threads that serve clients. A third as many more serve Raft and other nodes. 1 to 1,024; three
+    /// quarters of the CPUs if it isn't set.
     pub worker_threads: Option<usize>,
-    /// Milliseconds that this node's clock may differ from what a majority agrees on before it transfers its leadership away.
-    /// 100 to 3,600,000.
+    /// The milliseconds that this node's clock may differ from the majority's before the node transfers its leadership
+    /// away. 100 to 3,600,000.
     pub clock_skew_ms_max: u64,
     /// Open connections of each port for clients; fewer if the process may not open as many files. 1 to 1,000,000.
     pub connections_max: usize,
     /// Open connections of each port from one address. 1 to 1,000,000.
     pub connections_per_address_max: usize,
-    /// Bytes that all connections of a port for clients hold together: buffers, calls in progress, unread responses. Beyond it,
-    /// connections of the identity that holds the most are closed. Queued writes count too, so keep it at twice
-    /// `requests_bytes_max`. 64 MiB to 1 TiB.
+    /// The bytes that all connections of a port for clients may hold in buffers, calls in progress and unread
+    /// responses. Beyond this limit, connections of the identity that holds the most are closed. Queued writes count
+    /// too, so keep the limit at twice `requests_bytes_max`. 64 MiB to 1 TiB.
     pub connections_bytes_max: usize,
-    /// Milliseconds that a client may leave a response unread before its connection is cut, or a request unfinished or a stream
-    /// idle before its call is ended. 100 to 3,600,000.
+    /// The milliseconds that a client may stall. After this time, an unread response closes its connection, and an
+    /// unfinished request or an idle stream ends its call. 100 to 3,600,000.
     pub unread_ms_max: u64,
-    /// Calls and packed requests that one caller (a certificate's name; without TLS, an address) may make in a second, and as
-    /// many at once. 0: no bound; up to 1,000,000.
+    /// The calls and packed requests that one caller may make per second, and also in one burst. A caller is identified
+    /// by its name, or without TLS by its address. 0 means no limit; up to 1,000,000.
     pub identity_calls_per_second: u32,
-    /// The newest cluster version that this node takes part in: what its binary supports, or less, to test an upgrade and its
-    /// rollback. 1 to what it knows.
+    /// The newest cluster version that this node takes part in. Lower it to test an upgrade and its rollback. 1 to the
+    /// newest version that the binary supports.
     pub cluster_version_max: u32,
 }
 
@@ -360,14 +367,16 @@ impl Default for Limits {
             overload_control: true,
             requests_max: 20_000,
             requests_bytes_max: 256 << 20,
-            // Two full requests without text, so that those of three nodes leave some of the leader's entries in flight to other ledgers.
+            // This allows two full requests without text. A tenant that writes through three nodes then leaves some of
+            // the leader's entries in flight to other ledgers.
             tenant_bytes_max: 2_000_000,
-            // At some 20 µs each, an eighth of the replicas' time if a tenant writes through three nodes.
+            // A lookup takes some 20 µs, so a tenant that writes through three nodes gets an eighth of the replicas'
+            // time.
             tenant_lookups_per_second: 2_000,
             // Longer than it takes to replace a leader that hangs, and as long as most callers wait.
             queue_wait_ms_max: 1_000,
-            // Under load, fewer and larger entries increase the throughput. Where an entry takes long because the nodes are far
-            // apart, a longer delay would only add latency.
+            // Under load, fewer and larger entries increase the throughput. Where an entry takes long because the nodes
+            // are far apart, a longer delay would only add latency.
             gather_us_max: 8_000,
             entries_in_flight_max: 8,
             reads_max: 1_000,
@@ -379,7 +388,7 @@ impl Default for Limits {
             // Clocks that are kept by NTP are within some tens of milliseconds, holds last for seconds at least.
             clock_skew_ms_max: 1_000,
             connections_max: 10_000,
-            // A fifth of them: several services often share an address, but no address needs all connections.
+            // Several services often share an address, but no address needs more than a fifth of all connections.
             connections_per_address_max: 2_000,
             // Half for the writes that are queued, half for messages on their way in and out.
             connections_bytes_max: 512 << 20,
@@ -417,11 +426,12 @@ impl Limits {
 #[derive(Debug, Clone, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Storage {
-    /// Bytes of log after which a snapshot is taken and the log behind it purged. A restart reads the log: more makes it slower. 4 KiB to 1 TiB.
+    /// The bytes of log after which a snapshot is taken and the log behind it is purged. A restart reads the log, so a
+    /// higher value makes restarts slower. 4 KiB to 1 TiB.
     pub snapshot_after_log_bytes: u64,
-    /// Bytes of log kept behind a snapshot, so that a replica which was away for a moment needs no snapshot. 0 to 1 TiB.
+    /// The bytes of log kept behind a snapshot, so that a replica that was briefly away needs no snapshot. 0 to 1 TiB.
     pub log_bytes_kept: u64,
-    /// As many entries at most are kept behind a snapshot. 0 to 10,000,000.
+    /// The most entries that are kept behind a snapshot. 0 to 10,000,000.
     pub log_entries_kept: u64,
     /// Milliseconds between comparisons of the replicas' digests, clocks and disk space. 100 to 3,600,000.
     pub digest_interval_ms: u64,
@@ -429,16 +439,21 @@ pub struct Storage {
     pub flush_events: Option<usize>,
     /// Bytes of one log segment. 16 KiB to 1 GiB.
     pub log_segment_bytes: Option<u64>,
-    /// Bytes of the newest log entries that stay in memory; what lies further back is read from the disk when a replica lacks it. 4 KiB to 64 GiB.
+    /// The bytes of the newest log entries that stay in memory. Older entries are read from the disk when a replica
+    /// lacks them. 4 KiB to 64 GiB.
     pub log_cache_bytes: Option<u64>,
-    /// Bytes of memory for the Bloom filters of transfer ids, two for each id; taken only when a filter is read: for random ids,
-    /// and for lookups and retries of stored ids of any kind. Filters beyond it are read from the disk. 0 to 1 TiB; an eighth of
-    /// the memory if it isn't set.
+    /// The bytes of memory for the Bloom filters of transfer ids, which take two bytes for each id. 0 to 1 TiB; an
+    /// eighth of the memory if it isn't set.
+    ///
+    /// A filter takes memory only once it is read: for random ids, and for lookups and retries of any stored id.
+    /// Filters that don't fit are read from the disk.
     pub filter_bytes: Option<usize>,
     /// Bytes of RocksDB's block cache. 8 MiB to 1 TiB; 1/64 of the memory and at least 64 MiB if it isn't set.
     pub block_cache_bytes: Option<usize>,
-    /// With fewer bytes free, beside 1 KiB for each open pending transfer, this node's disk is low; once no quorum has space, new
-    /// accounts and transfers are refused. 0: never. If it isn't set, 2 GiB or 4 % of the disk, whichever is less.
+    /// The free bytes below which this node's disk counts as low, not counting 1 KiB that is reserved for each open
+    /// pending transfer. Once no quorum has space, new accounts and transfers are refused.
+    ///
+    /// 0 turns the check off. The default is 2 GiB or 4 % of the disk, whichever is less.
     pub disk_free_bytes_min: Option<u64>,
 }
 
@@ -459,12 +474,21 @@ impl Default for Storage {
     }
 }
 
+/// The sizes of the store's caches, as configured or as derived from the memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CacheSizes {
+    pub filter_bytes: usize,
+    pub block_cache_bytes: usize,
+}
+
 impl Storage {
-    /// Returns `filter_bytes` and `block_cache_bytes` for a process with so much memory. Only `main.rs` calls it: a node in a
-    /// simulation or a test doesn't depend on the machine.
-    pub fn cache_sizes(&self, memory_bytes: usize) -> (usize, usize) {
-        let filter_bytes = self.filter_bytes.unwrap_or(memory_bytes / 8);
-        (filter_bytes, self.block_cache_bytes.unwrap_or((memory_bytes / 64).max(64 << 20)))
+    /// Returns the cache sizes for a process with `memory_bytes` of memory. Only `main.rs` calls this function, so that
+    /// a node in a simulation or a test doesn't depend on the machine.
+    pub fn cache_sizes(&self, memory_bytes: usize) -> CacheSizes {
+        CacheSizes {
+            filter_bytes: self.filter_bytes.unwrap_or(memory_bytes / 8),
+            block_cache_bytes: self.block_cache_bytes.unwrap_or((memory_bytes / 64).max(64 << 20)),
+        }
     }
 }
 
@@ -480,7 +504,7 @@ impl Logging {
     pub fn targets(&self) -> Result<Targets, String> {
         let refused =
             |why: String| format!("logging.filter = \"{}\" is no list of LEVEL and TARGET=LEVEL: {why}", self.filter);
-        // The parser takes such a word for a target, so a misspelt level would switch the log off.
+        // The parser takes any word that isn't a level for a target, so a misspelt level would switch the log off.
         let is_no_level = |word: &&str| !word.contains('=') && word.parse::<LevelFilter>().is_err();
         if let Some(word) = self.filter.split(',').find(is_no_level) {
             return Err(refused(format!("`{word}` is none of off, error, warn, info, debug, trace")));
@@ -510,7 +534,7 @@ pub struct Tracing {
 
 impl Default for Tracing {
     fn default() -> Self {
-        // At the call rate of the largest cluster some dozens a second: enough to see where time is spent.
+        // The largest cluster then traces some dozens of calls a second, which shows where time is spent.
         Self { endpoint: None, calls_per_million: 1_000, queue_max: 2_048 }
     }
 }
@@ -544,20 +568,23 @@ pub struct Http2Overrides {
     pub fixed_date: bool,
 }
 
-/// Thresholds of the state that a simulation lowers, so that a small run reaches them. `None` keeps the value of [`StateConfig`].
+/// The thresholds of the state that a simulation lowers, so that a small run reaches them. `None` keeps the value of
+/// [`StateConfig`].
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct StateOverrides {
     pub accounts_per_stripe: Option<usize>,
     pub page_text_bytes_max: Option<usize>,
 }
 
-/// At most half of a port's connections, so that strangers can't lock out authenticated clients.
+/// Returns how many of a port's connections may be unauthenticated. It is at most half of them, so that unauthenticated
+/// callers can't lock out authenticated clients.
 fn anonymous_max(connections_max: usize) -> usize {
     (connections_max / 2).clamp(1, ANONYMOUS_CONNECTIONS_MAX)
 }
 
 impl NodeConfig {
-    /// Reads the settings from TOML, overlaid with `environment` (name and value) and `overrides` (dotted key and value).
+    /// Reads the settings from TOML, overlays them with `environment` (name and value) and then with `overrides`
+    /// (dotted key and value), and checks the result.
     pub fn read(
         toml: &str,
         environment: impl IntoIterator<Item = (String, String)>,
@@ -574,31 +601,51 @@ impl NodeConfig {
         Ok(config)
     }
 
-    /// Each bound, in the order of the settings.
+    /// Checks all settings, and returns a message about the first invalid one.
     pub fn check(&self) -> Result<(), String> {
-        let limits = &self.limits;
-        let storage = &self.storage;
         within("node_id", self.node_id, 1, u64::MAX - 1)?;
         within("data_center (bytes)", self.data_center.len() as u64, 0, 64)?;
-        for (name, address) in [("listen.client", &self.listen.client), ("listen.peer", &self.listen.peer)]
-            .into_iter()
-            .chain(self.listen.http.iter().map(|address| ("listen.http", address)))
-            .chain(self.listen.api.iter().map(|address| ("listen.api", address)))
-            .chain(self.advertise.client.iter().map(|address| ("advertise.client", address)))
-            .chain(self.advertise.peer.iter().map(|address| ("advertise.peer", address)))
-        {
-            check_address(name, address)?;
+        self.check_addresses()?;
+        self.tls.check(&self.listen)?;
+        self.check_limits()?;
+        self.check_storage()?;
+        self.logging.targets()?;
+        self.tracing.check()
+    }
+
+    /// Checks that each address is host:port, and that a listener on all interfaces has an advertised address.
+    fn check_addresses(&self) -> Result<(), String> {
+        check_address("listen.client", &self.listen.client)?;
+        check_address("listen.peer", &self.listen.peer)?;
+        let optional_addresses = [
+            ("listen.http", &self.listen.http),
+            ("listen.api", &self.listen.api),
+            ("advertise.client", &self.advertise.client),
+            ("advertise.peer", &self.advertise.peer),
+        ];
+        for (name, address) in optional_addresses {
+            if let Some(address) = address {
+                check_address(name, address)?;
+            }
         }
-        for (name, address, advertised) in
-            [("peer", &self.listen.peer, &self.advertise.peer), ("client", &self.listen.client, &self.advertise.client)]
-        {
+
+        let advertised_ports = [
+            ("peer", &self.listen.peer, &self.advertise.peer),
+            ("client", &self.listen.client, &self.advertise.client),
+        ];
+        for (name, address, advertised) in advertised_ports {
             if advertised.is_none() && (address.starts_with("0.0.0.0:") || address.starts_with("[::]:")) {
                 return Err(format!(
                     "listen.{name} = \"{address}\" isn't an address that others can call: set advertise.{name}"
                 ));
             }
         }
-        self.tls.check(&self.listen)?;
+        Ok(())
+    }
+
+    /// Checks that each setting of the section `limits` is within its bounds.
+    fn check_limits(&self) -> Result<(), String> {
+        let limits = &self.limits;
         within("limits.deadline_ms_max", limits.deadline_ms_max, 1, 3_600_000)?;
         within("limits.deadline_ms_default", limits.deadline_ms_default, 1, limits.deadline_ms_max)?;
         within("limits.requests_max", limits.requests_max as u64, 1, 1_000_000)?;
@@ -623,8 +670,12 @@ impl NodeConfig {
             within("limits.worker_threads", threads as u64, 1, 1_024)?;
         }
         within("limits.clock_skew_ms_max", limits.clock_skew_ms_max, 100, 3_600_000)?;
-        let (version, version_max) = (u64::from(limits.cluster_version_max), u64::from(VERSION_MAX));
-        within("limits.cluster_version_max", version, 1, version_max)?;
+        within("limits.cluster_version_max", limits.cluster_version_max.into(), 1, VERSION_MAX.into())
+    }
+
+    /// Checks that each setting of the section `storage` is within its bounds.
+    fn check_storage(&self) -> Result<(), String> {
+        let storage = &self.storage;
         within("storage.snapshot_after_log_bytes", storage.snapshot_after_log_bytes, 4 << 10, 1 << 40)?;
         within("storage.log_bytes_kept", storage.log_bytes_kept, 0, 1 << 40)?;
         within("storage.log_entries_kept", storage.log_entries_kept, 0, 10_000_000)?;
@@ -644,11 +695,10 @@ impl NodeConfig {
         if let Some(bytes) = storage.block_cache_bytes {
             within("storage.block_cache_bytes", bytes as u64, 8 << 20, 1 << 40)?;
         }
-        self.logging.targets()?;
-        self.tracing.check()
+        Ok(())
     }
 
-    /// The settings of connections between nodes.
+    /// Returns the settings of connections between nodes.
     pub fn http2(&self) -> Http2Settings {
         let timings = self.network.timings();
         let connections_max = self.limits.connections_max.min(INTERNAL_CONNECTIONS_MAX);
@@ -659,7 +709,8 @@ impl NodeConfig {
             connect_timeout: timings.connect_timeout,
             reset_stream_duration: self.http2.reset_stream_duration,
             fixed_date: self.http2.fixed_date,
-            // What waits for a connection to a dead leader can't be sent to the next one.
+            // The backoff is short, because a request that waits to connect to a dead leader can't go to the new
+            // leader.
             connect_backoff_max: timings.heartbeat,
             connections_max,
             anonymous_connections_max: Some(anonymous_max(connections_max)),
@@ -671,8 +722,8 @@ impl NodeConfig {
         }
     }
 
-    /// The same for the ports of clients. A ping takes a write and a read, there may be thousands of clients, and one that has
-    /// gone only takes memory.
+    /// Returns the connection settings of the ports for clients. Pings are rare here: each costs a write and a read,
+    /// there may be thousands of clients, and a dead client's connection only takes memory.
     pub fn http2_of_clients(&self) -> Http2Settings {
         Http2Settings {
             keepalive_interval: Duration::from_secs(20),
@@ -684,29 +735,33 @@ impl NodeConfig {
         }
     }
 
-    /// The same for the monitoring port, whose connections all stay anonymous.
+    /// Returns the connection settings of the monitoring port, whose connections all stay anonymous.
     pub fn http2_of_monitoring(&self) -> Http2Settings {
         let stall_timeout = Duration::from_secs(10);
         Http2Settings { connections_bytes_max: 16 << 20, stall_timeout, streams_max: 4, ..self.http2() }
     }
 
-    /// The highest `limits.connections_max`, up to the configured one, with which all ports together leave the store its file
-    /// descriptors. `allowed`: those of the process; the store gets half of them if there are few.
+    /// Returns the highest `limits.connections_max`, up to the configured value, with which the ports leave the store
+    /// its reserved file descriptors. `allowed` is the process's limit on open files, of which at most half is
+    /// reserved.
     pub fn connections_that_fit(&self, allowed: usize) -> usize {
         let available = allowed - RESERVED_DESCRIPTORS.min(allowed / 2);
         (1..=self.limits.connections_max).rfind(|max| self.descriptors_of_ports(*max) <= available).unwrap_or(1)
     }
 
-    /// The tables that a state may keep open: a third of the file descriptors that the ports leave. Two states are open while a
-    /// snapshot is installed; the last third is for a snapshot being verified, the log, and connections to other nodes.
+    /// Returns how many tables a state may keep open: a third of the file descriptors that the ports leave. Two states
+    /// are open while a snapshot is installed. The last third is for a snapshot being verified, the log, and
+    /// connections to other nodes.
     pub fn tables_that_fit(&self, allowed: usize) -> usize {
         allowed.saturating_sub(self.descriptors_of_ports(self.limits.connections_max)) / 3
     }
 
+    /// Returns the most file descriptors that all ports together use under the limit `connections_max`.
     fn descriptors_of_ports(&self, connections_max: usize) -> usize {
-        let [for_clients, internal] = [&self.listen.api, &self.listen.http].map(|port| 1 + usize::from(port.is_some()));
-        for_clients * descriptors_max(connections_max)
-            + internal * descriptors_max(connections_max.min(INTERNAL_CONNECTIONS_MAX))
+        let client_ports_count = if self.listen.api.is_some() { 2 } else { 1 };
+        let internal_ports_count = if self.listen.http.is_some() { 2 } else { 1 };
+        client_ports_count * descriptors_max(connections_max)
+            + internal_ports_count * descriptors_max(connections_max.min(INTERNAL_CONNECTIONS_MAX))
     }
 
     pub fn log(&self) -> LogConfig {
@@ -720,11 +775,12 @@ impl NodeConfig {
         log
     }
 
+    /// Returns the configuration of the state machine: its defaults, overridden by the settings that are set.
     pub fn state(&self) -> StateConfig {
         let mut state = StateConfig { version_max: self.limits.cluster_version_max, ..StateConfig::default() };
         if let Some(events) = self.storage.flush_events {
             state.flush_events = events;
-            // Twice their log, or that bound would come first.
+            // An event takes 128 bytes of log. Allow twice that, or the bound on bytes would trigger the flush first.
             state.flush_log_bytes = state.flush_log_bytes.max(256 * events as u64);
         }
         if let Some(bytes) = self.storage.filter_bytes {
@@ -740,15 +796,16 @@ impl NodeConfig {
     }
 }
 
-/// `JANGBU__LIMITS__REQUESTS_MAX` is `limits.requests_max`.
+/// Returns the setting that an environment variable names: `JANGBU__LIMITS__REQUESTS_MAX` is `limits.requests_max`.
 fn dotted_key(name: &str) -> Option<String> {
     Some(name.strip_prefix(ENVIRONMENT_PREFIX)?.to_lowercase().replace("__", "."))
 }
 
-/// Settings whose text may look like a number or a truth value.
+/// The settings that are always strings, even if their text looks like a number or a boolean.
 const NAME_SETTINGS: [&str; 3] = ["data_center", "data_dir", "tls.cluster"];
 
-/// Puts one value in its place, as TOML would read it: a number, a truth value, or else text.
+/// Sets the dotted `key` in `table`, and creates missing sections. `text` becomes an integer or a boolean if it parses
+/// as one, and otherwise a string.
 fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String> {
     let (sections, name) = match key.rsplit_once('.') {
         Some((sections, name)) => (sections.split('.').collect(), name),
@@ -762,11 +819,15 @@ fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String>
             .as_table_mut()
             .ok_or_else(|| format!("{key}: `{section}` is a setting, not a section"))?;
     }
-    let value = match (text.parse::<i64>(), text.parse::<bool>()) {
-        _ if NAME_SETTINGS.contains(&key) => toml::Value::String(text.to_owned()),
-        (Ok(number), _) => toml::Value::Integer(number),
-        (_, Ok(truth)) => toml::Value::Boolean(truth),
-        _ => toml::Value::String(text.to_owned()),
+
+    let value = if NAME_SETTINGS.contains(&key) {
+        toml::Value::String(text.to_owned())
+    } else if let Ok(number) = text.parse::<i64>() {
+        toml::Value::Integer(number)
+    } else if let Ok(boolean) = text.parse::<bool>() {
+        toml::Value::Boolean(boolean)
+    } else {
+        toml::Value::String(text.to_owned())
     };
     place.insert(name.to_owned(), value);
     Ok(())
@@ -780,9 +841,8 @@ fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
 }
 
 fn check_address(name: &str, address: &str) -> Result<(), String> {
-    let port = address.rsplit_once(':').filter(|(host, _)| !host.is_empty()).map(|(_, port)| port.parse::<u16>());
-    match port {
-        Some(Ok(_)) => Ok(()),
+    match address.rsplit_once(':') {
+        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(()),
         _ => Err(format!("{name} = \"{address}\" is not host:port")),
     }
 }
@@ -832,10 +892,10 @@ mod tests {
     fn cache_sizes_follow_the_memory_unless_they_are_set() {
         let with = |settings: &str| read(&format!("{SMALLEST}\n[storage]\n{settings}"));
         let unset = with("").unwrap().storage;
-        assert_eq!(unset.cache_sizes(64 << 30), (8 << 30, 1 << 30));
-        assert_eq!(unset.cache_sizes(1 << 30), (128 << 20, 64 << 20));
+        assert_eq!(unset.cache_sizes(64 << 30), CacheSizes { filter_bytes: 8 << 30, block_cache_bytes: 1 << 30 });
+        assert_eq!(unset.cache_sizes(1 << 30), CacheSizes { filter_bytes: 128 << 20, block_cache_bytes: 64 << 20 });
         let set = with("filter_bytes = 0\nblock_cache_bytes = 8388608").unwrap();
-        assert_eq!(set.storage.cache_sizes(64 << 30), (0, 8 << 20));
+        assert_eq!(set.storage.cache_sizes(64 << 30), CacheSizes { filter_bytes: 0, block_cache_bytes: 8 << 20 });
         assert_eq!(set.state().filter_bytes, 0);
         assert!(with("block_cache_bytes = 0").unwrap_err().contains("storage.block_cache_bytes"));
     }

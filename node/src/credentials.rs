@@ -1,11 +1,12 @@
 //! Verifies callers' credentials: certificates of this cluster, and bearer tokens.
 //!
 //! Invariants
-//! * A credential is valid for as long as it isn't expired or revoked: also on a connection, and in a stream, that began before.
-//! * A token changes nothing at a node that hasn't caught up since its start. Reads and certificates never wait for that.
+//! * A credential that expires or is revoked stops working also on connections and streams that are already open.
+//! * A caller with a token can change nothing at a node that hasn't caught up since its start. Reads, and callers with
+//!   certificates, never wait for the node to catch up.
 //! * A caller that sends a token is authenticated by it alone, whatever its certificate; an invalid token is an error.
 //!
-//! Not here: signatures of certificates (`transport`), the form of both (`proto::identity`, `proto::token`), how tokens are
+//! Not here: signatures of certificates (`transport`), the formats (`proto::identity`, `proto::token`), how tokens are
 //! created and revoked (`group/administration.rs`).
 
 use std::{fmt, sync::Arc};
@@ -25,13 +26,13 @@ use crate::{environment::Clock, error::CallError, group::read_index::Reader};
 
 /// The tokens that a replica knows, and its log time.
 pub trait Tokens: Send + Sync + 'static {
-    /// Also one that has expired or was revoked.
+    /// Returns the token with this id, even if it has expired or was revoked.
     fn token(&self, id: &str) -> Option<Token>;
-    /// Nanoseconds since the Unix epoch, of the last applied entry.
+    /// Returns the time of the last applied entry, in nanoseconds since the Unix epoch.
     fn log_time_ns(&self) -> u64;
-    /// Whether it has been current since the node started. Until then it may lack any token, not only new ones.
+    /// Returns whether the replica has caught up since the node started. Until then it may lack even old tokens.
     fn has_caught_up(&self) -> bool;
-    /// Waits until it is current. Blocks on a quorum.
+    /// Waits until the replica has caught up. Blocks on a quorum.
     fn catch_up(&self, deadline: Instant) -> BoxFuture<'_, Result<(), CallError>>;
 }
 
@@ -67,37 +68,46 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// The caller's grant, and the credential that proves it.
+    /// Verifies the token, or the connection's certificate if no token was sent. Returns the caller's grant, and the
+    /// credential that proves it.
     pub fn authenticate(
         self: &Arc<Self>,
         client: &ConnectionInfo,
         token: Option<BearerToken>,
     ) -> Result<(Arc<Grant>, VerifiedCredential), CallError> {
-        // The client may have a new certificate, and only a new connection can show it.
-        let close = |_: &CallError| client.close_soon();
-        let (grant, credential) = match (token, client.certificate()) {
-            (Some(token), _) => (Arc::new(grant_of(self.token(&token)?)), Credential::Token(token)),
-            (None, Some(certificate)) => match verify(certificate, &self.cluster, &*self.clock).inspect_err(close)? {
-                Identity::Client { grant, .. } => (grant.clone(), Credential::Certificate(certificate.clone())),
-                Identity::Node { id, .. } => {
-                    let message = format!("the client port takes no calls with the certificate of a node (node {id})");
-                    return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
-                }
-            },
-            (None, None) => {
-                let message = "the caller isn't authenticated: use a client certificate of this cluster (jangbu: --cert \
-                               and --key), or a token (--token-file)";
+        if let Some(token) = token {
+            let grant = Arc::new(grant_of(self.verify_token(&token)?));
+            let credential = Credential::Token(token);
+            return Ok((grant, VerifiedCredential { credential, credentials: self.clone() }));
+        }
+
+        let Some(certificate) = client.certificate() else {
+            let message = "the caller isn't authenticated: use a client certificate of this cluster (jangbu: --cert \
+                           and --key), or a token (--token-file)";
+            return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
+        };
+        let grant = match verify(certificate, &self.cluster, &*self.clock) {
+            Ok(Identity::Client { grant, .. }) => grant.clone(),
+            Ok(Identity::Node { id, .. }) => {
+                let message = format!("the client port takes no calls with the certificate of a node (node {id})");
                 return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
             }
+            Err(error) => {
+                // The client may have a new certificate, and only a new connection can show it.
+                client.close_soon();
+                return Err(error);
+            }
         };
+        let credential = Credential::Certificate(certificate.clone());
         Ok((grant, VerifiedCredential { credential, credentials: self.clone() }))
     }
 
-    /// The token as the cluster knows it, if it is valid.
-    fn token(&self, shown: &BearerToken) -> Result<Token, CallError> {
+    /// Returns the stored record of the token `shown`, if its secret is right and it is neither revoked nor expired.
+    fn verify_token(&self, shown: &BearerToken) -> Result<Token, CallError> {
         let known = self.tokens.token(shown.id()).filter(|known| known.secret_hash[..] == shown.hash());
         let Some(known) = known else {
-            // Clients give up at a refusal, although other nodes would accept them.
+            // The token may be valid at other nodes. A client tries those after "unavailable", but gives up after
+            // "unauthenticated".
             if !self.tokens.has_caught_up() {
                 let message = "this node doesn't know the token, and hasn't joined a cluster or caught up with it yet";
                 return Err(CallError::unavailable(reason::NOT_READY, message));
@@ -131,8 +141,8 @@ enum Credential {
 }
 
 impl VerifiedCredential {
-    /// Verifies it before a change. For a token, blocks on a quorum until the node has caught up once: after a start the state may
-    /// be from before a revocation, even one that this node had applied.
+    /// Verifies the credential before a change. For a token, blocks on a quorum until the node has caught up once:
+    /// after a start, the state may predate a revocation, even a revocation that this node had applied.
     pub async fn verify_for_change(&self, deadline: Instant) -> Result<(), CallError> {
         let tokens = &self.credentials.tokens;
         if matches!(self.credential, Credential::Token(_)) && !tokens.has_caught_up() {
@@ -150,11 +160,12 @@ impl VerifiedCredential {
         self.verify_again()
     }
 
+    /// Checks that the credential has neither expired nor been revoked since it was first verified.
     pub fn verify_again(&self) -> Result<(), CallError> {
         let Credentials { cluster, clock, .. } = &*self.credentials;
         match &self.credential {
             Credential::Certificate(certificate) => verify(certificate, cluster, &**clock).map(drop),
-            Credential::Token(token) => self.credentials.token(token).map(drop),
+            Credential::Token(token) => self.credentials.verify_token(token).map(drop),
         }
     }
 }
@@ -168,7 +179,8 @@ impl fmt::Debug for VerifiedCredential {
     }
 }
 
-/// Its name can't be that of a certificate: a token and a certificate with the same name are two identities.
+/// Returns the grant of a token. The grant's name has a prefix that no certificate's name can have, so a token and a
+/// certificate with the same name are two identities.
 fn grant_of(token: Token) -> Grant {
     let roles = match token.role() {
         v1::Role::Unspecified => Roles::NONE,
@@ -187,7 +199,7 @@ fn grant_of(token: Token) -> Grant {
     Grant { name: format!("{}{}", jangbu_proto::token::NAME_PREFIX, token.token_id), roles, ledgers }
 }
 
-/// The identity that a certificate proves, if it is of this cluster and hasn't expired.
+/// Returns the identity that a certificate proves, if the certificate is of this cluster and hasn't expired.
 pub fn verify<'a>(
     certificate: &'a CertificateInfo,
     cluster: &str,

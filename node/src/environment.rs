@@ -1,7 +1,7 @@
 //! The interfaces between a node and the outside world: network, clock, randomness and disk.
 //!
-//! Everything that differs between a real machine and a simulated one is behind them, so that the simulator runs the code
-//! that ships. Timers and durations are not: they are always `tokio::time`, which a simulation can advance.
+//! Everything that differs between a real machine and a simulated one is behind these interfaces, so that the simulator
+//! runs the code that ships. Timers need no interface: they are always `tokio::time`, which a simulation can advance.
 //!
 //! Invariants
 //! * The system clock and the operating system's randomness are read in this file and nowhere else in this crate
@@ -20,7 +20,7 @@ use tokio::runtime::Handle;
 
 use crate::traces::Traces;
 
-/// What a node depends on. Cheap to clone.
+/// The parts of the outside world that a node depends on. An environment is cheap to clone.
 #[derive(Clone)]
 pub struct Environment {
     pub transport: Arc<dyn Transport>,
@@ -30,18 +30,19 @@ pub struct Environment {
     pub log_lines_lost: LinesLost,
     pub term: Term,
     pub traces: Traces,
-    /// Where the ports of clients are served: apart from Raft, so that a flood of calls delays no heartbeat. `None`: with all the rest.
+    /// The runtime that serves the ports for clients, so that a flood of calls delays no heartbeat of Raft. If it is
+    /// absent, clients and Raft share one runtime.
     pub client_runtime: Option<Handle>,
 }
 
 /// Counts the log lines that this process has lost; provided by the code that set up the log.
 pub type LinesLost = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// The term that this node is in, for its log lines. 0: none yet. The node only writes it.
+/// The node's current Raft term, or 0 before the first. The node writes it, and the logger adds it to log lines.
 pub type Term = Arc<AtomicU64>;
 
 impl Environment {
-    /// Real sockets, the system clock, the operating system's randomness, real disks; and a log that loses no lines.
+    /// Returns an environment of real sockets, clocks, randomness and disks, which reports no lost log lines.
     pub fn production() -> Self {
         Self {
             log_lines_lost: Arc::new(|| 0),
@@ -58,20 +59,20 @@ impl Environment {
 
 /// The clocks that log time depends on (`log_time.rs`).
 pub trait Clock: Send + Sync + 'static {
-    /// Nanoseconds since the Unix epoch. May jump forward and back: never for measuring a duration.
+    /// Returns the nanoseconds since the Unix epoch. This clock may jump both ways: never measure a duration with it.
     fn wall_ns(&self) -> u64;
 
-    /// Nanoseconds of a monotonic clock, which can't be set. Unlike `tokio::time` it counts the time for which the
-    /// machine was suspended, as the wall clock does.
+    /// Returns the nanoseconds of a monotonic clock, which can't be set. Unlike `tokio::time`, this clock counts the
+    /// time for which the machine was suspended, as the wall clock does.
     fn uptime_ns(&self) -> u64;
 }
 
-/// Randomness: for ids, jitter and secret keys. Outside a simulation it must be cryptographically secure.
+/// A source of randomness for ids, jitter and secret keys. Outside a simulation it must be cryptographically secure.
 pub trait Entropy: Send + Sync + 'static {
     fn next_u64(&self) -> u64;
 }
 
-/// Sixteen random bytes: a unique id, or a secret key.
+/// Returns sixteen random bytes, for a unique id or a secret key.
 pub fn draw_id(entropy: &dyn Entropy) -> [u8; 16] {
     let mut id = [0; 16];
     id[..8].copy_from_slice(&entropy.next_u64().to_le_bytes());
@@ -79,7 +80,7 @@ pub fn draw_id(entropy: &dyn Entropy) -> [u8; 16] {
     id
 }
 
-/// The system clock, for traces: a simulation has none.
+/// Reads the system clock directly. Only code that no simulation runs, such as tracing, may call this function.
 #[expect(clippy::disallowed_methods, reason = "this is the interface")]
 pub fn system_time() -> SystemTime {
     SystemTime::now()

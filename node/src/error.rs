@@ -1,6 +1,6 @@
 //! Error types: errors of one call, and fatal errors of the node.
 //!
-//! Not here: the mapping to gRPC codes (`api/status.rs`), and what the accounting rules refuse, which is no error at all.
+//! Not here: the mapping to gRPC codes (`api/status.rs`). A refusal by the accounting rules is a status, not an error.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ pub enum CallError {
     /// The request is invalid. Nothing was done; retrying is useless.
     #[error("{0}")]
     Malformed(#[from] Malformed),
-    /// More load than capacity. Nothing was done; retry after `retry_after`.
+    /// The node has more load than capacity. Nothing was done; retry after `retry_after`.
     #[error("overloaded: {what}; retry in {retry_after:?}")]
     Overloaded { what: &'static str, retry_after: Duration },
-    /// The one overload that depends on which ids a request has: other requests of the same caller may pass.
+    /// The tenant has exceeded its rate of disk lookups. Unlike other overload, this depends on the request's ids, so
+    /// other requests of the same caller may pass.
     #[error("overloaded: lookups of stored ids for this ledger; retry in {retry_after:?}")]
     TenantLookups { retry_after: Duration },
     /// The cluster can't answer now. Nothing was done; retry, here or at another node.
@@ -29,7 +30,7 @@ pub enum CallError {
     /// The request was proposed, and whether it was applied isn't known here. Retrying with the same ids resolves it.
     #[error("the outcome is unknown; retry with the same ids to resolve it")]
     OutcomeUnknown {
-        /// Of the accounts or transfers; none for an administrative action.
+        /// The ids of the request's accounts or transfers. The list is empty for an administrative action.
         ids: Vec<u128>,
     },
     /// The caller has no valid credential.
@@ -38,10 +39,10 @@ pub enum CallError {
     /// The caller is authenticated, and not allowed to do this.
     #[error("{message}")]
     Denied { reason: Reason, message: String },
-    /// The calling node was removed from the cluster, by this entry.
+    /// The calling node was removed from the cluster by the log entry `by`.
     #[error("node {node} was removed from the cluster")]
     Removed { node: u64, cluster_id: [u8; 16], by: LogId },
-    /// The cluster's state doesn't allow it: an operator's action, or a write at a limit of the state. Nothing was done.
+    /// The cluster's state doesn't allow an operator's action, or a write has reached a limit. Nothing was done.
     #[error("{message}")]
     Precondition { reason: Reason, message: String },
     /// A read of change events starts behind an event that the cluster doesn't have.
@@ -56,8 +57,8 @@ pub enum CallError {
          cluster in a client. After a restore, remove the old cluster's nodes from the list, and restart the application"
     )]
     WrongCluster { cluster_id: ClusterId },
-    /// The store or the Raft core has failed. If they can't be trusted any more, the process ends for the same reason (node.rs); a
-    /// snapshot's file that couldn't be read ends the call alone. The log of this node shows which.
+    /// The store or the Raft core has failed. If it can't be trusted any more, the process ends too (`node.rs`). An
+    /// unreadable snapshot file ends only the call. This node's log shows which case it was.
     #[error("internal error: {message}")]
     Internal { message: String },
 }
@@ -90,7 +91,7 @@ impl CallError {
         Self::Internal { message: message.into() }
     }
 
-    /// A short name for metrics and logs: that of the gRPC code, whichever protocol the call came by.
+    /// Returns a short name for metrics and logs. It is the name of the gRPC code, even for a call over HTTP.
     pub fn kind(&self) -> &'static str {
         match self {
             Self::Malformed(_) => "InvalidArgument",
@@ -129,6 +130,7 @@ pub enum NodeError {
     Store(#[from] StoreError),
     #[error("the Raft core has stopped: {0}")]
     RaftStopped(String),
+    /// The replica has stopped itself, because it can't be trusted any more.
     #[error("{0}")]
     Fenced(String),
     /// The cluster knows another data directory under this node's id.

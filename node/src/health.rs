@@ -3,12 +3,13 @@
 //! A node is *live* while its process runs, and *ready* when it can serve a linearizable read: it is in a cluster,
 //! knows a leader, and a quorum has confirmed that leader. A node that isn't ready still answers local reads.
 //!
-//! Whether payments get through is another question ([`Health::payments_fail_because`]): the leader's heartbeats can arrive while its
-//! entries don't, and then balances must go on being answered.
+//! Whether payments get through is a separate check ([`Health::payments_fail_because`]). The leader's heartbeats can
+//! arrive while its entries don't, and such a node must stay ready, so that balances can still be read.
 //!
-//! There are two checks of readiness. [`Health::not_ready_because`] costs nothing and rests on the last response of a quorum,
-//! which may be [`STALENESS_MAX`] old: for metrics, gRPC health and `Status`. [`Health::check`] performs a linearizable read,
-//! within [`PROOF_LIMIT`]: for `/readyz`.
+//! There are two checks of readiness:
+//! * [`Health::not_ready_because`] costs nothing. It rests on the last response of a quorum, which may be
+//!   [`STALENESS_MAX`] old. Metrics, gRPC health and `Status` use it.
+//! * [`Health::check`] performs a linearizable read within [`PROOF_LIMIT`]. `/readyz` uses it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,8 +24,6 @@ use crate::{
     tls,
 };
 
-const LEADER: &str = "leader";
-
 /// How long [`Health::check`] may take: longer than an election on one machine or in a metropolis and than a read under
 /// overload, shorter than the timeouts of most load balancers.
 pub const PROOF_LIMIT: Duration = Duration::from_secs(2);
@@ -34,13 +33,27 @@ pub struct Health {
     pub group: Arc<Group>,
 }
 
-/// A check that doesn't wait; `Err`: the reason why the node isn't ready.
-type QuickCheck = (&'static str, fn(&Health) -> Result<(), String>);
+/// A check of readiness that doesn't wait.
+struct QuickCheck {
+    name: &'static str,
+    /// Runs the check. The error is the reason why the node isn't ready.
+    run: fn(&Health) -> Result<(), String>,
+    /// Whether a failure of this check rules out every read. A missing leader doesn't: stale reads need no leader,
+    /// and a linearizable read can wait for one.
+    is_needed_for_any_read: bool,
+}
+
+const QUICK_CHECKS: &[QuickCheck] = &[
+    QuickCheck { name: "running", run: Health::is_running, is_needed_for_any_read: true },
+    QuickCheck { name: "cluster", run: Health::is_in_a_cluster, is_needed_for_any_read: true },
+    QuickCheck { name: "raft", run: Health::has_a_core, is_needed_for_any_read: true },
+    QuickCheck { name: "leader", run: Health::knows_a_leader, is_needed_for_any_read: false },
+];
 
 /// One check and its result.
 pub struct Check {
     pub name: &'static str,
-    /// `Err`: the reason.
+    /// The result of the check. The error is the reason why it failed.
     pub outcome: Result<(), String>,
     pub took: Duration,
 }
@@ -52,69 +65,80 @@ impl Check {
 }
 
 impl Health {
-    /// `None`: ready, as of the last round with a quorum.
+    /// Returns why this node isn't ready, or `None` if it was ready at the last response of a quorum.
     pub fn not_ready_because(&self) -> Option<String> {
-        let known = self.quick_checks().iter().find_map(|(_, ask)| ask(self).err());
-        known.or_else(|| match self.group.reader.staleness() {
+        for check in QUICK_CHECKS {
+            if let Err(reason) = (check.run)(self) {
+                return Some(reason);
+            }
+        }
+        match self.group.reader.staleness() {
             None => Some("it has yet to catch up since it started".into()),
             Some(staleness) if staleness > STALENESS_MAX => Some(format!("its state is up to {staleness:.1?} old")),
             Some(_) => None,
-        })
+        }
     }
 
-    /// `None`: payments get through from here, as of the last round with a quorum.
+    /// Returns why payments through this node fail, or `None` if they got through at the last response of a quorum.
     pub fn payments_fail_because(&self) -> Option<String> {
         let stalled = self.group.reader.commits_stalled();
         let limit = self.process.peers.common.timings.takeover_max();
-        let stall = || (stalled > limit).then(|| format!("commits have stalled for {stalled:.1?}"));
-        self.not_ready_because().or_else(stall)
+        if let Some(reason) = self.not_ready_because() {
+            return Some(reason);
+        }
+        if stalled > limit {
+            return Some(format!("commits have stalled for {stalled:.1?}"));
+        }
+        None
     }
 
-    /// `None`: reads that need no quorum are answered here.
+    /// Returns why this node can't answer even reads that need no quorum, or `None` if it can.
     pub fn stale_reads_fail_because(&self) -> Option<String> {
-        self.quick_checks().iter().filter(|(name, _)| *name != LEADER).find_map(|(_, ask)| ask(self).err())
+        let mut needed_checks = QUICK_CHECKS.iter().filter(|check| check.is_needed_for_any_read);
+        needed_checks.find_map(|check| (check.run)(self).err())
     }
 
-    /// Conditions that an operator should fix before they stop this node.
+    /// Returns the conditions that will make this node fail unless an operator fixes them.
     pub fn warnings(&self) -> Vec<String> {
-        let disk = self.disk_hangs_for().map(|unsynced| format!("its disk has stalled for {unsynced:.1?}"));
-        let space = self.group.disk_space.is_low_here().then(|| "its disk is almost full".to_owned());
-        let certificates = tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock);
-        disk.into_iter().chain(space).chain(certificates).collect()
+        let mut warnings = Vec::new();
+        if let Some(unsynced) = self.disk_hangs_for() {
+            warnings.push(format!("its disk has stalled for {unsynced:.1?}"));
+        }
+        if self.group.disk_space.is_low_here() {
+            warnings.push("its disk is almost full".to_owned());
+        }
+        warnings.extend(tls::expiry_warnings(&self.process.metrics, &*self.process.environment.clock));
+        warnings
     }
 
+    /// Returns how long the log has waited for a sync, if that is long enough for the disk to count as hung.
     fn disk_hangs_for(&self) -> Option<Duration> {
-        Some(self.group.log_stats.unsynced_for()).filter(|time| *time > self.process.peers.common.timings.disk_hang())
+        let unsynced = self.group.log_stats.unsynced_for();
+        let limit = self.process.peers.common.timings.disk_hang();
+        if unsynced > limit { Some(unsynced) } else { None }
     }
 
-    /// Every check in turn, the last one a linearizable read. Blocks on a quorum, at most for [`PROOF_LIMIT`].
+    /// Runs the quick checks and then a linearizable read. Blocks on a quorum, at most for [`PROOF_LIMIT`].
     pub async fn check(&self) -> Vec<Check> {
-        let mut checks: Vec<Check> = self
-            .quick_checks()
-            .into_iter()
-            .map(|(name, ask)| {
-                let began = Instant::now();
-                Check::of(name, began, ask(self))
-            })
-            .collect();
+        let mut checks = Vec::new();
+        let mut read_can_succeed = true;
+        for check in QUICK_CHECKS {
+            let began = Instant::now();
+            let outcome = (check.run)(self);
+            if outcome.is_err() && check.is_needed_for_any_read {
+                read_can_succeed = false;
+            }
+            checks.push(Check::of(check.name, began, outcome));
+        }
+
         let began = Instant::now();
-        // Without a cluster or a Raft core no read can succeed; a leader may still be found while it waits.
-        let is_hopeless = checks.iter().any(|check| check.outcome.is_err() && check.name != LEADER);
-        let outcome = match is_hopeless {
-            true => Err("not tried".into()),
-            false => self.group.reader.check(began + PROOF_LIMIT).await.map_err(|error| error.to_string()),
+        let outcome = if read_can_succeed {
+            self.group.reader.check(began + PROOF_LIMIT).await.map_err(|error| error.to_string())
+        } else {
+            Err("not tried".into())
         };
         checks.push(Check::of("read", began, outcome));
         checks
-    }
-
-    fn quick_checks(&self) -> [QuickCheck; 4] {
-        [
-            ("running", Self::is_running),
-            ("cluster", Self::is_in_a_cluster),
-            ("raft", Self::has_a_core),
-            (LEADER, Self::knows_a_leader),
-        ]
     }
 
     fn is_running(&self) -> Result<(), String> {
@@ -138,15 +162,23 @@ impl Health {
 
     fn knows_a_leader(&self) -> Result<(), String> {
         let leader = self.group.raft.metrics().borrow_watched().current_leader;
-        leader.map(drop).ok_or_else(|| "no leader is known".into())
+        match leader {
+            Some(_) => Ok(()),
+            None => Err("no leader is known".into()),
+        }
     }
 
+    /// Returns the name of this node's Raft role, as operators see it.
     pub fn role(&self) -> &'static str {
         let metrics = self.group.raft.metrics();
         let metrics = metrics.borrow_watched();
+        if metrics.running_state.is_err() {
+            return "Stopped";
+        }
+        if metrics.membership_config.membership().nodes().next().is_none() {
+            return "Uninitialized";
+        }
         match metrics.state {
-            _ if metrics.running_state.is_err() => "Stopped",
-            _ if metrics.membership_config.membership().nodes().next().is_none() => "Uninitialized",
             ServerState::Leader => "Leader",
             ServerState::Follower => "Follower",
             ServerState::Learner => "Learner",
@@ -155,19 +187,20 @@ impl Health {
         }
     }
 
-    /// What the metrics show of Raft and of the state.
+    /// Collects the current figures of Raft, the state and the process, for the metrics.
     pub fn readings(&self) -> Readings {
         let raft = self.group.raft.metrics().borrow_watched().clone();
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
         let head = self.group.state.head();
         let filters = self.group.state.filter_usage();
         let peers = raft.membership_config.membership().nodes().map(|(id, _)| *id).filter(|id| *id != raft.id);
-        let runtimes = [(metrics::CORE, Some(Handle::current())), (metrics::CLIENTS, self.process.clients.runtime())];
+        let mut busy_by_runtime = vec![(metrics::CORE, busy_seconds(&Handle::current()))];
+        if let Some(runtime) = self.process.clients.runtime() {
+            busy_by_runtime.push((metrics::CLIENTS, busy_seconds(&runtime)));
+        }
+
         Readings {
-            busy_seconds: runtimes
-                .into_iter()
-                .filter_map(|(name, runtime)| Some((name, busy_seconds(&runtime?))))
-                .collect(),
+            busy_seconds: busy_by_runtime,
             ready: self.not_ready_because().is_none(),
             is_leader: raft.state == ServerState::Leader,
             has_leader: raft.current_leader.is_some(),
@@ -206,7 +239,7 @@ impl Health {
     }
 }
 
-/// For how long a worker thread had something to do since the start, on average.
+/// Returns how long the runtime's worker threads have been busy since the start, as the mean per thread.
 fn busy_seconds(runtime: &Handle) -> f64 {
     let metrics = runtime.metrics();
     let busy = (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker).as_secs_f64());

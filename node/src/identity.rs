@@ -1,10 +1,11 @@
 //! This node's identity: its id, its incarnation and the cluster that it belongs to.
 //!
-//! The data directory stores it (`raft-store/log/src/identity.rs`). A fresh directory has an incarnation of its own and no cluster; it gets
-//! one when a cluster is created from it, or when a peer calls this very incarnation.
+//! The data directory stores the identity (`raft-store/log/src/identity.rs`). A fresh directory has a random id, its
+//! incarnation, and no cluster. The node joins a cluster when one is created from it, or when a peer's call names this
+//! incarnation.
 //!
 //! Invariants
-//! * A node joins one cluster, once. A wiped directory is another incarnation, which the cluster refuses under the old id.
+//! * A node joins one cluster, once. A wiped directory is a new incarnation, which is refused under the old node id.
 //!
 //! Not here: the identity that peers must prove (`peers/envelope.rs`), certificates (`tls.rs`).
 
@@ -23,7 +24,7 @@ pub struct Identity {
     cluster_id: OnceLock<[u8; 16]>,
     directory: DataDirectory,
     blocking: Arc<dyn Blocking>,
-    /// Two peers may call a fresh node at once.
+    /// This lock serializes joins, because two peers may call a fresh node at once.
     joining: Mutex<()>,
 }
 
@@ -33,12 +34,12 @@ impl Identity {
         Self { node_id, info, cluster_id, directory, blocking, joining: Mutex::new(()) }
     }
 
-    /// `None`: fresh.
+    /// Returns the id of this node's cluster, or `None` if the node hasn't joined one yet.
     pub fn cluster_id(&self) -> Option<[u8; 16]> {
         self.cluster_id.get().copied()
     }
 
-    /// Joins a cluster, durably. True if this node is in that cluster now. Blocks on the disk.
+    /// Joins a cluster durably, and blocks on the disk. Returns false if this node already belongs to another cluster.
     pub async fn join(&self, cluster_id: [u8; 16]) -> Result<bool, StoreError> {
         let _one_at_a_time = self.joining.lock().await;
         if let Some(joined) = self.cluster_id() {
@@ -51,7 +52,7 @@ impl Identity {
     }
 }
 
-/// For logs and messages.
+/// Formats an id as hexadecimal digits, for logs and messages.
 pub fn hex(id: &[u8]) -> String {
     id.iter().map(|byte| format!("{byte:02x}")).collect()
 }

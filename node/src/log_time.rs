@@ -17,20 +17,20 @@
 
 use jangbu_proto::batch::TIME_MAX;
 
-/// Log time that is ahead loses one second in so many.
+/// Log time that is ahead of the clocks loses one second in this many seconds.
 const SLOWER_BY: u64 = 10;
 
-/// A time, and what the monotonic clock showed at that moment. Both in nanoseconds.
+/// A time, paired with what the monotonic clock showed at that moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Moment {
-    /// Since the Unix epoch.
+    /// The nanoseconds since the Unix epoch.
     pub time_ns: u64,
-    /// See [`Clock::uptime_ns`](crate::environment::Clock::uptime_ns).
+    /// The reading of [`Clock::uptime_ns`](crate::environment::Clock::uptime_ns).
     pub uptime_ns: u64,
 }
 
 impl Moment {
-    /// What a clock that was read at this moment shows at `uptime_ns`, unless it is set in between.
+    /// Returns this moment's time, advanced by what the monotonic clock has counted until `uptime_ns`.
     pub fn time_at(self, uptime_ns: u64) -> u64 {
         self.time_ns.saturating_add(uptime_ns.saturating_sub(self.uptime_ns))
     }
@@ -38,16 +38,16 @@ impl Moment {
 
 #[derive(Debug, Default)]
 pub struct LogTime {
-    /// This node's clock when a majority last agreed with it. `None`: not since the process started; then log time
-    /// follows that clock, right or wrong.
+    /// This node's clock when a majority last agreed with it. Until that first happens after a start, log time
+    /// follows this node's clock, right or wrong.
     confirmed: Option<Moment>,
-    /// The time of the latest entry, and how far log time has gone on from there. What a clock showed isn't in it: it
-    /// may have been wrong.
+    /// The lower bound of log time: the time of the latest entry, advanced by the monotonic clock. No reading of this
+    /// node's wall clock enters the bound, because the reading may have been wrong.
     reached: Moment,
 }
 
 impl LogTime {
-    /// A majority's clocks agree with what this node's clock showed.
+    /// Records that a majority's clocks agree with `clock`, a reading of this node's clock.
     pub fn confirm(&mut self, clock: Moment) {
         self.confirmed = Some(clock);
     }
@@ -56,29 +56,30 @@ impl LogTime {
         self.confirmed.is_some()
     }
 
-    /// An applied entry, perhaps of another leader, has this time: log time goes on from there.
+    /// Advances log time to at least `entry_ns`, the time of an applied entry, which may be another leader's.
     pub fn reach(&mut self, entry_ns: u64, clock: Moment) {
         self.reached = Moment {
-            time_ns: self.at_least(clock).max(entry_ns),
+            time_ns: self.lower_bound(clock).max(entry_ns),
             uptime_ns: self.reached.uptime_ns.max(clock.uptime_ns),
         };
     }
 
-    /// Log time. `clock`: this node's clock now.
+    /// Returns the current log time, given the current reading of this node's clock.
     pub fn now(&self, clock: Moment) -> u64 {
-        self.clock_time(clock).max(self.at_least(clock)).min(TIME_MAX)
+        self.clock_time(clock).max(self.lower_bound(clock)).min(TIME_MAX)
     }
 
-    /// How far log time is ahead of the clocks.
+    /// Returns how far log time is ahead of the clocks.
     pub fn ahead_ns(&self, clock: Moment) -> u64 {
-        self.at_least(clock).saturating_sub(self.clock_time(clock))
+        self.lower_bound(clock).saturating_sub(self.clock_time(clock))
     }
 
     fn clock_time(&self, clock: Moment) -> u64 {
         self.confirmed.map_or(clock.time_ns, |confirmed| confirmed.time_at(clock.uptime_ns))
     }
 
-    fn at_least(&self, clock: Moment) -> u64 {
+    /// Returns the lowest allowed log time: `reached`, advanced at nine tenths of the monotonic clock's speed.
+    fn lower_bound(&self, clock: Moment) -> u64 {
         let elapsed = clock.uptime_ns.saturating_sub(self.reached.uptime_ns);
         self.reached.time_ns.saturating_add(elapsed - elapsed / SLOWER_BY)
     }

@@ -16,7 +16,7 @@ use std::{
 use clap::Parser;
 use jangbu_node::{
     Environment, Node, NodeConfig,
-    config::{ENVIRONMENT_PREFIX, LogFormat, Logging},
+    config::{CacheSizes, ENVIRONMENT_PREFIX, LogFormat, Logging},
     environment::{LinesLost, Term, system_time},
     process_stats::{memory_limit_bytes, raise_max_fds},
     systemd::ServiceManager,
@@ -51,10 +51,10 @@ static ALLOCATOR: jangbu_transport::MeteredAllocator = jangbu_transport::Metered
 /// Log lines that may wait to be written: a few seconds of a busy node, and a few megabytes.
 const LOG_LINES_MAX: usize = 16_384;
 
-/// Assumed if the memory can't be read: that of a small machine.
+/// The memory size that is assumed if the real size can't be read. It is that of a small machine.
 const MEMORY_BYTES_ASSUMED: u64 = 2 << 30;
 
-/// Dropping it writes the log lines that are still buffered.
+/// The guard of the thread that writes the log. Dropping the guard writes the lines that are still buffered.
 static LOG_WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
 
 /// One node of a Jangbu cluster.
@@ -86,12 +86,13 @@ fn setting(text: &str) -> Result<(String, String), String> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Exit codes: 0 stopped as asked, 1 the node can't go on, 2 the configuration is wrong.
+/// Runs the node. Exits with 0 if it was asked to stop, 1 if it can't go on, and 2 if the configuration is wrong.
 fn main() -> ExitCode {
     keep_large_blocks();
     // The data directory holds every transfer: only the node's user may read it.
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
+
     let arguments = Arguments::parse();
     let mut config = match read_config(&arguments) {
         Ok(config) => config,
@@ -103,10 +104,12 @@ fn main() -> ExitCode {
     if arguments.check {
         return check(&config, &arguments.config);
     }
+
     let term = Term::default();
     let (writer, lines_lost) = log_to_stderr(&config.logging, config.node_id, term.clone());
     *LOG_WRITER.lock().expect("no other thread has used it") = Some(writer);
     panic::set_hook(Box::new(on_panic));
+
     let open_files_max = raise_max_fds() as usize;
     fit_connections_to_open_files(&mut config, open_files_max);
     let store = fit_store_to_machine(&mut config, open_files_max);
@@ -127,16 +130,18 @@ fn main() -> ExitCode {
         client_runtime: Some(clients.handle().clone()),
         ..Environment::production()
     };
-    // As a task: this thread isn't one of the runtime's, and waking it costs more than the work to be done.
+    // The node runs as a task, because this thread isn't a worker of the runtime, and waking it would be costly.
     let ended = core.block_on(core.spawn(critical_task(serve(config, environment))));
     end(ended.expect("its panic ends the process").map_err(|error| error.to_string()))
 }
 
-/// A certificate that other ends refuse is only a warning: the node can start with it.
+/// Implements `--check` for a parsed configuration: opens the TLS files and prints a verdict. A certificate that peers
+/// or clients would refuse causes only a warning, because the node can start with it.
 fn check(config: &NodeConfig, file: &Path) -> ExitCode {
     let now = system_time().duration_since(UNIX_EPOCH).unwrap_or_default();
     let faults = match TlsIdentity::open(config) {
-        Ok(tls) => tls.map(|tls| tls.faults(now)).unwrap_or_default(),
+        Ok(Some(tls)) => tls.faults(now),
+        Ok(None) => Vec::new(),
         Err(error) => {
             eprintln!("jangbud: {}: {error}", file.display());
             return ExitCode::from(2);
@@ -145,15 +150,16 @@ fn check(config: &NodeConfig, file: &Path) -> ExitCode {
     for fault in &faults {
         eprintln!("jangbud: warning: {fault}");
     }
-    let verdict = match faults.is_empty() {
-        true => "this configuration is valid",
-        false => "the node can start, but peers or clients with the same authorities refuse its certificates",
+    let verdict = if faults.is_empty() {
+        "this configuration is valid"
+    } else {
+        "the node can start, but peers or clients with the same authorities refuse its certificates"
     };
     println!("{}: {verdict}", file.display());
     ExitCode::SUCCESS
 }
 
-/// Logs every panic, and ends the process at a critical one, before any lock is released (`raft-store/log/src/panics.rs`).
+/// Logs every panic. A critical panic ends the process before any lock is released (`raft-store/log/src/panics.rs`).
 fn on_panic(panic: &PanicHookInfo<'_>) {
     let backtrace = Backtrace::capture();
     let cause = match backtrace.status() {
@@ -169,9 +175,11 @@ fn on_panic(panic: &PanicHookInfo<'_>) {
 
 /// Flushes the log, prints the error if there is one, and ends the process.
 fn end(ended: Result<(), String>) -> ! {
-    // Held to the end: a second thread that panics must not exit while the first one writes.
+    // The lock is held until the exit: a second thread that panics must not exit while the first one writes.
     let mut writer = LOG_WRITER.lock();
-    drop(writer.as_mut().map(|writer| writer.take()));
+    if let Ok(guard) = &mut writer {
+        drop(guard.take());
+    }
     match ended {
         Ok(()) => exit(0),
         Err(cause) => {
@@ -186,15 +194,17 @@ fn runtime(name: &str, threads: usize, on_start: fn()) -> std::io::Result<Runtim
     builder.enable_all().thread_name(name).worker_threads(threads).on_thread_start(on_start).build()
 }
 
-/// The steps of an entry follow one another, so a second thread for Raft is mostly woken in vain.
+/// The number of threads for clients per thread for Raft. Raft needs few threads, because the steps of an entry run one
+/// after another.
 const CLIENT_THREADS_PER_RAFT_THREAD: usize = 3;
 
-/// The nice value of the threads that serve clients: where CPUs are short, Raft gets half as much again as they do.
-/// With more, its rounds leave them too little, and responses are later.
+/// The nice value of the threads that serve clients. When CPUs are short, a thread of Raft gets 1.5 times the CPU time
+/// of such a thread. A higher value leaves the clients too little, and delays responses.
 const CLIENTS_NICENESS: i32 = 2;
 
+/// Lowers the scheduling priority of the calling thread.
 fn give_way() {
-    // SAFETY: it takes a number and adds it to one of this thread's.
+    // SAFETY: nice only changes this thread's priority, and touches no memory.
     unsafe { libc::nice(CLIENTS_NICENESS) };
 }
 
@@ -215,7 +225,7 @@ fn fit_connections_to_open_files(config: &mut NodeConfig, allowed: usize) {
 /// Sizes the store's caches by the memory, and its open tables by the file descriptors that the ports leave.
 fn fit_store_to_machine(config: &mut NodeConfig, open_files_max: usize) -> StoreEnv {
     let memory_bytes = memory_limit_bytes().unwrap_or(MEMORY_BYTES_ASSUMED) as usize;
-    let (filter_bytes, block_cache_bytes) = config.storage.cache_sizes(memory_bytes);
+    let CacheSizes { filter_bytes, block_cache_bytes } = config.storage.cache_sizes(memory_bytes);
     let open_tables_max = config.tables_that_fit(open_files_max);
     tracing::info!(memory_bytes, filter_bytes, block_cache_bytes, open_tables_max, "sized the store's caches");
     config.storage.filter_bytes = Some(filter_bytes);
@@ -234,21 +244,24 @@ fn print_error(message: String) {
     let _ = is_printed.recv_timeout(Duration::from_secs(1));
 }
 
-/// Of clients. Unless configured, they and those of Raft are as many as CPUs: more would mostly wake each other.
+/// Returns the number of threads that serve clients. By default, these threads and Raft's add up to the number of CPUs,
+/// because more threads would mostly wake each other.
 fn worker_threads(config: &NodeConfig) -> usize {
     let cpus = std::thread::available_parallelism().map_or(1, |count| count.get());
-    config.limits.worker_threads.unwrap_or((cpus - cpus.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD + 1)).max(1))
+    let raft_threads = cpus.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD + 1);
+    let default_threads = (cpus - raft_threads).max(1);
+    config.limits.worker_threads.unwrap_or(default_threads)
 }
 
-/// Ends the process without running RocksDB's global destructors: its threads may still be at work, and one that takes a
-/// mutex that was destroyed aborts the process. Nothing is lost: data was synced when it was written.
+/// Ends the process without running RocksDB's global destructors. RocksDB's threads may still be at work, and a thread
+/// that takes a destroyed mutex aborts the process. Nothing is lost: data was synced when it was written.
 fn exit(code: i32) -> ! {
     // SAFETY: _exit ends the process at once and touches no memory of it.
     unsafe { libc::_exit(code) }
 }
 
-/// glibc gives blocks above 128 KiB back to the kernel at every free. A flush frees and takes megabytes again and again,
-/// and half of its time in the kernel goes into that.
+/// Tells glibc to keep large freed blocks. By default it returns each block above 128 KiB to the kernel. A flush frees
+/// and allocates megabytes again and again, and would spend half of its kernel time on that.
 fn keep_large_blocks() {
     #[cfg(target_env = "gnu")]
     // SAFETY: mallopt only sets numbers of the allocator, and no other thread runs yet.
@@ -258,12 +271,14 @@ fn keep_large_blocks() {
     }
 }
 
+/// Starts the node, and serves until SIGTERM, SIGINT or a fatal error. Reports each phase to the service manager.
 async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<()> {
     let manager = Arc::new(ServiceManager::from_environment());
     let stop = CancellationToken::new();
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let (stopping, notifier) = (stop.clone(), manager.clone());
+    let stopping = stop.clone();
+    let notifier = manager.clone();
     tokio::spawn(async move {
         tokio::select! {
             biased;
@@ -280,6 +295,7 @@ async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<(
         }
         exit(1);
     });
+
     let exporter = Exporter::start(&config.tracing, config.node_id).map_err(anyhow::Error::msg)?;
     let traces = exporter.as_ref().map(Exporter::traces).unwrap_or_default();
     let mut starting = Node::start(config, Environment { traces, ..environment });
@@ -289,6 +305,7 @@ async fn serve(config: NodeConfig, environment: Environment) -> anyhow::Result<(
         end(Ok(()));
     };
     let node = started?;
+
     manager.notify("READY=1");
     let core_answers = node.core_answers();
     tokio::spawn(async move { manager.keep_watchdog(core_answers).await });
@@ -313,15 +330,16 @@ fn read_config(arguments: &Arguments) -> Result<NodeConfig, String> {
     NodeConfig::read(&toml, environment, arguments.set.clone())
 }
 
-/// Logging never blocks the node: a thread of its own writes the lines, and those that it can't keep up with are dropped and
-/// counted.
+/// Installs the global logger. Returns the guard that flushes the log, and the counter of lost lines.
+///
+/// Logging never blocks the node: a separate thread writes the lines, and lines that don't fit its queue are lost.
 fn log_to_stderr(logging: &Logging, node_id: u64, term: Term) -> (WorkerGuard, LinesLost) {
     let builder = NonBlockingBuilder::default().buffered_lines_limit(LOG_LINES_MAX).lossy(true);
     let (writer, guard) = builder.thread_name("log").finish(std::io::stderr());
     let lost = writer.error_counter();
     let filter = logging.targets().expect("the configuration was checked");
-    let (subscriber, lines) =
-        (tracing_subscriber::registry().with(filter), tracing_subscriber::fmt::layer().with_writer(writer));
+    let subscriber = tracing_subscriber::registry().with(filter);
+    let lines = tracing_subscriber::fmt::layer().with_writer(writer);
     match logging.format {
         LogFormat::Text => subscriber.with(lines.with_ansi(false)).init(),
         LogFormat::Json => {

@@ -1,11 +1,12 @@
 //! Every metric: its name, its unit, its meaning.
 //!
-//! Names follow Prometheus: base units, `_total` for counters. Labels have few values: never an account or an id. Figures
-//! that others keep (Raft's indexes, the store's sizes) are read on each scrape.
+//! Names follow Prometheus: base units, `_total` for counters. Labels have few values: never an account or an id.
+//! Figures that other modules keep (Raft's indexes, the store's sizes) are read on each scrape.
 //!
 //! Invariants
 //! * One registry per node: several nodes in one process (a simulation) never share a number.
-//! * Each metric stands in `docs/reference/metrics.md`, with what to do about it (`tests/in_process/metrics.rs` compares them).
+//! * Each metric is listed in `docs/reference/metrics.md`, with what to do about it (`tests/in_process/metrics.rs`
+//!   checks that).
 //!
 //! Not here: the port that serves them (`monitoring.rs`), alerts (`ops/deploy`).
 
@@ -54,7 +55,7 @@ pub struct Metrics {
     not_admitted: Family<ReasonLabels, Counter>,
     queue_requests: Gauge,
     queue_bytes: Gauge,
-    /// From a request's arrival until its entry is sent.
+    /// The time from a request's arrival until its entry is sent.
     pub queue_wait: Histogram,
     entries: Counter,
     entry_events: Histogram,
@@ -62,27 +63,29 @@ pub struct Metrics {
     clock_offset: Family<PeerLabels, FloatGauge>,
     /// Comparisons of digests with the other replicas that found a difference. Must be 0.
     pub digest_mismatches: Counter,
-    /// 1 while a majority's clocks differ from this node's. Must be 0.
+    /// This gauge is 1 while a majority's clocks differ from this node's. It must be 0.
     pub clock_wrong: Gauge,
     /// Snapshots that other nodes sent and that couldn't be opened here. Must be 0.
     pub snapshots_refused: Counter,
-    /// Pulses proposed, each of which expires what is due.
+    /// The number of expiry entries that this node has proposed.
     pub pulses: Counter,
-    /// Leaders that this node has known, one after the other.
+    /// The number of leader changes that this node has seen, including the first election.
     pub leader_changes: Counter,
     certificate_expiry: Family<CertificateLabels, Gauge>,
     raft: RaftGauges,
     machine: ProcessGauges,
 }
 
-/// Where a certificate is used, and which threads serve clients.
+/// The label of the certificate that is shown to clients, and of the threads that serve clients.
 pub const CLIENTS: &str = "clients";
+
+/// The label of the certificate that is shown to other nodes.
 pub const PEERS: &str = "peers";
 
-/// The threads that don't serve clients.
+/// The label of the threads that don't serve clients.
 pub const CORE: &str = "core";
 
-/// The class of refused reads; that of a write is its priority.
+/// The class of refused reads. The class of a refused write is its priority.
 pub const READS: &str = "read";
 
 /// The class of new connections that were closed before their handshakes.
@@ -130,7 +133,7 @@ struct ThreadsLabels {
     threads: &'static str,
 }
 
-/// Read from other modules on each scrape.
+/// The metrics that are read from other modules on each scrape.
 #[derive(Default)]
 struct RaftGauges {
     busy: Family<ThreadsLabels, FloatCounter>,
@@ -167,7 +170,7 @@ struct RaftGauges {
     replication_lag: Family<PeerLabels, Gauge>,
 }
 
-/// Read from the operating system on each scrape.
+/// The metrics that are read from the operating system on each scrape.
 #[derive(Default)]
 struct ProcessGauges {
     cpu: FloatCounter,
@@ -180,10 +183,10 @@ struct ProcessGauges {
     disk_size: Gauge,
 }
 
-/// What `RaftGauges` and `ProcessGauges` show.
+/// The figures that one scrape collects from other modules and from the operating system.
 #[derive(Debug, Default)]
 pub struct Readings {
-    /// For how long each kind of threads was busy, on average.
+    /// The mean busy time per thread of each runtime, by the runtime's label.
     pub busy_seconds: Vec<(&'static str, f64)>,
     pub ready: bool,
     pub is_leader: bool,
@@ -198,7 +201,7 @@ pub struct Readings {
     pub staleness: Option<Duration>,
     pub log_time_ahead: Duration,
     pub accounts: u64,
-    /// Nanoseconds since the Unix epoch, log time; 0: never.
+    /// The log time of the last complete backup, in nanoseconds since the Unix epoch, or 0 if there was none.
     pub backed_up_at: u64,
     /// The age of the oldest change that no backup has reported as archived.
     pub backup_lag: Duration,
@@ -209,21 +212,21 @@ pub struct Readings {
     pub disk_reserved_bytes: u64,
     /// The used part of each quota, by resource and scope.
     pub quota_ratios: BTreeMap<(&'static str, &'static str), f64>,
-    /// The Bloom filters of transfer ids: all of them, on disk.
+    /// The size on disk of all Bloom filters of transfer ids.
     pub filter_bytes: u64,
     pub filter_memory_bytes: u64,
     pub filter_memory_limit_bytes: u64,
     pub filter_page_reads: u64,
     pub log_bytes: u64,
     pub log_syncs: SyncHistogram,
-    /// For how long the disk has synced nothing although something waits.
+    /// How long the disk has synced nothing although a write waits.
     pub log_unsynced: Duration,
     /// Whether payments get through from here.
     pub payments_pass: bool,
     pub is_healthy_voter: bool,
     /// Lines that were dropped because the log's reader was too slow.
     pub log_lines_lost: u64,
-    /// Of the leader: entries each other node has yet to receive.
+    /// Each peer's id, and the number of entries that the peer has yet to receive. Only the leader reports these.
     pub lags: Vec<(u64, u64)>,
     pub machine: ProcessStats,
 }
@@ -250,6 +253,7 @@ impl EncodeMetric for LogSyncs {
 }
 
 impl Metrics {
+    /// Creates and registers all metrics, labelled with the node's id.
     pub fn new(node_id: u64) -> Arc<Self> {
         let labels = || [("node".into(), node_id.to_string().into())].into_iter();
         let mut registry = Registry::with_prefix_and_labels("jangbu", labels());
@@ -279,6 +283,7 @@ impl Metrics {
         };
         metrics.register(&mut registry);
         metrics.machine.register(&mut registry, &mut process_registry);
+
         // Counters of rare events start at 0: a series that begins with its first event hides that event.
         for class in Priority::ALL.map(Priority::name).into_iter().chain([READS, CONNECTIONS]) {
             drop(metrics.shed.get_or_create(&ClassLabels { class }));
@@ -292,6 +297,7 @@ impl Metrics {
         Arc::new(Self { registry, process_registry, ..metrics })
     }
 
+    /// Registers the name and the help text of every metric except those of the operating system.
     fn register(&self, registry: &mut Registry) {
         let version = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "The version of this binary", version);
@@ -350,7 +356,7 @@ impl Metrics {
         self.raft.register(registry);
     }
 
-    /// The metrics in OpenMetrics text.
+    /// Updates the metrics from the readings `now`, and returns all metrics as OpenMetrics text.
     pub fn encode(&self, now: Readings) -> String {
         self.machine.set(&now.machine);
         self.raft.set(now);
@@ -365,36 +371,40 @@ impl Metrics {
         Call { metrics: self.clone(), method, began: Instant::now(), span }
     }
 
-    /// `at_s`: seconds since the Unix epoch. 0: there is none.
+    /// Records when a certificate expires, in seconds since the Unix epoch. 0 means that there is no certificate.
     pub fn certificate_expires_at(&self, shown_to: &'static str, at_s: i64) {
         self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).set(at_s);
     }
 
-    /// What was set by [`Self::certificate_expires_at`].
+    /// Returns the expiry that [`Self::certificate_expires_at`] has recorded.
     pub fn certificate_expiry_s(&self, shown_to: &'static str) -> i64 {
         self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).get()
     }
 
+    /// Counts a request or a connection that was refused for overload.
     pub fn shed(&self, class: &'static str) {
         self.shed.get_or_create(&ClassLabels { class }).inc();
     }
 
+    /// Counts a request with events that a quota or low disk space refused.
     pub fn not_admitted(&self, reason: &'static str) {
         self.not_admitted.get_or_create(&ReasonLabels { reason }).inc();
     }
 
+    /// Records the number and the size of the writes that are waiting or in flight.
     pub fn queue(&self, requests: usize, bytes: usize) {
         self.queue_requests.set(requests as i64);
         self.queue_bytes.set(bytes as i64);
     }
 
+    /// Counts an entry that was proposed or forwarded, and records its size.
     pub fn entry(&self, events: usize, requests: usize) {
         self.entries.inc();
         self.entry_events.observe(events as f64);
         self.entry_requests.observe(requests as f64);
     }
 
-    /// Shows how far the peers' clocks are ahead of this node's, in nanoseconds; nothing of peers that aren't named.
+    /// Records how many nanoseconds each peer's clock is ahead of this node's. Peers not in `offsets` are removed.
     pub fn clock_offsets(&self, offsets: &BTreeMap<u64, i128>) {
         self.clock_offset.clear();
         for (&peer, &offset_ns) in offsets {
@@ -404,6 +414,7 @@ impl Metrics {
 }
 
 impl RaftGauges {
+    /// Registers the name and the help text of each metric.
     fn register(&self, registry: &mut Registry) {
         registry.register_with_unit(
             "busy",
@@ -519,6 +530,7 @@ impl RaftGauges {
         );
     }
 
+    /// Copies the readings into the metrics. Counters are overwritten, because other modules do the counting.
     fn set(&self, now: Readings) {
         for (threads, seconds) in now.busy_seconds {
             let busy = self.busy.get_or_create(&ThreadsLabels { threads });
@@ -564,8 +576,10 @@ impl RaftGauges {
 }
 
 impl ProcessGauges {
+    /// Registers the metrics that have standard Prometheus names in `process`, and the others in `registry`.
     fn register(&self, registry: &mut Registry, process: &mut Registry) {
-        let (free, size) = (self.disk_free.clone(), self.disk_size.clone());
+        let free = self.disk_free.clone();
+        let size = self.disk_size.clone();
         registry.register_with_unit("disk_free", "Free space on the disk that holds the data", Unit::Bytes, free);
         registry.register_with_unit("disk_size", "Size of the disk that holds the data", Unit::Bytes, size);
         let limit = self.memory_limit.clone();
@@ -599,7 +613,7 @@ impl ProcessGauges {
     }
 }
 
-/// One call being answered.
+/// The measurement of a call in progress.
 pub struct Call {
     metrics: Arc<Metrics>,
     method: &'static str,
@@ -614,7 +628,10 @@ impl Call {
 
     /// Counts the call and ends its span, for which `span_error` translates an error.
     pub fn end<T>(self, answer: &Result<T, CallError>, span_error: fn(&CallError) -> SpanError) {
-        let code = answer.as_ref().err().map_or("Ok", CallError::kind);
+        let code = match answer {
+            Ok(_) => "Ok",
+            Err(error) => error.kind(),
+        };
         self.metrics.calls.get_or_create(&CallLabels { method: self.method, code }).inc();
         let duration = self.metrics.call_duration.get_or_create(&MethodLabels { method: self.method }).clone();
         duration.observe(self.began.elapsed().as_secs_f64());
@@ -624,7 +641,7 @@ impl Call {
     }
 }
 
-/// From a tenth of a millisecond to half a minute.
+/// Returns a histogram with buckets from a tenth of a millisecond to half a minute.
 fn latencies() -> Histogram {
     Histogram::new(exponential_buckets(0.000_1, 2.0, 19))
 }

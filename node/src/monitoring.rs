@@ -3,8 +3,8 @@
 //! ```text
 //! /metrics            Prometheus text
 //! /livez              200 while the process runs; depends on no other node
-//! /readyz[?verbose]   200 if a balance can be read here: a linearizable read succeeds within two seconds; otherwise 503 and the reason.
-//!                     Verbose: each check on its line, with its time in milliseconds
+//! /readyz[?verbose]   200 if a linearizable read succeeds here within two seconds; otherwise 503 and the reason.
+//!                     With `verbose`, each check is listed with its time in milliseconds
 //! /readyz/payments    200 if payments get through from here; otherwise 503 and the reason
 //! /readyz/stale       200 if a balance can be read here with its age, also without a quorum
 //! ```
@@ -40,7 +40,7 @@ use crate::health::{Check, Health};
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
-/// Between two scrapes: metrics are encoded on the threads of Raft, which a flood of scrapes must not keep busy.
+/// The least time between two scrapes. Metrics are encoded on Raft's threads, which scrapes must not keep busy.
 const SCRAPE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The open monitoring port. Dropping it closes the port.
@@ -84,11 +84,15 @@ impl Handler for Monitoring {
 }
 
 impl Monitoring {
+    /// Routes a request to the endpoints that the head of this file lists.
     async fn respond(&self, method: &Method, path: &str, query: &str) -> Response<Bytes> {
+        if !matches!(*method, Method::GET | Method::HEAD) {
+            // Not 405: a gRPC client takes 404 as UNIMPLEMENTED, and then tells its user that the port is wrong.
+            return response(StatusCode::NOT_FOUND, TEXT_TYPE, String::new());
+        }
+
         let is_verbose = query.split('&').any(|parameter| parameter.split('=').next() == Some("verbose"));
         let (status, text) = match (path, self.health.get()) {
-            // Not 405: a gRPC client takes 404 as UNIMPLEMENTED, and then tells its user that the port is wrong.
-            _ if !matches!(*method, Method::GET | Method::HEAD) => (StatusCode::NOT_FOUND, String::new()),
             ("/livez", _) => (StatusCode::OK, "ok\n".to_owned()),
             (_, None) => verdict("not ready", Some("it is loading its state")),
             ("/metrics", Some(health)) => return response(StatusCode::OK, METRICS_TYPE, self.scrape(health).await),
@@ -118,6 +122,7 @@ fn response(status: StatusCode, content_type: &'static str, text: String) -> Res
     response
 }
 
+/// Answers `/readyz`: runs all checks, and reports the first failure. Blocks on a quorum.
 async fn ready(health: &Health, is_verbose: bool) -> (StatusCode, String) {
     let checks = health.check().await;
     let mut because = checks.iter().find_map(|check| check.outcome.clone().err());
@@ -128,19 +133,34 @@ async fn ready(health: &Health, is_verbose: bool) -> (StatusCode, String) {
     }
     let (status, mut text) = verdict("not ready", because);
     if is_verbose {
-        text.extend(checks.iter().map(line));
-        let because = health.payments_fail_because();
-        text += &because.map_or("[+] payments\n".to_owned(), |because| format!("[-] payments: {because}\n"));
-        text.extend(health.warnings().iter().map(|warning| format!("[!] {warning}\n")));
-        let now = health.readings();
-        text += &format!("role: {}\n", health.role());
-        text += &format!("term: {}\napplied: {}\nlast log: {}\n", now.term, now.applied_index, now.last_log_index);
-        text += &format!("log time ahead of the clocks: {:.1?}\n", now.log_time_ahead);
-        text += &now.staleness.map_or("staleness: unknown\n".into(), |staleness| format!("staleness: {staleness:?}\n"));
+        text += &readiness_details(health, &checks);
     }
     (status, text)
 }
 
+/// Returns the lines that `/readyz?verbose` adds: each check, the warnings, and this node's position in the log.
+fn readiness_details(health: &Health, checks: &[Check]) -> String {
+    let mut text: String = checks.iter().map(check_line).collect();
+    match health.payments_fail_because() {
+        None => text += "[+] payments\n",
+        Some(because) => text += &format!("[-] payments: {because}\n"),
+    }
+    for warning in health.warnings() {
+        text += &format!("[!] {warning}\n");
+    }
+
+    let now = health.readings();
+    text += &format!("role: {}\n", health.role());
+    text += &format!("term: {}\napplied: {}\nlast log: {}\n", now.term, now.applied_index, now.last_log_index);
+    text += &format!("log time ahead of the clocks: {:.1?}\n", now.log_time_ahead);
+    match now.staleness {
+        None => text += "staleness: unknown\n",
+        Some(staleness) => text += &format!("staleness: {staleness:?}\n"),
+    }
+    text
+}
+
+/// Returns 503 with `failure` and its reason if `because` gives a reason, and otherwise 200.
 fn verdict(failure: &str, because: Option<impl Display>) -> (StatusCode, String) {
     match because {
         None => (StatusCode::OK, "ok\n".to_owned()),
@@ -148,11 +168,11 @@ fn verdict(failure: &str, because: Option<impl Display>) -> (StatusCode, String)
     }
 }
 
-/// `[+] leader 0.004 ms` or `[-] leader 0.004 ms: no leader is known`.
-fn line(check: &Check) -> String {
-    let (sign, because) = match &check.outcome {
-        Ok(()) => ('+', String::new()),
-        Err(because) => ('-', format!(": {because}")),
-    };
-    format!("[{sign}] {} {:.3} ms{because}\n", check.name, check.took.as_secs_f64() * 1_000.0)
+/// Formats a check as `[+] leader 0.004 ms` or `[-] leader 0.004 ms: no leader is known`.
+fn check_line(check: &Check) -> String {
+    let took_ms = check.took.as_secs_f64() * 1_000.0;
+    match &check.outcome {
+        Ok(()) => format!("[+] {} {took_ms:.3} ms\n", check.name),
+        Err(because) => format!("[-] {} {took_ms:.3} ms: {because}\n", check.name),
+    }
 }

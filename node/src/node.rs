@@ -12,8 +12,8 @@
 //! * The peer port accepts connections from the start: `jangbu recover` and `jangbu skip-entry` tell by it that a
 //!   member runs, and must not take a loading node for a stopped one.
 //! * Raft campaigns only when all ports are open.
-//! * When Raft or the store can't be trusted any more, [`Node::serve`] ends with the cause, at once and with all ports: a
-//!   node that listens but can't commit is worse than one that is gone.
+//! * When Raft or the store can't be trusted any more, [`Node::serve`] closes all ports at once and returns the cause.
+//!   A node that listens but can't commit is worse than one that is gone.
 //!
 //! Not here: signals and files (`main.rs`).
 
@@ -46,19 +46,21 @@ use crate::{
 /// How long the last tasks may take to end once they are stopped.
 const TASKS_LIMIT: Duration = Duration::from_secs(2);
 
-/// For the last responses to leave by the peer port, and for the nodes that still forward here to learn that they shouldn't.
+/// How long the peer port stays open after the last write was answered. In this time the last responses leave, and
+/// nodes that still forward here learn that they shouldn't.
 const PEERS_NOTICE: Duration = Duration::from_millis(100);
 
-/// The most that one transfer of the leadership is waited for, so that the rest of the drain has time left.
+/// The longest wait for the transfer of the leadership, so that the rest of the drain has time left.
 const TRANSFER_LIMIT: Duration = Duration::from_secs(3);
 
-/// Between "not ready" and the closing of the client port, so that load balancers learn of it. Short: requests are forwarded.
+/// How long a stopping node reports "not ready" before it goes on, so that load balancers notice. The time can be
+/// short, because the node forwards the requests that still arrive.
 const BALANCERS_NOTICE: Duration = Duration::from_millis(100);
 
 /// Runs a node until `stop`; ends with an error when it can't go on.
 ///
-/// Boxed, here and in [`Node`]: the code of an async function is generated where it is awaited, so every binary and
-/// every test would otherwise compile the whole node again.
+/// The futures here and in [`Node`] are boxed. The code of an async function is generated where it is awaited, so every
+/// binary and every test would otherwise compile the whole node again.
 pub fn run(
     config: NodeConfig,
     environment: Environment,
@@ -88,15 +90,18 @@ impl Node {
         self.serve_until(stop).boxed()
     }
 
+    /// Starts a node in the order that the head of this file shows.
     async fn open(config: NodeConfig, environment: Environment) -> Result<Self, NodeError> {
         let tls = TlsIdentity::open(&config)?.map(Arc::new);
         let monitoring = open_monitoring(&config, &environment).await?;
         let mut peer_port = bind_peer_port(&config, &environment, tls.as_deref()).await?;
+        // Peers can connect while the store loads, but their connections are closed at once.
         let store = tokio::select! {
             biased;
             store = load_store(&config, &environment) => store?,
             never = close_connections(&mut peer_port) => match never {},
         };
+
         let listeners = Listeners::open(peer_port, &config, &environment, tls.as_deref()).await?;
         let info = node_info(&config, &listeners, &store);
         let identity = Identity::new(config.node_id, info, store.directory.clone(), environment.store.blocking.clone());
@@ -107,6 +112,7 @@ impl Node {
         if let Some(tls) = tls {
             process.background.spawn(tls.watch(process.environment.clock.clone(), process.metrics.clone()));
         }
+
         let http_address = monitoring.as_ref().map(|port| port.address.clone());
         let api_address = listeners.api.as_ref().map(|listener| listener.address.clone());
         tracing::info!(
@@ -122,28 +128,30 @@ impl Node {
         Ok(Self { process, group, monitoring, api_address, endings })
     }
 
-    /// host:port of the client port, as others see it.
+    /// Returns the advertised address (host:port) of the client port.
     pub fn client_address(&self) -> &str {
         &self.process.identity.info.client_address
     }
 
-    /// host:port of the peer port, as others see it.
+    /// Returns the advertised address (host:port) of the peer port.
     pub fn peer_address(&self) -> &str {
         &self.process.identity.info.peer_address
     }
 
-    /// host:port of the HTTP port.
+    /// Returns the address (host:port) of the monitoring port, if there is one.
     pub fn http_address(&self) -> Option<&str> {
         self.monitoring.as_ref().map(|port| port.address.as_str())
     }
 
-    /// host:port of the HTTP API.
+    /// Returns the address (host:port) of the HTTP API, if there is one.
     pub fn api_address(&self) -> Option<&str> {
         self.api_address.as_deref()
     }
 
-    /// Returns once the Raft core has taken a turn, for a watchdog that ends a process which hangs. Says nothing of a quorum or
-    /// of the disk: no restart fixes those. A core that has stopped ends the node by itself.
+    /// Returns a probe for the watchdog. The probe's future completes once the Raft core has handled a message.
+    ///
+    /// The probe ignores the quorum and the disk, because a restart fixes neither. It also completes if the core has
+    /// stopped, because the node then ends by itself.
     pub fn core_answers(&self) -> impl Fn() -> BoxFuture<'static, ()> + Send + Sync + 'static {
         let raft = self.group.raft.clone();
         move || {
@@ -152,6 +160,7 @@ impl Node {
         }
     }
 
+    /// Waits for `stop` or a fatal error, drains if the node can still be trusted, and closes everything.
     async fn serve_until(mut self, stop: CancellationToken) -> Result<(), NodeError> {
         let ended = tokio::select! {
             biased;
@@ -161,7 +170,7 @@ impl Node {
         if let Err(cause) = &ended {
             tracing::error!(%cause, "fatal error: this node stops");
         }
-        // A node that was removed can be trusted with what it has begun: the response to the removal itself, if it led.
+        // A removed node is intact, so it finishes its calls. If it was the leader, the removal itself is among them.
         if matches!(ended, Ok(()) | Err(NodeError::Removed { .. })) {
             self.drain().await;
         }
@@ -169,11 +178,12 @@ impl Node {
         ended
     }
 
-    /// Returns when this node can't go on.
+    /// Waits until this node can't go on, and returns the cause.
     async fn failed(&mut self) -> NodeError {
         let Group { raft, fatal, leadership, .. } = &*self.group;
         let metrics = raft.metrics();
-        // This channel closes with Raft's task, as those of its metrics do, but doesn't change with every entry.
+        // The end of Raft's task closes this channel. It also closes that of the metrics, but waiting there would wake
+        // this task at every entry.
         let mut leadership = leadership.clone();
         let raft_stopped = async {
             while leadership.changed().await.is_ok() {}
@@ -194,6 +204,8 @@ impl Node {
         }
     }
 
+    /// Transfers the leadership, stops accepting calls, and waits for the calls in progress, all within
+    /// `limits.drain_ms_max`.
     async fn drain(&self) {
         tracing::info!("stopping");
         let Process { config, write_capacity, clients, .. } = &*self.process;
@@ -201,7 +213,8 @@ impl Node {
         self.transfer_leadership(deadline).await;
         clients.stop.cancel();
         write_capacity.close();
-        // What other nodes have forwarded came by the peer port, and is answered before that one closes, too.
+        // Writes that other nodes have forwarded hold write capacity too, so they are answered before the peer port
+        // closes.
         let answered = async {
             clients.ended().await;
             write_capacity.emptied().await;
@@ -212,7 +225,8 @@ impl Node {
         }
     }
 
-    /// Steps down in favour of a voter that has caught up, if this node leads. Blocks on that voter.
+    /// Reports "not ready", and then transfers the leadership to the most up-to-date voter if this node leads. Blocks
+    /// on that voter.
     async fn transfer_leadership(&self, deadline: Instant) {
         self.process.draining.send_replace(true);
         sleep(BALANCERS_NOTICE.min(deadline.saturating_duration_since(Instant::now()))).await;
@@ -227,7 +241,7 @@ impl Node {
         }
     }
 
-    /// Ends everything, in whatever state it is.
+    /// Stops Raft and all tasks without draining, and waits a bounded time for them to end.
     async fn close(self) {
         let Process { write_capacity, clients, background, .. } = &*self.process;
         write_capacity.close();

@@ -106,10 +106,9 @@ pub const LOOKUP_TRANSFERS: Operation = Operation {
     metric: "lookup_transfers",
 };
 
-/// HTTP serves this operation by `?refused=true` on the route of [`LOOKUP_TRANSFERS`], and counts it there.
 pub const LOOKUP_REFUSALS: Operation = Operation {
     grpc_path: "/jangbu.v1.Ledger/LookupRefusals",
-    routes: &[],
+    routes: &[Route { method: "POST", path: "/v1/refusals/lookup", endpoint: Endpoint::LookupRefusals }],
     roles: LOOKUP_TRANSFERS.roles,
     metric: "lookup_refusals",
 };
@@ -176,6 +175,7 @@ pub enum Endpoint {
     CreateAccount,
     CreateAccounts,
     LookupTransfers,
+    LookupRefusals,
     GetStatement,
     GetAccountBalances,
     GetBalanceAt,
@@ -191,7 +191,7 @@ pub enum Endpoint {
 impl Endpoint {
     /// Returns whether a request to this endpoint has a body.
     pub fn has_body(self) -> bool {
-        self.is_write() || matches!(self, Self::LookupAccounts | Self::LookupTransfers)
+        self.is_write() || matches!(self, Self::LookupAccounts | Self::LookupTransfers | Self::LookupRefusals)
     }
 
     pub fn is_write(self) -> bool {

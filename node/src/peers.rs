@@ -1,20 +1,25 @@
 //! Connections to the other nodes.
 //!
 //! ```text
-//! network    openraft's network                     append, heartbeat            entries and heartbeats
-//! envelope   checks both ends of each call          snapshot_sender, _receiver   for a replica too far behind for entries
-//! convert    openraft's types to messages and back  lost_entries                 a follower whose disk went back in time
-//! newcomers  whether an unknown caller may be a member
-//! member_addresses   which new connections the peer port prefers
+//! network                      openraft's network
+//! append, heartbeat            entries and heartbeats
+//! snapshot_sender, _receiver   snapshots, for a replica that is too far behind for entries
+//! envelope                     checks both ends of each call
+//! convert, errors              openraft's types to messages and back, and its errors
+//! lost_entries                 detects a follower whose disk went back in time
+//! newcomers                    whether an unknown caller may be a member
+//! member_addresses             which new connections the peer port prefers
 //! ```
 //!
-//! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for entries and for
-//! forwarded requests (those two flow in opposite directions), `control` for everything small, `snapshot` for bulk data.
+//! There are three connections per peer, so that a vote or a heartbeat never waits behind megabytes: `append` for
+//! entries and for forwarded requests (those two flow in opposite directions), `control` for everything small,
+//! `snapshot` for bulk data.
 //!
 //! Invariants
 //! * With TLS, the node at the other end has proved to be the intended one.
-//! * A connection leads to the address in the newest membership, also for tasks that hold it for long; or to where an operator has
-//!   located the member, until the membership has another address than it had then.
+//! * A connection leads to the address in the newest membership, even if a task holds the connection for long.
+//! * An address at which an operator has located a member takes precedence, until the member's address in the
+//!   membership changes.
 //!
 //! Not here: the services that peers call (`api/peer.rs`), HTTP/2, keepalives and reconnecting (`transport`).
 
@@ -66,15 +71,15 @@ use crate::{config::Timings, environment::Environment, identity::Identity};
 /// The only Raft group at present. Every path, record and call names it already.
 pub const GROUP: u32 = 0;
 
-/// More than the peers of the largest cluster; a notice that finds no space is sent again.
+/// The capacity of the queue of notices, which exceeds the number of peers. A peer repeats a notice that was dropped.
 pub const NOTICES_MAX: usize = 16;
 
 /// What a peer reports about this node.
 #[derive(Debug)]
 pub enum PeerNotice {
-    /// It was removed from the cluster.
+    /// This node was removed from the cluster, according to the peer `by`.
     Removed { by: u64, removal: Removal },
-    /// Its snapshot can't be opened.
+    /// The peer `by` can't open this node's snapshot.
     SnapshotUnusable { by: u64 },
 }
 
@@ -90,7 +95,7 @@ pub enum Purpose {
 pub struct Peers {
     pub common: Arc<Common>,
     links: Mutex<BTreeMap<(u64, Purpose), Arc<Link>>>,
-    /// By node id. Locked after `links`, if both are.
+    /// The members that an operator has located, by node id. If both locks are needed, `links` is locked first.
     located: Mutex<BTreeMap<u64, Located>>,
 }
 
@@ -106,17 +111,19 @@ pub struct Common {
     pub timings: Timings,
     pub follower_logs: FollowerLogs,
     pub outgoing_snapshots: Arc<OutgoingSnapshots>,
-    /// The last entry of a purge that must not wait for a slow peer, because the disk is filling (`group/snapshot_schedule.rs`).
+    /// The last entry of a purge that must not wait for a slow peer, because the disk is filling
+    /// (`group/snapshot_schedule.rs`).
     pub urgent_purge_index: AtomicU64,
-    /// Set while this leader lets another node lead: it sends no entries, heartbeats or snapshots (`group/watchdog.rs`).
+    /// Whether this leader has stopped sending entries, heartbeats and snapshots, so that another node is elected
+    /// (`group/watchdog.rs`).
     pub is_silent: AtomicBool,
-    /// While this node leads: for how long entries have waited and none was committed.
+    /// How long entries have waited without any being committed, while this node leads.
     pub commits_stalled_ms: AtomicU64,
-    /// Notified whenever a connection to this node's peer port ends: perhaps the leader's process did.
+    /// This is notified whenever a connection to the peer port ends, which may mean that the leader's process ended.
     pub connection_ended: Arc<Notify>,
-    /// Without TLS.
+    /// The plain transport, without TLS.
     network: Arc<dyn Transport>,
-    /// `None`: the nodes use plain text.
+    /// The TLS transport to other nodes. It is `None` if the nodes use plain text.
     to_nodes: Option<TlsTransport>,
     settings: Http2Settings,
     notices: mpsc::Sender<PeerNotice>,
@@ -127,7 +134,7 @@ impl Common {
         self.is_silent.load(Ordering::Relaxed)
     }
 
-    /// The transport to a node; with an id, only to that node.
+    /// Returns a transport to nodes. With TLS and an `id`, the transport accepts only that node's certificate.
     fn transport_to(&self, id: Option<u64>) -> Arc<dyn Transport> {
         match (&self.to_nodes, id) {
             (None, _) => self.network.clone(),
@@ -163,12 +170,18 @@ impl Peers {
         Self { common: Arc::new(common), links: Mutex::default(), located: Mutex::default() }
     }
 
-    /// The shared connection to a peer for one purpose. Connects on first use.
+    /// Returns the shared connection to a peer for one purpose. It connects on first use.
     pub fn link(&self, id: u64, node: &NodeInfo, purpose: Purpose) -> Arc<Link> {
         let mut links = self.links.lock().unwrap_or_else(poisoned);
         let node = self.present(id, node);
-        let link = links.entry((id, purpose)).and_modify(|link| link.follow(&node));
-        link.or_insert_with(|| Arc::new(Link::new(self.common.clone(), id, node.into_owned()))).clone()
+        if let Some(link) = links.get(&(id, purpose)) {
+            link.follow(&node);
+            return link.clone();
+        }
+
+        let link = Arc::new(Link::new(self.common.clone(), id, node.into_owned()));
+        links.insert((id, purpose), link.clone());
+        link
     }
 
     /// Tells a peer the commit index without delay, as its clients wait for it (`append.rs`).
@@ -178,7 +191,7 @@ impl Peers {
         }
     }
 
-    /// A member's present addresses. `node`: those in the membership.
+    /// Returns a member's present addresses: where an operator has located it, or else `node` from the membership.
     pub fn present<'a>(&self, id: u64, node: &'a NodeInfo) -> Cow<'a, NodeInfo> {
         match self.located.lock().unwrap_or_else(poisoned).get(&id) {
             Some(located) if located.outdated_address == node.peer_address => Cow::Owned(located.node.clone()),
@@ -186,20 +199,25 @@ impl Peers {
         }
     }
 
-    /// Connects to `node` where the membership has `outdated_address` for it, until the membership changes that address. In memory only.
+    /// Redirects the connections to a member to the address in `node`, for as long as the membership has
+    /// `outdated_address` for that member. The redirection is kept in memory only.
     pub fn locate(&self, id: u64, outdated_address: String, node: NodeInfo) {
         let links = self.links.lock().unwrap_or_else(poisoned);
-        links.iter().filter(|((to, _), _)| *to == id).for_each(|(_, link)| link.follow(&node));
+        for ((peer_id, _), link) in links.iter() {
+            if *peer_id == id {
+                link.follow(&node);
+            }
+        }
         self.located.lock().unwrap_or_else(poisoned).insert(id, Located { outdated_address, node });
     }
 
-    /// A plain TCP connection, to find out whether any process listens.
+    /// Opens a plain TCP connection, to find out whether any process listens.
     pub async fn connect(&self, peer_address: &str) -> io::Result<Io> {
         self.common.network.connect(peer_address.to_owned()).await
     }
 
-    /// Follows the members' addresses in the membership: openraft keeps its connection to a peer for as long as the peer is a
-    /// member, wherever it moves.
+    /// Follows the members' addresses in the membership: openraft keeps its connection to a peer for as long as the
+    /// peer is a member, wherever it moves.
     pub async fn follow(self: Arc<Self>, raft: Raft) {
         let mut metrics = raft.server_metrics();
         loop {
@@ -223,7 +241,7 @@ impl Peers {
         }
     }
 
-    /// The operator's service at a peer port, to identify the node there.
+    /// Returns a client of the operator's service at a peer port, to identify the node there.
     pub fn operator(&self, peer_address: &str) -> Result<OperatorClient<Channel>, Malformed> {
         Ok(OperatorClient::new(channel(self.common.transport_to(None), peer_address, &self.common.settings)?))
     }
@@ -236,12 +254,23 @@ pub struct Link {
     forwards: CallStream<ForwardRequest, ForwardReply>,
     read_indexes: CallStream<ReadIndexRequest, ReadIndexReply>,
     node: Mutex<NodeInfo>,
-    /// With the expiry of the certificate that was in use when it was made.
-    channel: Mutex<Option<(Channel, Option<i64>)>>,
+    channel: Mutex<Option<CachedChannel>>,
     commit_wanted: Arc<Notify>,
+    /// When a refusal by the peer was last logged.
     refused_at: Mutex<Option<Instant>>,
-    /// The manifest of a snapshot that the peer couldn't open, and how long it isn't offered again.
-    unusable_snapshot: Mutex<Option<(Bytes, Instant)>>,
+    unusable_snapshot: Mutex<Option<UnusableSnapshot>>,
+}
+
+struct CachedChannel {
+    channel: Channel,
+    /// The expiry of the certificate that this node used when the channel was made, if the nodes use TLS.
+    certificate_expires_at_s: Option<i64>,
+}
+
+/// A snapshot that the peer couldn't open.
+struct UnusableSnapshot {
+    manifest: Bytes,
+    offer_again_at: Instant,
 }
 
 /// How often the log repeats that a peer refuses this node.
@@ -266,7 +295,7 @@ impl Link {
         self.node.lock().unwrap_or_else(poisoned)
     }
 
-    /// The peer may have moved.
+    /// Updates what is known about the peer, and drops the connection if the peer's address has changed.
     fn follow(&self, node: &NodeInfo) {
         let has_moved = {
             let mut known = self.known();
@@ -276,7 +305,7 @@ impl Link {
             }
             has_moved
         };
-        // After the new address is set, so that a channel made to the old one meanwhile is dropped, too.
+        // The new address is set first, so that a channel that was made to the old address meanwhile is dropped, too.
         if has_moved {
             self.drop_channel();
         }
@@ -288,24 +317,26 @@ impl Link {
             .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX))
     }
 
-    /// For the operator's calls that are forwarded to the leader.
+    /// Returns a client for the operator's calls that are forwarded to the leader.
     pub fn operator(&self) -> Result<OperatorClient<Channel>, Status> {
         self.channel().map(OperatorClient::new)
     }
 
+    /// Returns the cached channel. Makes a new one if there is none, or if this node's certificate was renewed.
     fn channel(&self) -> Result<Channel, Status> {
         let mut kept = self.channel.lock().unwrap_or_else(poisoned);
         // A connection keeps the certificate of its handshake, and the peer refuses its calls once that has expired.
         let expiry = self.common.to_nodes.as_ref().and_then(TlsTransport::expires_at_s);
-        let channel = match &*kept {
-            Some((channel, its_expiry)) if *its_expiry == expiry => channel.clone(),
-            _ => {
-                let made =
-                    channel(self.common.transport_to(Some(self.id)), &self.known().peer_address, &self.common.settings)
-                        .map_err(|error| Status::invalid_argument(error.to_string()))?;
-                kept.insert((made, expiry)).0.clone()
-            }
-        };
+        if let Some(cached) = &*kept
+            && cached.certificate_expires_at_s == expiry
+        {
+            return Ok(cached.channel.clone());
+        }
+
+        let transport = self.common.transport_to(Some(self.id));
+        let channel = channel(transport, &self.known().peer_address, &self.common.settings)
+            .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        *kept = Some(CachedChannel { channel: channel.clone(), certificate_expires_at_s: expiry });
         Ok(channel)
     }
 
@@ -328,7 +359,7 @@ impl Link {
         Ok(reply)
     }
 
-    /// The same for `ReadIndex`.
+    /// Calls `ReadIndex`, or sends the request on that call's open stream. Blocks on the peer and its quorum.
     pub async fn read_index(&self, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
         let mut client = self.client()?;
         let mut call = self.read_indexes.begin(|requests| {
@@ -343,7 +374,7 @@ impl Link {
         Ok(reply)
     }
 
-    /// Makes the next call reconnect. For a connection on which nothing arrives although the kernel considers it alive.
+    /// Makes the next call reconnect. This ends a connection on which nothing arrives, although it looks alive.
     pub fn drop_channel(&self) {
         self.channel.lock().unwrap_or_else(poisoned).take();
         self.forwards.close();
@@ -366,16 +397,19 @@ impl Link {
         }
     }
 
-    pub fn note_unusable_snapshot(&self, manifest: Bytes, for_now: Duration) {
+    /// Notes that the peer can't open a snapshot, so that the snapshot isn't offered again during `pause`.
+    pub fn note_unusable_snapshot(&self, manifest: Bytes, pause: Duration) {
         tracing::error!(peer = self.id, "a peer can't open the snapshot that this node sent, and keeps its old state");
-        *self.unusable_snapshot.lock().unwrap_or_else(poisoned) = Some((manifest, Instant::now() + for_now));
+        let unusable = UnusableSnapshot { manifest, offer_again_at: Instant::now() + pause };
+        *self.unusable_snapshot.lock().unwrap_or_else(poisoned) = Some(unusable);
         self.notify(PeerNotice::SnapshotUnusable { by: self.id });
     }
 
-    /// The manifest of the snapshot that isn't offered for now.
+    /// Returns the manifest of the snapshot that must not be offered to this peer for now.
     pub fn unusable_snapshot(&self) -> Option<Bytes> {
         let noted = self.unusable_snapshot.lock().unwrap_or_else(poisoned);
-        noted.as_ref().filter(|(_, until)| Instant::now() < *until).map(|(manifest, _)| manifest.clone())
+        let unusable = noted.as_ref()?;
+        if Instant::now() < unusable.offer_again_at { Some(unusable.manifest.clone()) } else { None }
     }
 
     /// Passes on what the peer reports about this node. If the queue is full, the peer will report it again.

@@ -88,21 +88,17 @@ impl Listeners {
         tls: Option<&TlsIdentity>,
     ) -> Result<Self, NodeError> {
         let plain = environment.transport.clone();
-        let [client, api]: [Arc<dyn Transport>; 2] = match tls {
-            Some(tls) => [
-                Arc::new(tls.client_transport(plain.clone())),
-                Arc::new(tls.client_transport(plain.clone()).accepting_http1()),
-            ],
-            None => [plain.clone(), plain],
+        let client = match tls {
+            Some(tls) => listen(&tls.client_transport(plain.clone()), &config.listen.client).await?,
+            None => listen(&*plain, &config.listen.client).await?,
         };
-        Ok(Self {
-            client: listen(&*client, &config.listen.client).await?,
-            peer,
-            api: match &config.listen.api {
-                Some(address) => Some(listen(&*api, address).await?),
-                None => None,
-            },
-        })
+
+        let Some(api_address) = &config.listen.api else { return Ok(Self { client, peer, api: None }) };
+        let api = match tls {
+            Some(tls) => listen(&tls.client_transport(plain).accepting_http1(), api_address).await?,
+            None => listen(&*plain, api_address).await?,
+        };
+        Ok(Self { client, peer, api: Some(api) })
     }
 
     /// Serves these ports, each until its tasks are stopped, and lets the monitoring port report the node's health.
@@ -121,45 +117,62 @@ impl Listeners {
             verifier: Arc::new(Verifier::new(group.state.clone())),
             http_port: monitoring.map_or(0, |monitoring| port_of(&monitoring.address)),
         });
-        // One for both ports of clients: a caller's rate is that of all its calls.
+        // Both ports for clients share the authorizer, so that a caller's rate limit covers all its calls.
         let authorizer = Arc::new(client_authorizer(process, group));
         let client = client_server(process, group, authorizer.clone(), health.clone(), operator.clone()).await?;
         let peer = peer_server(process, group, operator);
-        let connection_ended = process.peers.common.connection_ended.clone();
-        let (background, clients) = (&process.background, &process.clients);
-        let (stop, settings) = (background.stop.clone(), process.config.http2());
-        let members = MemberAddresses::default();
-        // In plain text, a stranger can pass for a member anyway.
-        if process.config.tls.accepted_cluster().is_some() {
-            background.spawn(members.clone().follow(group.raft.clone()));
-        }
-        let listener = members.mark_connections(self.peer);
-        background.spawn_to_end(async move {
-            serve(peer, listener, &settings, connection_ended, stop.cancelled(), Duration::ZERO).await;
-        });
-        let (stop, grace) = (clients.stop.clone(), process.config.limits.drain_max());
-        let settings = process.config.http2_of_clients();
-        let listener = self.client.with_early_refusal(
-            LedgerRefusal::new(process.concurrency.clone(), process.config.tls.accepted_cluster().is_some()),
-            settings.streams_max,
-        );
-        clients.spawn_to_end(async move {
-            serve(client, listener, &settings, Arc::default(), stop.cancelled(), grace).await
-        });
+
+        spawn_peer_port(process, group, peer, self.peer);
+        spawn_client_port(process, client, self.client);
         if let Some(listener) = self.api {
-            let (process, service) = (process.clone(), LedgerService::new(process, group));
+            let service = LedgerService::new(process, group);
             let api = Arc::new(HttpApi { process: process.clone(), service, authorizer });
-            clients.spawn_to_end(async move {
-                let (stop, limits) = (process.clients.stop.clone(), &process.config.limits);
-                serve_http(api, listener, &process.config.http2_of_clients(), stop.cancelled(), limits.drain_max())
-                    .await;
-            });
+            spawn_api_port(process, api, listener);
         }
         if let Some(monitoring) = monitoring {
             monitoring.report(health);
         }
         Ok(())
     }
+}
+
+/// Serves other nodes until the background tasks are stopped.
+fn spawn_peer_port(process: &Process, group: &Group, server: Server, listener: Listener) {
+    let members = MemberAddresses::default();
+    // The members' addresses are tracked only with TLS. In plain text, any caller can pass for a member anyway.
+    if process.config.tls.is_on() {
+        process.background.spawn(members.clone().follow(group.raft.clone()));
+    }
+    let listener = members.mark_connections(listener);
+
+    let connection_ended = process.peers.common.connection_ended.clone();
+    let stop = process.background.stop.clone();
+    let settings = process.config.http2();
+    process.background.spawn_to_end(async move {
+        serve(server, listener, &settings, connection_ended, stop.cancelled(), Duration::ZERO).await;
+    });
+}
+
+/// Serves gRPC clients until the clients' tasks are stopped, and then lets their calls finish.
+fn spawn_client_port(process: &Process, server: Server, listener: Listener) {
+    let stop = process.clients.stop.clone();
+    let grace = process.config.limits.drain_max();
+    let settings = process.config.http2_of_clients();
+    let refusal = LedgerRefusal::new(process.concurrency.clone(), process.config.tls.is_on());
+    let listener = listener.with_early_refusal(refusal, settings.streams_max);
+    process.clients.spawn_to_end(async move {
+        serve(server, listener, &settings, Arc::default(), stop.cancelled(), grace).await;
+    });
+}
+
+/// Serves the HTTP API until the clients' tasks are stopped, and then lets its calls finish.
+fn spawn_api_port(process: &Process, api: Arc<HttpApi>, listener: Listener) {
+    let stop = process.clients.stop.clone();
+    let grace = process.config.limits.drain_max();
+    let settings = process.config.http2_of_clients();
+    process.clients.spawn_to_end(async move {
+        serve_http(api, listener, &settings, stop.cancelled(), grace).await;
+    });
 }
 
 async fn listen(transport: &dyn Transport, address: &str) -> Result<Listener, NodeError> {
@@ -180,6 +193,8 @@ fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
     ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second)
 }
 
+/// Builds the gRPC server of the client port, with the ledger, operator, health and reflection services. Also starts
+/// the task that keeps the health service up to date.
 async fn client_server(
     process: &Arc<Process>,
     group: &Arc<Group>,
@@ -188,11 +203,12 @@ async fn client_server(
     operator: OperatorServer<OperatorApi>,
 ) -> Result<Server, NodeError> {
     let (reporter, health_service) = health_reporter();
-    // Before the port is open: the reporter begins with "serving".
+    // A new reporter says "serving", so the true status must be set before the port is served.
     let reported = report(&reporter, &health, None).await;
     // Operators are answered also without a quorum.
     reporter.set_service_status("cluster.v1.Operator", ServingStatus::Serving).await;
     process.background.spawn(report_health(reporter, health, reported));
+
     let reflection = tonic_reflection::server::Builder::configure()
         .register_encoded_file_descriptor_set(CLIENT_API_DESCRIPTORS)
         .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -210,7 +226,8 @@ async fn client_server(
 }
 
 fn peer_server(process: &Arc<Process>, group: &Arc<Group>, operator: OperatorServer<OperatorApi>) -> Server {
-    let (cluster, clock) = (process.config.tls.accepted_cluster(), process.environment.clock.clone());
+    let cluster = process.config.tls.accepted_cluster();
+    let clock = process.environment.clock.clone();
     let authorizer = PeerAuthorizer { cluster, clock, envelope_check: group.envelope_check.clone() };
     let peer = PeerServer::new(PeerApi { process: process.clone(), group: group.clone() })
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
@@ -228,7 +245,8 @@ async fn report_health(reporter: HealthReporter, health: Arc<Health>, mut report
     }
 }
 
-/// Reports only a change: each report is sent to every client that watches.
+/// Returns the current serving status. Reports it only if it differs from `before`, because each report is sent to
+/// every client that watches.
 async fn report(reporter: &HealthReporter, health: &Health, before: Option<ServingStatus>) -> ServingStatus {
     let status = match health.not_ready_because() {
         None => ServingStatus::Serving,

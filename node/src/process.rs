@@ -43,15 +43,16 @@ pub struct Process {
     pub clock_skew: Arc<ClockSkew>,
     /// While true, this node reports that it isn't ready and transfers its leadership away.
     pub draining: watch::Sender<bool>,
-    /// Ends the process with this error.
+    /// An error that is sent to this channel ends the process.
     pub end: mpsc::UnboundedSender<NodeError>,
-    /// Everything but clients' calls; stops last.
+    /// The tasks that don't serve clients. They are stopped last.
     pub background: Tasks,
-    /// The client port and its calls; stop first.
+    /// The tasks of the ports for clients, and of their calls. They are stopped first.
     pub clients: Tasks,
 }
 
 impl Process {
+    /// Creates the shared state. Notices about peers are sent to `notices`, and fatal errors to `end`.
     pub fn new(
         config: NodeConfig,
         environment: Environment,
@@ -60,11 +61,13 @@ impl Process {
         notices: mpsc::Sender<PeerNotice>,
         end: mpsc::UnboundedSender<NodeError>,
     ) -> Self {
-        let (identity, metrics) = (Arc::new(identity), Metrics::new(config.node_id));
-        let (limits, clock) = (&config.limits, environment.clock.clone());
+        let identity = Arc::new(identity);
+        let metrics = Metrics::new(config.node_id);
+        let limits = &config.limits;
+        let clock = environment.clock.clone();
         let to_nodes = tls.map(|tls| tls.peer_transport(environment.transport.clone()));
         let timings = config.network.timings();
-        let latency_target = limits.overload_control.then_some(timings.latency_target);
+        let latency_target = if limits.overload_control { Some(timings.latency_target) } else { None };
         let peers = Peers::new(identity.clone(), timings, config.http2(), &environment, to_nodes, notices);
         Self {
             peers: Arc::new(peers),
@@ -90,12 +93,12 @@ impl Process {
 pub struct Tasks {
     pub tracker: TaskTracker,
     pub stop: CancellationToken,
-    /// `None`: that of the caller.
+    /// The runtime that runs the tasks. If it is absent, each task runs on the runtime that spawns it.
     runtime: Option<Handle>,
 }
 
 impl Tasks {
-    /// Tasks on threads of their own.
+    /// Creates an empty set of tasks that run on `runtime`.
     fn on(runtime: Option<Handle>) -> Self {
         Self { runtime, ..Self::default() }
     }
@@ -104,7 +107,8 @@ impl Tasks {
         self.runtime.clone()
     }
 
-    /// Runs a task until it ends. Its panic ends the process, so the task of a call is spawned on `tracker` instead.
+    /// Runs a task to its end, even after `stop`. A panic of the task ends the process, so the task of a single call is
+    /// spawned on `tracker` instead.
     pub fn spawn_to_end(&self, task: impl Future<Output = ()> + Send + 'static) {
         let task = critical_task(task);
         match &self.runtime {

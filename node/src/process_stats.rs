@@ -12,14 +12,14 @@ use jangbu_raft_store::vfs::{StdVfs, Vfs as _};
 /// The figures at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ProcessStats {
-    /// Of all threads, in user and kernel mode.
+    /// The CPU time of all threads, in user and kernel mode.
     pub cpu_seconds: f64,
     pub resident_bytes: u64,
-    /// The lowest limit of its control groups, or the machine's memory.
+    /// The lowest memory limit of the process's control groups, or the machine's memory.
     pub memory_limit_bytes: u64,
     pub open_fds: u64,
     pub max_fds: u64,
-    /// Since the Unix epoch.
+    /// The start time of the process, in seconds since the Unix epoch.
     pub start_seconds: f64,
     /// What this process can still write to the disk that holds its data.
     pub disk_free_bytes: u64,
@@ -34,35 +34,45 @@ impl ProcessStats {
         machine.max_fds = max_fds();
         machine.memory_limit_bytes = memory_limit_bytes().unwrap_or(0);
         let space = StdVfs.space(data_dir).unwrap_or_default();
-        (machine.disk_free_bytes, machine.disk_size_bytes) = (space.free_bytes, space.size_bytes);
+        machine.disk_free_bytes = space.free_bytes;
+        machine.disk_size_bytes = space.size_bytes;
         machine
     }
 
-    /// From /proc/self/stat: after the command's name in parentheses, which may itself hold spaces and parentheses, the first
-    /// field is the state.
+    /// Reads the CPU time, the start time and the resident memory from `/proc/self/stat`.
     fn read_proc_stat(&mut self) {
         let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+        // The command's name is in parentheses, and may itself hold spaces and parentheses. Fields are counted from
+        // behind the name, so index 0 is field 3 of proc(5).
         let Some((_, fields)) = stat.rsplit_once(')') else { return };
         let fields: Vec<u64> = fields.split_whitespace().map(|field| field.parse().unwrap_or(0)).collect();
-        let [_, .., start_ticks, _, resident_pages] = fields[..22.min(fields.len())] else { return };
-        let (user_ticks, kernel_ticks) = (fields[11], fields[12]);
+        if fields.len() < 22 {
+            return;
+        }
+        let user_ticks = fields[11];
+        let kernel_ticks = fields[12];
+        let start_ticks = fields[19];
+        let resident_pages = fields[21];
+
         // SAFETY: sysconf only reads numbers of the system.
-        let (ticks_per_second, page_bytes) =
-            unsafe { (libc::sysconf(libc::_SC_CLK_TCK) as f64, libc::sysconf(libc::_SC_PAGESIZE) as u64) };
+        let ticks_per_second = unsafe { libc::sysconf(libc::_SC_CLK_TCK) } as f64;
+        // SAFETY: sysconf only reads numbers of the system.
+        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
         self.cpu_seconds = (user_ticks + kernel_ticks) as f64 / ticks_per_second;
         self.start_seconds = boot_seconds() + start_ticks as f64 / ticks_per_second;
         self.resident_bytes = resident_pages * page_bytes;
     }
 }
 
-/// When the machine was started, since the Unix epoch.
+/// Returns when the machine was started, in seconds since the Unix epoch.
 fn boot_seconds() -> f64 {
     let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
     let boot = stat.lines().find_map(|line| line.strip_prefix("btime "));
     boot.and_then(|seconds| seconds.trim().parse().ok()).unwrap_or(0.0)
 }
 
-/// Since Linux 6.2 it is the directory's size, which spares listing thousands of connections at each scrape.
+/// Returns the number of open file descriptors. Since Linux 6.2 that is the size of `/proc/self/fd`, which spares
+/// listing thousands of connections at each scrape. Older kernels report the size 0.
 fn open_fds() -> u64 {
     match fs::metadata("/proc/self/fd").map_or(0, |directory| directory.len()) {
         0 => fs::read_dir("/proc/self/fd").map_or(0, |entries| entries.count() as u64),
@@ -91,22 +101,30 @@ pub fn raise_max_fds() -> u64 {
     max_fds()
 }
 
-/// Returns the lowest limit of this process's control groups and their ancestors, or the machine's memory if that is less.
+/// Returns the lowest memory limit of this process's control groups and their ancestors, at most the machine's memory.
 pub fn memory_limit_bytes() -> Option<u64> {
     memory_limit_in(|path| fs::read_to_string(path).unwrap_or_default())
 }
 
-/// A group without a limit has `max` in its file (version 2), or a huge number (version 1).
+/// Computes [`memory_limit_bytes`] from the files that `read` returns.
+///
+/// A group without a limit has no effect: its file holds `max` (version 2), which doesn't parse, or a huge number
+/// (version 1).
 fn memory_limit_in(read: impl Fn(&Path) -> String) -> Option<u64> {
     let groups = read(Path::new("/proc/self/cgroup"));
     let limit_of = |controller: &str, root: &str, file: &str| {
-        let group = groups.lines().find_map(|line| line.split_once(':')?.1.strip_prefix(controller));
-        let files =
-            Path::new(group.unwrap_or_default()).ancestors().map(|group| Path::new(root).join(group).join(file));
+        // A line is `0::/path` in version 2, and `4:memory:/path` in version 1.
+        let own_group = groups.lines().find_map(|line| {
+            let (_hierarchy_id, controller_and_path) = line.split_once(':')?;
+            controller_and_path.strip_prefix(controller)
+        });
+        let own_group = Path::new(own_group.unwrap_or_default());
+        let files = own_group.ancestors().map(|group| Path::new(root).join(group).join(file));
         files.filter_map(|path| read(&path).trim().parse::<u64>().ok()).min()
     };
     let version_2 = limit_of(":/", "/sys/fs/cgroup", "memory.max");
     let version_1 = limit_of("memory:/", "/sys/fs/cgroup/memory", "memory.limit_in_bytes");
+
     let memory = read(Path::new("/proc/meminfo"));
     let total = memory.lines().find_map(|line| line.strip_prefix("MemTotal:")?.strip_suffix("kB"));
     let total_kib = total.and_then(|total| total.trim().parse::<u64>().ok());

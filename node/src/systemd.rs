@@ -35,21 +35,26 @@ pub struct ServiceManager {
 impl ServiceManager {
     /// Reads the socket and the watchdog's interval from the environment.
     pub fn from_environment() -> Self {
-        let socket = env::var("NOTIFY_SOCKET").ok().and_then(|name| {
-            let opened = connect(&name);
-            opened
-                .inspect_err(|error| tracing::warn!(name, %error, "the service manager's socket can't be opened"))
-                .ok()
-        });
+        let mut socket = None;
+        if let Ok(name) = env::var("NOTIFY_SOCKET") {
+            match connect(&name) {
+                Ok(connected) => socket = Some(connected),
+                Err(error) => tracing::warn!(name, %error, "the service manager's socket can't be opened"),
+            }
+        }
+
         let number = |name| env::var(name).ok()?.parse::<u64>().ok();
         let is_for_us = number("WATCHDOG_PID").is_none_or(|pid| pid == u64::from(std::process::id()));
-        let watchdog = number("WATCHDOG_USEC").filter(|micros| is_for_us && *micros > 0).map(Duration::from_micros);
+        let watchdog = match number("WATCHDOG_USEC") {
+            Some(micros) if is_for_us && micros > 0 => Some(Duration::from_micros(micros)),
+            _ => None,
+        };
         Self { socket, watchdog }
     }
 
     pub fn notify(&self, state: &str) {
         if let Some(socket) = &self.socket {
-            // A manager that doesn't read is no reason to do anything else.
+            // A failure is ignored, because the node must go on even if the manager doesn't read.
             let _ = socket.send(state.as_bytes());
         }
     }
@@ -70,7 +75,7 @@ impl ServiceManager {
     }
 }
 
-/// A path, or `@name` for an abstract socket.
+/// Connects to the socket `name`, which is a path, or `@` followed by the name of an abstract socket.
 fn connect(name: &str) -> io::Result<UnixDatagram> {
     let address = match name.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name)?,

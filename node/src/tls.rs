@@ -9,8 +9,9 @@
 //! * A node whose peer certificate isn't of its own cluster and id doesn't start.
 //! * A node whose certificate has expired does start, and says so: no other node or client accepts it, so it does no
 //!   harm, and it is back as soon as the files are replaced, or the machine's clock is right.
-//! * New files apply to new connections, and the removal of an authority to open ones as well. Files that can't be used,
-//!   or that other ends would refuse, are ignored, and the old ones stay in use (`proto/transport/src/tls/credentials.rs`).
+//! * New files apply to new connections. The removal of an authority also applies to open connections.
+//! * New files that can't be used, or that clients or peers would refuse, are ignored, and the old files stay in use
+//!   (`proto/transport/src/tls/credentials.rs`).
 //!
 //! Not here: TLS itself (`transport`), the identity in a certificate (`credentials.rs`).
 
@@ -32,7 +33,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// How often the log warns that a certificate will expire.
 const WARN_EVERY: Duration = Duration::from_secs(24 * 3_600);
-/// From how long before. Monthly renewals happen earlier and never cause the warning.
+
+/// How long before a certificate's expiry the warnings begin. Monthly renewals happen earlier, and cause no warning.
 const WARN_BEFORE: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The certificates and keys of a node's ports.
@@ -43,7 +45,7 @@ pub struct TlsIdentity {
 }
 
 impl TlsIdentity {
-    /// Reads the files; blocks on them. `None`: the ports are in plain text.
+    /// Reads the certificates and keys, or returns `None` if TLS is off. Blocks on the disk.
     pub fn open(config: &NodeConfig) -> Result<Option<Self>, NodeError> {
         let tls = &config.tls;
         let (Some(client), Some(peer)) = (&tls.client, &tls.peer) else { return Ok(None) };
@@ -66,7 +68,8 @@ impl TlsIdentity {
         TlsTransport::to_nodes(below, self.peer.clone(), &self.cluster)
     }
 
-    /// Why clients or nodes with the same authorities refuse the certificates at `now`, the time since the Unix epoch.
+    /// Returns why clients or nodes with the same authorities would refuse the certificates at `now`, the time since
+    /// the Unix epoch.
     pub fn faults(&self, now: Duration) -> Vec<TlsFileError> {
         self.ports().into_iter().flat_map(|(_, credentials)| credentials.faults(now)).collect()
     }
@@ -75,26 +78,34 @@ impl TlsIdentity {
         [(CLIENTS, &self.client), (PEERS, &self.peer)]
     }
 
-    /// Seconds since the Unix epoch at which the first of the certificates expires. Sets the metric of each.
-    fn expires_at_s(&self, metrics: &Metrics) -> i64 {
-        let expiries = self.ports().into_iter().filter_map(|(shown_to, credentials)| {
-            let expires_at_s = credentials.own()?.expires_at_s;
-            metrics.certificate_expires_at(shown_to, expires_at_s);
-            Some(expires_at_s)
-        });
-        expiries.min().unwrap_or(i64::MAX)
+    /// Records each certificate's expiry in the metrics, and returns the earliest, in seconds since the Unix epoch.
+    fn record_expiries(&self, metrics: &Metrics) -> i64 {
+        let mut earliest_s = i64::MAX;
+        for (shown_to, credentials) in self.ports() {
+            let Some(certificate) = credentials.own() else { continue };
+            metrics.certificate_expires_at(shown_to, certificate.expires_at_s);
+            earliest_s = earliest_s.min(certificate.expires_at_s);
+        }
+        earliest_s
     }
 
     /// Reloads changed files, and warns before certificates expire.
     pub async fn watch(self: Arc<Self>, clock: Arc<dyn Clock>, metrics: Arc<Metrics>) {
         let now = || Duration::from_nanos(clock.wall_ns());
-        self.ports().into_iter().for_each(|(shown_to, credentials)| report_faults(shown_to, credentials, now()));
+        for (shown_to, credentials) in self.ports() {
+            report_faults(shown_to, credentials, now());
+        }
+
         let mut warned_at: Option<Instant> = None;
         loop {
-            self.ports().into_iter().for_each(|(shown_to, credentials)| refresh(shown_to, credentials, now()));
-            let left_s = self.expires_at_s(&metrics) - now().as_secs() as i64;
-            let is_late = left_s < WARN_BEFORE.as_secs() as i64;
-            if is_late && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            for (shown_to, credentials) in self.ports() {
+                refresh(shown_to, credentials, now());
+            }
+
+            let earliest_expiry_s = self.record_expiries(&metrics);
+            let left_s = earliest_expiry_s - now().as_secs() as i64;
+            let expires_soon = left_s < WARN_BEFORE.as_secs() as i64;
+            if expires_soon && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
                 warned_at = Some(Instant::now());
                 tracing::warn!(
                     left_hours = left_s / 3_600,
@@ -106,21 +117,26 @@ impl TlsIdentity {
     }
 }
 
-/// A sentence for each certificate in use that has expired, or soon will.
+/// Returns a warning for each certificate in use that has expired, or soon will.
 pub fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<Item = String> {
     let now_s = Duration::from_nanos(clock.wall_ns()).as_secs() as i64;
-    [CLIENTS, PEERS].into_iter().filter_map(move |shown_to| match metrics.certificate_expiry_s(shown_to) {
-        at_s if at_s == 0 || at_s - now_s >= WARN_BEFORE.as_secs() as i64 => None,
-        at_s if at_s < now_s => Some(format!("its certificate for {shown_to} has expired: replace its files")),
-        at_s => Some(format!(
-            "its certificate for {shown_to} expires within {} h: replace its files",
-            (at_s - now_s) / 3_600 + 1
-        )),
+    [CLIENTS, PEERS].into_iter().filter_map(move |shown_to| {
+        let expires_at_s = metrics.certificate_expiry_s(shown_to);
+        let has_certificate = expires_at_s != 0;
+        let left_s = expires_at_s - now_s;
+        if !has_certificate || left_s >= WARN_BEFORE.as_secs() as i64 {
+            return None;
+        }
+        if left_s < 0 {
+            return Some(format!("its certificate for {shown_to} has expired: replace its files"));
+        }
+        let left_hours = left_s / 3_600 + 1;
+        Some(format!("its certificate for {shown_to} expires within {left_hours} h: replace its files"))
     })
 }
 
-/// Logs why clients or nodes refuse the certificate in use. The client port's may be of an authority that only they
-/// know.
+/// Logs why clients or nodes with this node's authorities would refuse the certificate in use. Clients may still accept
+/// the certificate, if it is of an authority that only they know.
 fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Duration) {
     for fault in credentials.faults(now) {
         tracing::error!(
@@ -131,6 +147,7 @@ fn report_faults(shown_to: &'static str, credentials: &TlsCredentials, now: Dura
     }
 }
 
+/// Reloads the files of one port if they have changed, and logs the result.
 fn refresh(shown_to: &'static str, credentials: &TlsCredentials, now: Duration) {
     match credentials.refresh(now) {
         Ok(false) => {}

@@ -2,17 +2,18 @@
 //!
 //! ```text
 //! caller's traceparent ─► create_transfers ─┬─► gather            waits in the batcher
-//!                                           ├─► commit ─► apply   log and quorum, then the state machine: on the leader
+//!                                           ├─► commit ─► apply   on the leader: log and quorum, then state machine
 //!                                           └or forward ─┬─► gather            at the leader, in the same trace
 //!                                                        └─► commit ─► apply
 //! ```
 //!
 //! Invariants
-//! * Switched off, it costs a call one check of an empty option. Switched on, there is a span for a call and for its part of an
-//!   entry, never for a transfer.
-//! * No task waits for a collector: ended spans enter a bounded queue, which a thread of its own empties; what doesn't fit is lost.
+//! * With tracing off, a call pays for one check of an empty option. With tracing on, there are spans for a call and
+//!   for its part of an entry, never for a single transfer.
+//! * No task waits for a collector. Ended spans enter a bounded queue, which a separate thread empties. Spans that
+//!   don't fit are lost.
 //! * A span holds methods, sizes, log indexes and codes; no account, no amount, no transfer id and no caller.
-//! * Nothing is decided by it, and a simulation has none.
+//! * No decision depends on tracing, and a simulation runs without it.
 //!
 //! Not here: the phases of a write (`group/write/trace.rs`), what is measured of all calls (`metrics.rs`).
 
@@ -39,7 +40,7 @@ use opentelemetry_sdk::{
 
 use crate::config::Tracing;
 
-/// Of one entry, so many calls are traced further at the leader.
+/// The most calls of one forwarded entry whose traces continue at the leader.
 pub const FORWARDED_MAX: usize = 64;
 
 /// The header of the W3C's trace context.
@@ -51,7 +52,7 @@ const EXPORT_MAX: Duration = Duration::from_secs(5);
 /// How long the last export may delay the end of the process.
 const LAST_SPANS_MAX: Duration = Duration::from_secs(1);
 
-/// Where spans are made. Cheap to clone.
+/// The factory of spans, which creates none if tracing is off. It is cheap to clone.
 #[derive(Clone, Default)]
 pub struct Traces(Option<Arc<SdkTracer>>);
 
@@ -60,13 +61,17 @@ pub struct Traces(Option<Arc<SdkTracer>>);
 pub struct Parent(Option<SpanContext>);
 
 impl Traces {
-    /// Reads the header only if tracing is on.
+    /// Returns the trace that a call's `traceparent` header names. The header is read only if tracing is on.
     pub fn parent(&self, headers: &HeaderMap) -> Parent {
-        let header = || headers.get(TRACEPARENT)?.to_str().ok();
-        Parent(self.0.as_ref().and_then(|_| read(header()?)))
+        if self.0.is_none() {
+            return Parent(None);
+        }
+        let header = headers.get(TRACEPARENT).and_then(|value| value.to_str().ok());
+        Parent(header.and_then(read))
     }
 
-    /// Begins the span of a call; `None`: it isn't traced. The caller's decision to sample holds, if it has made one.
+    /// Begins the span of a call, or returns `None` if the call isn't traced. If the caller has decided whether to
+    /// sample the call, that decision holds.
     pub fn call(&self, method: &'static str, parent: &Parent) -> Option<Box<CallSpan>> {
         let tracer = self.0.as_ref()?;
         let attributes = [KeyValue::new("rpc.system", "grpc"), KeyValue::new("rpc.service", "jangbu.v1.Ledger")];
@@ -75,13 +80,16 @@ impl Traces {
         Some(Box::new(CallSpan { traces: self.clone(), span }))
     }
 
-    /// Of requests that another node forwards, by what it reports of each call.
+    /// Returns the traces of requests that another node forwards, given the `traceparent` header of each call.
     pub fn forwarded(&self, traceparents: &[String]) -> TraceContext {
-        let headers = traceparents.iter().take(FORWARDED_MAX).filter(|_| self.0.is_some());
+        if self.0.is_none() {
+            return TraceContext::default();
+        }
+        let headers = traceparents.iter().take(FORWARDED_MAX);
         TraceContext { traces: self.clone(), calls: headers.filter_map(|header| read(header)).collect() }
     }
 
-    /// A part of a call. It begins now, unless given. `None`: the call isn't sampled.
+    /// Begins the span of a part of a call, at `began` or else now. Returns `None` if the call isn't sampled.
     pub fn child(
         &self,
         call: &SpanContext,
@@ -102,14 +110,14 @@ pub struct TraceContext {
     pub calls: Vec<SpanContext>,
 }
 
-/// `None`: it isn't sampled.
+/// Starts a span, or returns `None` if the span isn't sampled.
 fn start(tracer: &SdkTracer, builder: SpanBuilder, parent: Option<SpanContext>) -> Option<Span> {
     let context = match parent {
         Some(parent) => Context::new().with_remote_span_context(parent),
         None => Context::new(),
     };
     let span = tracer.build_with_context(builder, &context);
-    span.is_recording().then_some(span)
+    if span.is_recording() { Some(span) } else { None }
 }
 
 /// The span of a call, from its arrival to its response.
@@ -123,7 +131,7 @@ impl CallSpan {
         TraceContext { traces: self.traces.clone(), calls: vec![self.span.span_context().clone()] }
     }
 
-    /// Ends the span; `None`: the call succeeded.
+    /// Ends the span, and marks it as failed if there is an `error`.
     pub fn end(mut self, error: Option<SpanError>) {
         let code = error.map_or(0, |error| error.code);
         self.span.set_attribute(KeyValue::new("rpc.grpc.status_code", i64::from(code)));
@@ -140,11 +148,12 @@ pub struct SpanError {
     pub description: &'static str,
 }
 
+/// The value of a `traceparent` header, in the form that OpenTelemetry's parser reads.
 struct Header<'a>(&'a str);
 
 impl Extractor for Header<'_> {
     fn get(&self, key: &str) -> Option<&str> {
-        (key == TRACEPARENT).then_some(self.0)
+        if key == TRACEPARENT { Some(self.0) } else { None }
     }
 
     fn keys(&self) -> Vec<&str> {
@@ -152,14 +161,14 @@ impl Extractor for Header<'_> {
     }
 }
 
-/// `None`: the header is invalid.
+/// Parses a `traceparent` header, or returns `None` if the header is invalid.
 fn read(traceparent: &str) -> Option<SpanContext> {
     let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &Header(traceparent));
     let span = context.span().span_context().clone();
-    span.is_valid().then_some(span)
+    if span.is_valid() { Some(span) } else { None }
 }
 
-/// The header that continues a trace at the leader.
+/// Returns the `traceparent` header that continues a trace at the leader.
 pub fn traceparent(span: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags() & TraceFlags::SAMPLED)
 }
@@ -168,7 +177,8 @@ pub fn traceparent(span: &SpanContext) -> String {
 pub struct Exporter(SdkTracerProvider);
 
 impl Exporter {
-    /// `None`: nothing is traced. Needs a tokio runtime; connects only when there are spans.
+    /// Starts the exporter, or returns `None` if no endpoint is configured. The exporter needs a tokio runtime, and
+    /// connects only when there are spans.
     pub fn start(config: &Tracing, node_id: u64) -> Result<Option<Self>, String> {
         let Some(endpoint) = &config.endpoint else { return Ok(None) };
         let sender = SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_MAX);

@@ -1,10 +1,11 @@
-//! Authenticates gRPC calls: reads certificate, token and headers, and attaches the caller's [`Authorization`] to the request.
+//! Authenticates gRPC calls: reads certificate, token and headers, and attaches the caller's [`Authorization`] to the
+//! request.
 //!
 //! Invariants
 //! * Every request of the client port, and every forwarded one, carries an [`Authorization`].
 //! * Only a node can call the peer port, and only a member can name another caller than itself.
 //! * The peer port serves `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`, and nothing else.
-//! * It refuses a removed or unknown node before a byte of its message is read: the messages of nodes may be large.
+//! * The peer port refuses a removed or unknown node before it reads the node's message, which may be large.
 //!
 //! Not here: what a caller may do (`authorization.rs`).
 
@@ -53,23 +54,25 @@ const FORWARDED_CALLS: &[&str] = &[
     "/cluster.v1.Operator/UpdateMember",
 ];
 
-/// The name of the caller, on those calls, …
+/// The header of a forwarded call that holds the original caller's name.
 const FORWARDED_NAME: &str = "jangbu-caller";
-/// … and the address it called from.
+/// The header of a forwarded call that holds the original caller's address.
 const FORWARDED_ADDRESS: &str = "jangbu-caller-address";
 
 pub fn authorization_of<T>(request: &Request<T>) -> Authorization {
     request.extensions().get().cloned().expect("every port has an authorizer")
 }
 
-/// The same, if its credential is still valid: it was checked at the headers, and the message may have been held back since.
+/// Returns a request's authorization, if the credential is still valid. The credential was checked when the headers
+/// arrived, but the caller may have held back the message since then.
 pub fn valid_authorization_of<T>(request: &Request<T>) -> Result<Authorization, Status> {
     let authorization = authorization_of(request);
     authorization.check_credential().map_err(to_status)?;
     Ok(authorization)
 }
 
-/// The same for a call that changes something. May block on a quorum: see [`Authorization::check_credential_for_change`].
+/// Returns the authorization of a call that changes something, if the credential is still valid. May block on a quorum:
+/// see [`Authorization::check_credential_for_change`].
 pub async fn authorization_for_change<T: Sync>(
     request: &Request<T>,
     deadline: Instant,
@@ -115,32 +118,35 @@ impl Authorizer for ClientAuthorizer {
             "/cluster.v1.Operator/ReadSnapshot" => Messages::UntimedStream,
             _ => Messages::Unary,
         };
-        // Reflection's task keeps a request and two replies, each of which has a file's descriptor and quotes the request twice.
+        // Reflection's task keeps a request and two replies, each of which has a file's descriptor and quotes the
+        // request twice.
         let reflection_bytes = 2 * CLIENT_API_DESCRIPTORS.len() + 8 * SMALL_MESSAGE_BYTES_MAX;
         let unmetered_bytes = if path == REFLECTION { reflection_bytes } else { 0 };
         CallKind { messages, is_auxiliary: path.starts_with("/grpc."), unmetered_bytes }
     }
 }
 
+/// Returns the token in the header `authorization`, or `None` if there is no such header.
 pub fn bearer_token(headers: &HeaderMap) -> Result<Option<BearerToken>, CallError> {
     let refused = |why: &str| CallError::unauthenticated(reason::NO_IDENTITY, format!("{}: {why}", token::HEADER));
     let mut values = headers.get_all(AUTHORIZATION).iter();
-    match (values.next(), values.next()) {
-        (None, _) => Ok(None),
-        (Some(value), None) => {
-            // The name of a scheme is case-insensitive (RFC 9110, 11.1).
-            let parts = value.to_str().ok().and_then(|text| text.split_at_checked(token::SCHEME.len()));
-            let parts = parts.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(token::SCHEME));
-            let (_, text) = parts.ok_or_else(|| refused("must be `Bearer` and a token"))?;
-            BearerToken::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
-        }
-        (Some(_), Some(_)) => Err(refused("is given more than once")),
+    let Some(value) = values.next() else { return Ok(None) };
+    if values.next().is_some() {
+        return Err(refused("is given more than once"));
     }
+
+    let header = value.to_str().unwrap_or_default();
+    let text = match header.split_at_checked(token::SCHEME.len()) {
+        // The name of a scheme is case-insensitive (RFC 9110, 11.1).
+        Some((scheme, text)) if scheme.eq_ignore_ascii_case(token::SCHEME) => text,
+        _ => return Err(refused("must be `Bearer` and a token")),
+    };
+    BearerToken::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
 }
 
 /// Accepts nodes of this cluster on the peer port.
 pub struct PeerAuthorizer {
-    /// `None`: without TLS.
+    /// The cluster that a peer's certificate must name. It is `None` if the nodes don't use TLS.
     pub cluster: Option<String>,
     pub clock: Arc<dyn Clock>,
     pub envelope_check: Arc<EnvelopeCheck>,
@@ -163,7 +169,8 @@ impl PeerAuthorizer {
         Ok(None)
     }
 
-    /// The member that forwards a call has authorized it.
+    /// Returns the authorization of a forwarded call. The sender must be a member, and is trusted to have authorized
+    /// the original caller.
     fn forwarded(&self, peer: PeerIdentity, metadata: &MetadataMap) -> Result<Authorization, CallError> {
         let member = self.envelope_check.member(peer, Some(&envelope::of_header(metadata)?))?;
         let header = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok());
@@ -188,19 +195,19 @@ impl PeerAuthorizer {
 }
 
 impl Authorizer for PeerAuthorizer {
-    /// A stalled snapshot must not hold up votes.
+    /// Peers are trusted, because a stalled snapshot must not hold up votes.
     fn trusts_clients(&self) -> bool {
         true
     }
 
     fn authorize(
         &self,
-        peer: &ConnectionInfo,
+        connection: &ConnectionInfo,
         path: &str,
         headers: &HeaderMap,
         extensions: &mut Extensions,
     ) -> Result<(), Status> {
-        let (connection, peer) = (peer, self.authenticate(peer).map_err(to_status)?);
+        let peer = self.authenticate(connection).map_err(to_status)?;
         if let Some(forwarded) = self.admit(peer, path, headers).map_err(to_status)? {
             extensions.insert(forwarded);
         }

@@ -5,14 +5,16 @@
 //! ReadLog        after an entry -> entries … the state's mark,  entries … mark,  …
 //! ```
 //!
-//! A slow client slows only itself: no more than its flow-control window is sent, and a piece is read from disk when the one
-//! before it has gone.
+//! A slow client slows only itself: no more than its flow-control window is sent, and a piece is read from disk when
+//! the one before it has gone.
 //!
 //! Invariants
 //! * Only applied entries are sent: they are committed, and the mark behind them identifies this replica's state there.
-//! * The log is sent without a gap, or the call fails: if entries were purged, or if the client's last entry is another one here.
+//! * The log is sent without a gap. The call fails if needed entries were purged, or if this log has a different entry
+//!   at the index of the client's last entry.
 //! * A client that makes no progress is disconnected: the snapshot that it reads takes space on this disk.
-//! * While a client reads a snapshot, the next snapshot is postponed: it would purge the log that the client needs next.
+//! * While a client reads a snapshot, the next snapshot is postponed: it would purge the log that the client needs
+//!   next.
 //! * A purge spares the entries that a client of the log hasn't got yet, as long as the disk has room for them.
 //! * Nothing that was read after the caller's credential has expired or was revoked is sent.
 //!
@@ -44,10 +46,10 @@ use crate::{
     process::Process,
 };
 
-/// One piece of a file: a few of them fit the stream's window.
+/// The size of one piece of a file. A few pieces fit the stream's window.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// Replies read ahead of the network.
+/// The number of replies that are read ahead of the network.
 const REPLIES_AHEAD: usize = 2;
 
 /// How long a caller may take to ask for the next file, or to take the next reply.
@@ -59,11 +61,11 @@ const FINAL_ERROR_LIMIT: Duration = Duration::from_secs(1);
 /// How long applied entries are gathered before they are sent: a backup is at least this far behind.
 const GATHER: Duration = Duration::from_millis(100);
 
-/// The staleness at which the log isn't served: longer than an election. A replica that is cut off looks like an idle cluster, and its
-/// reader would archive nothing without noticing.
+/// The replica staleness above which the log isn't served. It is longer than an election. A replica that is cut off
+/// looks like an idle cluster, so a backup that read from it would archive nothing without noticing.
 const LOG_STALENESS_MAX: Duration = Duration::from_secs(5);
 
-/// Concurrent calls: a backup and its log, and one of each whose lost client hasn't been noticed yet.
+/// The most concurrent calls: one for a snapshot, one for the log, and one of each whose client is gone unnoticed.
 const READERS_MAX: usize = 4;
 
 #[derive(Clone)]
@@ -84,7 +86,7 @@ impl BackupApi {
         Self { process, group, readers: Arc::new(Semaphore::new(READERS_MAX)) }
     }
 
-    /// The index of the snapshot, and the stream of its files.
+    /// Starts to serve the newest snapshot. Returns the index of its last entry, and the stream of its files.
     pub async fn snapshot(
         &self,
         caller: &Authorization,
@@ -105,6 +107,7 @@ impl BackupApi {
         Ok((index, files))
     }
 
+    /// Starts to serve the log after the client's last entry, and returns the stream of entries.
     pub async fn log(
         &self,
         caller: &Authorization,
@@ -154,6 +157,7 @@ impl BackupApi {
         ReceiverStream::new(answer)
     }
 
+    /// Sends the applied entries after `after`. With `follow`, it keeps sending entries as they are applied.
     async fn send_log(&self, after: EntryId, follow: bool, replies: Replies<ReadLogReply>) -> Result<(), CallError> {
         let mut after = log_id(after.term, after.node_id, after.index);
         let reader = self.group.snapshots.log_readers.begin(after.index);
@@ -171,7 +175,9 @@ impl BackupApi {
                 return Ok(());
             }
             sleep(GATHER).await;
-            if timeout(LOG_STALENESS_MAX / 5, self.group.applied.past(after.index)).await == Ok(false) {
+            // The wait is short, so that the staleness is also checked while no entries arrive.
+            let has_advanced = timeout(LOG_STALENESS_MAX / 5, self.group.applied.past(after.index)).await;
+            if has_advanced == Ok(false) {
                 return Err(crate::error::shutting_down());
             }
         }
@@ -184,7 +190,7 @@ impl BackupApi {
         Err(CallError::unavailable(reason::STALE, "this replica may lack the newest entries; use another node"))
     }
 
-    /// Checks that the client's last entry is in this log, as far as it still reaches.
+    /// Fails if this log has a different entry at the index of the client's last entry. A purged entry passes.
     fn check_history(&self, after: LogId) -> Result<(), CallError> {
         match self.group.log.log_id_at(after.index) {
             Some(here) if here != after => {
@@ -208,13 +214,16 @@ impl BackupApi {
             let read = self.group.log.encoded_entries(after.index + 1, mark.at.log_index + 1).await;
             let entries = read.map_err(|error| CallError::internal(error.to_string()))?;
             let last = after.index + entries.len() as u64;
-            // Checked after the read: entries purged in the meantime have been read.
-            let Some(id) = self.group.log.log_id_at(last).filter(|_| !entries.is_empty()) else {
-                let message = format!("entry {} was purged here; take another full backup", after.index + 1);
-                return Err(CallError::precondition(reason::GONE_BY, message));
+            // The log id is looked up after the read, because a purge may run at the same time.
+            *after = match self.group.log.log_id_at(last) {
+                Some(id) if !entries.is_empty() => id,
+                _ => {
+                    let message = format!("entry {} was purged here; take another full backup", after.index + 1);
+                    return Err(CallError::precondition(reason::GONE_BY, message));
+                }
             };
-            *after = id;
-            let mark = (last == mark.at.log_index).then(|| wire_mark(mark));
+
+            let mark = if last == mark.at.log_index { Some(wire_mark(mark)) } else { None };
             push(replies, ReadLogReply { entries, mark }).await?;
             reader.advance(last);
         }
@@ -222,6 +231,7 @@ impl BackupApi {
     }
 }
 
+/// Answers each request with the file that it names, or with the manifest if it names no file.
 async fn send_files(
     snapshot: SnapshotData,
     mut requests: Streaming<ReadSnapshotRequest>,
@@ -241,6 +251,7 @@ async fn send_files(
     Err(stuck())
 }
 
+/// Sends one file of the snapshot in pieces, from `offset` to its end.
 async fn send_file(
     snapshot: &SnapshotData,
     file: &str,
@@ -265,6 +276,7 @@ async fn send_file(
     }
 }
 
+/// Sends one reply, if the caller's credential is still valid. Fails if the caller doesn't take the reply in time.
 async fn push<T>(replies: &Replies<T>, reply: T) -> Result<(), CallError> {
     replies.caller.check_credential()?;
     // A client that disconnects ends the call by itself ([`BackupApi::answer`]).

@@ -1,4 +1,5 @@
-//! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency limit.
+//! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency
+//! limit.
 //!
 //! Not here: the frames (`proto/transport/src/early_refusal.rs`), the limit (`limits/concurrency.rs`).
 
@@ -51,7 +52,8 @@ const PATHS: [&str; 9] = [
 
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
-    /// Without TLS a connection is cheap, and its client couldn't tell that nothing was done if it were closed.
+    /// Whether the port uses TLS. Only then are new connections limited: a plain connection is cheap, and if it were
+    /// closed, its client couldn't tell that nothing was done.
     has_tls: bool,
     /// The latest refusal, encoded. It changes ten times a second.
     latest: Mutex<Option<(Refused, Arc<RefusalFrame>)>>,
@@ -62,6 +64,7 @@ impl LedgerRefusal {
         Arc::new(Self { limit, has_tls, latest: Mutex::default() })
     }
 
+    /// Returns the encoded response for a refusal, and reuses the previous one while the refusal is the same.
     fn frame(&self, refused: Refused) -> Arc<RefusalFrame> {
         let mut latest = self.latest.lock().unwrap_or_else(poisoned);
         latest.take_if(|(encoded, _)| *encoded != refused);
@@ -95,7 +98,8 @@ impl EarlyRefusal for LedgerRefusal {
         let reserved = match demand_of(call) {
             Some(demand) if is_in_vain && !demand.is_post_or_void() => Err(self.limit.refuse(demand.class_name())),
             Some(demand) => self.limit.reserve(demand),
-            // HTTP/2 would soon refuse it, at a much higher cost, and close the connection if many such calls were cancelled.
+            // HTTP/2 would soon refuse this call at a much higher cost, and would close the connection if many such
+            // calls were cancelled.
             None if call.is_connection_full && call.is_message_missing && call.client.identity().is_some() => {
                 Err(self.limit.refuse(if is_write(call.path) { Priority::Start.name() } else { metrics::READS }))
             }
@@ -108,8 +112,10 @@ impl EarlyRefusal for LedgerRefusal {
     }
 }
 
-/// `None`: the message is long, so receiving it costs little beside its work; or malformed, and the service will say why; or its
-/// connection is anonymous, and must neither reserve capacity nor prolong an overload.
+/// Returns the capacity that a call needs. Returns `None` in three cases:
+/// * The message isn't at hand, as when it is long. Receiving a long message costs little beside its work.
+/// * The message is malformed. The service will say why.
+/// * The connection is anonymous. It must neither reserve capacity nor prolong an overload.
 fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
     call.client.identity()?;
     let message = call.message?;

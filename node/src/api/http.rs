@@ -97,6 +97,7 @@ impl Handler for HttpApi {
 }
 
 impl HttpApi {
+    /// Checks a request's head, reads its body, and runs its operation with metrics and a trace.
     async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
         let Accepted { operation, endpoint, caller, id, parameters, deadline } = match self.accept(head) {
             Ok(accepted) => accepted,
@@ -127,7 +128,7 @@ impl HttpApi {
         Ok(answer?)
     }
 
-    /// The refusal is boxed for its size.
+    /// Runs every check that needs only the URL and the headers. The refusal is boxed because it is large.
     fn accept(&self, head: &Parts) -> Result<Accepted, Box<Problem>> {
         let arrived_at = Instant::now();
         let Matched { operation, endpoint, id } =
@@ -181,18 +182,20 @@ fn id_in_path(head: &Parts) -> Option<u128> {
     parse_id(matched.id?).ok()
 }
 
-/// A browser sends JSON to another site only if that site allows it, and this one doesn't: so no page can use the
-/// certificate of the person who looks at it.
+/// Refuses a body that isn't declared as uncompressed JSON.
+///
+/// This also prevents cross-site request forgery with a browser's client certificate: a browser sends JSON to another
+/// site only if that site allows it, and a node doesn't.
 fn check_type(headers: &HeaderMap) -> Result<(), Malformed> {
     if headers.get_all(CONTENT_ENCODING).iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
         return Err(Malformed::new("content-encoding", "is not supported: send the body uncompressed"));
     }
     let content_type = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let essence = content_type.split(';').next().unwrap_or_default().trim();
-    match essence.eq_ignore_ascii_case("application/json") {
-        true => Ok(()),
-        false => Err(Malformed::new("content-type", "must be application/json")),
+    let media_type = content_type.split(';').next().unwrap_or_default().trim();
+    if !media_type.eq_ignore_ascii_case("application/json") {
+        return Err(Malformed::new("content-type", "must be application/json"));
     }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -232,7 +232,8 @@ impl Ledger for LedgerApi {
     ) -> Result<Response<v1::GetChangeEventsReply>, Status> {
         let work = async |call: CallContext, asked: v1::GetChangeEventsRequest| {
             let filter = convert::change_events_filter(asked.filter.as_ref())?;
-            let (consistency, wait) = (consistency(asked.read.as_ref())?, Duration::from_millis(asked.wait_ms.into()));
+            let consistency = consistency(asked.read.as_ref())?;
+            let wait = Duration::from_millis(asked.wait_ms.into());
             let (at, page) = self.service.get_change_events(call, consistency, filter, wait).await?;
             Ok(convert::change_events_reply(at.into(), &page))
         };
@@ -247,13 +248,13 @@ impl Ledger for LedgerApi {
     }
 }
 
-/// Frees a message before its call waits: decoded, it is several times as large as what it is converted to.
+/// Converts a message and frees it, before its call waits. A decoded message is several times as large as the result.
 fn converted<M, T>(message: M, convert: impl FnOnce(&M) -> T) -> T {
     convert(&message)
 }
 
 impl LedgerApi {
-    /// Runs one unary call: measured, traced and answered in time.
+    /// Runs one unary call: gives `work` the caller and the deadline, and records the call in metrics and traces.
     async fn answer<Q, A>(
         &self,
         operation: &Operation,
@@ -262,8 +263,8 @@ impl LedgerApi {
     ) -> Result<Response<A>, Status> {
         let method = operation.metric;
         let traces = &self.process.environment.traces;
-        let measured =
-            self.process.metrics.call(method, traces.call(method, &traces.parent(request.metadata().as_ref())));
+        let span = traces.call(method, &traces.parent(request.metadata().as_ref()));
+        let measured = self.process.metrics.call(method, span);
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let call = CallContext {
             caller: authorization_of(&request),

@@ -1,7 +1,7 @@
 //! gRPC's `cluster.v1.Operator`: the administrative calls of the `jangbu` command.
 //!
-//! Served on the client port. A follower forwards what only the leader can do to the leader's peer port, which serves those
-//! calls and `Identify` alone (`authentication.rs`).
+//! Served on the client port. A follower forwards what only the leader can do to the leader's peer port, which serves
+//! those calls and `Identify` alone (`authentication.rs`).
 //!
 //! Not here: the rules for changing a membership (`group/membership.rs`), the audit trail (`group/administration.rs`).
 
@@ -43,8 +43,14 @@ pub struct OperatorApi {
     pub health: Arc<Health>,
     pub backup: BackupApi,
     pub verifier: Arc<Verifier>,
-    /// 0: it has no HTTP port.
+    /// The port of this node's HTTP API, or 0 if the node serves no HTTP.
     pub http_port: u16,
+}
+
+/// The node that performs an operation which needs the leader.
+enum Leader {
+    ThisNode,
+    Peer(Arc<Link>),
 }
 
 /// Performs a leader's operation here, or forwards the call to the leader.
@@ -53,13 +59,13 @@ macro_rules! at_the_leader {
         let $deadline = deadline($request.metadata(), &$service.process.config.limits);
         let access = authorization_for_change(&$request, $deadline).await?;
         match $service.route(&access).map_err(to_status)? {
-            None => {
+            Leader::ThisNode => {
                 let $caller = actor(&access);
                 let $asked = $request.into_inner();
                 let done: Result<_, CallError> = async { $here }.await;
                 done.map(Response::new).map_err(to_status)
             }
-            Some(leader) => {
+            Leader::Peer(leader) => {
                 let request = forwarded(&access, &leader, $request.into_inner(), $deadline);
                 leader.operator()?.$method(request).await
             }
@@ -107,7 +113,7 @@ impl Operator for OperatorApi {
     }
 
     async fn identify(&self, request: Request<v1::IdentifyRequest>) -> Result<Response<v1::IdentifyReply>, Status> {
-        // Nodes, which call it on the peer port, have none.
+        // A node calls this on the peer port, where the request carries no authorization.
         if request.extensions().get::<Authorization>().is_some() {
             valid_authorization_of(&request)?;
         }
@@ -124,7 +130,8 @@ impl Operator for OperatorApi {
     ) -> Result<Response<v1::MembershipReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let access = authorization_for_change(&request, deadline).await?;
-        let (caller, addresses) = (actor(&access), request.into_inner().peer_addresses);
+        let caller = actor(&access);
+        let addresses = request.into_inner().peer_addresses;
         self.group.membership.initialize(&addresses, deadline).await.map_err(to_status)?;
         // The cluster exists whether or not this succeeds, so a failure is no reason to report that it doesn't.
         if let Err(error) = self.group.administration.record_founding(&caller, addresses.join(", "), deadline).await {
@@ -157,7 +164,8 @@ impl Operator for OperatorApi {
         })
     }
 
-    /// Needs no leader, and changes nothing that is replicated: the audit trail has the update of each address that follows.
+    /// Tells this node the new addresses of members. The call needs no leader, and changes nothing that is replicated.
+    /// The audit trail records only the update of each address that follows.
     async fn locate_members(
         &self,
         request: Request<v1::LocateMembersRequest>,
@@ -221,7 +229,7 @@ impl Operator for OperatorApi {
         &self,
         mut request: Request<v1::CreateTokenRequest>,
     ) -> Result<Response<v1::AuditRecord>, Status> {
-        // Here: the leader doesn't learn the ledgers of a forwarded call's caller.
+        // The first node checks the token, because the leader doesn't learn the ledgers of a forwarded call's caller.
         let creator = valid_authorization_of(&request)?;
         if creator.forwarded_by().is_none() {
             let token = request.get_mut().token.get_or_insert_default();
@@ -287,17 +295,9 @@ impl Operator for OperatorApi {
         let caller = actor(&authorization_for_change(&request, deadline).await?);
         let undrain = request.into_inner().undrain;
         let action = if undrain { "node undrain" } else { "node drain" };
-        let drained = self
-            .group
-            .administration
-            .audited_if_possible(
-                &caller,
-                action,
-                format!("node {}", self.process.config.node_id),
-                deadline,
-                self.drained(undrain, deadline),
-            )
-            .await;
+        let detail = format!("node {}", self.process.config.node_id);
+        let work = self.drained(undrain, deadline);
+        let drained = self.group.administration.audited_if_possible(&caller, action, detail, deadline, work).await;
         drained.map(Response::new).map_err(to_status)
     }
 
@@ -316,17 +316,9 @@ impl Operator for OperatorApi {
     ) -> Result<Response<v1::TakeSnapshotReply>, Status> {
         let deadline = deadline(request.metadata(), &self.process.config.limits);
         let caller = actor(&authorization_for_change(&request, deadline).await?);
-        let taken = self
-            .group
-            .administration
-            .audited_if_possible(
-                &caller,
-                "snapshot",
-                format!("node {}", self.process.config.node_id),
-                deadline,
-                self.group.snapshots.take(deadline),
-            )
-            .await;
+        let detail = format!("node {}", self.process.config.node_id);
+        let work = self.group.snapshots.take(deadline);
+        let taken = self.group.administration.audited_if_possible(&caller, "snapshot", detail, deadline, work).await;
         let log_index = taken.map_err(to_status)?;
         Ok(Response::new(v1::TakeSnapshotReply { log_index }))
     }
@@ -371,17 +363,17 @@ impl Operator for OperatorApi {
 }
 
 impl OperatorApi {
-    /// The connection to the leader; `None`: this node leads.
-    fn route(&self, access: &Authorization) -> Result<Option<Arc<Link>>, CallError> {
+    /// Finds the leader for a call. Fails if no leader is known, or if the call would be forwarded a second time.
+    fn route(&self, access: &Authorization) -> Result<Leader, CallError> {
         if let Some(peer) = access.forwarded_by() {
-            // Again: it may have held back its message until after its removal.
+            // The peer is checked again, because it may have held back its message until after its removal.
             self.group.envelope_check.check_member(peer)?;
         }
         match self.group.membership.route() {
-            Route::Here => Ok(None),
-            // Only once: two nodes that disagree about the leader must not forward a call in a circle.
+            Route::Here => Ok(Leader::ThisNode),
+            // A call is forwarded only once, or two nodes that disagree about the leader would pass it in a circle.
             Route::There(id, node) if access.forwarded_by().is_none() => {
-                Ok(Some(self.process.peers.link(id, &node, Purpose::Control)))
+                Ok(Leader::Peer(self.process.peers.link(id, &node, Purpose::Control)))
             }
             Route::There(..) => Err(CallError::unavailable(reason::NOT_LEADER, "the leader has changed; try again")),
             Route::Unknown if self.process.identity.cluster_id().is_none() => Err(CallError::precondition(
@@ -420,6 +412,7 @@ impl OperatorApi {
         Ok(v1::AuditReply { records, records_count, last_hash: last_hash.to_vec().into() })
     }
 
+    /// Recounts this replica's state, and returns the report as the caller may see it. Blocks on the disk.
     async fn verified(
         &self,
         caller: &Authorization,
@@ -464,8 +457,9 @@ impl OperatorApi {
     }
 }
 
-/// A digest is a sum over the records of all ledgers, so the difference of two would confirm guesses at a record. A caller of some
-/// ledgers gets its hash, which it can still compare between replicas.
+/// Returns a digest as the caller may see it. A tenant gets the digest's hash, which it can still compare between
+/// replicas. A digest is a sum over the records of all ledgers, so the difference of two digests would confirm guesses
+/// at another tenant's record.
 fn digest_for(caller: &Authorization, digest: [u8; 16]) -> bytes::Bytes {
     match caller.ledgers() {
         None => digest.to_vec().into(),
@@ -478,6 +472,7 @@ fn actor(caller: &Authorization) -> Actor {
     Actor { name: caller.name().to_owned(), address, forwarded_by: caller.forwarded_by() }
 }
 
+/// Builds the request that forwards a call to the leader, with the envelope, the time left and the original caller.
 fn forwarded<T>(access: &Authorization, leader: &Link, asked: T, deadline: Instant) -> Request<T> {
     let mut request = envelope::in_header(&leader.envelope(), asked);
     request.set_timeout(deadline.saturating_duration_since(Instant::now()));

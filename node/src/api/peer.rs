@@ -3,8 +3,8 @@
 //! Invariants
 //! * Nothing is done before the envelope of a call is checked, or for a message whose sender has been removed since
 //!   (`peers/envelope.rs`).
-//! * This replica stops for good when a leader reports that it has lost entries (`peers/lost_entries.rs`), and when a leader's log
-//!   lacks an entry that this replica knows to be committed.
+//! * This replica stops for good when a leader reports that it has lost entries (`peers/lost_entries.rs`), and when a
+//!   leader's log lacks an entry that this replica knows to be committed.
 //!
 //! Not here: the calling side (`peers`), who may become a member (`group/membership.rs`).
 
@@ -58,6 +58,7 @@ impl Peer for PeerApi {
     type ReadIndexStreamStream = BoxStream<'static, Result<ReadIndexReply, Status>>;
     type ForwardStreamStream = BoxStream<'static, Result<ForwardReply, Status>>;
 
+    /// Passes a leader's entries or heartbeats to Raft. If a request is refused, the responses end with that refusal.
     async fn append(&self, request: Request<Streaming<AppendRequest>>) -> Result<Response<Self::AppendStream>, Status> {
         let caller = peer_identity_of(&request);
         let mut requests = request.into_inner();
@@ -76,9 +77,13 @@ impl Peer for PeerApi {
             .chain(requests)
             .map(move |request: Result<AppendRequest, Status>| {
                 let decoded = append::from_wire(request.ok()?);
-                let request = decoded
-                    .inspect_err(|error| tracing::warn!(from, %error, "an append request can't be decoded"))
-                    .ok()?;
+                let request = match decoded {
+                    Ok(request) => request,
+                    Err(error) => {
+                        tracing::warn!(from, %error, "an append request can't be decoded");
+                        return None;
+                    }
+                };
                 if let Err(status) = api.check_append(from, &request) {
                     // Without a receiver the caller has gone.
                     let _ = refuse.take()?.send(status);
@@ -97,7 +102,8 @@ impl Peer for PeerApi {
     }
 
     async fn vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         let reply = self.group.raft.vote(asked).await.map_err(stopped)?;
@@ -105,7 +111,8 @@ impl Peer for PeerApi {
     }
 
     async fn pre_vote(&self, request: Request<VoteRequest>) -> Result<Response<VoteReply>, Status> {
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::vote_request_from_wire(request).map_err(malformed)?;
         let reply = self.group.raft.pre_vote(asked).await.map_err(stopped)?;
@@ -116,7 +123,8 @@ impl Peer for PeerApi {
         &self,
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderReply>, Status> {
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
         self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
         let asked = convert::transfer_from_wire(request).map_err(malformed)?;
         let outcome = match self.group.raft.handle_transfer_leader(asked).await.map_err(stopped)? {
@@ -138,7 +146,7 @@ impl Peer for PeerApi {
         let caller = peer_identity_of(&request);
         let (replies, outgoing) = mpsc::channel(2);
         let reception = self.group.snapshot_reception.clone();
-        // In a task of its own, because an installation must not stop halfway when the sender disconnects.
+        // The snapshot gets a task of its own: an installation must not stop halfway when the sender disconnects.
         self.process.background.tracker.spawn(async move {
             if let Err(error) = reception.receive(caller, request.into_inner(), &replies).await {
                 tracing::warn!(%error, "a snapshot was not received");
@@ -161,26 +169,28 @@ impl Peer for PeerApi {
         &self,
         request: Request<Streaming<ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStreamStream>, Status> {
-        let (api, caller) = (self.clone(), peer_identity_of(&request));
-        Ok(Response::new(Box::pin(request.into_inner().and_then(move |asked| api.clone().confirm_read(caller, asked)))))
+        let api = self.clone();
+        let caller = peer_identity_of(&request);
+        let replies = request.into_inner().and_then(move |asked| api.clone().confirm_read(caller, asked));
+        Ok(Response::new(Box::pin(replies)))
     }
 
     async fn forward_stream(
         &self,
         request: Request<Streaming<ForwardRequest>>,
     ) -> Result<Response<Self::ForwardStreamStream>, Status> {
-        let (api, caller) = (self.clone(), peer_identity_of(&request));
-        Ok(Response::new(Box::pin(
-            request.into_inner().and_then(move |asked| api.clone().propose_forwarded(caller, asked)),
-        )))
+        let api = self.clone();
+        let caller = peer_identity_of(&request);
+        let replies = request.into_inner().and_then(move |asked| api.clone().propose_forwarded(caller, asked));
+        Ok(Response::new(Box::pin(replies)))
     }
 
+    /// Reports this replica's digests, and also its clock, its membership's log id and its disk space.
     async fn digests(&self, request: Request<DigestsRequest>) -> Result<Response<DigestsReply>, Status> {
-        self.group
-            .envelope_check
-            .replica(peer_identity_of(&request), request.into_inner().envelope.as_ref())
-            .await
-            .map_err(to_status)?;
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
+        self.group.envelope_check.replica(caller, request.envelope.as_ref()).await.map_err(to_status)?;
+
         let digests = self.group.state.digests().into_iter();
         let digests =
             digests.map(|(log_index, digest)| DigestAt { log_index, digest: digest.to_vec().into() }).collect();
@@ -199,7 +209,8 @@ impl Peer for PeerApi {
 
     async fn record(&self, request: Request<RecordRequest>) -> Result<Response<AuditRecord>, Status> {
         let deadline = self.deadline(&request);
-        let (caller, request) = (peer_identity_of(&request), request.into_inner());
+        let caller = peer_identity_of(&request);
+        let request = request.into_inner();
         let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         self.must_lead()?;
         let recorded = self.group.administration.record_for(from, request.command, deadline).await;
@@ -208,7 +219,8 @@ impl Peer for PeerApi {
 }
 
 impl PeerApi {
-    /// Refuses a request from a node that is no longer a member. Stops this replica if the request would replace a committed entry.
+    /// Refuses a request from a node that is no longer a member. Stops this replica if the request would replace a
+    /// committed entry.
     fn check_append(&self, from: u64, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
         self.group.envelope_check.check_replica(from).map_err(to_status)?;
         let leaders_entries = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
@@ -239,6 +251,7 @@ impl PeerApi {
         to_status(CallError::unavailable(reason::FENCED, cause))
     }
 
+    /// Returns the log id that a member must have applied before a linearizable read. Blocks on a quorum.
     async fn confirm_read(self, caller: PeerIdentity, request: ReadIndexRequest) -> Result<ReadIndexReply, Status> {
         let deadline = Instant::now() + self.process.peers.common.timings.read_index_max();
         let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
@@ -251,18 +264,19 @@ impl PeerApi {
         Ok(ReadIndexReply { read_log_id: Some(convert::log_id_to_wire(&confirmed)), commits_stalled_ms })
     }
 
+    /// Proposes the requests that a member has forwarded, and returns their results. Blocks on a quorum.
     async fn propose_forwarded(self, caller: PeerIdentity, request: ForwardRequest) -> Result<ForwardReply, Status> {
         let arrived = Instant::now();
         let from = self.group.envelope_check.member(caller, request.envelope.as_ref()).map_err(to_status)?;
         let batch = Batch::parse(request.requests).map_err(malformed)?;
-        // Not forwarded a second time: the node that forwarded it looks for the leader itself.
+        // Requests aren't forwarded a second time. The node that forwarded them looks for the leader itself.
         self.must_lead()?;
         let limit = Duration::from_millis(request.deadline_ms.into()).min(self.process.config.limits.deadline_max());
         let requests: Vec<_> = batch.requests().cloned().map(PackedRequest::from).collect();
         let permit = self.process.write_capacity.admit_forwarded(&requests).map_err(to_status)?;
         let trace = self.process.environment.traces.forwarded(&request.traceparents);
         let applied = self.group.batcher.submit(requests, permit, arrived + limit, trace).await.map_err(to_status)?;
-        // Its clients may read there next.
+        // The clients of these requests may read from the forwarding node next, so that node needs the commit index.
         self.process.peers.send_commit(from);
         let mut replies = RepliesBuilder::new();
         for reply in &applied.replies {

@@ -27,7 +27,8 @@ pub fn span_error(error: &CallError) -> SpanError {
 }
 
 pub fn to_status(error: CallError) -> Status {
-    let (code, message) = (code(&error), error.to_string());
+    let code = code(&error);
+    let message = error.to_string();
     match error {
         CallError::Malformed(malformed) => reason::malformed(&malformed),
         CallError::Overloaded { retry_after, .. } | CallError::TenantLookups { retry_after } => {
@@ -42,7 +43,8 @@ pub fn to_status(error: CallError) -> Status {
         | CallError::Denied { reason, .. }
         | CallError::Precondition { reason, .. } => reason::status(code, reason, message),
         CallError::Removed { cluster_id, by, .. } => {
-            let (cluster_id, membership) = (cluster_id.to_vec().into(), Some(log_id_to_wire(&by)));
+            let cluster_id = cluster_id.to_vec().into();
+            let membership = Some(log_id_to_wire(&by));
             reason::removed(message, &Removal { cluster_id, membership })
         }
         CallError::Internal { .. } => reason::status(code, reason::INTERNAL, message),

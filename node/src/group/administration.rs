@@ -5,11 +5,13 @@
 //! ```
 //!
 //! Invariants
-//! * A change of the members, and a manual change of the leader, is in the audit trail before it is done. Below cluster version 2
-//!   there is no trail. The creation of a cluster is recorded afterwards.
-//! * An action on one node (drain, snapshot) is recorded in the same way if a quorum takes the record in time; it is done in any
-//!   case, because it may be needed where there is no quorum. So is reading the whole state (backup, export).
-//! * A change of tokens or quotas that the state refuses gets no entry, so the limits of tokens also bound a tenant's entries.
+//! * A change of the members, and a manual change of the leader, is in the audit trail before it is done. Below cluster
+//!   version 2 there is no trail. The creation of a cluster is recorded afterwards.
+//! * An action on one node (drain, snapshot) is recorded in the same way if a quorum takes the record in time; it is
+//!   done in any case, because it may be needed where there is no quorum. So is reading the whole state (backup,
+//!   export).
+//! * A change of tokens or quotas that the state refuses gets no entry, so the limits of tokens also bound a tenant's
+//!   entries.
 //! * The cluster version is raised only when every member reports that its binary knows the new one.
 //!
 //! Not here: what the actions mean (`jangbu_control`), who may request them (`authorization.rs`).
@@ -49,22 +51,25 @@ use crate::{
 /// The caller on whose behalf an action is recorded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Actor {
-    /// As authenticated; `-`: it wasn't.
+    /// The caller's authenticated name, or `-` if the caller wasn't authenticated.
     pub name: String,
-    /// An IP address; empty: not known.
+    /// The caller's IP address, which is empty if it isn't known.
     pub address: String,
-    /// The node that reports the name and the address; `None`: this one has authenticated the caller.
+    /// The node that has reported the name and the address. It is `None` if this node has authenticated the caller.
     pub forwarded_by: Option<u64>,
 }
 
-/// How long an action on one node waits for its record: longer than an election, and shorter than an operator's patience.
+/// How long an action on one node waits for its record: longer than an election, but short for an operator.
 const RECORD_LIMIT: Duration = Duration::from_secs(2);
 
 /// The longest name of a backup's destination.
 const PLACE_BYTES_MAX: usize = 512;
 
-/// Between attempts to find the leader.
+/// The pause between attempts to find the leader.
 const RECORD_PAUSE: Duration = Duration::from_millis(20);
+
+/// The outcome in the note that is recorded before its action is done.
+const NOTE_REQUESTED: &str = "";
 
 pub struct Administration {
     pub proposer: Arc<Proposer>,
@@ -72,12 +77,14 @@ pub struct Administration {
     pub reader: Arc<Reader>,
     pub membership: Arc<Membership>,
     pub tasks: Tasks,
-    /// Held from the check of a change until its entry is applied or lost.
+    /// The lock that is held from the check of a change of tokens or quotas until its entry is applied or lost.
     pub changing: Arc<Mutex<()>>,
 }
 
 impl Administration {
-    /// Does `work`, recorded before and after; on the leader. Blocks on a quorum.
+    /// Records the request for an action, does `work`, and records its outcome. If the request can't be recorded,
+    /// `work` isn't done. A cluster version without an audit trail records nothing. Runs on the leader, and blocks on a
+    /// quorum.
     pub async fn audited<T>(
         &self,
         caller: &Actor,
@@ -86,11 +93,11 @@ impl Administration {
         deadline: Instant,
         work: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, CallError> {
-        if !self.has_admin(deadline).await? {
+        if !self.has_admin_entries(deadline).await? {
             return work.await;
         }
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
-        self.record(caller, note(""), deadline).await?;
+        self.record(caller, note(NOTE_REQUESTED), deadline).await?;
         let done = work.await;
         // The leader may have changed by now; perhaps that was the action.
         if let Err(error) = self.record(caller, note(&outcome_of(&done)), deadline).await {
@@ -99,8 +106,8 @@ impl Administration {
         done
     }
 
-    /// Does `work`, an action that may be the cure for a cluster that commits nothing, in any case; recorded before and after if a quorum takes the record in time.
-    /// Blocks on a quorum, at most for `RECORD_LIMIT` each time.
+    /// Does `work` even if it can't be recorded, because it may be the cure for a cluster that commits nothing. Tries
+    /// to record the request before, and the outcome after. Blocks on a quorum, at most for `RECORD_LIMIT` each time.
     pub async fn audited_if_possible<T>(
         &self,
         caller: &Actor,
@@ -113,32 +120,34 @@ impl Administration {
             return work.await;
         }
         let note = |outcome: &str| Note { action: action.into(), detail: detail.clone(), outcome: outcome.into() };
-        self.note(caller, note(""), deadline).await;
+        self.record_or_warn(caller, note(NOTE_REQUESTED), deadline).await;
         let done = work.await;
-        self.note(caller, note(&outcome_of(&done)), deadline).await;
+        self.record_or_warn(caller, note(&outcome_of(&done)), deadline).await;
         done
     }
 
-    /// Records that a client reads the whole state of this node. It may do so in any case: a backup may be all that is left where
-    /// there is no quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
+    /// Records that a client reads the whole state of this node. It may do so in any case: a backup may be all that is
+    /// left where there is no quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
     pub async fn record_reading(&self, caller: &Actor, action: &str, detail: String, deadline: Instant) {
         if self.state.version() < VERSION_WITH_ADMIN {
             return;
         }
         let detail = format!("node {}, {detail}", self.membership.identity.node_id);
-        self.note(caller, Note { action: action.into(), detail, outcome: NOTE_DONE.into() }, deadline).await;
+        let note = Note { action: action.into(), detail, outcome: NOTE_DONE.into() };
+        self.record_or_warn(caller, note, deadline).await;
     }
 
-    async fn note(&self, caller: &Actor, note: Note, deadline: Instant) {
-        let (action, outcome) = (note.action.clone(), note.outcome.clone());
+    async fn record_or_warn(&self, caller: &Actor, note: Note, deadline: Instant) {
+        let action = note.action.clone();
+        let outcome = note.outcome.clone();
         let limit = deadline.min(Instant::now() + RECORD_LIMIT);
         if let Err(error) = self.record(caller, note, limit).await {
             tracing::warn!(action, outcome, caller = caller.name, %error, "an action isn't in the audit trail");
         }
     }
 
-    /// Records that the cluster was created of the nodes at these addresses, once this node has applied its first entries. Blocks on a
-    /// quorum.
+    /// Records that the cluster was created of the nodes at these addresses, once this node has applied its first
+    /// entries. Blocks on a quorum.
     pub async fn record_founding(&self, caller: &Actor, addresses: String, deadline: Instant) -> Result<(), CallError> {
         self.reader.check(deadline).await?;
         if self.state.version() >= VERSION_WITH_ADMIN {
@@ -156,7 +165,7 @@ impl Administration {
         place: &str,
         deadline: Instant,
     ) -> Result<AuditRecord, CallError> {
-        self.must_have_admin(deadline).await?;
+        self.require_admin_entries(deadline).await?;
         if place.len() > PLACE_BYTES_MAX {
             let reason = format!("takes {} bytes; {PLACE_BYTES_MAX} are allowed", place.len());
             return Err(Malformed::new("place", reason).into());
@@ -164,11 +173,11 @@ impl Administration {
         self.record(caller, backup_note(log_index, place), deadline).await
     }
 
-    /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up to
-    /// `RECORD_LIMIT`. Blocks on a quorum.
+    /// Records an action that is done by other means, here or at the leader. While there is no leader, retries for up
+    /// to `RECORD_LIMIT`. Blocks on a quorum.
     pub async fn record(&self, caller: &Actor, note: Note, deadline: Instant) -> Result<AuditRecord, CallError> {
         let command = self.command(caller, Command::Note(note));
-        // Here too: a refusal by another node would look like an unknown outcome.
+        // The leader checks the fields too, but a refusal by another node would look like an unknown outcome.
         check_fields(&command)?;
         let leader_until = deadline.min(Instant::now() + RECORD_LIMIT);
         loop {
@@ -182,6 +191,7 @@ impl Administration {
         }
     }
 
+    /// Makes one attempt to record a note, here or at the leader. `Unavailable` means that the note is in no log.
     async fn record_once(&self, command: AdminCommand, deadline: Instant) -> Result<AuditRecord, CallError> {
         match self.membership.route() {
             Route::Here => self.propose(command, deadline).await,
@@ -241,7 +251,7 @@ impl Administration {
 
     /// Proposes a change of tokens or quotas, unless the state refuses it; on the leader. Blocks on a quorum.
     async fn change(&self, caller: &Actor, command: Command, deadline: Instant) -> Result<AuditRecord, CallError> {
-        self.must_have_admin(deadline).await?;
+        self.require_admin_entries(deadline).await?;
         let command = self.command(caller, command);
         check_fields(&command)?;
         if self.state.check_admin(&command).is_err() {
@@ -252,7 +262,9 @@ impl Administration {
         let turn =
             timeout_at(deadline, self.changing.clone().lock_owned()).await.map_err(|_| CallError::NotProposed)?;
         self.state.check_admin(&command).map_err(|refused| CallError::precondition(reason::REFUSED, refused))?;
-        let (proposer, command) = (self.proposer.clone(), command.encode_to_vec());
+
+        let proposer = self.proposer.clone();
+        let command = command.encode_to_vec();
         let (sender, receiver) = oneshot::channel();
         // In a task, so that a cancelled call doesn't release the lock while its entry is in flight.
         self.tasks.spawn(async move {
@@ -263,8 +275,8 @@ impl Administration {
         answer(async { receiver.await.unwrap_or(Err(Unapplied::Unknown)) }, deadline).await
     }
 
-    /// Raises the cluster's version as far as every member's binary allows; with `dry_run`, only reports what it would do.
-    /// Blocks on all members.
+    /// Raises the cluster's version as far as every member's binary allows; with `dry_run`, only reports what it would
+    /// do. Blocks on all members.
     pub async fn finalize(
         &self,
         caller: &Actor,
@@ -291,7 +303,7 @@ impl Administration {
     }
 
     /// Whether the cluster's version has administrative entries. Blocks on a quorum before it says no.
-    async fn has_admin(&self, deadline: Instant) -> Result<bool, CallError> {
+    async fn has_admin_entries(&self, deadline: Instant) -> Result<bool, CallError> {
         if self.state.version() < VERSION_WITH_ADMIN {
             // This node may have yet to apply the entry that set the version.
             self.reader.check(deadline).await?;
@@ -299,8 +311,8 @@ impl Administration {
         Ok(self.state.version() >= VERSION_WITH_ADMIN)
     }
 
-    async fn must_have_admin(&self, deadline: Instant) -> Result<(), CallError> {
-        if self.has_admin(deadline).await? {
+    async fn require_admin_entries(&self, deadline: Instant) -> Result<(), CallError> {
+        if self.has_admin_entries(deadline).await? {
             return Ok(());
         }
         let message = format!(
@@ -319,7 +331,7 @@ impl Administration {
         }
     }
 
-    /// On the leader only.
+    /// Proposes a command, and returns its record. Fails unless this node leads. Blocks on a quorum.
     async fn propose(&self, command: AdminCommand, deadline: Instant) -> Result<AuditRecord, CallError> {
         check_fields(&command)?;
         let command = command.encode_to_vec();
@@ -344,7 +356,10 @@ async fn answer(
 
 /// The outcome as it is recorded: cut to a text that [`check_fields`] accepts, as the action can no longer be refused.
 fn outcome_of<T>(done: &Result<T, CallError>) -> String {
-    let outcome = done.as_ref().err().map_or_else(|| NOTE_DONE.to_owned(), ToString::to_string);
+    let outcome = match done {
+        Ok(_) => NOTE_DONE.to_owned(),
+        Err(error) => error.to_string(),
+    };
     // A character has at most four bytes.
     outcome.replace(char::is_control, " ").chars().take(TEXT_BYTES_MAX / 4).collect()
 }

@@ -36,7 +36,7 @@ impl AppliedIndex {
         matches!(timeout_at(deadline, reached).await, Ok(Ok(_)))
     }
 
-    /// Waits until an entry after `index` is applied here. False: the node stops first.
+    /// Waits until an entry after `index` is applied here. Returns false if the node stops first.
     pub async fn past(&self, index: u64) -> bool {
         self.0.clone().wait_for(|applied| *applied > index).await.is_ok()
     }

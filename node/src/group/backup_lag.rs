@@ -1,12 +1,13 @@
 //! Finds the oldest change that no backup has reported as archived, for the metric of the backup's lag.
 //!
-//! A backup reports the last entry that it has stored, and the control state keeps that index. This task searches the log
-//! after that entry. So every node knows the lag, also when the backup's process has died.
+//! A backup reports the last entry that it has stored, and the control state keeps that index. This task searches the
+//! log after that entry. So every node knows the lag, also when the backup's process has died.
 //!
 //! Invariants
-//! * Entries that an idle cluster writes are no changes: elections, memberships, the cluster version, and notes in the audit trail.
-//!   The backup's own report is such a note.
-//! * If the entries after the archived one were purged before they were searched, the time of the report stands in for theirs.
+//! * Entries that an idle cluster writes are no changes: elections, memberships, the cluster version, and notes in the
+//!   audit trail. The backup's own report is such a note.
+//! * If the entries after the archived one were purged before they were searched, the time of the report is used
+//!   instead of their times.
 //!
 //! Not here: the report (`administration.rs`).
 

@@ -1,14 +1,16 @@
 //! Compares this replica's state digests with the others', and fences it if a majority disagrees.
 //!
-//! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the voters for theirs and
-//! compares the newest index that they have in common. It reads their clocks, and whether they have disk space, on the way.
+//! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the voters for
+//! theirs and compares the newest index that they have in common. It reads their clocks, and whether they have disk
+//! space, on the way.
 //!
 //! Invariants
-//! * A replica fences itself if a majority of the voters agrees on another digest. Two that differ without a majority on either
-//!   side both go on and log errors: it isn't known which one is wrong. A learner counts itself as one more voter.
+//! * A replica fences itself if a majority of the voters agrees on another digest. Two that differ without a majority
+//!   on either side both go on and log errors: it isn't known which one is wrong. A learner counts itself as one more
+//!   voter.
 //!
-//! Not here: the digest (`ledger`), what fencing does (`raft-store`: the process ends and doesn't start again before its state is
-//! rebuilt), what follows from the clocks (`clock_skew.rs`) and from the disk space (`disk_space.rs`).
+//! Not here: the digest (`ledger`), what fencing does (`raft-store`: the process ends and doesn't start again before
+//! its state is rebuilt), what follows from the clocks (`clock_skew.rs`) and from the disk space (`disk_space.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -51,24 +53,33 @@ impl Digests {
         }
     }
 
+    /// Asks the other voters once, and passes their clocks and disk reports on. Then compares their digests with this
+    /// replica's, and fences it if it is outvoted. Blocks on each voter in turn.
     async fn compare(&self) {
         let members = self.members();
         let clock = self.clock_skew.read();
-        let (mut reported, mut offsets, mut disks) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let mut reported = BTreeMap::new();
+        let mut offsets = BTreeMap::new();
+        let mut disks = BTreeMap::new();
         for (id, node) in members.iter().filter(|(id, _)| **id != self.peers.common.identity.node_id) {
             let asked = Instant::now();
             if let Some(reply) = self.ask(*id, node).await {
-                let offset = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed());
-                offsets.extend(offset.map(|offset| (*id, offset)));
+                if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
+                    offsets.insert(*id, offset);
+                }
                 disks.insert(*id, DiskReport { is_low: reply.is_disk_low, pendings_max: reply.pendings_max });
-                reported.extend(digests_of(reply).map(|digests| (*id, digests)));
+                if let Some(digests) = digests_of(reply) {
+                    reported.insert(*id, digests);
+                }
             }
         }
+
         self.clock_skew.judge(clock, &offsets, members.len());
         let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
         self.disk_space.judge(disks, membership.membership().get_joint_config());
         // So that log time goes on from here if this node becomes leader.
         self.clock_skew.reach(self.state.head().last_timestamp);
+
         // Read last, so that what the others have recorded is recorded here too, or will be by the next round.
         let own: BTreeMap<u64, Digest> = self.state.digests().into_iter().collect();
         match judge(&own, &reported, members.len()) {
@@ -89,8 +100,8 @@ impl Digests {
         }
     }
 
-    /// The voters, and this node. Other learners don't count: a dead one would prevent a majority, and new ones would multiply
-    /// the vote of the replica whose snapshot they have.
+    /// The voters, and this node. Other learners don't count: a dead one would prevent a majority, and new ones would
+    /// multiply the vote of the replica whose snapshot they have.
     fn members(&self) -> BTreeMap<u64, NodeInfo> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -104,11 +115,18 @@ impl Digests {
         let link = self.peers.link(id, node, Purpose::Control);
         let request = DigestsRequest { envelope: Some(link.envelope()) };
         let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?;
-        // Learners send no other requests: a refusal here is how a removed one learns of its removal.
-        Some(reply.inspect_err(|status| link.note_refusal(status)).ok()?.into_inner())
+        match reply {
+            Ok(reply) => Some(reply.into_inner()),
+            Err(status) => {
+                // Learners send no other requests: a refusal here is how a removed one learns of its removal.
+                link.note_refusal(&status);
+                None
+            }
+        }
     }
 }
 
+/// Returns the digests of a reply by log index, or `None` if one of them has the wrong length.
 fn digests_of(reply: DigestsReply) -> Option<BTreeMap<u64, Digest>> {
     reply.digests.into_iter().map(|at| Some((at.log_index, at.digest[..].try_into().ok()?))).collect()
 }

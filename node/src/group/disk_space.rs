@@ -1,20 +1,22 @@
-//! Tracks whether a quorum of the voters has disk space left. Each node judges its own disk, and reports that with its digests.
+//! Tracks whether a quorum of the voters has disk space left. Each node judges its own disk, and reports that with its
+//! digests.
 //!
 //! ```text
 //! disk   | used | room | reserve for open pending transfers | margin |
 //! ```
 //!
-//! Posts, voids and expiries are never refused, so each open pending transfer will write one more event. The reserve is the
-//! space for those events. A disk is low when its free space is less than the reserve and the margin together.
+//! Posts, voids and expiries are never refused, so each open pending transfer will write one more event. The reserve is
+//! the space for those events. A disk is low when its free space is less than the reserve and the margin together.
 //!
 //! Invariants
 //! * One node with a full disk refuses nothing: it stops when a write fails, and the others go on.
 //! * A node that has never reported, or can't measure its disk, counts as having space.
 //! * A node that is silent counts as it last reported: it may have stopped because its disk is full.
-//! * New pending transfers are counted when they are admitted. Between two reports they could otherwise promise more than the margin.
+//! * New pending transfers are counted when they are admitted. Between two reports they could otherwise promise more
+//!   than the margin.
 //!
-//! Not here: asking the other nodes (`digests.rs`), what is refused (`quotas.rs`), purging the log while there is still room
-//! (`snapshot_schedule.rs`).
+//! Not here: asking the other nodes (`digests.rs`), what is refused (`quotas.rs`), purging the log while there is still
+//! room (`snapshot_schedule.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,18 +35,19 @@ use jangbu_raft_store::{
 
 use crate::process::Process;
 
-/// The default margin: several times what the log and a flush take, and seconds of the highest load until the next report.
+/// The default margin: several times what the log and a flush take, and seconds of the highest load until the next
+/// report.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
-/// On a small disk the default margin is at most this part of the disk, so that the alert at 5 % comes first.
+/// The largest share of a small disk that the default margin takes, so that the alert at 5 % comes first.
 const FREE_PERCENT_MIN: u64 = 4;
 
 /// Full batches can write more than this between two reports, so a node warns of a smaller default margin.
 const FREE_BYTES_ADVISED: u64 = 256 << 20;
 
-/// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with full text.
-/// The event also has five pairs of 16 bytes in index runs, which exist twice during a merge. The event's log entry needs no
-/// reserve, because the log is purged.
+/// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with
+/// full text. The event also has five pairs of 16 bytes in index runs, which exist twice during a merge. The event's
+/// log entry needs no reserve, because the log is purged.
 const RESERVE_BYTES_PER_PENDING: u64 = 1 << 10;
 
 pub struct DiskSpace {
@@ -67,7 +70,8 @@ pub struct DiskSpace {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskReport {
     pub is_low: bool,
-    /// How many open pending transfers the disk has space for, including those that are open now. `None` means no limit.
+    /// How many open pending transfers the disk has space for, including those that are open now. `None` means no
+    /// limit.
     pub pendings_max: Option<u64>,
 }
 
@@ -117,7 +121,8 @@ impl DiskSpace {
         let reservation = Reservation { disk_space: self, pendings_count };
         let total = self.state.head().pendings_open + of_other_requests + pendings_count;
         let fits = total <= self.pendings_max.load(Ordering::Relaxed);
-        fits.then_some(reservation)
+        // A reservation that doesn't fit is dropped, which takes its count back.
+        if fits { Some(reservation) } else { None }
     }
 
     /// Measures this node's disk.
@@ -144,7 +149,8 @@ impl DiskSpace {
         above_margin.saturating_sub(self.reserved_bytes())
     }
 
-    /// Takes a round of other nodes' reports. `configs`: the voters; two sets while they change.
+    /// Records a round of other nodes' reports, and decides whether a quorum has space. `configs` holds the set of
+    /// voters, or two sets while the voters change.
     pub fn judge(&self, reported: BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) {
         let own = self.report();
         let mut reports = self.reports.lock().unwrap_or_else(poisoned);

@@ -1,7 +1,8 @@
 //! Expires pending transfers: the leader proposes an entry when one is due.
 //!
-//! Replicas never read a clock while applying, so an entry carries the time (a pulse), and applying it releases what is due. A
-//! pulse of a leader that was deposed meanwhile is harmless: it expires what is due at its timestamp, or nothing.
+//! Replicas never read a clock while applying, so an expiry entry carries the time, and applying it releases what is
+//! due. An expiry entry of a leader that was deposed meanwhile is harmless: it expires what is due at its timestamp, or
+//! nothing.
 //!
 //! Not here: what expires and in which order (`ledger`), how many at once (`raft-store`, bounded per entry).
 
@@ -26,13 +27,15 @@ use crate::{
 /// The longest sleep: log time may jump, and an earlier expiry may be added.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(1);
 
-/// After a pulse that wasn't applied.
+/// The pause after an expiry entry that wasn't applied, or that left the time of the next expiry unchanged.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// A leader without a quorum must not wait for one pulse for ever.
-const PULSE_LIMIT: Duration = Duration::from_secs(5);
 
-/// While more is due than a pulse takes, the next waits so many times as long as the last one took. Back to back, they would leave
-/// no time for payments, and slower replicas would fall ever further behind. Nothing can be posted while it waits to expire.
+/// How long an expiry entry is awaited. A leader without a quorum must not wait for ever.
+const PROPOSAL_LIMIT: Duration = Duration::from_secs(5);
+
+/// The pause between the expiry entries of a backlog, as a multiple of the time that the last one took. Back to back,
+/// they would leave no time for payments, and slower replicas would fall ever further behind. The pause is safe,
+/// because a pending transfer that is due can't be posted.
 const BACKLOG_PAUSE_FACTOR: u32 = 3;
 
 pub struct Expiry {
@@ -49,7 +52,8 @@ impl Expiry {
         while self.step().await {}
     }
 
-    /// False: the node stops.
+    /// Waits until this node leads. Then proposes an expiry entry if a pending transfer is due, or else waits until one
+    /// may be. Returns false if the node stops.
     async fn step(&mut self) -> bool {
         if self.leadership.wait_for(Leadership::is_here).await.is_err() {
             return false;
@@ -58,13 +62,15 @@ impl Expiry {
         let due_at = self.state.next_expiry();
         // Goes on from the log time of earlier leaders, also if that is ahead of all clocks.
         let log_time = self.clock_skew.reach(self.state.head().last_timestamp);
-        match due_at.map(|at| at.saturating_sub(log_time)) {
+        let time_left_ns = due_at.map(|at| at.saturating_sub(log_time));
+        match time_left_ns {
             Some(0) => {
                 self.metrics.pulses.inc();
                 let began = Instant::now();
-                let pulse = timeout(PULSE_LIMIT, self.proposer.expire()).await;
-                let moved_on = matches!(pulse, Ok(ProposalOutcome::Applied(_))) && self.state.next_expiry() != due_at;
-                // Many may be due at one instant; even so, a pulse that changes nothing must not be repeated at once.
+                let outcome = timeout(PROPOSAL_LIMIT, self.proposer.expire()).await;
+                let is_applied = matches!(outcome, Ok(ProposalOutcome::Applied(_)));
+                let moved_on = is_applied && self.state.next_expiry() != due_at;
+                // Many may be due at one instant. Even so, an entry that changes nothing must not be repeated at once.
                 if !moved_on {
                     sleep(RETRY_PAUSE).await;
                 } else if self.state.next_expiry().is_some_and(|next| next <= log_time) {

@@ -6,14 +6,16 @@
 //!                              else:    wait for the lease, as usual
 //! ```
 //!
-//! When a process dies, its kernel closes its connections and refuses new ones within milliseconds. The lease and the election
-//! timeout ([`Timings`](crate::config::Timings)) are for all other failures: a power cut, a cut cable, a process that hangs.
+//! When a process dies, its kernel closes its connections and refuses new ones within milliseconds. The lease and the
+//! election timeout ([`Timings`](crate::config::Timings)) are for all other failures: a power cut, a cut cable, a
+//! process that hangs.
 //!
 //! Invariants
-//! * Safety never depends on the lease. A leader is elected by the synced votes of a quorum, and its log holds all committed
-//!   entries; a linearizable read asks a quorum. A lease dropped too early can depose a healthy leader, never lose a payment.
-//! * One mistaken node can't depose it either: each drops only its own lease, and the pre-vote needs a quorum of nodes which
-//!   were all refused themselves, or have waited for the lease.
+//! * Safety never depends on the lease. A leader is elected by the synced votes of a quorum, and its log holds all
+//!   committed entries; a linearizable read asks a quorum. A lease dropped too early can depose a healthy leader, never
+//!   lose a payment.
+//! * One mistaken node can't depose it either: each drops only its own lease, and the pre-vote needs a quorum of nodes
+//!   which were all refused themselves, or have waited for the lease.
 //! * An observation counts against the leader of that term only.
 //!
 //! Not here: elections (openraft), the leadership transfer of a node that stops (`node.rs`).
@@ -30,7 +32,7 @@ use tokio::{
 
 use crate::peers::Peers;
 
-/// The other voters may notice a moment later than this node; until then they refuse their votes.
+/// How often this node starts an election. Other voters refuse their votes until they too notice the leader's death.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Checks whether the leader's process is gone whenever a connection to this node's peer port ends.
@@ -45,7 +47,7 @@ pub async fn watch(raft: Raft, peers: Arc<Peers>) {
     }
 }
 
-/// A port that accepts and closes connections again and again doesn't belong to a dead process.
+/// How often the leader's port is probed. A port that accepts and closes so many connections has a live process.
 const PROBES_MAX: u32 = 8;
 
 /// The leadership of one node in one term, as this node knows it.
@@ -63,7 +65,7 @@ struct LeaderProbe {
 }
 
 impl LeaderProbe {
-    /// Does nothing unless another node leads and its process is gone.
+    /// Drops the leader's lease and starts elections, if another node leads and its process is gone.
     async fn replace_dead_leader(&self) -> Result<(), Fatal<TypeConfig>> {
         let Some(term) = self.leader_term() else { return Ok(()) };
         if !self.is_gone(&term.leader).await {
@@ -86,7 +88,7 @@ impl LeaderProbe {
         Ok(())
     }
 
-    /// `None` if no other node leads, or this one can't be elected.
+    /// Returns the current leader's term. Returns `None` if no other node leads, or if this node isn't a voter.
     fn leader_term(&self) -> Option<LeaderTerm> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -97,7 +99,7 @@ impl LeaderProbe {
         Some(LeaderTerm { id, vote: metrics.vote, leader, turn })
     }
 
-    /// Whether its machine refuses the connection, because no process listens.
+    /// Returns whether the leader's machine refuses connections, because no process listens.
     async fn is_gone(&self, leader: &NodeInfo) -> bool {
         let timings = &self.peers.common.timings;
         for _ in 0..PROBES_MAX {
@@ -106,7 +108,8 @@ impl LeaderProbe {
                 Ok(Err(error)) => return error.kind() == ErrorKind::ConnectionRefused,
                 Err(_no_answer) => return false,
             };
-            // The kernel closes a process's connections before its listener: an accepted connection may still end at once.
+            // The kernel closes a process's connections before its listener: an accepted connection may still end at
+            // once.
             match timeout(timings.heartbeat, io.read_u8()).await {
                 Ok(Err(_hung_up)) => {}
                 Ok(Ok(_greeting)) => return false,

@@ -1,7 +1,7 @@
 //! The current leader, as far as this node knows.
 //!
-//! One task turns openraft's metrics into a small value that changes only when the leader does, so that all waiting tasks are
-//! woken by the same change.
+//! One task turns openraft's metrics into a small value that changes only when the leader does, so that all waiting
+//! tasks are woken by the same change.
 //!
 //! Not here: whether that leader still leads, which only a quorum can confirm (`read_index.rs`, `write/proposer.rs`).
 
@@ -24,7 +24,7 @@ use crate::{environment::Term, metrics::Metrics, process::Tasks};
 pub struct Leadership {
     pub this_node: u64,
     pub term: u64,
-    /// `None`: an election is in progress, or no leader was ever known.
+    /// The leader's id and addresses. It is `None` during an election, and before any leader is known.
     pub leader: Option<(u64, NodeInfo)>,
 }
 
@@ -54,7 +54,7 @@ impl Leadership {
     }
 }
 
-/// Keeps the returned value up to date.
+/// Starts a task that publishes each change of the leadership to the returned receiver, and keeps `term` current.
 pub fn watch(raft: &Raft, node_metrics: Arc<Metrics>, term: Term, tasks: &Tasks) -> watch::Receiver<Leadership> {
     let mut metrics = raft.server_metrics();
     let first = read(&metrics);

@@ -1,4 +1,5 @@
-//! Tracks how far each backup has read this node's log, so that a purge can spare the entries that a backup still needs.
+//! Tracks how far each backup has read this node's log, so that a purge can spare the entries that a backup still
+//! needs.
 //!
 //! Not here: sending the log (`api/backup.rs`), and the limit on the log that is kept (`snapshot_schedule.rs`).
 

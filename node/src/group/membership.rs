@@ -1,19 +1,22 @@
 //! Changes the members of the cluster: creates it, then adds, promotes, moves and removes nodes.
 //!
-//! A node joins as a learner, receives the state, and is promoted when it has caught up. Several join and are promoted in one change
-//! each: four voters tolerate no more failures than three, so a cluster that grows to five should never have four. A node that is lost
-//! for good is removed, and its id is never used again. Each step first asks the node at the address for its identity.
+//! A node joins as a learner, receives the state, and is promoted when it has caught up. Several join and are promoted
+//! in one change each: four voters tolerate no more failures than three, so a cluster that grows to five should never
+//! have four. A node that is lost for good is removed, and its id is never used again. Each step first asks the node at
+//! the address for its identity.
 //!
 //! Invariants
-//! * A node id is never used twice: Raft couldn't distinguish the new node from the old one, and would count votes and entries
-//!   that were lost with it.
-//! * A change of several voters takes two entries. Once the first is committed, the second follows, whatever becomes of its caller or
-//!   its leader: in between, a write needs a majority of the old voters and one of the new.
-//! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier leaders.
-//! * Before the voters change, each node that is promoted, a majority of the old voters and a majority of the new voters have answered
-//!   a heartbeat that was sent after the call began. A change that lacks them would stop all writes, and couldn't be undone.
-//! * An address is changed only to one where the member itself answers: a cluster that reached another node under this id could
-//!   elect two leaders. It isn't changed while another process answers for the member at the old address.
+//! * A node id is never used twice: Raft couldn't distinguish the new node from the old one, and would count votes and
+//!   entries that were lost with it.
+//! * A change of several voters takes two entries. Once the first is committed, the second follows, whatever becomes of
+//!   its caller or its leader: in between, a write needs a majority of the old voters and one of the new.
+//! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier
+//!   leaders.
+//! * Before the voters change, each node that is promoted, a majority of the old voters and a majority of the new
+//!   voters have answered a heartbeat that was sent after the call began. A change that lacks them would stop all
+//!   writes, and couldn't be undone.
+//! * An address is changed only to one where the member itself answers: a cluster that reached another node under this
+//!   id could elect two leaders. It isn't changed while another process answers for the member at the old address.
 //!
 //! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a removed node learns of it
 //! (`removal_notice.rs`).
@@ -67,7 +70,7 @@ const FINISH_LIMIT: Duration = Duration::from_secs(1);
 /// The least time that a node gets to show that it runs.
 const ANSWER_LIMIT_MIN: Duration = Duration::from_secs(1);
 
-/// Between attempts to identify a member that doesn't know this node yet.
+/// The pause between attempts to identify a member that doesn't know this node yet.
 const IDENTIFY_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Membership {
@@ -79,6 +82,21 @@ pub struct Membership {
     pub entropy: Arc<dyn Entropy>,
     /// Allows one change at a time, including the checks before Raft sees it.
     pub changing: tokio::sync::Mutex<()>,
+}
+
+/// A member that has answered at an address.
+struct IdentifiedMember {
+    id: u64,
+    /// What the membership records about the member.
+    known: NodeInfo,
+    /// What the member reports about itself now.
+    reported: NodeInfo,
+}
+
+/// A voter that could take over the leadership.
+struct Successor {
+    id: u64,
+    lag_entries: u64,
 }
 
 impl Membership {
@@ -117,7 +135,8 @@ impl Membership {
     pub async fn add(&self, peer_addresses: &[String], deadline: Instant) -> Result<Vec<u64>, CallError> {
         let _changes_lock = self.try_lock_changes()?;
         let highest = self.state.highest_node_id();
-        let (mut ids, mut fresh) = (Vec::new(), BTreeMap::new());
+        let mut ids = Vec::new();
+        let mut fresh = BTreeMap::new();
         for address in peer_addresses {
             let (id, node) = self.identify(address, deadline).await?;
             if ids.contains(&id) {
@@ -125,13 +144,16 @@ impl Membership {
             }
             ids.push(id);
             match self.member(id) {
+                // The node was added before, as when this call is a retry.
                 Some(member) if member.incarnation == node.incarnation => {}
                 Some(_) => return Err(another_directory(id)),
                 None if id <= highest => {
                     let message = format!("node id {id} may have been used before; ids above {highest} are free");
                     return Err(CallError::precondition(reason::NODE_IN_USE, message));
                 }
-                None => drop(fresh.insert(id, node)),
+                None => {
+                    fresh.insert(id, node);
+                }
             }
         }
         if !fresh.is_empty() {
@@ -144,32 +166,36 @@ impl Membership {
     /// data directory that the cluster knows. Blocks on it and on a quorum.
     pub async fn update(&self, peer_address: &str, deadline: Instant) -> Result<u64, CallError> {
         let _changes_lock = self.try_lock_changes()?;
-        let (id, known, node) = self.identify_member(peer_address, deadline).await?;
-        if known != node {
-            self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, node)])), deadline).await?;
+        let IdentifiedMember { id, known, reported } = self.identify_member(peer_address, deadline).await?;
+        if known != reported {
+            self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, reported)])), deadline).await?;
         }
         Ok(id)
     }
 
-    /// Makes this node reach members at their present addresses before the membership has them: when all have moved, no leader can be
-    /// elected to change it. Votes and members stay as they are. All addresses are accepted, or none. Blocks on those members.
+    /// Makes this node reach members at their present addresses before the membership has them: when all have moved, no
+    /// leader can be elected to change it. Votes and members stay as they are. All addresses are accepted, or none.
+    /// Blocks on those members.
     pub async fn locate(&self, peer_addresses: &[String], deadline: Instant) -> Result<(), CallError> {
-        let mut found: BTreeMap<u64, (NodeInfo, NodeInfo)> = BTreeMap::new();
+        let mut found: BTreeMap<u64, IdentifiedMember> = BTreeMap::new();
         // All at once, because each member's old address may stay silent until its time limit.
         let answers = join_all(peer_addresses.iter().map(|address| self.identify_member(address, deadline))).await;
         for (address, answer) in peer_addresses.iter().zip(answers) {
-            let (id, known, node) = answer?;
-            if let Some((same, _)) = found.iter().find(|(_, (_, other))| other.peer_address == node.peer_address) {
-                if *same == id {
+            let member = answer?;
+            let id = member.id;
+            let advertised = &member.reported.peer_address;
+            if let Some(other) = found.values().find(|other| other.reported.peer_address == *advertised) {
+                if other.id == id {
                     return Err(named_twice(address, id));
                 }
-                let message = format!("{address}: node {id} advertises {}, as node {same} does", node.peer_address);
+                let message = format!("{address}: node {id} advertises {advertised}, as node {} does", other.id);
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
             }
-            found.insert(id, (known, node));
+            found.insert(id, member);
         }
-        for (id, (known, node)) in found {
-            self.peers.locate(id, known.peer_address, node);
+
+        for (id, member) in found {
+            self.peers.locate(id, member.known.peer_address, member.reported);
         }
         Ok(())
     }
@@ -184,6 +210,7 @@ impl Membership {
         }
         let learners: BTreeSet<u64> = ids.iter().copied().filter(|id| !voters.contains(id)).collect();
         if learners.is_empty() {
+            // All are voters already, but the change that promoted them may be unfinished.
             return if is_settled(&metrics) { Ok(()) } else { self.finish_change(deadline).await };
         }
         if voters.len() + learners.len() > VOTERS_MAX {
@@ -210,7 +237,7 @@ impl Membership {
     pub async fn remove(&self, id: u64, force: bool, deadline: Instant) -> Result<(), CallError> {
         let _changes_lock = self.try_lock_changes()?;
         if self.member(id).is_none() {
-            // A retry after it was done.
+            // An id that may have been used before counts as removed, so that a retry succeeds.
             return if id <= self.state.highest_node_id() { Ok(()) } else { Err(unknown_node(id)) };
         }
         if is_joint(&self.metrics().membership_config) {
@@ -225,7 +252,8 @@ impl Membership {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
-    /// Transfers the leadership to a voter; 0: to the most up-to-date one that answers. Returns the leader and its term.
+    /// Transfers the leadership to the voter `to`. If `to` is 0, as in a request that names no node, chooses the most
+    /// up-to-date voter that answers. Returns the new leader's id and term. Blocks on the election.
     pub async fn move_leader(&self, to: u64, deadline: Instant) -> Result<(u64, u64), CallError> {
         let metrics = self.metrics();
         let this = self.identity.node_id;
@@ -237,7 +265,7 @@ impl Membership {
         let to = match to {
             0 => tokio::select! {
                 biased;
-                // By a transfer that is in progress already; no heartbeats are sent during one.
+                // A transfer may be in progress already. It suspends the heartbeats that `successor` waits for.
                 Ok(now) = leadership.wait_for(has_moved).map_ok(|now| now.clone()) => {
                     return Ok((now.leader_id().unwrap_or_default(), now.term));
                 }
@@ -263,22 +291,27 @@ impl Membership {
         }
     }
 
-    /// Waits for the next heartbeats, and returns the best voter among those that answer them. Earlier answers prove nothing:
-    /// nodes are often stopped within moments of each other.
+    /// Waits for the next heartbeats, and returns the best voter among those that answer them. Earlier answers prove
+    /// nothing: nodes are often stopped within moments of each other.
     async fn successor(&self, deadline: Instant) -> Result<u64, CallError> {
-        let none = || {
+        let no_successor = || {
             CallError::precondition(reason::UNKNOWN_NODE, "no quorum of voters responds, or there is no other voter")
         };
         if self.metrics().membership_config.voter_ids().all(|id| id == self.identity.node_id) {
-            return Err(none());
+            return Err(no_successor());
         }
         let since = Instant::now();
         let limit = deadline.saturating_duration_since(since).min(self.peers.common.timings.election_max * 2);
-        let best = |metrics: &RaftMetrics<TypeConfig>| furthest_voter(metrics, since);
-        let is_fit = |metrics: &RaftMetrics<TypeConfig>| best(metrics).is_some_and(|(lag, _)| lag <= LAG_ENTRIES_MAX);
+        let is_fit = |metrics: &RaftMetrics<TypeConfig>| {
+            furthest_voter(metrics, since).is_some_and(|voter| voter.lag_entries <= LAG_ENTRIES_MAX)
+        };
         let wait = self.raft.wait(Some(limit));
+        // If no voter catches up in time, the best one is returned, and the caller reports its lag.
         let metrics = wait.metrics(is_fit, "a voter can take over").await.unwrap_or_else(|_| self.metrics());
-        best(&metrics).map(|(_, id)| id).ok_or_else(none)
+        match furthest_voter(&metrics, since) {
+            Some(voter) => Ok(voter.id),
+            None => Err(no_successor()),
+        }
     }
 
     /// Finishes each change of the voters that was interrupted between its two entries, while this node leads.
@@ -290,9 +323,11 @@ impl Membership {
         };
         loop {
             while is_half_done() {
-                // Usually its caller is about to finish it.
+                // Usually the call that began the change is about to finish it.
                 sleep(FINISH_LIMIT).await;
-                if let Some(_changes_lock) = self.try_lock_changes().ok().filter(|_| is_half_done()) {
+                if let Ok(_changes_lock) = self.try_lock_changes()
+                    && is_half_done()
+                {
                     let outcome = self.finish_change(Instant::now() + FINISH_LIMIT).await;
                     tracing::info!(?outcome, "an interrupted change of the voters is continued");
                 }
@@ -339,7 +374,7 @@ impl Membership {
         let metrics = self.metrics();
         let mut versions = Vec::new();
         for (id, node) in metrics.membership_config.membership().nodes() {
-            let reply = self.identify_raw(&node.peer_address, deadline).await?;
+            let reply = self.request_identity(&node.peer_address, deadline).await?;
             let (answering, present) = convert::node_from_wire(reply.node.as_ref())?;
             if answering != *id {
                 let message = format!("node {answering} responds at {}, the address of node {id}", node.peer_address);
@@ -356,7 +391,7 @@ impl Membership {
 
     /// The identity of the node at an address; it must be in no cluster, or in this one already.
     async fn identify(&self, peer_address: &str, deadline: Instant) -> Result<(u64, NodeInfo), CallError> {
-        let reply = self.identify_raw(peer_address, deadline).await?;
+        let reply = self.request_identity(peer_address, deadline).await?;
         let (id, node) = convert::node_from_wire(reply.node.as_ref())?;
         let version = self.state.version();
         if node.cluster_version_max < version {
@@ -369,13 +404,9 @@ impl Membership {
         Ok((id, node))
     }
 
-    /// The member that answers at an address, from the data directory that the cluster knows: its id, its entry in the membership, and what it
-    /// reports.
-    async fn identify_member(
-        &self,
-        peer_address: &str,
-        deadline: Instant,
-    ) -> Result<(u64, NodeInfo, NodeInfo), CallError> {
+    /// Identifies the node at an address. Fails unless it is a member with the data directory that the cluster knows,
+    /// and no other process answers for it at its old address.
+    async fn identify_member(&self, peer_address: &str, deadline: Instant) -> Result<IdentifiedMember, CallError> {
         let (id, node) = self.identify(peer_address, deadline).await?;
         let known = self.member(id).ok_or_else(|| unknown_node(id))?;
         if known.incarnation != node.incarnation {
@@ -384,11 +415,12 @@ impl Membership {
         if known.peer_address != node.peer_address {
             self.check_old_address_is_vacant(id, &known, &node, deadline).await?;
         }
-        Ok((id, known, node))
+        Ok(IdentifiedMember { id, known, reported: node })
     }
 
-    /// Refuses a member's new address while another process answers for the member at the old one. The two then run on copies of
-    /// one data directory, and the copy at the new address lacks what the other process has acknowledged since.
+    /// Refuses a member's new address while another process answers for the member at the old one. The two then run on
+    /// copies of one data directory, and the copy at the new address lacks what the other process has acknowledged
+    /// since.
     async fn check_old_address_is_vacant(
         &self,
         id: u64,
@@ -397,7 +429,7 @@ impl Membership {
         deadline: Instant,
     ) -> Result<(), CallError> {
         let limit = Instant::now() + self.answer_limit(deadline);
-        let Ok(reply) = self.identify_raw(&known.peer_address, limit).await else { return Ok(()) };
+        let Ok(reply) = self.request_identity(&known.peer_address, limit).await else { return Ok(()) };
         let (answering_id, answering) = convert::node_from_wire(reply.node.as_ref())?;
         let is_the_member = answering_id == id && answering.incarnation == known.incarnation;
         // One process may listen at both addresses. It then advertises the new one at both.
@@ -412,14 +444,16 @@ impl Membership {
         Err(CallError::precondition(reason::NODE_IN_USE, message))
     }
 
-    /// How long a node that runs may take to answer a question, also on a busy machine. It is at most half of the time until
-    /// `deadline`: the other half is for the change, or for recording its refusal.
+    /// How long a node that runs may take to answer a question, also on a busy machine. It is at most half of the time
+    /// until `deadline`: the other half is for the change, or for recording its refusal.
     fn answer_limit(&self, deadline: Instant) -> Duration {
         let usual = (2 * self.peers.common.timings.election_max).max(ANSWER_LIMIT_MIN);
         usual.min(deadline.saturating_duration_since(Instant::now()) / 2)
     }
 
-    async fn identify_raw(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {
+    /// Asks the node at an address for its identity, without checking the reply. Retries while that node refuses the
+    /// call only because it doesn't know this node yet. Blocks on it for at most five seconds.
+    async fn request_identity(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {
         let mut operator = self.peers.operator(peer_address)?;
         let limit = deadline.min(Instant::now() + Duration::from_secs(5));
         loop {
@@ -432,10 +466,11 @@ impl Membership {
             if status.code() != Code::PermissionDenied {
                 return Err(unreachable_node(peer_address, status.message()));
             }
-            // A member that was away when this node joined refuses it until it has asked the others (`peers/newcomers.rs`).
+            // A member that was away when this node joined refuses it until it has asked the others
+            // (`peers/newcomers.rs`).
             let details = reason::details(&status);
-            let may_pass = details.reason == reason::NOT_A_MEMBER && details.removal.is_none();
-            if !may_pass || Instant::now() + IDENTIFY_PAUSE >= limit {
+            let is_temporary = details.reason == reason::NOT_A_MEMBER && details.removal.is_none();
+            if !is_temporary || Instant::now() + IDENTIFY_PAUSE >= limit {
                 let message = format!("{peer_address}: {}", status.message());
                 return Err(CallError::precondition(reason::NODE_IN_USE, message));
             }
@@ -443,6 +478,7 @@ impl Membership {
         }
     }
 
+    /// Checks that the nodes of a new cluster aren't too many, and that they include this node.
     fn check_founders(&self, nodes: &BTreeMap<u64, NodeInfo>) -> Result<(), CallError> {
         if nodes.len() > VOTERS_MAX {
             let message = format!("{} nodes are named; at most {VOTERS_MAX} may vote", nodes.len());
@@ -468,8 +504,9 @@ impl Membership {
         self.check_answers(deadline, |answering| change.check(answering)).await
     }
 
-    /// Sends heartbeats, and waits until the members that have answered since, and this leader, satisfy `check`. Returns the error
-    /// of `check` if they don't in time. Earlier answers prove nothing: a node's last position in the log outlives the node.
+    /// Sends heartbeats, and waits until the members that have answered since, and this leader, satisfy `check`.
+    /// Returns the error of `check` if they don't in time. Earlier answers prove nothing: a node's last position in the
+    /// log outlives the node.
     async fn check_answers(
         &self,
         deadline: Instant,
@@ -492,7 +529,8 @@ impl Membership {
         check_metrics(&self.metrics())
     }
 
-    /// Voters that are removed don't stay as learners.
+    /// Commits a change of the members, once an entry of this leader is applied. Blocks on a quorum. Voters that are
+    /// removed don't stay as learners.
     async fn change(&self, change: ChangeMembers<u64, NodeInfo>, deadline: Instant) -> Result<(), CallError> {
         let wait = self.raft.wait(Some(deadline.saturating_duration_since(Instant::now())));
         let has_committed =
@@ -514,17 +552,18 @@ impl Membership {
     }
 }
 
-/// Whether the leader that `vote` is for has proposed the entry. Its term doesn't tell: one term can have several leaders.
+/// Whether the leader that `vote` is for has proposed the entry. Its term doesn't tell: one term can have several
+/// leaders.
 fn is_of_leader(entry: Option<LogId>, vote: &Vote) -> bool {
     entry.is_some_and(|entry| entry.leader_id == vote.leader_id)
 }
 
-/// Whether it has both the old voters and the new.
+/// Returns whether a membership is half-way through a change, and so has both the old voters and the new.
 fn is_joint(membership: &StoredMembership) -> bool {
     membership.membership().get_joint_config().len() > 1
 }
 
-/// The voters; half-way through a change, those after it.
+/// Returns the voters. Half-way through a change, it returns the voters after the change.
 fn final_voters(metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<u64> {
     metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default()
 }
@@ -534,15 +573,15 @@ fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config == metrics.committed_membership_config && !is_joint(&metrics.membership_config)
 }
 
-/// Entries a node has yet to receive; known to a leader only.
+/// Returns how many entries a node has yet to receive. Only a leader that the node has answered knows that.
 pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
     let last = metrics.last_log_index.unwrap_or(0);
     let matched = metrics.replication.as_ref()?.get(&id)?.as_ref()?.index;
     Some(last.saturating_sub(matched))
 }
 
-/// How long ago this leader sent the last request that a member has answered. `None` on a node that doesn't lead, and for a member
-/// that hasn't answered this leader yet.
+/// How long ago this leader sent the last request that a member has answered. `None` on a node that doesn't lead, and
+/// for a member that hasn't answered this leader yet.
 fn last_answer_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
     let heartbeats = metrics.heartbeat.as_ref()?;
     if id == metrics.id {
@@ -552,7 +591,8 @@ fn last_answer_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duratio
     Some(sent_at.elapsed())
 }
 
-/// The other members that have answered a request which this leader sent at `since` or later. Empty on a node that doesn't lead.
+/// The other members that have answered a request which this leader sent at `since` or later. Empty on a node that
+/// doesn't lead.
 pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTreeSet<u64> {
     let mut answering = BTreeSet::new();
     for (id, sent_at) in metrics.heartbeat.iter().flatten() {
@@ -563,9 +603,9 @@ pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTre
     answering
 }
 
-/// Returns the lag and the id of the most up-to-date other voter that has answered a request sent after `since`.
+/// Returns the most up-to-date other voter that has answered a request sent after `since`.
 /// Returns `None` if the voters that have answered are no quorum, and so couldn't elect it.
-fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> Option<(u64, u64)> {
+fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> Option<Successor> {
     let answering = answered_since(metrics, since);
     let answers = |id: &u64| *id == metrics.id || answering.contains(id);
     let is_quorum = |voters: &BTreeSet<u64>| voters.iter().filter(|id| answers(id)).count() > voters.len() / 2;
@@ -573,11 +613,13 @@ fn furthest_voter(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> Option<(
         return None;
     }
     let others = metrics.membership_config.voter_ids().filter(|id| *id != metrics.id && answers(id));
-    others.filter_map(|id| Some((lag_entries(metrics, id)?, id))).min()
+    let successors = others.filter_map(|id| Some(Successor { id, lag_entries: lag_entries(metrics, id)? }));
+    successors.min_by_key(|voter| (voter.lag_entries, voter.id))
 }
 
 type Changed<T> = Result<Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>, tokio::time::error::Elapsed>;
 
+/// Translates openraft's result of a change of the members, or its timeout, into the result of the call.
 fn changed<T>(result: Changed<T>) -> Result<(), CallError> {
     match result {
         Ok(Ok(_)) => Ok(()),

@@ -8,8 +8,8 @@
 //!                                                        └ all are refused ──────────► error; nothing is written
 //! ```
 //!
-//! The node that receives a request decides, by its own replica. So requests in flight may overshoot a quota, and so may what
-//! was committed within [`STALENESS_MAX`] and isn't applied here yet.
+//! The node that receives a request decides, by its own replica. So requests in flight may overshoot a quota, and so
+//! may what was committed within [`STALENESS_MAX`] and isn't applied here yet.
 //!
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
@@ -18,8 +18,9 @@
 //! * Payments, posts and voids take no lock here while a quorum has disk space.
 //! * At a limit a request costs two rounds of lookups at most, within its own permit and deadline.
 //!
-//! Not here: which events of a request are refused (`quotas/selection.rs`), the maximums (`raft-store/control/src/quotas.rs`), whether a quorum
-//! has disk space (`disk_space.rs`). Why it is done so: docs/internals/decisions/0030-quotas.md.
+//! Not here: which events of a request are refused (`quotas/selection.rs`), the maximums
+//! (`raft-store/control/src/quotas.rs`), whether a quorum has disk space (`disk_space.rs`). Why it is done so:
+//! docs/internals/decisions/0030-quotas.md.
 
 mod selection;
 
@@ -75,8 +76,8 @@ impl QuotaCheck {
         Self { state, reader, disk_space, metrics, unchecked_count: AtomicU64::new(0) }
     }
 
-    /// Blanks the events of a request that are refused, and returns their statuses; an error if all are. At a limit it blocks on
-    /// a quorum. The caller keeps the reservation of disk space until the request is applied.
+    /// Blanks the events of a request that are refused, and returns their statuses; an error if all are. At a limit it
+    /// blocks on a quorum. The caller keeps the reservation of disk space until the request is applied.
     pub async fn admit(
         &self,
         request: &mut PackedRequest,
@@ -93,6 +94,8 @@ impl QuotaCheck {
         Ok((refused, reservation))
     }
 
+    /// Returns whether the usage on this replica may decide about a request: either the replica is fresh, or few events
+    /// have arrived since it was. Counts the request's events among those.
     fn may_trust_state(&self, request: &PackedRequest) -> bool {
         if self.is_fresh() {
             self.unchecked_count.store(0, Ordering::Relaxed);
@@ -108,7 +111,8 @@ impl QuotaCheck {
 
     /// Whether the request stays within the quotas if all its ids are new, and whichever of its ledgers they are in.
     fn fits(&self, request: &PackedRequest) -> bool {
-        let (resource, count) = (resource_of(request.operation), u64::from(request.counted_count));
+        let resource = resource_of(request.operation);
+        let count = u64::from(request.counted_count);
         self.state.read_quotas(|quotas, usage| {
             let fits = |resource, ledger, count| count <= left(quotas, usage, resource, ledger);
             let new_ledgers = request.ledgers.iter().filter(|ledger| is_new(usage, resource, *ledger));
@@ -118,6 +122,8 @@ impl QuotaCheck {
         })
     }
 
+    /// Decides event by event about a request that may meet a limit, and blanks the refused events. Catches up with the
+    /// leader before it refuses any. Returns an error if all are refused.
     async fn admit_each(
         &self,
         request: &mut PackedRequest,
@@ -141,6 +147,7 @@ impl QuotaCheck {
         Ok(refused)
     }
 
+    /// Looks the events' ids up on this replica, and returns the events that a limit refuses. Blocks on the disk.
     async fn select(
         &self,
         request: &PackedRequest,
@@ -148,7 +155,7 @@ impl QuotaCheck {
         is_disk_low: bool,
         deadline: Instant,
     ) -> Result<Refused, CallError> {
-        // Before the ids: an event that is created in between must not be counted and be taken for new as well.
+        // The usage is read before the ids, or an event that is created in between would count as both used and new.
         let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, is_disk_low));
         let lookups = async {
             if room.is_disk_low {
@@ -160,8 +167,8 @@ impl QuotaCheck {
         Ok(selection::select(events, &used, room))
     }
 
-    /// The pending transfers that these events name, with their ledgers, if one of their accounts is closed: each post of them
-    /// would burn an id.
+    /// The pending transfers that these events name, with their ledgers, if one of their accounts is closed: each post
+    /// of them would burn an id.
     async fn closed_pendings(&self, events: &[Event]) -> Result<BTreeMap<u128, u32>, StoreError> {
         let ids: BTreeSet<TransferId> = events.iter().filter_map(|event| event.pending_id.map(TransferId)).collect();
         let pendings = self.state.lookup_transfers(ids.into_iter().collect()).await?.value;
@@ -189,7 +196,8 @@ impl QuotaCheck {
         })
     }
 
-    /// The quotas of all ledgers together, the defaults of each, and those of the ledgers that have an account or a quota of their own.
+    /// The quotas of all ledgers together, the defaults of each, and those of the ledgers that have an account or a
+    /// quota of their own.
     pub fn list(&self) -> Vec<QuotaUsage> {
         self.state.read_quotas(|quotas, usage| {
             let with_own = quotas.iter().filter_map(|quota| quota.ledger);
@@ -205,8 +213,8 @@ impl QuotaCheck {
         })
     }
 
-    /// The used part of each quota, by resource and scope: `cluster`, or `ledger` for the fullest one. A quota of 0 closes a
-    /// ledger on purpose, and counts as empty.
+    /// The used part of each quota, by resource and scope: `cluster`, or `ledger` for the fullest one. A quota of 0
+    /// closes a ledger on purpose, and counts as empty.
     pub fn ratios(&self) -> BTreeMap<(&'static str, &'static str), f64> {
         let mut ratios = BTreeMap::new();
         for QuotaUsage { quota, used, .. } in self.list() {
@@ -227,7 +235,7 @@ fn resource_of(operation: Operation) -> Resource {
     }
 }
 
-/// Of a ledger, or without one of all together.
+/// Returns how much of a resource a ledger uses. Without a ledger, it returns what the whole cluster uses.
 fn used(usage: &Usage, resource: Resource, ledger: Option<u32>) -> u64 {
     let Counts { accounts, expiries } = ledger.map_or(usage.total(), |ledger| usage.of(ledger));
     match resource {

@@ -1,25 +1,25 @@
 //! Linearizable reads (ReadIndex), and stale reads with a known bound.
 //!
-//! A linearizable read asks for the leader's commit index at some moment after the read arrived (the leader confirms with a quorum
-//! that it still leads), waits until that index is applied here, and reads the local state. One such round serves all reads that
-//! wait when it starts; a later read waits for the next round.
+//! A linearizable read asks for the leader's commit index at some moment after the read arrived (the leader confirms
+//! with a quorum that it still leads), waits until that index is applied here, and reads the local state. One such
+//! round serves all reads that wait when it starts; a later read waits for the next round.
 //!
 //! ```text
 //! reads ─► waiting ─► round: leader confirms with a quorum ─► commit index ─► applied here? ─► answer
 //! ```
 //!
-//! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no other. For its
-//! own reads the leader asks one follower (`read_confirmer.rs`).
+//! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no
+//! other. For its own reads the leader asks one follower (`read_confirmer.rs`).
 //!
-//! The same rounds measure staleness. A round that started at this node's time t and returned index R proves that everything
-//! committed before t is within R. So once R is applied, this state was the newest at t or later. A read reports the age of the
-//! state that it saw, even if another round has finished before it is answered. Nothing else is trusted for that: a heartbeat may
-//! have lain in a buffer for a minute, or come from a deposed leader.
+//! The same rounds measure staleness. A round that started at this node's time t and returned index R proves that
+//! everything committed before t is within R. So once R is applied, this state was the newest at t or later. A read
+//! reports the age of the state that it saw, even if another round has finished before it is answered. Nothing else is
+//! trusted for that: a heartbeat may have lain in a buffer for a minute, or come from a deposed leader.
 //!
 //! Invariants
 //! * A read never uses a round that started before the read arrived.
-//! * A quorum has followed the leader after the round started. The proof is openraft's round of heartbeats, the read confirmer's
-//!   response or the asking follower's vote. No clock or lease stands in for that.
+//! * A quorum has followed the leader after the round started. The proof is openraft's round of heartbeats, the read
+//!   confirmer's response or the asking follower's vote. No clock or lease replaces that proof.
 //! * The reported staleness is an upper bound, measured with this node's monotonic clock alone.
 //!
 //! Not here: the state itself (`raft_store::StateReader`).
@@ -61,14 +61,14 @@ pub const STALENESS_MAX: Duration = Duration::from_secs(2);
 /// Concurrent rounds. More than one, so that a slow round doesn't delay the reads after it.
 const ROUNDS_MAX: usize = 4;
 
-/// While a round is younger than this, further reads wait for its end and share the next one. The leader sends one heartbeat at a
-/// time, so a round of their own would hardly end sooner.
+/// While a round is younger than this, further reads wait for its end and share the next one. The leader sends one
+/// heartbeat at a time, so a round of their own would hardly end sooner.
 const GATHER: Duration = Duration::from_millis(8);
 
-/// Between attempts of one round while no leader can be confirmed.
+/// The pause between attempts of one round while no leader can be confirmed.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
-/// Under load, a round can take a second.
+/// The least staleness at which a node counts as cut off. Under load, a round can take a second.
 const CUT_OFF_MIN: Duration = Duration::from_secs(2);
 
 /// `ReadAt.staleness_ns` of a node that hasn't finished a round since it started.
@@ -79,10 +79,12 @@ pub struct Reader {
     rounds: mpsc::UnboundedSender<Waiter>,
     applied: AppliedIndex,
     leadership: watch::Receiver<Leadership>,
+    /// The newest round whose index is applied here.
     fresh: Mutex<Option<Confirmed>>,
     slots: Arc<Semaphore>,
     metrics: Arc<Metrics>,
-    /// A node that no leader has answered for so long refuses linearizable reads at once: their callers can ask another node.
+    /// A node that no leader has answered for so long refuses linearizable reads at once: their callers can ask another
+    /// node.
     cut_off_after: Duration,
 }
 
@@ -102,9 +104,9 @@ pub struct ReadAt {
 struct Confirmed {
     /// When the round started.
     asked: Instant,
-    /// Includes everything committed before then.
+    /// A log id that includes everything committed before the round started.
     read_log_id: LogId,
-    /// For how long entries had waited at the leader and none was committed.
+    /// How long entries had waited at the leader without any being committed.
     commits_stalled: Duration,
 }
 
@@ -131,7 +133,8 @@ impl Reader {
         applied: AppliedIndex,
         leadership: watch::Receiver<Leadership>,
     ) -> Arc<Self> {
-        let (peers, tasks) = (process.peers.clone(), &process.background);
+        let peers = process.peers.clone();
+        let tasks = &process.background;
         let timings = peers.common.timings.clone();
         let freshness_interval = timings.freshness_interval;
         let (rounds, waiters) = mpsc::unbounded_channel();
@@ -181,8 +184,8 @@ impl Reader {
         Ok(ReadPermit { consistency, fresh: self.fresh(), _slot: slot })
     }
 
-    /// Does what a linearizable read waits for, without counting against `reads_max`: a busy node is still ready. Blocks on a
-    /// quorum.
+    /// Does what a linearizable read waits for, without counting against `reads_max`: a busy node is still ready.
+    /// Blocks on a quorum.
     pub async fn check(&self, deadline: Instant) -> Result<(), CallError> {
         self.catch_up(deadline).await
     }
@@ -210,12 +213,13 @@ impl Reader {
         in_ns(self.staleness())
     }
 
-    /// For how long entries wait at the leader and none is committed, as of the last round.
+    /// Returns how long entries had waited at the leader without any being committed, as of the last round.
     pub fn commits_stalled(&self) -> Duration {
         self.fresh().map_or(Duration::ZERO, |fresh| fresh.commits_stalled)
     }
 
-    /// A log id that includes everything committed before a peer read its vote, or without one, before this call. Blocks on a quorum.
+    /// Returns a log id that includes everything committed before `peer` read its `vote`. Without a vote, it includes
+    /// everything committed before this call. Blocks on a quorum.
     pub async fn confirm(&self, peer: u64, vote: Option<Vote>, deadline: Instant) -> Result<LogId, CallError> {
         // The lease proves nothing here: it only spares openraft its heartbeats.
         if let Some(Vote { leader_id, .. }) = vote
@@ -283,7 +287,8 @@ impl Reader {
     }
 }
 
-/// The newest round whose index the read had reached. The last confirmed round may have a later index than the read saw.
+/// The newest round whose index the read had reached. The last confirmed round may have a later index than the read
+/// saw.
 fn newest_covered(last: Option<Confirmed>, at_admission: Option<Confirmed>, log_index: u64) -> Option<Confirmed> {
     last.filter(|last| last.read_log_id.index <= log_index).or(at_admission)
 }
@@ -315,6 +320,8 @@ fn check_staleness(staleness: Option<Duration>, max: Duration) -> Result<(), Cal
     }
 }
 
+/// Gathers waiting reads, and starts one round for all of them when it is due. Rounds are spaced by the pace that
+/// admission sets, and by at least [`GATHER`] while another is in flight. At most [`ROUNDS_MAX`] run at once.
 async fn run_rounds(
     client: Arc<ReadIndexClient>,
     mut waiters: mpsc::UnboundedReceiver<Waiter>,
@@ -324,7 +331,9 @@ async fn run_rounds(
     let (ended, mut endings) = mpsc::unbounded_channel();
     let mut in_flight = 0;
     let mut waiting: Vec<Waiter> = Vec::new();
-    let (mut started_at, mut due, mut for_peer) = (Instant::now(), None, false);
+    let mut started_at = Instant::now();
+    let mut due: Option<Instant> = None;
+    let mut for_peer = false;
     loop {
         tokio::select! {
             biased;
@@ -342,13 +351,21 @@ async fn run_rounds(
             }
             () = sleep_until(due.unwrap_or(started_at)), if due.is_some() => {}
         }
-        let pace = concurrency.pace(for_peer, in_flight).max(if in_flight > 0 { GATHER } else { Duration::ZERO });
-        due = (in_flight < ROUNDS_MAX && !waiting.is_empty()).then(|| started_at + pace);
+
+        let gather = if in_flight > 0 { GATHER } else { Duration::ZERO };
+        let pace = concurrency.pace(for_peer, in_flight).max(gather);
+        let may_start = in_flight < ROUNDS_MAX && !waiting.is_empty();
+        due = if may_start { Some(started_at + pace) } else { None };
+
         let now = Instant::now();
         if due.is_some_and(|due| due <= now) {
-            (started_at, due, for_peer) = (now, None, false);
+            started_at = now;
+            due = None;
+            for_peer = false;
             in_flight += 1;
-            let (client, waiters, ended) = (client.clone(), std::mem::take(&mut waiting), ended.clone());
+            let client = client.clone();
+            let waiters = std::mem::take(&mut waiting);
+            let ended = ended.clone();
             // Boxed, or its kilobytes would be copied into each wrapper of the task.
             tasks.spawn(Box::pin(async move {
                 let _ = ended.send(client.round(waiters).await);
@@ -379,6 +396,8 @@ impl ReadIndexClient {
         true
     }
 
+    /// Asks the current leader for its commit index, and retries until a quorum confirms one. Returns `None` if no
+    /// leader is known by `deadline`. The caller bounds the retries.
     async fn confirmed(&self, deadline: Instant) -> Option<Confirmed> {
         let mut leadership = self.leadership.clone();
         loop {
@@ -408,8 +427,8 @@ impl ReadIndexClient {
         Some(id)
     }
 
-    /// Confirms this leader by a heartbeat to one follower. `None`: there is no read confirmer, another round is asking it, or it
-    /// hasn't confirmed in time.
+    /// Confirms this leader by a heartbeat to one follower. `None`: there is no read confirmer, another round is asking
+    /// it, or it hasn't confirmed in time.
     async fn ask_read_confirmer(&self) -> Option<LogId> {
         let mut read_confirmer = self.read_confirmer.try_lock().ok()?;
         if !read_confirmer.is_present() {
@@ -421,7 +440,8 @@ impl ReadIndexClient {
         self.is_quorum(id.leader_id, &BTreeSet::from([follower])).then_some(id)
     }
 
-    /// Chooses a read confirmer, if that is due, among the followers that were the first to answer the round that `began` then.
+    /// Chooses a read confirmer, if that is due, among the followers that were the first to answer the round that
+    /// `began` then.
     fn choose_read_confirmer(&self, leader: LeaderId, began: Instant) {
         let Ok(mut read_confirmer) = self.read_confirmer.try_lock() else { return };
         if !read_confirmer.is_due() {
@@ -436,7 +456,8 @@ impl ReadIndexClient {
         }
     }
 
-    /// Whether this node, as that leader, and these followers are a majority of the voters; during a change, of the old and the new.
+    /// Whether this node, as that leader, and these followers are a majority of the voters; during a change, of the old
+    /// and the new.
     fn is_quorum(&self, leader: LeaderId, followers: &BTreeSet<u64>) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -460,6 +481,7 @@ impl ReadIndexClient {
         Duration::from_millis(self.peers.common.commits_stalled_ms.load(Ordering::Relaxed))
     }
 
+    /// Asks the leader on another node. Returns the log id to read at, and how long its commits have been stalled.
     async fn ask_there(&self, id: u64, node: &NodeInfo, deadline: Instant) -> Option<(LogId, Duration)> {
         let link = self.peers.link(id, node, Purpose::Control);
         // A leader that doesn't answer may be dead: look for another before the deadline has passed.

@@ -1,12 +1,13 @@
-//! Handles notices from peers: ends this node when it was removed, and verifies its files when its snapshot was refused.
+//! Handles notices from peers: ends this node when it was removed, and verifies its files when its snapshot was
+//! refused.
 //!
-//! A removed node is the last to learn of its removal, because the others stop sending it entries once that is committed. It
-//! continues to request votes, and the nodes that refuse them send the membership that it isn't in. A peer that can't open this
-//! node's snapshot reports damage here that no one has noticed yet.
+//! A removed node is the last to learn of its removal, because the others stop sending it entries once that is
+//! committed. It continues to request votes, and the nodes that refuse them send the membership that it isn't in. A
+//! peer that can't open this node's snapshot reports damage here that no one has noticed yet.
 //!
 //! Invariants
-//! * A node ends as removed only by a committed membership that is later than all that its own log knows: ids are never used again,
-//!   so it can't become a member again. A peer of another cluster can't make it end.
+//! * A node ends as removed only by a committed membership that is later than all that its own log knows: ids are never
+//!   used again, so it can't become a member again. A peer of another cluster can't make it end.
 //! * A report of a damaged snapshot makes this node check its own files. Only damage found there stops it.
 //!
 //! Not here: when peers send such reports (`peers/envelope.rs`, `peers/snapshot_sender.rs`).
@@ -27,8 +28,8 @@ use crate::{
     peers::{PeerNotice, convert},
 };
 
-/// How often a node checks that it is still in the membership that it has applied. Long enough for the response of a leader that
-/// removed itself to reach the operator first.
+/// How often a node checks that it is still in the membership that it has applied. Long enough for the response of a
+/// leader that removed itself to reach the operator first.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct NoticeHandler {
@@ -51,13 +52,19 @@ impl NoticeHandler {
             let removed = tokio::select! {
                 biased;
                 notice = self.notices.recv() => match notice {
-                    Some(PeerNotice::Removed { by, removal }) => self.is_proved_by(&removal).then(|| format!("reported by node {by}")),
-                    Some(PeerNotice::SnapshotUnusable { by }) => { self.verify_state(by).await; None }
+                    Some(PeerNotice::Removed { by, removal }) if self.is_proved_by(&removal) => {
+                        Some(format!("reported by node {by}"))
+                    }
+                    Some(PeerNotice::Removed { .. }) => None,
+                    Some(PeerNotice::SnapshotUnusable { by }) => {
+                        self.verify_state(by).await;
+                        None
+                    }
                     None => return,
                 },
                 _ = ticks.tick() => {
                     self.check_address();
-                    self.is_removed_by_own_log().then(|| "found in its own log".into())
+                    if self.is_removed_by_own_log() { Some("found in its own log".into()) } else { None }
                 }
             };
             if let Some(how) = removed {
@@ -77,7 +84,7 @@ impl NoticeHandler {
         self.state.removed(self.identity.node_id).is_some()
     }
 
-    /// The membership holds the address with which this node joined, or to which it was moved.
+    /// Warns once if this node's address differs from the one that the membership records for it.
     fn check_address(&mut self) {
         let metrics = self.raft.server_metrics();
         let known = metrics.borrow_watched().membership_config.membership().get_node(&self.identity.node_id).cloned();
@@ -94,7 +101,8 @@ impl NoticeHandler {
         self.moved = moved;
     }
 
-    /// Verifies all that is stored here. Damage stops the replica. If there is none, only the snapshot was damaged: a new one is taken.
+    /// Verifies all that is stored here. Damage stops the replica. If there is none, only the snapshot was damaged: a
+    /// new one is taken.
     async fn verify_state(&self, by: u64) {
         tracing::warn!(peer = by, "a peer can't open this node's snapshot: verifying everything stored here");
         if self.state.scrub().await.is_ok() {
@@ -105,7 +113,8 @@ impl NoticeHandler {
     }
 }
 
-/// Whether a peer's notice proves that this node was removed. `own`: of the newest membership in its own log.
+/// Returns whether a peer's notice proves that this node was removed. `own` is the log id of the newest membership in
+/// this node's log.
 fn proves(removal: &Removal, cluster_id: Option<[u8; 16]>, own: Option<&LogId>) -> bool {
     let Some(agreed) = removal.membership.map(convert::log_id_from_wire) else { return false };
     cluster_id.is_some_and(|id| id[..] == removal.cluster_id[..]) && own.is_none_or(|own| *own < agreed)

@@ -1,15 +1,19 @@
-//! Takes snapshots and purges the log behind them: after a number of log bytes, on request, or when a peer refused the last one.
+//! Takes snapshots and purges the log behind them: after a number of log bytes, on request, or when a peer refused the
+//! last one.
 //!
-//! openraft counts entries, but an entry may hold one transfer or eight thousand, so bytes are counted here: those after which the
-//! next snapshot is taken, and those kept in the log behind it for peers that were briefly away. A restart reads what isn't purged.
+//! openraft counts entries, but an entry may hold one transfer or eight thousand, so bytes are counted here: those
+//! after which the next snapshot is taken, and those kept in the log behind it for peers that were briefly away. A
+//! restart reads what isn't purged.
 //!
-//! A peer that was sent a snapshot needs the log behind it. If the next snapshot purged that log, the peer would need the next one,
-//! and under load so on for ever. So the next snapshot is postponed while a peer or a backup reads one. A purge also spares the
-//! entries that a backup hasn't read yet (`log_readers.rs`).
+//! A peer that was sent a snapshot needs the log behind it. If the next snapshot purged that log, the peer would need
+//! the next one, and under load so on for ever. So the next snapshot is postponed while a peer or a backup reads one. A
+//! purge also spares the entries that a backup hasn't read yet (`log_readers.rs`).
 //!
 //! Invariants
-//! * The log that is kept for a peer or a backup is at most `PATIENCE` times the log between two snapshots.
-//! * That log is purged once it is as large as the room that is left on the disk (`disk_space.rs`), so before the disk is low.
+//! * The log that is kept for a peer or a backup is at most `LOG_GROWTH_FACTOR_MAX` times the log between two
+//!   snapshots.
+//! * That log is purged once it is as large as the room that is left on the disk (`disk_space.rs`), so before the disk
+//!   is low.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
 
@@ -33,9 +37,9 @@ use crate::{
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// How many times larger than usual the log may grow while a peer or a backup needs it.
-const PATIENCE: u64 = 64;
+const LOG_GROWTH_FACTOR_MAX: u64 = 64;
 
-/// Short compared with a large snapshot, long compared with a check.
+/// How long a requested snapshot is awaited before it is requested again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 pub struct SnapshotSchedule {
@@ -43,8 +47,9 @@ pub struct SnapshotSchedule {
     log: LogStats,
     applied: AppliedIndex,
     after_log_bytes: u64,
-    /// What stays in the log behind a snapshot: the less of the two.
+    /// The most entries that stay in the log behind a snapshot.
     log_entries_kept: u64,
+    /// The most bytes that stay in the log behind a snapshot.
     log_bytes_kept: u64,
     disk_space: Arc<DiskSpace>,
     peers: Arc<Common>,
@@ -82,6 +87,7 @@ impl SnapshotSchedule {
         }
     }
 
+    /// Triggers a snapshot whenever the log has grown enough, or a peer has refused the last one, until Raft stops.
     async fn take_when_due(&self) {
         let mut ticks = interval(CHECK_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -125,8 +131,8 @@ impl SnapshotSchedule {
             if self.raft.trigger().purge_log(upto).await.is_err() {
                 return;
             }
-            // openraft postpones the purge while it sends those entries to a peer. On a filling disk that replication is
-            // ended (`peers/network.rs`).
+            // openraft postpones the purge while it sends those entries to a peer. On a filling disk that replication
+            // is ended (`peers/network.rs`).
             if self.log.bytes_unpurged() >= self.disk_space.room_bytes() {
                 self.peers.urgent_purge_index.store(upto, Ordering::Relaxed);
             }
@@ -143,7 +149,7 @@ impl SnapshotSchedule {
         }
         let log_bytes = self.log.bytes_unpurged();
         if log_bytes < self.retained_bytes_max() {
-            return (read_index > purged_index).then_some(read_index);
+            return if read_index > purged_index { Some(read_index) } else { None };
         }
         tracing::warn!(
             read_index,
@@ -154,10 +160,11 @@ impl SnapshotSchedule {
         Some(upto)
     }
 
-    /// How large the log may be while a peer or a backup needs it. The room on the disk shrinks as the log grows, so the log
-    /// takes at most half of the room that there would be without it. The other half is for what is written until the purge.
+    /// How large the log may be while a peer or a backup needs it. The room on the disk shrinks as the log grows, so
+    /// the log takes at most half of the room that there would be without it. The other half is for what is written
+    /// until the purge.
     fn retained_bytes_max(&self) -> u64 {
-        let with_large_disk = self.after_log_bytes.saturating_mul(PATIENCE);
+        let with_large_disk = self.after_log_bytes.saturating_mul(LOG_GROWTH_FACTOR_MAX);
         self.disk_space.room_bytes().clamp(self.after_log_bytes, with_large_disk)
     }
 
@@ -174,7 +181,8 @@ impl SnapshotSchedule {
         let taken = async {
             loop {
                 self.raft.trigger().snapshot().await.map_err(|fatal| CallError::internal(fatal.to_string()))?;
-                // While one is being taken no other is started, and that one may not include everything applied: then it is retried.
+                // openraft ignores the trigger while it takes a snapshot, which may be too old. So the trigger is
+                // repeated.
                 let taken = progress.wait_until(move |at| at.as_ref().is_some_and(|id| id.index >= applied));
                 match timeout(RETRY_AFTER, taken).await {
                     Ok(Ok(at)) => return Ok(at.map_or(0, |id| id.index)),

@@ -1,9 +1,10 @@
 //! Transfers leadership away while this node is draining, its clock is wrong or its disk hangs.
 //!
-//! It may be elected again, because it may be the only node that has all acknowledged entries; then it transfers the leadership
-//! again.
+//! It may be elected again, because it may be the only node that has all acknowledged entries; then it transfers the
+//! leadership again.
 //!
-//! Not here: what makes a clock wrong (`clock_skew.rs`), when a disk hangs (`watchdog.rs`), the last transfer of a node that stops (`node.rs`).
+//! Not here: what makes a clock wrong (`clock_skew.rs`), when a disk hangs (`watchdog.rs`), the last transfer of a node
+//! that stops (`node.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -14,7 +15,7 @@ use tokio::{
 
 use crate::group::{leadership::Leadership, membership::Membership};
 
-/// Between attempts; one fails while no other voter is known to have caught up.
+/// The pause between attempts. An attempt fails while no other voter is known to have caught up.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The time limit of one attempt.
@@ -29,8 +30,10 @@ pub struct StepDown {
 }
 
 impl StepDown {
+    /// Tries to step down whenever there is a reason, until the node stops. Each change cancels the current attempt.
     pub async fn run(self) {
-        let (mut wrong, mut hangs) = (self.clock_is_wrong.clone(), self.disk_hangs.clone());
+        let mut wrong = self.clock_is_wrong.clone();
+        let mut hangs = self.disk_hangs.clone();
         let mut draining = self.draining.clone();
         let mut leadership = self.leadership.clone();
         let mut attempted_at = None;
@@ -46,13 +49,14 @@ impl StepDown {
         }
     }
 
-    /// Returns after an attempt; never, if this node needn't step down.
+    /// Makes one attempt to transfer the leadership. Never returns if this node needn't step down.
     async fn transfer_leadership(&self, attempted_at: &mut Option<Instant>) {
         let unfit = [&self.clock_is_wrong, &self.disk_hangs, &self.draining].iter().any(|reason| *reason.borrow());
         if !(unfit && self.leadership.borrow().is_here()) {
             return std::future::pending().await;
         }
-        // Also after one that succeeded: two unfit nodes would pass the leadership back and forth, with no time for writes.
+        // The pause also follows a successful attempt. Otherwise two unfit nodes would pass the leadership back and
+        // forth, with no time for writes.
         if attempted_at.is_some_and(|at| at.elapsed() < 2 * ATTEMPT_LIMIT) {
             sleep(RETRY_PAUSE).await;
         }

@@ -27,8 +27,9 @@ impl Verifier {
         Self { state, limits: VerificationLimits::default() }
     }
 
-    /// Recounts the state at `log_index` (0: the last applied entry), and returns the totals of the caller's ledgers. `deep`: also reads
-    /// everything that is stored. Blocks on the disk, and until the entry is applied.
+    /// Recounts the state at `log_index`, and returns the totals of the caller's ledgers. An index of 0 means the last
+    /// applied entry. A `deep` verification also reads everything that is stored. Blocks on the disk, and until the
+    /// entry is applied.
     pub async fn verify(
         &self,
         caller: &Authorization,

@@ -1,16 +1,18 @@
 //! Detects gray failures: stalled commits, a stalled log sync and unreachable voters. Logs each change once,
 //! with its consequence.
 //!
-//! **A leader whose entries don't commit lets another node lead.** Heartbeats and votes are small and have a connection of their own,
-//! so whatever stops entries and spares those (a path that loses large packets, a firewall that accepts no new connections, an expired
-//! certificate) would keep a leader in office that can do nothing. If entries wait, a quorum answers the heartbeats, and still nothing
-//! commits, the leader becomes silent: it sends neither entries nor heartbeats ([`Common::is_silent`]), as if it had died. If no other
-//! node is elected in time it resumes, and waits twice as long before it tries again, until something commits.
+//! **A leader whose entries don't commit lets another node lead.** Heartbeats and votes are small and have a connection
+//! of their own, so whatever stops entries and spares those (a path that loses large packets, a firewall that accepts
+//! no new connections, an expired certificate) would keep a leader in office that can do nothing. If entries wait, a
+//! quorum answers the heartbeats, and still nothing commits, the leader becomes silent: it sends neither entries nor
+//! heartbeats ([`Common::is_silent`]), as if it had died. If no other node is elected in time it resumes, and waits
+//! twice as long before it tries again, until something commits.
 //!
-//! (openraft's transfer of the leadership can't be taken back: if it fails, the leader refuses writes until another election.)
+//! (openraft's transfer of the leadership can't be taken back: if it fails, the leader refuses writes until another
+//! election.)
 //!
-//! A leader whose own disk hangs while the others commit transfers the leadership (`step_down.rs`): one more failure, and nothing
-//! would commit.
+//! A leader whose own disk hangs while the others commit transfers the leadership (`step_down.rs`): one more failure,
+//! and nothing would commit.
 //!
 //! Invariants
 //! * Safety never depends on silence: to the other nodes it looks like a lost connection.
@@ -34,8 +36,8 @@ use tokio::{
 
 use crate::{config::Timings, group::read_index::Reader, peers::Peers};
 
-/// The patience with entries that don't commit doubles up to this multiple.
-const PATIENCE_FACTOR_MAX: u32 = 64;
+/// The timeout for entries that don't commit doubles up to this multiple of its first value.
+const STALL_TIMEOUT_FACTOR_MAX: u32 = 64;
 
 pub struct Watchdog {
     pub raft: Raft,
@@ -47,10 +49,13 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
+    /// Checks the disk, the quorum, the peers and the commits once in each election timeout, and publishes the results.
     pub async fn run(self) {
         let timings = self.peers.common.timings.clone();
         let mut commits = Commits::new(&timings, Instant::now());
-        let (mut silent_peers, mut is_cut_off, mut disk_hangs) = (BTreeSet::new(), false, false);
+        let mut silent_peers = BTreeSet::new();
+        let mut is_cut_off = false;
+        let mut disk_hangs = false;
         let mut ticks = interval(timings.election_max);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -95,7 +100,11 @@ impl Watchdog {
 
 /// Logs which voters stop or start to answer this leader.
 fn watch_peers(metrics: &RaftMetrics<TypeConfig>, timings: &Timings, silent_before: &mut BTreeSet<u64>) {
-    let Some(heartbeats) = &metrics.heartbeat else { return silent_before.clear() };
+    let Some(heartbeats) = &metrics.heartbeat else {
+        // This node doesn't lead.
+        silent_before.clear();
+        return;
+    };
     let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
     let answers = |id: &u64| {
         let answered = heartbeats.get(id).copied().flatten();
@@ -143,12 +152,14 @@ impl Observation {
 /// Decides when a leader is silent.
 struct Commits {
     committed: Option<u64>,
-    /// Since when entries have waited in vain.
+    /// The time since which entries have waited without any being committed.
     waiting_since: Instant,
-    /// Since when they have, and this leader has tried.
+    /// The time since which entries have waited although this node leads, sends, and is followed by a quorum.
     since: Instant,
-    patience: Duration,
-    patience_min: Duration,
+    /// How long commits may stall before this leader becomes silent.
+    stall_timeout: Duration,
+    stall_timeout_min: Duration,
+    /// How long this leader stays silent, so that another node can be elected.
     silence: Duration,
     silent_until: Option<Instant>,
 }
@@ -156,37 +167,41 @@ struct Commits {
 impl Commits {
     fn new(timings: &Timings, now: Instant) -> Self {
         // A dead connection is replaced first: that may be all that is needed.
-        let patience_min = timings.progress_timeout + 2 * timings.election_max;
+        let stall_timeout_min = timings.progress_timeout + 2 * timings.election_max;
         Self {
             committed: None,
             waiting_since: now,
             since: now,
-            patience: patience_min,
-            patience_min,
+            stall_timeout: stall_timeout_min,
+            stall_timeout_min,
             silence: timings.takeover_max(),
             silent_until: None,
         }
     }
 
-    /// Whether this node is silent from now on.
+    /// Takes the next observation, and returns whether this node is silent from now on. A silence begins when commits
+    /// have stalled for the timeout. It ends with a commit, with the loss of the leadership, or when its time is up.
     fn observe(&mut self, now: Instant, seen: Observation) -> bool {
         if seen.committed > self.committed || !seen.entries_wait {
             self.waiting_since = now;
         }
         if seen.committed > self.committed {
-            (self.committed, self.since, self.patience) = (seen.committed, now, self.patience_min);
+            self.committed = seen.committed;
+            self.since = now;
+            self.stall_timeout = self.stall_timeout_min;
             self.silent_until = None;
         } else if let Some(until) = self.silent_until {
             if seen.leads && now < until {
                 return true;
             }
-            (self.silent_until, self.since) = (None, now);
+            self.silent_until = None;
+            self.since = now;
             tracing::info!(leads = seen.leads, "this node has resumed its heartbeats");
         } else if !(seen.leads && seen.entries_wait && seen.is_followed) {
             self.since = now;
-        } else if now - self.since >= self.patience {
+        } else if now - self.since >= self.stall_timeout {
             self.silent_until = Some(now + self.silence);
-            self.patience = (self.patience * 2).min(self.patience_min * PATIENCE_FACTOR_MAX);
+            self.stall_timeout = (self.stall_timeout * 2).min(self.stall_timeout_min * STALL_TIMEOUT_FACTOR_MAX);
             tracing::error!(
                 waited = ?now - self.since,
                 "commits have stalled although a quorum is reachable: this leader suspends its heartbeats for {:?} to force an election",

@@ -1,8 +1,8 @@
 //! Writes clients' requests through the replicated log, here or at the leader.
 //!
 //! ```text
-//! requests ─► batcher ─► one entry ─┬─► proposer ─► Raft ─► StateMachine::apply_requests ─► replies   (this node leads)
-//!                                   └─► forwarder ─► the leader's batcher ─► …                        (another one does)
+//! requests ─► batcher ─► one entry ─┬─► proposer ─► Raft ─► StateMachine::apply_requests   (this node leads)
+//!                                   └─► forwarder ─► the leader's batcher ─► …             (another one does)
 //! ```
 
 pub mod batcher;
@@ -20,17 +20,17 @@ use crate::error::CallError;
 pub struct EntryReplies {
     pub log_index: u64,
     pub term: u64,
-    /// One per request, in order.
+    /// The replies, one for each request, in the order of the requests.
     pub replies: Vec<ReplyView>,
 }
 
 /// How one attempt to get an entry into the log ended.
 pub enum ProposalOutcome {
     Applied(EntryReplies),
-    /// Provably in no log; it may be tried again.
+    /// The entry is provably in no log, and may be tried again.
     NotProposed,
-    /// In no log, and trying again is useless.
+    /// The entry is in no log, and trying again is useless.
     Refused(CallError),
-    /// It may or may not be in the log.
+    /// The entry may or may not be in the log.
     Unknown,
 }

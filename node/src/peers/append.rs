@@ -1,7 +1,7 @@
 //! Replicates log entries to one peer over a stream, with a timeout on progress.
 //!
-//! A stream may idle for hours, so there is no deadline on the call; but a request that was sent must be answered in time, or the
-//! stream and its connection are dropped. (A dead connection can look alive for a quarter of an hour.)
+//! A stream may idle for hours, so there is no deadline on the call; but a request that was sent must be answered in
+//! time, or the stream and its connection are dropped. (A dead connection can look alive for a quarter of an hour.)
 //!
 //! Invariants
 //! * Responses arrive in the order of the requests; the peer ends its stream when the requests end.
@@ -42,7 +42,8 @@ use super::{
     lost_entries::Baseline,
 };
 
-/// How long the notice of a commit waits for the next entries. Callers that were just answered are back by then.
+/// How long the notice of a commit waits for the next entries. Clients that were just answered have sent their next
+/// requests by then.
 const NOTICE_DELAY: Duration = Duration::from_millis(2);
 
 pub type Answer = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -72,12 +73,13 @@ where
     Ok(answers_of(link, baseline, answers, progress))
 }
 
-/// Whether the entries follow the predecessor and one another.
+/// Returns whether the entries follow `prev_log_id` and one another without a gap.
 fn is_whole(request: &AppendEntriesRequest<TypeConfig>) -> bool {
     let first = request.prev_log_id.map_or(0, |id| id.index + 1);
     (first..).zip(&request.entries).all(|(index, entry)| entry.log_id.index == index)
 }
 
+/// Encodes the requests of a stream, and counts each in `progress` when it is sent.
 fn requests<S>(
     link: &Arc<Link>,
     first: AppendEntriesRequest<TypeConfig>,
@@ -92,8 +94,10 @@ where
     stream::iter([first]).chain(rest).inspect(move |_| progress.asked())
 }
 
-/// Drops a request without entries if another follows soon. openraft sends one after each commit, which doubles the messages of an
-/// entry; the next request has the commit index, too, and its response counts for both.
+/// Drops a request without entries if another request follows within `NOTICE_DELAY`. `wanted` ends that wait early.
+///
+/// openraft sends an empty request after each commit, which doubles the messages per entry. The next request has the
+/// commit index, too, and its response counts for both.
 fn piggyback_commits<S>(input: S, wanted: Arc<Notify>) -> impl Stream<Item = S::Item> + Send
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin,
@@ -115,6 +119,7 @@ where
     })
 }
 
+/// Decodes the responses of a stream. They end with an error if the call fails or a response is overdue.
 fn answers_of<'s>(
     link: Arc<Link>,
     baseline: Baseline,
@@ -145,11 +150,12 @@ fn answers_of<'s>(
 /// Decodes a follower's reply to entries or to a heartbeat, and notes what it says about the follower.
 pub fn answer_of(link: &Link, baseline: Baseline, reply: AppendReply) -> Answer {
     let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
-    // openraft gets an error instead of such a conflict, which it would count as a sign of a healthy follower.
+    // A conflict that proves a lost entry becomes an error. openraft would take it as a sign of a healthy follower.
     link.common.follower_logs.observe(baseline, &result).map_err(|lost| network_error(lost.to_string()))?;
     Ok(result)
 }
 
+/// Drops the connection of a stream that has stalled, and returns the error for openraft.
 fn stalled(link: &Link, limit: Duration) -> RPCError<TypeConfig> {
     link.drop_channel();
     network_error(format!("no response from node {} within {limit:?}; the connection is dropped", link.id))
@@ -178,7 +184,7 @@ impl Progress {
     fn answered(&self) {
         let mut state = self.state();
         state.count = state.count.saturating_sub(1);
-        state.since = (state.count > 0).then(Instant::now);
+        state.since = if state.count > 0 { Some(Instant::now()) } else { None };
     }
 
     /// Returns once a request has been unanswered for `limit`.
@@ -186,7 +192,7 @@ impl Progress {
         loop {
             let since = self.state().since;
             match since {
-                // A request that is sent meanwhile has no less time than that.
+                // A request that is sent during this sleep can't be overdue before the sleep ends.
                 None => sleep(limit).await,
                 Some(since) if since.elapsed() >= limit => return,
                 Some(since) => sleep_until(since + limit).await,
@@ -228,11 +234,11 @@ pub fn from_wire(request: AppendRequest) -> Result<AppendEntriesRequest<TypeConf
         entries: request.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
         leader_commit: request.leader_commit.map(convert::log_id_from_wire),
     };
-    // openraft trusts the sender, and would append them behind whatever is there.
-    match is_whole(&request) {
-        true => Ok(request),
-        false => Err(Malformed::new("entries", "there is a gap before or between them")),
+    // openraft trusts the sender, and would append entries with a gap behind whatever is in the log.
+    if !is_whole(&request) {
+        return Err(Malformed::new("entries", "there is a gap before or between them"));
     }
+    Ok(request)
 }
 
 fn entry_to_bytes(entry: &Entry) -> Bytes {

@@ -1,4 +1,4 @@
-//! Converts openraft's types to messages and back: completely, or refused with the field's name.
+//! Converts openraft's types to messages and back. An incomplete message is refused with the missing field's name.
 
 use jangbu_proto::{Malformed, cluster::v1 as wire};
 use jangbu_raft_store::{LogId, TypeConfig, Vote, type_config::log_id};
@@ -59,7 +59,8 @@ pub fn vote_reply_from_wire(reply: wire::VoteReply) -> Result<VoteResponse<TypeC
     Ok(VoteResponse::new(vote, reply.last_log_id.map(log_id_from_wire), reply.granted))
 }
 
-/// A conflict's hint isn't sent. Without it the leader finds the last common entry by a binary search, in a few round trips.
+/// Encodes the response to an append. A conflict's hint isn't sent: the leader finds the last common entry by a binary
+/// search, in a few round trips.
 pub fn append_result_to_wire(result: AppendResult<TypeConfig>) -> wire::AppendReply {
     use wire::append_reply::Outcome;
     let outcome = match result {

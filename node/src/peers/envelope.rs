@@ -1,10 +1,11 @@
 //! Checks on every call between replicas that the right nodes of the right cluster talk to each other.
 //!
-//! A replica that accepts a vote or an entry from the wrong node can lose acknowledged money. So each call names the cluster, both
-//! nodes, and both incarnations (the data directories), and an operator's mistake (a wiped directory, an address given to another cluster,
-//! a copied configuration) is refused by name instead of replicated.
+//! A replica that accepts a vote or an entry from the wrong node can lose acknowledged money. So each call has an
+//! envelope, which names the cluster, both nodes, and both incarnations (the data directories). An operator's mistake
+//! is then refused with its reason: a wiped directory, an address given to another cluster, or a copied configuration.
 //!
-//! Certificates outlive a membership, and their holder chooses every byte of the envelope. So the caller's node id decides:
+//! Certificates outlive a membership, and their holder chooses every byte of the envelope. So the caller's node id
+//! decides:
 //!
 //! ```text
 //! the caller is                                           Raft's calls, Digests, Identify    all others
@@ -19,8 +20,8 @@
 //! * A caller is checked for each message of a stream.
 //! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
 //! * A fresh node joins a cluster only if that cluster calls its very incarnation.
-//! * A node whose directory was wiped is refused under its old id, and its process ends with the reason: with its vote forgotten it
-//!   could elect two leaders for one term.
+//! * A node whose directory was wiped is refused under its old id, and its process ends with the reason: with its vote
+//!   forgotten it could elect two leaders for one term.
 //!
 //! Not here: who may become a member (`group/membership.rs`).
 
@@ -42,10 +43,10 @@ use crate::{
     identity::{Identity, hex},
 };
 
-/// The envelope of a call of `cluster.v1.Operator`, whose messages have no field for it.
+/// The header that holds the envelope of a call of `cluster.v1.Operator`, whose messages have no field for it.
 const HEADER: &str = "jangbu-envelope-bin";
 
-/// An envelope from this node, without a receiver.
+/// Returns an envelope from this node, without a receiver.
 pub fn from(identity: &Identity) -> Envelope {
     Envelope {
         cluster_id: identity.cluster_id().map(|id| id.to_vec()).unwrap_or_default().into(),
@@ -56,14 +57,14 @@ pub fn from(identity: &Identity) -> Envelope {
     }
 }
 
-/// A request with the envelope in a header.
+/// Returns a request with the envelope in a header.
 pub fn in_header<T>(envelope: &Envelope, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert_bin(HEADER, MetadataValue::from_bytes(&envelope.encode_to_vec()));
     request
 }
 
-/// The envelope of a request that [`in_header`] has made.
+/// Returns the envelope of a request that [`in_header`] has made.
 pub fn of_header(metadata: &MetadataMap) -> Result<Envelope, Malformed> {
     let envelope = metadata.get_bin(HEADER).and_then(|value| Envelope::decode(value.to_bytes().ok()?).ok());
     envelope.ok_or_else(|| Malformed::new(HEADER, "is missing, or isn't an envelope"))
@@ -74,7 +75,7 @@ pub struct EnvelopeCheck {
     raft: Raft,
     reader: StateReader,
     pub newcomers: Arc<Newcomers>,
-    /// Ends the process.
+    /// An error that is sent here ends the process.
     end: mpsc::UnboundedSender<NodeError>,
 }
 
@@ -82,7 +83,7 @@ pub struct EnvelopeCheck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerIdentity {
     Node(u64),
-    /// Without TLS.
+    /// The nodes don't use TLS, so the caller has proved nothing.
     Unauthenticated,
 }
 
@@ -128,7 +129,8 @@ impl EnvelopeCheck {
         Ok(envelope.from_node)
     }
 
-    /// Returns the caller's node id, or an error if it may not make Raft's calls. Blocks on the disk once in a node's life, when it joins.
+    /// Returns the caller's node id, or an error if it may not make Raft's calls. Blocks on the disk once in a node's
+    /// life, when it joins.
     pub async fn replica(&self, caller: PeerIdentity, envelope: Option<&Envelope>) -> Result<u64, CallError> {
         let envelope = Claim::read(envelope)?;
         self.check_nodes(caller, &envelope)?;
@@ -144,7 +146,8 @@ impl EnvelopeCheck {
         Ok(envelope.from_node)
     }
 
-    /// Refuses to name this node's incarnation, which every other envelope must contain, to a caller that may not make Raft's calls.
+    /// Refuses `Identify` to a caller that may not make Raft's calls. The response reveals this node's incarnation,
+    /// which the envelope of every other call must contain.
     pub fn check_identify(&self, caller: PeerIdentity, envelope: &Envelope) -> Result<(), CallError> {
         caller.check_is(envelope.from_node)?;
         if self.identity.cluster_id().is_some_and(|id| id[..] != envelope.cluster_id[..]) {
@@ -177,6 +180,7 @@ impl EnvelopeCheck {
         if may_call { Ok(()) } else { Err(self.not_a_member(node)) }
     }
 
+    /// Checks that the caller is the node that it claims to be, and that the call is from another node to this one.
     fn check_nodes(&self, caller: PeerIdentity, envelope: &Claim) -> Result<(), CallError> {
         caller.check_is(envelope.from_node)?;
         let this = self.identity.node_id;
@@ -192,6 +196,7 @@ impl EnvelopeCheck {
         Ok(())
     }
 
+    /// Checks that the call is for this node's cluster and incarnation.
     fn check_receiver(&self, envelope: &Claim) -> Result<(), CallError> {
         if self.identity.cluster_id() != Some(envelope.cluster_id) {
             let message = format!("cluster {} calls a node of another cluster", hex(&envelope.cluster_id));
@@ -204,7 +209,7 @@ impl EnvelopeCheck {
         Ok(())
     }
 
-    /// A cluster calls this fresh node by its former incarnation: ends the process.
+    /// Ends the process, because a cluster calls this fresh node by a former incarnation. Returns the caller's error.
     fn disowned(&self, envelope: &Claim) -> CallError {
         let message = format!(
             "node {} of cluster {} has lost its data directory (incarnation {} is gone, this one is {}). It must not vote \
@@ -229,13 +234,14 @@ impl EnvelopeCheck {
         Ok(())
     }
 
-    /// By the newest membership here; `None`: it isn't a member.
+    /// Returns a node's incarnation in the newest membership here, or `None` if the node isn't a member.
     fn incarnation_of(&self, node: u64) -> Option<[u8; 16]> {
         let metrics = self.raft.server_metrics();
         metrics.borrow_watched().membership_config.membership().get_node(&node).map(|node| node.incarnation)
     }
 
-    /// Includes the proof of a removal, so that the caller can end: but only once the change is committed.
+    /// Returns the error for a caller that isn't a member. If the caller's removal is committed, the error includes the
+    /// proof, so that the caller can end its process.
     fn not_a_member(&self, node: u64) -> CallError {
         match self.reader.removed(node).zip(self.identity.cluster_id()) {
             Some((by, cluster_id)) => CallError::Removed { node, cluster_id, by },

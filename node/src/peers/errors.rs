@@ -6,7 +6,8 @@ use tonic::{Code, Status};
 
 use super::Link;
 
-/// After a refusal, or when the peer is dead, openraft waits before it retries; after other errors it retries at once.
+/// Converts a peer's status, and notes a refusal on the link. After a refusal, or when the peer is dead, openraft waits
+/// before it retries. After other errors it retries at once.
 pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
     link.note_refusal(&status);
     match status.code() {
@@ -17,7 +18,8 @@ pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
     }
 }
 
-/// Nothing is sent while this leader lets another one lead. openraft waits before it tries again.
+/// Returns the error for a message that this leader holds back so that another node is elected. openraft waits before
+/// it tries again.
 pub fn silent() -> RPCError<TypeConfig> {
     Unreachable::from_string("this leader has suspended its heartbeats").into()
 }

@@ -1,14 +1,14 @@
 //! Sends the heartbeats for one peer over a stream that stays open between them.
 //!
-//! openraft asks for a new stream for each heartbeat, and every round of linearizable reads is one. A gRPC call costs both nodes
-//! several times as much as a message on an open stream.
+//! openraft asks for a new stream for each heartbeat, and every round of linearizable reads sends a heartbeat. A gRPC
+//! call costs both nodes several times as much as a message on an open stream.
 //!
-//! After a heartbeat without a response the next one opens a new stream. A peer accepts that at once, also while its responses wait
-//! for its disk. Until it has, it gets no further heartbeat: a leader that is heard and doesn't hear would keep its followers from
-//! electing another.
+//! After a heartbeat without a response, the next heartbeat opens a new stream. A peer accepts a stream at once, even
+//! while its responses wait for its disk. The peer gets no further heartbeat until it has accepted the stream.
+//! Otherwise a leader that can send but not receive would keep its followers from electing another leader.
 //!
 //! Invariants
-//! * A response is that to the heartbeat which was just sent, never a late one to an earlier heartbeat: it confirms reads.
+//! * A response always belongs to the heartbeat that was just sent, never to an earlier one, because it confirms reads.
 
 use futures_util::future::BoxFuture;
 use jangbu_proto::cluster::v1::{AppendReply, AppendRequest};
@@ -27,22 +27,31 @@ type Stream = OpenStream<AppendRequest, AppendReply>;
 
 #[derive(Default)]
 pub struct Heartbeats {
-    /// All of its heartbeats were accepted.
+    /// The open stream, between two heartbeats. The peer has accepted every heartbeat on it.
     idle: Option<Stream>,
+    /// A stream that the peer hasn't accepted yet. It is kept here so that it outlives a heartbeat's timeout.
     opening: Option<BoxFuture<'static, Result<Stream, Status>>>,
 }
 
 impl Heartbeats {
     /// Ends the idle stream gracefully.
     pub fn end(self) {
-        self.idle.into_iter().for_each(Stream::end);
+        if let Some(stream) = self.idle {
+            stream.end();
+        }
     }
 
-    /// Sends a heartbeat, and waits for the peer without a limit. A caller that drops this future also drops an unanswered stream.
+    /// Sends a heartbeat, and waits for the peer without a limit. A caller that drops this future also drops an
+    /// unanswered stream.
     pub async fn send(&mut self, link: &Link, heartbeat: AppendEntriesRequest<TypeConfig>) -> Answer {
-        let (limit, failed) = (link.common.timings.takeover_max(), |status| rpc_error(link, status));
+        let limit = link.common.timings.takeover_max();
+        let failed = |status| rpc_error(link, status);
+
+        // The heartbeat that began to open this stream has timed out, so the stream is awaited and then ended.
         if let Some(earlier) = &mut self.opening {
-            let _too_late = earlier.await.map(Stream::end);
+            if let Ok(stream) = earlier.await {
+                stream.end();
+            }
             self.opening = None;
         }
         if link.common.is_silent() {

@@ -1,22 +1,24 @@
 //! Detects, on the leader, a follower that has lost entries which it had acknowledged.
 //!
-//! That happens when a node's disk is restored from a snapshot of its volume or virtual machine. Raft counts on an acknowledgement
-//! for ever: with its vote, such a follower could elect a leader that lacks an acknowledged transfer.
+//! That happens when a node's disk is restored from a snapshot of its volume or virtual machine. Raft counts on an
+//! acknowledgement for ever: with its vote, such a follower could elect a leader that lacks an acknowledged transfer.
 //!
 //! ```text
 //! follower   acknowledges entry 9          (its disk goes back)   "I don't have entry 9"       stops for good
 //! leader                           notes 9                        compares with its note ──► reports it on each stream
 //! ```
 //!
-//! The leader judges, because only it knows which acknowledgement came before which request. Its verdict stays true for ever, so
-//! a delayed or repeated report can't stop a healthy node.
+//! The leader judges, because only it knows which acknowledgement came before which request. Its verdict stays true for
+//! ever, so a delayed or repeated report can't stop a healthy node.
 //!
 //! Invariants
-//! * A conflict is proof only if this leader had received the acknowledgement before it opened the stream of the conflict.
+//! * A conflict is proof only if this leader had received the acknowledgement before it opened the stream of the
+//!   conflict.
 //! * Acknowledgements to an earlier leader prove nothing: a later leader may have replaced those entries.
 //! * A follower that installs a snapshot may first drop the entries before it. Their absence proves nothing either.
 //!
-//! Not here: how the follower stops (`api/peer.rs`), and what can't be detected (docs/internals/decisions/0007-identity.md).
+//! Not here: how the follower stops (`api/peer.rs`), and what can't be detected
+//! (docs/internals/decisions/0007-identity.md).
 
 use std::{
     collections::BTreeMap,

@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * Every call has a deadline, and a stream that makes no progress is dropped together with its connection.
-//! * A peer that refuses this node by name is `Unreachable` for openraft, which then waits before it retries.
+//! * A peer that refuses this node's envelope is `Unreachable` for openraft, which then waits before it retries.
 //!
 //! Not here: the receiving side (`api/peer.rs`).
 
@@ -78,12 +78,13 @@ impl Network {
 
 /// One of openraft's connections to one peer.
 pub struct PeerNetwork {
-    /// For entries, heartbeats or snapshots.
+    /// The connection that carries entries, heartbeats or snapshots.
     bulk: Arc<Link>,
+    /// The connection that carries votes and leadership transfers.
     control: Arc<Link>,
     /// What `bulk` carries.
     purpose: Purpose,
-    /// Never locked: openraft only needs this type to be `Sync`.
+    /// The stream of heartbeats. The mutex is never locked: openraft only needs this type to be `Sync`.
     heartbeats: Mutex<Heartbeats>,
 }
 
@@ -95,6 +96,7 @@ impl NetBackoff<TypeConfig> for PeerNetwork {
 }
 
 impl NetStreamAppend<TypeConfig> for PeerNetwork {
+    /// Sends entries in a pipeline, or heartbeats one at a time, depending on this connection's purpose.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -115,7 +117,8 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
             let opening = append::stream(self.bulk.clone(), input);
             return Box::pin(opening.map_ok(move |answers: BoxStream<'s, append::Answer>| answers.map(check).boxed()));
         }
-        // The limit is the heartbeat interval. openraft sends no further heartbeat to this peer until this one has ended.
+        // The limit is the heartbeat interval. openraft sends no further heartbeat to this peer until this one has
+        // ended.
         let limit = option.hard_ttl();
         let answers = stream::unfold((self, input), move |(this, mut input)| async move {
             let heartbeat = input.next().await?;
@@ -127,7 +130,8 @@ impl NetStreamAppend<TypeConfig> for PeerNetwork {
     }
 }
 
-/// Fails the replication to a peer that holds back an urgent purge. openraft then purges, and sends that peer a snapshot.
+/// Fails the replication to a peer that holds back an urgent purge. openraft then purges, and sends that peer a
+/// snapshot.
 fn fail_if_behind(answer: append::Answer, urgent_purge_index: u64) -> append::Answer {
     let is_behind = matches!(&answer, Ok(Ok(Some(matched))) if matched.index < urgent_purge_index);
     if is_behind {
@@ -194,8 +198,8 @@ fn transfer_reply(
         }),
         Some(Outcome::LogNotFlushed(id)) => Err(TransferLeaderError::LogNotFlushed {
             expected: asked.last_log_id().cloned(),
-            // Index 0 stands for "nothing yet".
-            actual: (id.index > 0).then(|| convert::log_id_from_wire(id)),
+            // Index 0 means that the peer has flushed nothing yet.
+            actual: if id.index > 0 { Some(convert::log_id_from_wire(id)) } else { None },
         }),
         None => return Err(network_error("the reply has no outcome".into())),
     })
@@ -209,7 +213,8 @@ impl NetSnapshot<TypeConfig> for PeerNetwork {
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotData>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        // openraft's limit is on the whole transfer, whose length depends on the state's size: the transfer has a progress timeout instead.
+        // openraft's limit is on the whole transfer, whose length depends on the state's size: the transfer has a
+        // progress timeout instead.
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         if self.bulk.common.is_silent() {
@@ -223,6 +228,7 @@ impl NetSnapshot<TypeConfig> for PeerNetwork {
     }
 }
 
+/// Waits up to `limit` for a call to a peer, and converts a failure to openraft's error.
 async fn within<T>(
     link: &Link,
     limit: Duration,

@@ -1,7 +1,8 @@
 //! Decides whether a caller that this node doesn't know may be a member that joined while this node was away.
 //!
-//! Such a member may lead by now, and this node can only learn of it from that very member. But a certificate alone doesn't make
-//! a member. So an unknown caller is refused, and this node asks the voters that it knows for their membership:
+//! Such a member may lead by now, and this node can only learn of it from that very member. But a certificate alone
+//! doesn't make a member. So an unknown caller is refused, and this node asks the voters that it knows for their
+//! membership:
 //!
 //! ```text
 //! a quorum has the same membership   no later one is committed       unknown callers stay refused
@@ -31,13 +32,13 @@ use tokio::{
 
 use super::{Peers, Purpose, convert};
 
-/// A voter that takes longer counts as unreachable. Long enough for a busy machine.
+/// How long a voter may take to respond before it counts as unreachable. It is long enough for a busy machine.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
-/// Between two rounds of asking.
+/// The pause between two rounds of asking the voters.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// For how long a round lets unknown callers in: longer than a candidate waits between two requests for a vote.
+/// How long a round lets unknown callers in. It is longer than a candidate waits between two requests for a vote.
 const DOUBT_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
@@ -48,7 +49,7 @@ pub struct Newcomers {
 }
 
 impl Newcomers {
-    /// Whether there may be members beyond those of `membership`, by the last round. Starts another round.
+    /// Returns whether the last round left it possible that `membership` lacks members. Starts another round.
     pub fn are_possible(&self, membership: &StoredMembership) -> bool {
         self.called.notify_one();
         let doubted = *self.doubted.lock().unwrap_or_else(poisoned);
@@ -67,9 +68,11 @@ impl Newcomers {
     }
 }
 
-/// Whether a quorum of its voters has no other membership. Blocks on them until that is decided.
+/// Returns whether a quorum of the voters confirms `membership` as their newest. Blocks on them until that is decided.
 async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
-    let (mut agreeing, mut answers) = (BTreeSet::new(), FuturesUnordered::new());
+    let mut agreeing = BTreeSet::new();
+    let mut answers = FuturesUnordered::new();
+    // These voters have agreed, or may still agree.
     let mut possible: BTreeSet<u64> = membership.voter_ids().collect();
     for (&id, node) in membership.nodes().filter(|(id, _)| possible.contains(id)) {
         if id == peers.common.identity.node_id {
@@ -83,15 +86,20 @@ async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
     };
     while is_quorum(&possible) && !is_quorum(&agreeing) {
         let Some((id, theirs)) = answers.next().await else { break };
-        let _changed = if theirs == *membership.log_id() { agreeing.insert(id) } else { possible.remove(&id) };
+        if theirs == *membership.log_id() {
+            agreeing.insert(id);
+        } else {
+            possible.remove(&id);
+        }
     }
     is_quorum(&agreeing)
 }
 
-/// The log id of a peer's newest membership; `None`: it has none, or doesn't answer.
+/// Asks a peer for the log id of its newest membership. Returns `None` if the peer has none, or doesn't respond.
 async fn membership_at(peers: &Peers, id: u64, node: &NodeInfo) -> Option<LogId> {
     let link = peers.link(id, node, Purpose::Control);
     let request = DigestsRequest { envelope: Some(link.envelope()) };
-    let reply = timeout(ASK_LIMIT, link.client().ok()?.digests(request)).await.ok()?.ok()?;
+    let mut client = link.client().ok()?;
+    let Ok(Ok(reply)) = timeout(ASK_LIMIT, client.digests(request)).await else { return None };
     reply.into_inner().membership.map(convert::log_id_from_wire)
 }

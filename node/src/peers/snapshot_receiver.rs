@@ -37,6 +37,7 @@ pub struct SnapshotReception {
     pub receiver: SnapshotReceiver,
     pub log: LogStore,
     pub metrics: Arc<Metrics>,
+    /// How long a transfer may wait for its turn, or for its next message.
     pub limit: Duration,
     pub one_at_a_time: Mutex<()>,
 }
@@ -55,7 +56,7 @@ impl SnapshotReception {
         };
         let from = self.envelope_check.replica(caller, offer.envelope.as_ref()).await?;
         let vote = convert::vote_from_wire(offer.vote)?;
-        let _changes_lock = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
+        let _turn = timeout(self.limit, self.one_at_a_time.lock()).await.map_err(|_| stuck())?;
         self.envelope_check.check_replica(from)?;
         let mut incoming = match self.receiver.begin(offer.manifest).await.map_err(receive_error)? {
             Offered::Wanted(incoming) => incoming,
@@ -66,16 +67,19 @@ impl SnapshotReception {
                 return self.acknowledge(&vote, replies).await;
             }
         };
+
         let files: Vec<FileWant> =
             incoming.wants().into_iter().map(|(file, from_offset)| FileWant { file, from_offset }).collect();
         tracing::info!(from, files = files.len(), "receiving a snapshot");
         reply(replies, Replied::Want(SnapshotWant { files })).await;
         self.receive_files(from, &mut messages, &mut incoming).await?;
+
         let finished = log_while_loading("the snapshot to verify it", incoming.finish()).await;
         if matches!(finished, Err(ReceiveError::Unusable(_))) {
             self.metrics.snapshots_refused.inc();
         }
         let snapshot = finished.map_err(receive_error)?;
+
         self.envelope_check.check_replica(from)?;
         let install = self.raft.install_full_snapshot(vote, snapshot);
         let installed = log_while_loading("the snapshot to install it", install).await;
@@ -89,7 +93,8 @@ impl SnapshotReception {
         self.one_at_a_time.try_lock().is_err()
     }
 
-    /// Raft installs no snapshot whose entries are committed here already, but this disk may not have them yet.
+    /// Tells the leader that the snapshot is installed, once the log is synced. The sync matters because Raft skips a
+    /// snapshot whose entries are committed here already, and those entries may not be on this disk yet.
     async fn acknowledge(
         &self,
         vote: &Vote,
@@ -100,6 +105,7 @@ impl SnapshotReception {
         Ok(())
     }
 
+    /// Writes chunks until the sender's end message. Checks for each message that the sender may still call.
     async fn receive_files(
         &self,
         from: u64,

@@ -8,10 +8,11 @@
 //! The receiver requests only what it lacks, so an interrupted transfer of the same snapshot resumes.
 //!
 //! Invariants
-//! * After the receiver reports that it can't open a snapshot, this node verifies its own files, and offers the same snapshot again
-//!   only after `OFFER_AGAIN_AFTER`. If the receiver finds a damaged file, this node takes another snapshot.
-//! * A transfer without progress ends after `snapshot_progress_timeout`. Where the receiver reads all files before it replies, the
-//!   limit grows with their size.
+//! * After the receiver reports that it can't open a snapshot, this node verifies its own files, and offers the same
+//!   snapshot again only after `OFFER_AGAIN_AFTER`. If the receiver finds a damaged file, this node takes another
+//!   snapshot.
+//! * A transfer without progress ends after `snapshot_progress_timeout`. Where the receiver reads all files before it
+//!   replies, the limit grows with their size.
 //!
 //! Not here: the receiving side (`snapshot_receiver.rs`), the contents of a snapshot (`raft-store`).
 
@@ -49,23 +50,24 @@ use super::{
 /// The size of one chunk: a few of them fit the stream's window.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Chunks read ahead of the network.
+/// The number of chunks that are read ahead of the network.
 const CHUNKS_AHEAD: usize = 2;
 
-/// Installing a small snapshot may take this many times a chunk's limit.
+/// The time to install a snapshot, as a multiple of the progress timeout. The time to verify it is added.
 const INSTALL_LIMITS: u32 = 60;
 
-/// The slowest verification that is waited for: two reads of every file, on a slow and busy disk.
+/// The lowest rate of verification that the sender waits for. It allows two reads of every file on a slow, busy disk.
 const VERIFIED_BYTES_PER_SECOND_MIN: u64 = 10 << 20;
 
-/// A peer that takes longer to answer an offer has many files to verify. A refusal takes less time.
+/// The time after which an unanswered offer counts as a transfer. A refusal takes less time, so the peer is probably
+/// verifying many files.
 const SLOW: Duration = Duration::from_secs(1);
 
-/// How long a snapshot that its receiver couldn't open isn't offered again: the cause may have been temporary, but megabytes must
-/// not be sent in a loop.
+/// How long a snapshot that its receiver couldn't open isn't offered again: the cause may have been temporary, but
+/// megabytes must not be sent in a loop.
 const OFFER_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-/// A peer that has installed its snapshot has read the log behind it within this time, or won't soon.
+/// How long the log is kept after a transfer, so that the peer can read the entries that follow the snapshot.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(10);
 
 type Failure = StreamingError<TypeConfig>;
@@ -74,7 +76,7 @@ type Failure = StreamingError<TypeConfig>;
 #[derive(Default)]
 pub struct OutgoingSnapshots {
     transfers: Mutex<Transfers>,
-    /// Notified when a peer refuses the snapshot that it was sent because a file is damaged: it needs another.
+    /// This is notified when a peer refuses a snapshot because a file is damaged. That peer needs a new snapshot.
     pub refused: Notify,
 }
 
@@ -84,7 +86,7 @@ struct Transfers {
     last_ended: Option<Instant>,
 }
 
-/// A snapshot being sent to a peer, until this is dropped.
+/// A guard that counts as one transfer in progress until it is dropped.
 pub struct OutgoingSnapshot<'a>(&'a OutgoingSnapshots);
 
 impl OutgoingSnapshots {
@@ -143,15 +145,18 @@ pub async fn send(
     sent.map_err(Failure::from)
 }
 
+/// One `InstallSnapshot` call to a peer.
 struct Transfer {
     link: Arc<Link>,
     requests: mpsc::Sender<SnapshotMessage>,
     replies: Streaming<SnapshotReply>,
     manifest: Bytes,
+    /// How long the transfer may go without progress.
     limit: Duration,
 }
 
 impl Transfer {
+    /// Starts the call, with the offer of the snapshot as its first message.
     async fn open(link: Arc<Link>, vote: Vote, snapshot: &SnapshotData) -> Result<Self, RPCError<TypeConfig>> {
         let limit = link.common.timings.snapshot_progress_timeout;
         let offer = SnapshotOffer {
@@ -168,16 +173,19 @@ impl Transfer {
         Ok(Self { link, requests, replies: replies.into_inner(), manifest: snapshot.manifest(), limit })
     }
 
+    /// Sends the files that the receiver asks for, and waits until the receiver has installed the snapshot.
     async fn run(mut self, snapshot: &SnapshotData) -> Result<SnapshotResponse<TypeConfig>, RPCError<TypeConfig>> {
         let outgoing = self.link.common.outgoing_snapshots.clone();
         let verifying = verification_limit(snapshot.description().files.iter().map(|file| file.bytes).sum());
         // The receiver first verifies the files of an interrupted attempt.
         let want = match outgoing.retain_log_if_slow(self.reply(self.limit + verifying)).await? {
             Replied::Want(want) => want,
-            // It has this state already, or a newer one.
+            // The receiver has this state already, or a newer one.
             Replied::Installed(installed) => return response(installed),
         };
-        // Not before it has answered: a dead peer is offered a snapshot again and again, and no log is kept for it.
+
+        // The transfer counts only from here on. A dead peer is offered a snapshot again and again, and no log should
+        // be kept for it.
         let _sending = outgoing.begin();
         for file in want.files {
             self.send_file(snapshot, file).await?;
@@ -210,16 +218,22 @@ impl Transfer {
         match pushed {
             Ok(()) => Ok(()),
             // The receiver has ended the call; its status has the reason.
-            Err(_) => {
-                Err(self.reply(self.limit).await.err().unwrap_or_else(|| network_error("the stream ended".into())))
-            }
+            Err(_) => match self.reply(self.limit).await {
+                Err(error) => Err(error),
+                Ok(_) => Err(network_error("the stream ended".into())),
+            },
         }
     }
 
     async fn reply(&mut self, limit: Duration) -> Result<Replied, RPCError<TypeConfig>> {
         let reply = timeout(limit, self.replies.message()).await.map_err(late)?;
-        let reply = reply.inspect_err(|status| self.note_refusal(status));
-        let reply = reply.map_err(|status| rpc_error(&self.link, status))?;
+        let reply = match reply {
+            Ok(reply) => reply,
+            Err(status) => {
+                self.note_refusal(&status);
+                return Err(rpc_error(&self.link, status));
+            }
+        };
         reply.and_then(|reply| reply.message).ok_or_else(|| network_error("the receiver has disconnected".into()))
     }
 
@@ -233,7 +247,7 @@ impl Transfer {
     }
 }
 
-/// How long a receiver may take to verify so many bytes. A dead one is noticed earlier, by the connection's keepalive.
+/// Returns how long a receiver may take to verify `bytes`. The connection's keepalive notices a dead receiver earlier.
 fn verification_limit(bytes: u64) -> Duration {
     Duration::from_secs(bytes / VERIFIED_BYTES_PER_SECOND_MIN)
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
-use jangbu_node::{NodeConfig, health::PROOF_LIMIT};
+use jangbu_node::{NodeConfig, config::CacheSizes, health::PROOF_LIMIT};
 use jangbu_proto::cluster::v1::Resource;
 use jangbu_raft_store::control::Quotas;
 use yaml_rust2::{Yaml, YamlLoader};
@@ -125,7 +125,7 @@ fn in_kubernetes_the_default_quotas_fit_into_the_memory() {
     let limit_bytes = limit.expect("a limit in Gi").parse::<u64>().expect("a number") << 30;
     let max = |resource| Quotas::default().max(resource, None);
     // As docs/operating/quotas.md says, with full text on every account.
-    let (filter_bytes, block_cache_bytes) = manifests.config(1).storage.cache_sizes(limit_bytes as usize);
+    let CacheSizes { filter_bytes, block_cache_bytes } = manifests.config(1).storage.cache_sizes(limit_bytes as usize);
     let caches_bytes = (filter_bytes + block_cache_bytes) as u64;
     let needed_bytes = (330 + 740) * max(Resource::Accounts) + 70 * max(Resource::Pendings) + (1 << 30) + caches_bytes;
     assert!(needed_bytes < limit_bytes / 10 * 8, "{needed_bytes} bytes would set off the alert at 80 %");

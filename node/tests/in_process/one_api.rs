@@ -56,7 +56,7 @@ async fn grpc_and_http_give_the_same_responses() {
     let refusal = convert::refusals(&ok(reply).refusals).expect("refusals").pop().expect("transfer 9 was refused");
     let mut refused = json!(TransferView::from(&refusal.transfer));
     refused["status"] = json!(refusal.status.name());
-    same("/v1/transfers/lookup?refused=true", json!({"transfers": [refused]})).await;
+    same("/v1/refusals/lookup", json!({"transfers": [refused]})).await;
 
     let request = v1::GetTransferRequest { id: uint(3), read: None };
     let found = convert::transfer_details(&ok(grpc.get_transfer(request).await)).expect("well-formed");

@@ -1,13 +1,16 @@
-//! Converts the transaction file of the PKDD'99 Discovery Challenge (a Czech bank, 1993 to 1998) to CSV for `jangbu import`.
+//! Converts the transaction file of the PKDD'99 Discovery Challenge (a Czech bank, 1993 to 1998) to CSV for `jangbu
+//! import`.
 //!
 //! ```text
-//!     berka trans.asc OUT        writes accounts.csv, transfers.csv, disagreements.csv, with-balances.csv and migrate.toml
+//!     berka trans.asc OUT        writes accounts.csv, transfers.csv, disagreements.csv, with-balances.csv
+//!                                and migrate.toml
 //!     jangbu import OUT/transfers.csv --format csv --accounts OUT/accounts.csv
 //!     jangbu migrate assess OUT/migrate.toml        names the transfers of disagreements.csv
 //! ```
 //!
-//! Each row becomes one transfer between the customer's account and an account of the bank, in haléř (1/100 koruna). A customer's
-//! money is the bank's debt: `PRIJEM` credits the customer, `VYDAJ` and `VYBER` debit, and a balance is credits less debits.
+//! Each row becomes one transfer between the customer's account and an account of the bank, in haléř (1/100 koruna). A
+//! customer's money is the bank's debt: `PRIJEM` credits the customer, `VYDAJ` and `VYBER` debit, and a balance is
+//! credits less debits.
 //!
 //! | in the ledger | from the file |
 //! |---|---|
@@ -17,11 +20,11 @@
 //! | transfer | id `trans_id`; `user_data_128` the other bank's account, `user_data_64` the date, `user_data_32` the k_symbol |
 //! | its code | 1 cash in, 2 cash out, 3 card, 4 from another bank, 5 to another bank, 6 interest, 7 penalty interest, 8 statement fee |
 //!
-//! The file records a balance with each row, but not the order of an account's rows within a day. A row *agrees* if the balance
-//! before it plus its amount is its recorded balance. The converter searches the order in which most rows agree, writes the
-//! transfers in that order, and names every row that still disagrees (the bank rounded interest). An import refuses such rows, so
-//! only with-balances.csv has the customer's balance after each transfer. The import of transfers.csv creates all rows, and
-//! exits with 3 if an account's last balance isn't the sum of its rows.
+//! The file records a balance with each row, but not the order of an account's rows within a day. A row *agrees* if the
+//! balance before it plus its amount is its recorded balance. The converter searches the order in which most rows
+//! agree, writes the transfers in that order, and names every row that still disagrees (the bank rounded interest). An
+//! import refuses such rows, so only with-balances.csv has the customer's balance after each transfer. The import of
+//! transfers.csv creates all rows, and exits with 3 if an account's last balance isn't the sum of its rows.
 
 use std::{collections::BTreeMap, env, fmt::Write as _, fs, path::Path, process};
 
@@ -42,7 +45,7 @@ struct Row {
     date: u32,
     /// Positive: a credit. In haléř, like the balance.
     change: i64,
-    /// As recorded after this row.
+    /// The account's balance after this row, as the file records it.
     balance: i64,
     code: u16,
     bank_account: u64,
@@ -91,13 +94,17 @@ fn parse(text: &str) -> Result<Vec<Row>, Vec<String>> {
     if lines.next().is_none_or(|(_, header)| header.trim() != COLUMNS) {
         return Err(vec![format!("line 1: the header must be {COLUMNS}")]);
     }
-    let (mut rows, mut errors, mut seen) = (Vec::new(), Vec::new(), BTreeMap::new());
+    let mut rows = Vec::new();
+    let mut errors = Vec::new();
+    let mut seen = BTreeMap::new();
     for (line, text) in lines.filter(|(_, text)| !text.trim().is_empty()) {
-        match row(line, &text).and_then(|row| match seen.insert(row.transaction, line) {
-            Some(first) => Err(format!("trans_id {} is already on line {first}", row.transaction)),
-            None => Ok(row),
-        }) {
-            Ok(row) => rows.push(row),
+        match row(line, &text) {
+            Ok(row) => match seen.insert(row.transaction, line) {
+                Some(first) => {
+                    errors.push(format!("line {line}: trans_id {} is already on line {first}", row.transaction))
+                }
+                None => rows.push(row),
+            },
             Err(why) => errors.push(format!("line {line}: {why}")),
         }
     }
@@ -140,13 +147,21 @@ fn number(field: &str, text: &str) -> Result<u64, String> {
 fn money(text: &str) -> Option<i64> {
     let (koruna, decimals) = text.split_once('.')?;
     let is_plain = decimals.len() == 2 && decimals.bytes().all(|byte| byte.is_ascii_digit());
-    is_plain.then(|| format!("{koruna}{decimals}").parse().ok())?
+    if !is_plain {
+        return None;
+    }
+    format!("{koruna}{decimals}").parse().ok()
 }
 
 /// YYMMDD of the nineties to YYYYMMDD.
 fn calendar_date(text: &str) -> Option<u32> {
-    let number: u32 = text.parse().ok().filter(|_| text.len() == 6)?;
-    let (year, month, day) = (1900 + number / 10_000, number / 100 % 100, number % 100);
+    if text.len() != 6 {
+        return None;
+    }
+    let number: u32 = text.parse().ok()?;
+    let year = 1900 + number / 10_000;
+    let month = number / 100 % 100;
+    let day = number % 100;
     let days = match month {
         2 => 28 + u32::from(year % 4 == 0),
         4 | 6 | 9 | 11 => 30,
@@ -156,8 +171,8 @@ fn calendar_date(text: &str) -> Option<u32> {
     (1..=days).contains(&day).then_some(19_000_000 + number)
 }
 
-/// The transfer's code, and the bank's account on its other side. The k_symbol decides first: the file lists statement fees and
-/// penalty interest as cash withdrawals, but no cash was paid out.
+/// The transfer's code, and the bank's account on its other side. The k_symbol decides first: the file lists statement
+/// fees and penalty interest as cash withdrawals, but no cash was paid out.
 fn meaning(operation: &str, k_symbol: &str, is_credit: bool, bank: &str) -> Result<(u16, u64), String> {
     let bank_account = |code: u64| 1_000_000 + code;
     let other_bank = || match bank.as_bytes() {
@@ -185,16 +200,19 @@ fn meaning(operation: &str, k_symbol: &str, is_credit: bool, bank: &str) -> Resu
 
 fn by_account(rows: Vec<Row>) -> impl Iterator<Item = Vec<Row>> {
     let mut accounts: BTreeMap<u64, Vec<Row>> = BTreeMap::new();
-    rows.into_iter().for_each(|row| accounts.entry(row.account).or_default().push(row));
+    for row in rows {
+        accounts.entry(row.account).or_default().push(row);
+    }
     accounts.into_values().map(|mut rows| {
         rows.sort_by_key(|row| row.date); // stable: within a day the file's order stays
         rows
     })
 }
 
-/// Day by day, each account's rows in the order in which most agree; and those that don't.
+/// Sorts the rows by day, and within a day so that most rows agree. Also returns the rows that still disagree.
 fn in_order(rows: Vec<Row>) -> (Vec<Row>, Vec<Disagreement>) {
-    let (mut ordered, mut disagreements) = (Vec::new(), Vec::new());
+    let mut ordered = Vec::new();
+    let mut disagreements = Vec::new();
     for rows in by_account(rows) {
         let mut before = 0;
         for row in best_order(&rows).into_iter().map(|index| rows[index].clone()) {
@@ -209,18 +227,19 @@ fn in_order(rows: Vec<Row>) -> (Vec<Row>, Vec<Disagreement>) {
     (ordered, disagreements)
 }
 
-/// One order of a day's rows, by its last row: how many rows agree up to here, and which row of the day before came before.
+/// One order of a day's rows, by its last row: how many rows agree up to here, and which row of the day before came
+/// before.
 struct DayEnd {
     order: Vec<usize>,
     agreeing: usize,
     previous: usize,
 }
 
-/// The order of one account's rows in which most agree, as indexes. No row leaves its day; among equally good orders the one
-/// nearest to the file's is taken.
+/// The order of one account's rows in which most agree, as indexes. No row leaves its day; among equally good orders
+/// the one nearest to the file's is taken.
 ///
-/// The last row of a day decides how well the next one can begin, so the best order is kept for every possible last row, and
-/// the path is traced back from the end.
+/// The last row of a day decides how well the next one can begin, so the best order is kept for every possible last
+/// row, and the path is traced back from the end.
 fn best_order(rows: &[Row]) -> Vec<usize> {
     let days: Vec<&[Row]> = rows.chunk_by(|a, b| a.date == b.date).collect();
     let mut ends: Vec<Vec<DayEnd>> = Vec::new();
@@ -243,8 +262,8 @@ fn best_order(rows: &[Row]) -> Vec<usize> {
     order
 }
 
-/// Held and Karp's search: the best order of each set of rows for each last one. `entries`: balances to begin with, and how many
-/// rows agree up to there.
+/// Held and Karp's search: the best order of each set of rows for each last one. `entries`: balances to begin with, and
+/// how many rows agree up to there.
 fn search(entries: &[(i64, usize)], day: &[Row]) -> Vec<DayEnd> {
     let n = day.len();
     let agrees = |row: usize, before: i64| usize::from(before + day[row].change == day[row].balance);
@@ -264,10 +283,14 @@ fn search(entries: &[(i64, usize)], day: &[Row]) -> Vec<DayEnd> {
         }
     }
     let trace = |last: usize| {
-        let (mut set, mut row, mut order) = ((1usize << n) - 1, last, Vec::new());
+        let mut set = (1usize << n) - 1;
+        let mut row = last;
+        let mut order = Vec::new();
         while set != 0 {
             order.push(row);
-            (set, row) = (set & !(1 << row), best[set * n + row].1);
+            let previous = best[set * n + row].1;
+            set &= !(1 << row);
+            row = previous;
         }
         order.reverse();
         DayEnd { order, agreeing: best[((1 << n) - 1) * n + last].0, previous: row }
@@ -275,12 +298,13 @@ fn search(entries: &[(i64, usize)], day: &[Row]) -> Vec<DayEnd> {
     (0..n).map(trace).collect()
 }
 
-/// Takes, again and again, the first remaining row that agrees, or the first remaining one if none does. Quick, but it can miss an
-/// order in which more rows agree.
+/// Takes, again and again, the first remaining row that agrees, or the first remaining one if none does. Quick, but it
+/// can miss an order in which more rows agree.
 fn first_fit(entries: &[(i64, usize)], day: &[Row]) -> Vec<DayEnd> {
     let previous = (0..entries.len()).max_by_key(|index| entries[*index].1).expect("there is an entry");
     let (mut before, mut agreeing) = entries[previous];
-    let (mut rest, mut order): (Vec<usize>, Vec<usize>) = ((0..day.len()).collect(), Vec::new());
+    let mut rest: Vec<usize> = (0..day.len()).collect();
+    let mut order = Vec::new();
     while !rest.is_empty() {
         let found = rest.iter().position(|index| before + day[*index].change == day[*index].balance);
         agreeing += usize::from(found.is_some());

@@ -135,6 +135,7 @@ pub enum Command {
 }
 
 impl Cli {
+    /// Runs the subcommand that the command line names.
     pub async fn run(self) -> Result<(), Failure> {
         let global = self.global;
         match self.command {
@@ -184,12 +185,14 @@ impl Cli {
 fn help_template() -> String {
     let commands = Command::augment_subcommands(clap::Command::new("jangbu"));
     let styles = Styles::default();
-    let (header, literal) = (styles.get_header(), styles.get_literal());
+    let header = styles.get_header();
+    let literal = styles.get_literal();
     let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n");
     for (group, names) in GROUPS {
         template += &format!("\n{header}{group} commands:{header:#}\n");
         for command in names.iter().filter_map(|name| commands.find_subcommand(name)) {
-            let (name, about) = (command.get_name(), command.get_about().unwrap_or_default());
+            let name = command.get_name();
+            let about = command.get_about().unwrap_or_default();
             template += &format!("  {literal}{name:14}{literal:#}  {about}\n");
         }
     }
@@ -259,7 +262,8 @@ mod tests {
         format!("\n{level} {name}\n\n{body}")
     }
 
-    /// Renders a command's help, independent of terminal and environment. Apart from its parent, it has no global options.
+    /// Renders a command's help, independent of terminal and environment. Apart from its parent, it has no global
+    /// options.
     fn help_block(command: &clap::Command, name: &str) -> String {
         let command = command.clone().mut_args(|argument| argument.hide_env_values(true));
         format!("```text\n{}```\n", command.bin_name(name).term_width(140).render_help())

@@ -19,14 +19,16 @@ pub struct Field {
     pub ledger: String,
 }
 
+/// Returns the fields in which an account of the ledger differs from its row.
 pub fn accounts(extract: &Extract, row: &Account, found: &Account) -> Vec<Field> {
-    // A transfer may have frozen or closed it since. `reconcile` checks the latter by the change events.
+    // A transfer may have frozen or closed the account since. `reconcile` checks a closing by the change events.
     let ignored = AccountFlags::LINKED.with(AccountFlags::IMPORTED).with(AccountFlags::FROZEN);
     let ignored = ignored.with(AccountFlags::CLOSED.without(row.flags));
     let plain = |account: &Account| Account { flags: account.flags.without(ignored), ..account.clone() };
     fields(extract, row.ledger, &plain(row), &plain(found), &extract.account_fields, &[])
 }
 
+/// Returns the fields in which a transfer of the ledger differs from its row.
 pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Field> {
     let balancing = TransferFlags::BALANCING_DEBIT.with(TransferFlags::BALANCING_CREDIT);
     let ignored = balancing.with(TransferFlags::LINKED).with(TransferFlags::IMPORTED);
@@ -39,16 +41,18 @@ pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Fie
         }
         plain
     };
-    // The ledger knows which amounts and user data a row leaves to it.
-    if row.status_of_repetition(&Transfer { flags: row.flags, ..found.clone() }, || found)
-        == jangbu_ledger::CreateTransferStatus::Exists
-        && plain(row).flags == plain(found).flags
-    {
+
+    // A row may leave its amount or user data for the ledger to fill in. The rule for repeated transfers allows for
+    // that.
+    let status = row.status_of_repetition(&Transfer { flags: row.flags, ..found.clone() }, || found);
+    if status == jangbu_ledger::CreateTransferStatus::Exists && plain(row).flags == plain(found).flags {
         return Vec::new();
     }
     fields(extract, row.ledger, &plain(row), &plain(found), &extract.transfer_fields, &["amount", "flags"])
 }
 
+/// Returns the fields that differ, among those that the source has columns for (`stated`) and those that are compared
+/// even without a column (`implied`).
 fn fields<R: Record>(
     extract: &Extract,
     ledger: u32,
@@ -66,20 +70,22 @@ fn fields<R: Record>(
         (_, id) if column.name.ends_with("account_id") => account_key(extract, AccountId(id)),
         (_, number) => number.to_string(),
     };
+
     let numbers = R::COLUMNS.iter().filter(|column| (column.get)(row) != (column.get)(found));
-    let numbers = numbers.map(|it| Field { name: it.name, source: show(it, row), ledger: show(it, found) });
+    let numbers =
+        numbers.map(|column| Field { name: column.name, source: show(column, row), ledger: show(column, found) });
     let texts = R::TEXT_COLUMNS.iter().zip(row.texts().into_iter().zip(found.texts()));
     let texts = texts.filter(|(_, (source, ledger))| source != ledger);
     let texts = texts.map(|(name, (source, ledger))| Field { name, source: source.into(), ledger: ledger.into() });
     numbers.chain(texts).filter(|field| is_stated(field.name)).collect()
 }
 
-/// An account's id as the source writes it.
+/// Returns an account's id as the source writes it.
 pub fn account_key(extract: &Extract, id: AccountId) -> String {
     extract.account_keys.get(&id).cloned().unwrap_or_else(|| id.to_string())
 }
 
-/// An amount in the source's unit. `None` stands for one beyond 127 bits.
+/// Formats an amount in the source's unit. `None` means an amount beyond 127 bits.
 pub fn money(amount: Option<i128>, scale: u32) -> String {
     amount.map_or_else(|| "out of range".into(), |amount| text::decimal_text(amount, scale))
 }
@@ -96,7 +102,7 @@ impl Sums {
         Sums { debits: account.debits_posted.0, credits: account.credits_posted.0 }
     }
 
-    /// Credits less debits. `None` if it is beyond what a source can record.
+    /// Returns the credits less the debits, or `None` if that is beyond what a source can record.
     pub fn balance(self) -> Option<i128> {
         let size = i128::try_from(self.credits.abs_diff(self.debits)).ok()?;
         Some(if self.credits < self.debits { -size } else { size })
@@ -106,7 +112,7 @@ impl Sums {
         Sums { debits: self.debits.saturating_add(other.debits), credits: self.credits.saturating_add(other.credits) }
     }
 
-    /// What an amount that a transfer posts adds to each of its accounts.
+    /// Returns what a transfer that posts `amount` adds to each of its accounts.
     pub fn postings(transfer: &Transfer, amount: u128) -> [(AccountId, Sums); 2] {
         [
             (transfer.debit_account_id, Sums { debits: amount, credits: 0 }),

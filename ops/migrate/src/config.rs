@@ -1,4 +1,5 @@
-//! Reads migrate.toml, which names a source and maps it to accounts and transfers. Reference: docs/reference/migration.md.
+//! Reads migrate.toml, which names a source and maps it to accounts and transfers. Reference:
+//! docs/reference/migration.md.
 //!
 //! Invariants
 //! * An error in reading it quotes no line and no value: a URL with a password can be under any key.
@@ -31,7 +32,7 @@ struct File {
     transfers_file: Option<PathBuf>,
     #[serde(default)]
     import_options: Vec<String>,
-    /// One number, or a table with a number for each ledger.
+    /// The decimal places: one number, or a table with a number for each ledger.
     scale: Option<toml::Value>,
     #[serde(default)]
     text_ids: bool,
@@ -86,12 +87,14 @@ pub enum Source {
 }
 
 impl Migration {
+    /// Reads and validates a migration's file. Doesn't connect to the source.
     pub fn read(path: &Path) -> Result<Migration, Failure> {
         let invalid = |reason: &str| Failure::usage(format!("{}: {reason}", path.display()));
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
         let file: File = toml::from_str(&text)
             .map_err(|error| invalid(&toml_reason(&text, error)).advise("`jangbu migrate --help` has an example"))?;
-        // Later errors name files and tables.
+
+        // Later errors quote the names of files and tables, so a misplaced URL would reveal its password.
         let files = [("accounts_file", &file.accounts_file), ("transfers_file", &file.transfers_file)];
         let files = files.into_iter().filter_map(|(key, name)| Some((key, name.as_ref()?.to_str()?)));
         for (key, name) in files.chain(file.write_block.iter().map(|table| ("write_block", table.as_str()))) {
@@ -101,12 +104,18 @@ impl Migration {
                 );
             }
         }
-        let options = file.import_options.iter().cloned();
-        let options = ImportOptions::try_parse_from(options.chain(file.text_ids.then(|| "--text-ids".into())));
+
+        let mut arguments = file.import_options.clone();
+        if file.text_ids {
+            arguments.push("--text-ids".into());
+        }
+        let options = ImportOptions::try_parse_from(arguments);
         let options = options.map_err(|error| {
-            // A known option is named by its definition, an unknown one by its text.
-            let option = error.get(ContextKind::InvalidArg).filter(|_| error.kind() != ErrorKind::UnknownArgument);
-            let option = option.map(|option| format!(": {option}")).unwrap_or_default();
+            // An unknown option isn't named, because clap would quote the user's text, which may have a password.
+            let option = match error.get(ContextKind::InvalidArg) {
+                Some(option) if error.kind() != ErrorKind::UnknownArgument => format!(": {option}"),
+                _ => String::new(),
+            };
             invalid(&format!("import_options: {}{option}", error.kind()))
                 .advise("`jangbu import --help` describes the options")
         })?;
@@ -120,6 +129,7 @@ impl Migration {
                     .advise("write `scale = 2`, or the places of each ledger: `scale = { 978 = 2, 392 = 0 }`")
             })?;
         }
+
         let beside = |name: PathBuf| path.parent().unwrap_or(path).join(name);
         let source = match (file.source, file.accounts, file.transfers, file.accounts_file, file.transfers_file) {
             (Some(_), ..) if !file.import_options.is_empty() => {
@@ -147,7 +157,7 @@ impl Migration {
         })
     }
 
-    /// For the commands that need a database.
+    /// Returns the source's database. Fails if the source consists of files.
     pub fn postgres(&self) -> Result<&Postgres, Failure> {
         match &self.source {
             Source::Postgres(postgres) => Ok(postgres),
@@ -155,7 +165,7 @@ impl Migration {
         }
     }
 
-    /// All rows of the source, and the name of the snapshot if it is a database.
+    /// Returns all rows of the source, and the name of the snapshot if the source is a database.
     pub async fn read_all(&self) -> Result<(Extract, Option<String>), Failure> {
         match &self.source {
             Source::Files { accounts, transfers, reading } => {
@@ -186,17 +196,20 @@ fn scale(value: &toml::Value) -> Option<Scale> {
     Some(Scale::ByLedger(by_ledger))
 }
 
-/// The line, column, key and cause of an error, without the value that the parser's message quotes.
+/// Returns the line, column, key and cause of an error, without the value that the parser's message quotes.
 fn toml_reason(text: &str, mut error: toml::de::Error) -> String {
     let span = error.span().unwrap_or_default();
     let before = text.get(..span.start).unwrap_or_default();
-    let (line, column) =
-        (before.matches('\n').count() + 1, before.chars().rev().take_while(|it| *it != '\n').count() + 1);
+    let line = before.matches('\n').count() + 1;
+    let column = before.chars().rev().take_while(|character| *character != '\n').count() + 1;
+
     // Without the input, the message is followed by the key's path.
     error.set_input(None);
-    let (shown, message) = (error.to_string(), error.message());
+    let shown = error.to_string();
+    let message = error.message();
     let cause = message.split([':', ',', '`', '"']).next().unwrap_or_default().trim_end();
-    let is_bare = |key: &&str| key.chars().all(|it| it.is_ascii_alphanumeric() || "_-".contains(it));
+    let is_bare =
+        |key: &&str| key.chars().all(|character| character.is_ascii_alphanumeric() || "_-".contains(character));
     let key = match cause {
         "unknown field" | "unknown variant" | "duplicate key" => text.get(span).filter(is_bare),
         _ => shown.strip_prefix(message).and_then(|path| path.split('`').nth(1)),

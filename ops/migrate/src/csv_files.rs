@@ -22,15 +22,16 @@ pub struct ReadingOptions {
     /// A field's value in all transfers, as FIELD=VALUE. May be repeated.
     #[arg(long, value_name = "FIELD=VALUE", value_parser = field)]
     set: Vec<(String, String)>,
-    /// A column that ids are derived from, where the file has none. May be repeated. Equal rows of one file get different ids.
-    /// Another text makes another id, so import files as the bank wrote them.
+    /// A column that ids are derived from, where the file has none. May be repeated. Equal rows of one file get
+    /// different ids. Another text makes another id, so import files as the bank wrote them.
     #[arg(long, value_name = "COLUMN")]
     id_from: Vec<String>,
-    /// Accepts any text as an id, by hashing it. Lower-case UUIDs and decimal numbers without leading zeros stay what they are.
+    /// Accepts any text as an id, by hashing it. Lower-case UUIDs and decimal numbers without leading zeros stay what
+    /// they are.
     #[arg(long)]
     text_ids: bool,
-    /// How the file writes 1234.56, such as 1,234.56 or 1.234,56. Without it, only 1234.56 and 1234 are read, and what could
-    /// be two amounts is refused.
+    /// How the file writes 1234.56, such as 1,234.56 or 1.234,56. Without it, only 1234.56 and 1234 are read, and what
+    /// could be two amounts is refused.
     #[arg(long, value_name = "EXAMPLE")]
     amounts: Option<Notation>,
     /// The currency's sign or code that stands before or after amounts.
@@ -63,17 +64,23 @@ pub struct ReadingOptions {
     /// Lines above the header.
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
     skip_lines: u64,
-    /// Confirms that quoted cells may span lines. Without it they are refused, as stray quotes would hide the rows between them.
+    /// Confirms that quoted cells may span lines. Without it they are refused, as stray quotes would hide the rows
+    /// between them.
     #[arg(long)]
     multiline: bool,
 }
 
 impl ReadingOptions {
+    /// Converts the options into the parser's settings. Fails if they name a field twice.
     pub fn reading(&self) -> Result<csv::Reading, Failure> {
         let mut fields = BTreeSet::new();
-        if let Some((field, _)) = self.map.iter().chain(&self.set).find(|(field, _)| !fields.insert(field)) {
-            return Err(Failure::usage(format!("--map and --set name `{field}` more than once")).advise("choose one"));
+        for (field, _) in self.map.iter().chain(&self.set) {
+            if !fields.insert(field) {
+                let message = format!("--map and --set name `{field}` more than once");
+                return Err(Failure::usage(message).advise("choose one"));
+            }
         }
+
         let options = self.clone();
         Ok(csv::Reading {
             map: options.map.into_iter().collect(),
@@ -117,7 +124,8 @@ pub fn read_files(
     is_whole_history: bool,
 ) -> Result<Extract, Failure> {
     let open = |path: &Path| File::open(path).map_err(|error| Failure::unreadable(path, &error));
-    let (transfers, accounts) = (open(transfers)?, accounts.map(open).transpose()?);
+    let transfers = open(transfers)?;
+    let accounts = accounts.map(open).transpose()?;
     let bar = progress::bytes("reading", transfers.metadata()?.len());
     let extract = Extract::read(bar.wrap_read(transfers), accounts, reading, Origin::File, is_whole_history);
     bar.finish_and_clear();

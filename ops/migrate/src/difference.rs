@@ -17,26 +17,62 @@ use serde::Serialize;
 
 use crate::excerpt::first_lines;
 
-/// The kind that is listed, but is no error.
-pub const IN_TRANSIT: &str = "in_transit";
+/// The way in which a source and the ledger differ.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DifferenceKind {
+    /// Only the source has the record.
+    Missing,
+    /// Only the ledger has the record.
+    Extra,
+    /// Both sides have the record, but a field differs.
+    #[default]
+    Different,
+    /// A balance differs, or doesn't follow from the rows.
+    Balance,
+    /// A row of the source is invalid.
+    Invalid,
+    /// An account's pending debits differ.
+    Held,
+    /// A statement's rows and the transfers could be paired in several ways.
+    Ambiguous,
+    /// Only one side has booked a recent payment. This is listed, but is no error.
+    InTransit,
+}
 
-/// Amounts are in the source's unit.
+impl fmt::Display for DifferenceKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Missing => "missing",
+            Self::Extra => "extra",
+            Self::Different => "different",
+            Self::Balance => "balance",
+            Self::Invalid => "invalid",
+            Self::Held => "held",
+            Self::Ambiguous => "ambiguous",
+            Self::InTransit => "in_transit",
+        })
+    }
+}
+
+/// One difference between a source and the ledger. Amounts are in the source's unit.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Difference {
-    /// `missing` or `extra` in the ledger, `different`, `balance`, `invalid`, `held`, `ambiguous` or `in_transit`.
-    pub kind: &'static str,
-    /// `account` or `transfer`.
+    pub kind: DifferenceKind,
+    /// The type of the record: `account` or `transfer`.
     pub record: &'static str,
-    /// The id in the source, and in the ledger.
+    /// The record's id in the source.
     pub key: String,
+    /// The record's id in the ledger.
     pub id: String,
-    /// In the source's file; otherwise 0.
+    /// The row's line in the source's file, or 0 if there is no such line.
     pub line: u64,
     pub field: String,
-    /// The field's value on each side. Of a balance: the sum of the source's rows, and the ledger's balance.
+    /// The field's value in the source. For a balance, it is the sum of the source's rows.
     pub source: String,
+    /// The field's value in the ledger.
     pub ledger: String,
-    /// Of a balance: the one that the source records.
+    /// The balance that the source records, if the difference is in a balance.
     pub recorded: String,
     /// The source's amount, or the recorded balance, less the ledger's.
     pub difference: String,
@@ -45,11 +81,15 @@ pub struct Difference {
 const COLUMNS: [&str; 11] =
     ["kind", "record", "key", "id", "line", "field", "source", "ledger", "recorded", "difference", "reason"];
 
+/// The index of `reason` in `COLUMNS`.
+const REASON_COLUMN: usize = 10;
+
 impl Difference {
-    /// A row whose recorded balance doesn't follow from the account's previous one, or whose journal doesn't balance.
+    /// Returns the difference for a row whose recorded balance doesn't follow from the account's previous one, or whose
+    /// journal doesn't balance.
     pub fn unbalanced(problem: &Problem) -> Difference {
         Difference {
-            kind: "balance",
+            kind: DifferenceKind::Balance,
             record: "transfer",
             key: problem.key.clone(),
             line: problem.line,
@@ -63,7 +103,7 @@ impl Difference {
     fn cells(&self) -> [String; COLUMNS.len()] {
         let Difference { kind, record, key, id, line, field, source, ledger, recorded, difference } = self.clone();
         let line = if line == 0 { String::new() } else { line.to_string() };
-        [kind.into(), record.into(), key, id, line, field, source, ledger, recorded, difference, String::new()]
+        [kind.to_string(), record.into(), key, id, line, field, source, ledger, recorded, difference, String::new()]
     }
 }
 
@@ -73,15 +113,21 @@ impl fmt::Display for Difference {
         if self.line != 0 {
             write!(f, " (line {})", self.line)?;
         }
-        let source = if self.kind == "balance" { "sum of rows" } else { "source" };
-        let values = [("recorded", &self.recorded), (source, &self.source), ("ledger", &self.ledger)];
-        let values =
-            values.iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| format!("{name} {value}"));
-        let parts: Vec<String> =
-            Some(self.field.clone()).filter(|field| !field.is_empty()).into_iter().chain(values).collect();
+
+        let mut parts = Vec::new();
+        if !self.field.is_empty() {
+            parts.push(self.field.clone());
+        }
+        let source = if self.kind == DifferenceKind::Balance { "sum of rows" } else { "source" };
+        for (name, value) in [("recorded", &self.recorded), (source, &self.source), ("ledger", &self.ledger)] {
+            if !value.is_empty() {
+                parts.push(format!("{name} {value}"));
+            }
+        }
         if !parts.is_empty() {
             write!(f, ": {}", parts.join(", "))?;
         }
+
         for (name, text) in [("key", &self.key), ("source's text", &self.source), ("ledger's text", &self.ledger)] {
             if !unicode_normalization::is_nfc(text) {
                 write!(f, "; the {name} {NOT_NFC}")?;
@@ -91,9 +137,12 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Writes a file for a spreadsheet, which evaluates none of its cells. Refuses to replace one of the `inputs`, reasons, or a file
-/// that it can't read as differences: a spreadsheet may have saved reasons in another dialect.
-/// `is_named`: the user has typed the path, so it may be a link or a pipe.
+/// Writes the differences as a CSV file in which a spreadsheet evaluates no cell.
+///
+/// Refuses to replace one of the `inputs`, or a file that has reasons. Also refuses to replace a file that can't be
+/// read as differences, because a spreadsheet may have saved reasons in another dialect.
+///
+/// `is_named` says that the user has typed the path, which may then be a link or a pipe.
 pub fn write<'a>(
     path: &Path,
     is_named: bool,
@@ -101,7 +150,7 @@ pub fn write<'a>(
     mut inputs: impl Iterator<Item = &'a PathBuf>,
 ) -> Result<(), Failure> {
     let resolved = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-    let is_input = inputs.any(|input| input.canonicalize().is_ok_and(|it| it == resolved));
+    let is_input = inputs.any(|input| input.canonicalize().is_ok_and(|input| input == resolved));
     let replaced = if is_named { resolved.as_path() } else { path };
     if is_input || unexplained_count(replaced).is_none() {
         let message = format!(
@@ -110,34 +159,38 @@ pub fn write<'a>(
         );
         return Err(Failure::usage(message).advise("name another file with --out"));
     }
+
     // The byte order mark tells spreadsheets that it is UTF-8.
     let mut file = format!("\u{feff}{}\n", COLUMNS.join(","));
     for difference in differences {
-        let is_number = |cell: &str| {
-            cell.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.' || byte == b'-') && !cell[1..].contains('-')
-        };
-        let cells = difference.cells().map(|cell| match cell.starts_with('-') && is_number(&cell) {
-            true => cell,
-            false => text::csv_cell(&one_line(&cell)),
-        });
+        let cells = difference.cells().map(spreadsheet_cell);
         file += &(cells.join(",") + "\n");
     }
+
     let put = if is_named { atomic_file::write_output } else { atomic_file::replace };
     put(path, file.as_bytes(), 0o600).during(|| path.display().to_string())
 }
 
-/// Whether this is a file of an earlier run without reasons, which would pass for the present result.
+/// Escapes a cell so that a spreadsheet doesn't evaluate it. A negative number stays a number.
+fn spreadsheet_cell(cell: String) -> String {
+    let is_number = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+    if cell.strip_prefix('-').is_some_and(is_number) { cell } else { text::csv_cell(&one_line(&cell)) }
+}
+
+/// Returns whether the file lists an earlier run's differences without reasons, and so could be mistaken for the
+/// present result.
 pub fn is_unexplained(path: &Path) -> bool {
     unexplained_count(path).is_some_and(|count| count > 0)
 }
 
-/// The differences in the regular file of this name, or 0 without one. `None`: it has reasons or other content, or is unreadable.
+/// Counts the differences in the regular file of this name; an absent file has 0. Returns `None` if the file has
+/// reasons or other content, or is unreadable.
 fn unexplained_count(path: &Path) -> Option<usize> {
-    if !path.symlink_metadata().is_ok_and(|it| it.is_file() && it.len() > 0) {
+    if !path.symlink_metadata().is_ok_and(|metadata| metadata.is_file() && metadata.len() > 0) {
         return Some(0);
     }
     let rows = rows(path, atomic_file::open(path, File::options().read(true)).ok()?).ok()?;
-    rows.iter().all(|row| row[10].trim().is_empty()).then_some(rows.len())
+    if rows.iter().all(|row| row[REASON_COLUMN].trim().is_empty()) { Some(rows.len()) } else { None }
 }
 
 fn one_line(cell: &str) -> String {
@@ -161,13 +214,15 @@ impl Accepted {
     pub fn read(path: Option<&Path>) -> Result<Accepted, Failure> {
         let Some(path) = path else { return Ok(Accepted::default()) };
         let rows = rows(path, File::open(path).map_err(|error| Failure::unreadable(path, &error))?)?;
-        if let Some(index) = rows.iter().position(|row| row[10].trim().is_empty()) {
+        if let Some(index) = rows.iter().position(|row| row[REASON_COLUMN].trim().is_empty()) {
             let message =
                 format!("{}, line {}: reason: must say why the difference is accepted", path.display(), index + 2);
             return Err(Failure::usage(message).advise("fill it in, or remove the row"));
         }
         let mut counts = HashMap::new();
-        rows.iter().for_each(|row| *counts.entry(identity(row)).or_default() += 1);
+        for row in &rows {
+            *counts.entry(identity(row)).or_default() += 1;
+        }
         Ok(Accepted(counts))
     }
 
@@ -179,8 +234,14 @@ impl Accepted {
     pub fn remove_from(&self, differences: &mut Vec<Difference>) -> usize {
         let mut left = self.0.clone();
         let is_accepted = |difference: &mut Difference| {
-            let count = left.get_mut(&identity(&difference.cells().map(|cell| one_line(&cell))));
-            count.filter(|count| **count > 0).map(|count| *count -= 1).is_some()
+            let cells = difference.cells().map(|cell| one_line(&cell));
+            match left.get_mut(&identity(&cells)) {
+                Some(count) if *count > 0 => {
+                    *count -= 1;
+                    true
+                }
+                _ => false,
+            }
         };
         differences.extract_if(.., is_accepted).count()
     }
@@ -199,11 +260,15 @@ impl Accepted {
     }
 }
 
-/// What must be equal for a difference to be the accepted one. Balances move with every payment; their difference stays.
+/// Returns the cells that must be equal for a difference to be the accepted one. Balances move with every payment, so
+/// only the amount by which they differ is compared.
 fn identity(cells: &[String]) -> Vec<String> {
-    let columns: &[usize] =
-        if matches!(&*cells[0], "balance" | "held") { &[0, 1, 3, 9] } else { &[0, 1, 2, 3, 5, 6, 7] };
-    columns.iter().map(|column| cells[*column].clone()).collect()
+    let compared: &[&str] = match cells[0].as_str() {
+        "balance" | "held" => &["kind", "record", "id", "difference"],
+        _ => &["kind", "record", "key", "id", "field", "source", "ledger"],
+    };
+    let named_cells = COLUMNS.into_iter().zip(cells);
+    named_cells.filter(|(name, _)| compared.contains(name)).map(|(_, cell)| cell.clone()).collect()
 }
 
 #[cfg(test)]
@@ -215,13 +280,17 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("differences.csv");
         let text = Difference {
-            kind: "different",
+            kind: DifferenceKind::Different,
             key: "=1+1".into(),
             source: "-2+3\n\"x\",@a".into(),
             ..Difference::default()
         };
-        let balance =
-            Difference { kind: "balance", id: "7".into(), difference: "-0.10".into(), ..Difference::default() };
+        let balance = Difference {
+            kind: DifferenceKind::Balance,
+            id: "7".into(),
+            difference: "-0.10".into(),
+            ..Difference::default()
+        };
         write(&path, false, &[text.clone(), balance.clone()], [].iter()).unwrap();
         let written = std::fs::read_to_string(&path).unwrap();
         assert!(written.contains(",'=1+1,") && written.contains("\"'-2+3") && written.contains(",-0.10,"), "{written}");

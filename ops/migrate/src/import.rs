@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!     archive/src/import   CSV to an extract: the rows, and what is wrong with them
-//!     plan                 which rows are new, and in which order the ledger accepts them;  rehearsal: the rules on a copy
+//!     plan                 which rows are new, and in which order the ledger accepts them
+//!     rehearsal            tries rows with the ledger's rules, on a copy of their accounts
 //!     controls             whether the credential may create the freezes and limits among the rows
 //!     run                  creates what is planned, through failovers
 //!     report               the result
@@ -102,7 +103,7 @@ pub enum Format {
 }
 
 impl Arguments {
-    /// Transfers and accounts in CSV files, with default settings.
+    /// Returns the arguments that import two CSV files with default settings.
     pub fn csv(transfers: PathBuf, accounts: PathBuf) -> Arguments {
         Arguments {
             file: transfers,
@@ -139,14 +140,16 @@ impl Arguments {
         from_export::run(&options, client.as_ref(), global.output()).await
     }
 
-    /// Plans, and unless it is a dry run creates and compares.
+    /// Plans the import of CSV files. Unless this is a dry run or the plan has problems, creates the rows and compares
+    /// the balances.
     pub async fn report_of(&self, global: &dyn GlobalOptions) -> Result<Report, Failure> {
         let extract = read_files(&self.file, self.accounts.as_deref(), &self.reading.reading()?, false)?;
         let mut report = Report::of(&extract, self.file.display().to_string(), self.dry_run);
-        // A dry run goes on, to name everything at once.
+        // A dry run continues despite invalid rows, so that it reports all problems at once.
         if !extract.problems.is_empty() && (!self.dry_run || extract.is_empty()) {
             return Ok(report);
         }
+
         let client = if self.dry_run && !global.has_cluster()? { None } else { Some(self.client(global)?) };
         let target = client.as_ref().map(|client| Target { client });
         let spinner = progress::spinner("trying the rows");
@@ -157,6 +160,7 @@ impl Arguments {
         spinner.finish_and_clear();
         plan.check_chains(self.batch as usize)?;
         report.add_plan(&extract, &plan);
+
         let Some(target) = target else {
             report.warnings.push("no cluster is named: the rows were tried as in an empty cluster".into());
             return Ok(report);
@@ -167,7 +171,9 @@ impl Arguments {
         if self.dry_run {
             plan.controls.check_role(target.client).await?;
         }
-        // A statement's closing balance shows that a row is missing or taken for another, which can't be undone afterwards.
+
+        // A wrong closing balance shows that a row of a statement is missing, or was mistaken for an existing transfer.
+        // The check comes first, because an import can't be undone.
         let is_closing_right = extract.closing_balances.iter().all(|(id, balance)| plan.balance(*id) == Some(*balance));
         let is_sound = report.problems.is_empty() && report.dates_failure.is_none();
         if !self.dry_run && is_sound && (is_closing_right || plan.transfers.is_empty()) {

@@ -1,12 +1,12 @@
 //! Connects to the source, and reads its two queries in one snapshot.
 //!
-//! `COPY` writes a query's rows as CSV to an unnamed temporary file, which the importer's parser then reads. So every SQL type
-//! is read as its text, and the transaction is over before the rows are looked at.
+//! `COPY` writes a query's rows as CSV to an unnamed temporary file, which the importer's parser then reads. So every
+//! SQL type is read as its text, and the transaction is over before the rows are looked at.
 //!
 //! Invariants
 //! * A connection is read-only unless it comes from `connect_to_write`, whose commits are never asynchronous.
-//! * The SQL of `migrate` gives operators and functions exactly the types of the built-in ones: otherwise another role's
-//!   closer match in the search path would run instead.
+//! * The SQL of `migrate` gives operators and functions exactly the types of the built-in ones: otherwise another
+//!   role's closer match in the search path would run instead.
 
 mod certificate;
 mod position;
@@ -39,8 +39,8 @@ use self::servers::{Role, Servers};
 
 const READ_ONLY: &str = "SET default_transaction_read_only = on";
 
-/// Begins the transaction of a read. A database in SQL_ASCII can hold any bytes. It sends them unchecked, because the parser names
-/// the row and the column that aren't UTF-8, which PostgreSQL's own error doesn't.
+/// Begins the transaction of a read. A database in SQL_ASCII can hold any bytes. It sends them unchecked, because the
+/// parser names the row and the column that aren't UTF-8, which PostgreSQL's own error doesn't.
 const BEGIN_READ: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
     SELECT set_config('client_encoding', 'SQL_ASCII', true) WHERE getdatabaseencoding() = 'SQL_ASCII'";
 
@@ -51,8 +51,9 @@ const TLS_ADVICE: &str = "the server needs TLS 1.3, and a current certificate fo
 /// A database, and the queries that map it.
 pub struct Postgres {
     servers: Servers,
-    /// Each is a subquery with the alias `source`.
+    /// The query of accounts, as a subquery with the alias `source`.
     pub accounts: String,
+    /// The query of transfers, as a subquery with the alias `source`.
     pub transfers: String,
     pub reading: Reading,
 }
@@ -67,14 +68,14 @@ impl Postgres {
         Ok(Postgres { servers, accounts: subquery(accounts), transfers: subquery(transfers), reading })
     }
 
-    /// Changes with the database and with the mapping of transfers.
+    /// Returns a hash that changes with the database and with the mapping of transfers.
     pub fn fingerprint(&self) -> String {
         let Postgres { servers, transfers, reading, .. } = self;
         let all = format!("{} {transfers} {} {}", servers.identity(), reading.scale, reading.text_ids);
         format!("{:016x}", xxhash_rust::xxh3::xxh3_64(all.as_bytes()))
     }
 
-    /// Changes with the mapping of accounts and transfers, and not with the way to the database.
+    /// Returns a hash that changes with the mapping of accounts and transfers, but not with the database's address.
     pub fn mapping(&self) -> String {
         let Postgres { accounts, transfers, reading, .. } = self;
         let all = format!("{accounts} {transfers} {} {}", reading.scale, reading.text_ids);
@@ -117,7 +118,8 @@ pub struct Connection<'a> {
 /// Which rows to read.
 #[derive(Clone, Copy)]
 pub struct Scope<'a> {
-    /// The transfers from this position on; `None`: all. It is inclusive, because a later row can get the same position.
+    /// The position of the first transfer to read, or `None` to read all. It is inclusive, because a later row can get
+    /// the same position.
     pub from: Option<&'a str>,
     /// The accounts are left out if there are this many.
     pub unless_accounts_count: Option<i64>,
@@ -128,14 +130,15 @@ impl Scope<'_> {
 }
 
 pub struct Snapshot {
-    /// As `pg_current_snapshot()` returns it.
+    /// The snapshot's name, as `pg_current_snapshot()` returns it.
     pub name: String,
     pub extract: Extract,
     pub accounts_count: i64,
 }
 
 impl Connection<'_> {
-    /// Fails with `Kind::Unavailable` if a new session would choose another host. A switchover needn't end this session.
+    /// Fails with `Kind::Unavailable` if a new session would choose another host. A switchover needn't end this
+    /// session.
     pub async fn check_is_primary(&self) -> Result<(), Failure> {
         if self.source.servers.has_several() && self.source.connect_to_primary().await?.host_index != self.host_index {
             return Err(Failure::new(Kind::Unavailable, "PostgreSQL: another host has become the primary"));
@@ -151,32 +154,33 @@ impl Connection<'_> {
         self.client.query(query, parameters).await.map_err(failure)
     }
 
-    /// The first column of a query's rows.
+    /// Returns the first column of a query's rows.
     pub async fn column<T: FromSqlOwned>(&self, query: &str) -> Result<Vec<T>, Failure> {
         self.rows(query, &[]).await?.iter().map(|row| row.try_get(0).map_err(failure)).collect()
     }
 
-    /// The value of a query that returns one.
+    /// Runs a query that has exactly one row, and returns its first column.
     pub async fn value<T: FromSqlOwned>(&self, query: &str) -> Result<T, Failure> {
         self.client.query_one(query, &[]).await.and_then(|row| row.try_get(0)).map_err(failure)
     }
 
-    /// The query of transfers, with a clause.
+    /// Returns the SQL that selects these columns from the query of transfers, followed by a clause.
     pub fn transfers(&self, columns: &str, clause: &str) -> String {
         format!("SELECT {columns} FROM {} {clause}", self.source.transfers)
     }
 
-    /// Blocks on the database and on the disk. After an error the connection can't be used.
+    /// Reads accounts and transfers in one snapshot. Blocks on the database and on the disk. After an error the
+    /// connection can't be used.
     pub async fn read(&self, scope: Scope<'_>) -> Result<Snapshot, Failure> {
         self.execute(BEGIN_READ).await?;
         let name = self.value("SELECT pg_current_snapshot()::text").await?;
         let counted = self.value(&format!("SELECT count(*) FROM {}", self.source.accounts)).await;
         let accounts_count = counted.map_err(within("accounts"))?;
-        let accounts = match scope.unless_accounts_count == Some(accounts_count) {
-            true => None,
-            false => {
-                Some(self.copy(&format!("SELECT * FROM {}", self.source.accounts)).await.map_err(within("accounts"))?)
-            }
+        let accounts = if scope.unless_accounts_count == Some(accounts_count) {
+            None
+        } else {
+            let query = format!("SELECT * FROM {}", self.source.accounts);
+            Some(self.copy(&query).await.map_err(within("accounts"))?)
         };
         let transfers = self.copy_transfers(scope.from).await?;
         self.execute("COMMIT").await?;
@@ -192,10 +196,17 @@ impl Connection<'_> {
         let mut extract = tokio::task::block_in_place(|| {
             Extract::read(transfers, accounts, &self.source.reading, Origin::Query, from.is_none())
         })?;
-        // NULL is what an outer join or an empty sum gives. Were it not compared, a lost balance would pass.
-        let [balance, held] = ["balance", "debits_pending"].map(|it| extract.account_fields.contains(it).then_some(0));
+        // A NULL, as from an outer join or an empty sum, counts as 0. If it weren't compared, a lost balance would
+        // pass.
+        let has_balance = extract.account_fields.contains("balance");
+        let has_debits_pending = extract.account_fields.contains("debits_pending");
         for row in &mut extract.accounts {
-            (row.balance, row.debits_pending) = (row.balance.or(balance), row.debits_pending.or(held));
+            if has_balance {
+                row.balance.get_or_insert(0);
+            }
+            if has_debits_pending {
+                row.debits_pending.get_or_insert(0);
+            }
         }
         Ok(extract)
     }
@@ -208,6 +219,7 @@ impl Connection<'_> {
         self.copy(&query).await.map_err(within("transfers"))
     }
 
+    /// Writes a query's rows as CSV to a temporary file, and returns the rewound file.
     async fn copy(&self, query: &str) -> Result<File, Failure> {
         let copy = format!("COPY ({query}) TO STDOUT (FORMAT csv, HEADER)");
         let mut rows = pin!(self.client.copy_out(&copy).await.map_err(failure)?);
@@ -221,7 +233,7 @@ impl Connection<'_> {
     }
 }
 
-/// A string as an SQL constant, which takes the type of what it is compared with.
+/// Quotes a string as an SQL constant, which takes the type of what it is compared with.
 pub fn literal(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
@@ -234,10 +246,11 @@ pub fn within(setting: &str) -> impl Fn(Failure) -> Failure {
     }
 }
 
-/// An error of the database, with its exit code.
+/// Converts an error of the database into a failure with the fitting exit code.
 pub fn failure(error: tokio_postgres::Error) -> Failure {
     let Some(reply) = error.as_db_error() else {
-        let (what, cause) = (error.to_string(), dialer::root_cause(&error));
+        let what = error.to_string();
+        let cause = dialer::root_cause(&error);
         let message =
             if what == cause { format!("PostgreSQL: {what}") } else { format!("PostgreSQL: {what}: {cause}") };
         return match what.as_str() {
@@ -252,7 +265,8 @@ pub fn failure(error: tokio_postgres::Error) -> Failure {
             _ => Failure::general(message),
         };
     };
-    // By SQLSTATE: https://www.postgresql.org/docs/current/errcodes-appendix.html
+
+    // The SQLSTATE codes are listed in https://www.postgresql.org/docs/current/errcodes-appendix.html
     let kind = match reply.code().code().as_bytes() {
         [b'2', b'8', ..] | b"42501" => Kind::Denied,
         [b'0', b'8', ..] | [b'4', b'0', ..] | [b'5', b'7', ..] | b"53300" | b"55P03" | b"25P03" => Kind::Unavailable,
@@ -262,7 +276,8 @@ pub fn failure(error: tokio_postgres::Error) -> Failure {
     Failure { advice: reply.hint().map(String::from), ..Failure::new(kind, format!("PostgreSQL: {}", reply.message())) }
 }
 
-/// Returns whether the connection itself has failed. An error of TLS is `InvalidData`, and a wrong name is `InvalidInput`.
+/// Returns whether the connection itself has failed. An error of TLS is `InvalidData`, and a wrong name is
+/// `InvalidInput`.
 fn is_network_error(error: &tokio_postgres::Error) -> bool {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     cause.is_some_and(|cause| !matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput))

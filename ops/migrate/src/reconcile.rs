@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::{
     config::Migration,
     csv_files::ReadingOptions,
-    difference::{self, Accepted, Difference, IN_TRANSIT},
+    difference::{self, Accepted, Difference, DifferenceKind},
     excerpt::first_lines,
     global_options::GlobalOptions,
     source_comparison,
@@ -63,6 +63,7 @@ struct Report<S> {
 }
 
 impl Arguments {
+    /// Compares the ledger with a statement if `--account` is given, and otherwise with a migration's source.
     pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
         let accepted = Accepted::read(self.accept.as_deref())?;
         if self.statement.account.is_some() {
@@ -70,12 +71,13 @@ impl Arguments {
                 statement::compare(&self.statement, &self.file, self.reading.reading()?, &global.client()?).await?;
             return self.finish(global, compared.summary.pairs(), compared.summary, compared.differences, &accepted);
         }
-        if self.reading != ReadingOptions::default()
-            || self.file.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"))
-        {
+
+        let is_csv = self.file.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("csv"));
+        if is_csv || self.reading != ReadingOptions::default() {
             return Err(Failure::usage("a statement needs --account")
                 .advise("the options of a migration's files are in its `import_options`"));
         }
+
         let migration = Migration::read(&self.file)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let (manifest, differences) =
@@ -83,6 +85,7 @@ impl Arguments {
         self.finish(global, manifest.pairs(), manifest, differences, &accepted)
     }
 
+    /// Writes and prints the differences that aren't accepted. Fails if there is one that isn't in transit.
     fn finish(
         &self,
         global: &dyn GlobalOptions,
@@ -92,19 +95,23 @@ impl Arguments {
         accepted: &Accepted,
     ) -> Result<(), Failure> {
         let accepted = accepted.remove_from(&mut differences);
-        let count = differences.iter().filter(|difference| difference.kind != IN_TRANSIT).count();
+        let count = differences.iter().filter(|difference| difference.kind != DifferenceKind::InTransit).count();
         let out = self.out.clone().unwrap_or_else(|| self.file.with_file_name("differences.csv"));
         if self.out.is_some() || count > 0 || difference::is_unexplained(&out) {
             let inputs = [Some(&self.file), self.accept.as_ref()].into_iter().flatten();
             difference::write(&out, self.out.is_some(), &differences, inputs)?;
         }
-        pairs.extend((accepted > 0).then(|| ("accepted differences", text::grouped(accepted as u64))));
+
+        if accepted > 0 {
+            pairs.push(("accepted differences", text::grouped(accepted as u64)));
+        }
         pairs.push(("differences", text::grouped(count as u64)));
         output::show(global.output(), &Report { summary, accepted, differences }, |report| {
             let lines =
                 first_lines(report.differences.iter().map(Difference::to_string), "the file and -o json have all");
             [output::pairs(pairs)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")
         })?;
+
         match count {
             0 => Ok(()),
             _ => Err(Failure::new(Kind::Unhealthy, format!("{count} difference(s), listed in {}", out.display()))

@@ -6,7 +6,7 @@ use jangbu_archive::import::extract::{Extract, TransferRow, text_id};
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Balances, Transfer, TransferFlags};
 use jangbu_shared::text;
 
-/// The ledgers of an extract's accounts and transfers.
+/// Returns the ledgers of an extract's accounts and transfers.
 pub fn ledgers(extract: &Extract) -> BTreeSet<u32> {
     let of_transfers = extract.control_totals().ledgers.into_iter().map(|total| total.ledger);
     extract.accounts.iter().map(|row| row.account.ledger).chain(of_transfers).collect()
@@ -19,8 +19,8 @@ pub fn closed_by(transfer: &Transfer) -> impl Iterator<Item = AccountId> {
     debit.into_iter().chain(credit)
 }
 
-/// Returns an account without what transfers have changed: its balances, its limit, a freeze, and the flag `closed` if it is among
-/// `closed_later`.
+/// Returns an account without what transfers have changed: its balances, its limit, a freeze, and the flag `closed` if
+/// it is among `closed_later`.
 pub fn as_created(account: &Account, closed_later: &BTreeSet<AccountId>) -> Account {
     let mut flags = account.flags.without(AccountFlags::FROZEN);
     if closed_later.contains(&account.id) {

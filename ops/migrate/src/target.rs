@@ -18,7 +18,7 @@ use jangbu_shared::failure::{Failure, Kind};
 
 use crate::records::read_rows;
 
-/// How long to retry while the cluster is unavailable: many elections.
+/// How long to retry while the cluster is unavailable. The time suffices for many elections.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The cluster that rows are copied to, or compared with.
@@ -29,9 +29,10 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Those of the accounts that exist. Blocks on a quorum.
+    /// Looks up accounts, and returns those that exist. Blocks on a quorum.
     pub async fn accounts(self, ids: impl Iterator<Item = AccountId>) -> Result<HashMap<AccountId, Account>, Failure> {
-        let (ids, mut found): (Vec<AccountId>, _) = (ids.collect(), HashMap::new());
+        let ids: Vec<AccountId> = ids.collect();
+        let mut found = HashMap::new();
         for ids in ids.chunks(EVENTS_MAX) {
             let accounts = self.client.lookup_accounts(ids).await?.value;
             found.extend(accounts.into_iter().map(|account| (account.id, account)));
@@ -39,13 +40,14 @@ impl Target<'_> {
         Ok(found)
     }
 
-    /// The first of the extract's accounts that has posted or pending amounts beyond those of its rows. Blocks on a quorum and
-    /// on the disk.
+    /// Returns the first of the extract's accounts that has posted or pending amounts beyond those of its rows. Blocks
+    /// on a quorum and on the disk.
     ///
-    /// A hold counts as open unless a row has posted or voided it: one that is looked up may have expired since the balances
-    /// were read. So an expired hold can hide another's, but is never taken for one.
+    /// A row's hold counts as open unless a row has posted or voided it, because it may have expired only after the
+    /// balances were read. So an expired hold can hide a hold of another writer, but is never mistaken for one.
     pub async fn account_with_other_transfers(self, extract: &Extract) -> Result<Option<AccountId>, Failure> {
-        let (mut other_posted, mut other_pending) = (HashMap::new(), HashMap::new());
+        let mut other_posted = HashMap::new();
+        let mut other_pending = HashMap::new();
         for (id, account) in self.accounts(extract.account_keys.keys().copied()).await? {
             other_posted.insert(id, account.debits_posted.0.saturating_add(account.credits_posted.0));
             other_pending.insert(id, account.debits_pending.0.saturating_add(account.credits_pending.0));
@@ -53,13 +55,15 @@ impl Target<'_> {
         if other_posted.is_empty() {
             return Ok(None);
         }
+
         let subtract = |sums: &mut HashMap<AccountId, u128>, accounts: [AccountId; 2], amount: u128| {
             for id in accounts {
                 sums.entry(id).and_modify(|sum| *sum = sum.saturating_sub(amount));
             }
         };
         let resolving = TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
-        let (mut holds, mut resolved) = (Vec::new(), HashSet::new());
+        let mut holds = Vec::new();
+        let mut resolved = HashSet::new();
         for start in (0..extract.len()).step_by(EVENTS_MAX) {
             let rows = read_rows(extract, start..extract.len().min(start + EVENTS_MAX))?;
             let ids: Vec<TransferId> = rows.iter().map(|row| row.transfer.id).collect();
@@ -73,13 +77,15 @@ impl Target<'_> {
                 }
             }
         }
+
         for (_, accounts, amount) in holds.into_iter().filter(|(id, ..)| !resolved.contains(id)) {
             subtract(&mut other_pending, accounts, amount);
         }
-        Ok(other_posted.into_iter().chain(other_pending).filter(|(_, sum)| *sum > 0).map(|(id, _)| id).min())
+        let unexplained = other_posted.into_iter().chain(other_pending).filter(|(_, sum)| *sum > 0);
+        Ok(unexplained.map(|(id, _)| id).min())
     }
 
-    /// Whether the credential is granted all ledgers. Blocks on a quorum.
+    /// Returns whether the credential is granted all ledgers. Blocks on a quorum.
     pub async fn sees_all_ledgers(self) -> Result<bool, Failure> {
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
         match self.client.query_accounts(&filter).await.map_err(Failure::from) {
@@ -97,21 +103,25 @@ pub struct Position {
     pub log_time: u64,
 }
 
-/// The ledger's position, and its log index. Blocks on a quorum.
+/// Returns the ledger's present position, and its log index. Blocks on a quorum.
 pub async fn now(target: Target<'_>) -> Result<(Position, u64), Failure> {
     let cursor = target.client.latest_cursor().await?;
     let at = target.client.lookup_accounts(&[AccountId::ZERO]).await?.at;
     Ok((Position { cursor, log_time: at.timestamp }, at.log_index))
 }
 
-/// Selects the change events of these ledgers; of several, those of others too.
+/// Returns a filter for the change events of these ledgers. A filter selects one ledger or all (0), so with several
+/// ledgers the caller must drop the events of the others.
 pub fn events(ledgers: &BTreeSet<u32>, after: Cursor) -> ChangeEventsFilter {
-    let ledger = ledgers.first().filter(|_| ledgers.len() == 1).copied().unwrap_or(0);
+    let ledger = match ledgers.first() {
+        Some(only) if ledgers.len() == 1 => *only,
+        _ => 0,
+    };
     ChangeEventsFilter { ledger, ..ChangeEventsFilter::after(after) }
 }
 
-/// Visits the change events of these ledgers from `cursor` to at least the present position, and returns that. Blocks on
-/// a quorum.
+/// Visits the change events of these ledgers from `cursor` to at least the present position, and returns that. Blocks
+/// on a quorum.
 pub async fn each_event(
     target: Target<'_>,
     ledgers: &BTreeSet<u32>,
@@ -122,7 +132,11 @@ pub async fn each_event(
     let mut pages = target.client.change_event_pages(events(ledgers, cursor));
     while cursor.next_number() < position.cursor.next_number() {
         let Some(Read { value: page, .. }) = pages.try_next().await? else { break };
-        page.events.iter().filter(|it| ledgers.contains(&it.transfer.ledger)).try_for_each(&mut visit)?;
+        for event in &page.events {
+            if ledgers.contains(&event.transfer.ledger) {
+                visit(event)?;
+            }
+        }
         cursor = page.cursor;
     }
     Ok(position)

@@ -1,11 +1,11 @@
 //! The write block: triggers that refuse every write to the source's tables, except those of `jangbu migrate back`.
 //!
-//! It is a trigger because `REVOKE` doesn't stop a table's owner. All of it depends on the schema `jangbu_migration`, which
-//! also has the position of `back`, so it is created in one transaction and dropped in one.
+//! It is a trigger because `REVOKE` doesn't stop a table's owner. All of it depends on the schema `jangbu_migration`,
+//! which also has the position of `back`, so it is created in one transaction and dropped in one.
 //!
 //! Invariants
-//! * From the first lock that blocks an INSERT, UPDATE or DELETE, PostgreSQL itself ends the transaction after `pause_max`,
-//!   whatever happens to this process. Only a commit that waits for a synchronous standby takes longer.
+//! * From the first lock that blocks an INSERT, UPDATE or DELETE, PostgreSQL itself ends the transaction after
+//!   `pause_max`, whatever happens to this process. Only a commit that waits for a synchronous standby takes longer.
 
 use std::time::Duration;
 
@@ -21,8 +21,9 @@ use crate::{
     target::{Position, Target},
 };
 
-/// Without its `COMMIT`. Dropping a trigger locks out readers too, so it neither waits long nor keeps its locks long.
-/// Only the triggers go by `CASCADE`: a user's object that depends on the rest makes it fail.
+/// The statements that drop the write block, without their `COMMIT`. Dropping a trigger locks out readers too, so the
+/// transaction neither waits long nor keeps its locks long. Only the triggers go by `CASCADE`: a user's object that
+/// depends on the rest makes it fail.
 pub const DROP: &str = "BEGIN;
 SET LOCAL lock_timeout = '1s';
 SET LOCAL idle_in_transaction_session_timeout = '5s';
@@ -33,7 +34,8 @@ DROP SCHEMA jangbu_migration;";
 /// The advisory lock of the transaction that creates the write block; the next key after those of `migrate/follow.rs`.
 const CREATION_LOCK: i64 = 0x6a61_6e67_6275_0003;
 
-/// Fails while another transaction creates a write block: one whose commit waits for a standby is invisible, and yet will exist.
+/// Fails while another transaction creates a write block: one whose commit waits for a standby is invisible, and yet
+/// will exist.
 pub async fn require_no_creation(source: &Connection<'_>) -> Result<(), Failure> {
     let lock = format!("SET LOCAL lock_timeout = '2s'; SELECT pg_advisory_xact_lock({CREATION_LOCK})");
     source.execute(&lock).await.map_err(|failure| {
@@ -45,8 +47,10 @@ pub async fn require_no_creation(source: &Connection<'_>) -> Result<(), Failure>
 }
 
 impl Position {
-    /// `None` if there is no write block. Trusts the schema only if its owner could write to these tables anyway: its `state`
-    /// could be a view that runs that role's code as this one.
+    /// Reads the position that the write block stores. Returns `None` if there is no write block.
+    ///
+    /// The schema is trusted only if its owner could write to these tables anyway: its `state` could be a view that
+    /// runs the owner's code with this session's privileges.
     pub async fn read(source: &Connection<'_>, write_block: &[String]) -> Result<Option<Position>, Failure> {
         let query = "SELECT pg_get_userbyid(nspowner)::text, EXISTS (SELECT FROM pg_class WHERE oid = to_regclass($1::text)::oid \
                 AND pg_has_role(nspowner, relowner, 'MEMBER')) FROM pg_namespace WHERE nspname = 'jangbu_migration'";
@@ -59,10 +63,12 @@ impl Position {
             return Err(Failure::new(Kind::Conflict, message)
                 .advise("a database has one migration at a time: see who created it"));
         }
+
         let state = source.rows("SELECT cursor, log_time FROM jangbu_migration.state", &[]).await;
         let Some(state) = unless_dropped(source, state).await? else { return Ok(None) };
         let position = state.last().and_then(|row| {
-            let (cursor, log_time) = (row.try_get::<_, &str>(0).ok()?, row.try_get::<_, i64>(1).ok()?);
+            let cursor: &str = row.try_get(0).ok()?;
+            let log_time: i64 = row.try_get(1).ok()?;
             Some(Position { cursor: cursor.parse().ok()?, log_time: log_time.try_into().ok()? })
         });
         position.map(Some).ok_or_else(|| Failure::general("jangbu_migration.state has no valid position"))
@@ -80,24 +86,26 @@ impl Position {
         }
     }
 
-    /// The statement that stores it.
+    /// Returns the statement that stores this position in the source.
     pub fn update(self) -> String {
         format!("UPDATE jangbu_migration.state SET cursor = '{}', log_time = {}", self.cursor, self.log_time)
     }
 }
 
-/// The position, if the write block exists. Fails if there is one that doesn't cover these tables, or was created for other queries.
+/// Returns the stored position, if a write block exists. Fails if the write block doesn't cover these tables, or was
+/// created for other queries.
 pub async fn existing(source: &Connection<'_>, write_block: &[String]) -> Result<Option<Position>, Failure> {
     let Some(position) = Position::read(source, write_block).await? else { return Ok(None) };
     unless_dropped(source, check_matches(source, write_block).await.map(|()| position)).await
 }
 
-/// `None` instead of a failure if `back --finish` has dropped the write block since its schema was seen.
+/// Turns a failed read into `None` if `back --finish` has dropped the write block since its schema was seen.
 async fn unless_dropped<T>(source: &Connection<'_>, read: Result<T, Failure>) -> Result<Option<T>, Failure> {
     let is_dropped = "SELECT NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'jangbu_migration')";
     if read.is_err() && source.value::<bool>(is_dropped).await? { Ok(None) } else { read.map(Some) }
 }
 
+/// Fails unless the existing write block was created for these queries, and blocks each of these tables.
 async fn check_matches(source: &Connection<'_>, write_block: &[String]) -> Result<(), Failure> {
     let tables = tables(source, write_block).await?;
     let mapping = source.source.mapping();
@@ -107,6 +115,7 @@ async fn check_matches(source: &Connection<'_>, write_block: &[String]) -> Resul
              edited a query that still returns the same rows: UPDATE jangbu_migration.state SET mapping = '{mapping}'"
         )));
     }
+
     let open: Vec<&Table> = tables.iter().filter(|table| table.trigger != Trigger::Always).collect();
     if let Some(table) = open.first() {
         let message = format!("the database has a write block, but table {} takes writes", table.name);
@@ -120,8 +129,8 @@ async fn check_matches(source: &Connection<'_>, write_block: &[String]) -> Resul
     Ok(())
 }
 
-/// Returns the statements that move each sequence of these tables past its column's values, except those beyond its range.
-/// Runs none.
+/// Returns the statements that move each sequence of these tables past its column's values, except those beyond its
+/// range. Runs none.
 pub async fn setval_statements(source: &Connection<'_>, write_block: &[String]) -> Result<Vec<String>, Failure> {
     let query =
         "SELECT quote_ident(attname::text), name, sequence, (SELECT seqmax FROM pg_sequence WHERE seqrelid = sequence::regclass::oid)
@@ -131,8 +140,11 @@ pub async fn setval_statements(source: &Connection<'_>, write_block: &[String]) 
     let mut statements = Vec::new();
     for name in write_block {
         for row in source.rows(query, &[name]).await? {
-            let (column, table, sequence): (&str, &str, _) = (row.get(0), row.get(1), literal(row.get(2)));
-            let (value, max) = (format!("greatest(max({column})::bigint, nextval({sequence}))"), row.get::<_, i64>(3));
+            let column: &str = row.get(0);
+            let table: &str = row.get(1);
+            let sequence = literal(row.get(2));
+            let max: i64 = row.get(3);
+            let value = format!("greatest(max({column})::bigint, nextval({sequence}))");
             statements.push(format!("SELECT setval({sequence}, {value}) FROM {table} WHERE {column} <= {max};"));
         }
     }
@@ -140,9 +152,9 @@ pub async fn setval_statements(source: &Connection<'_>, write_block: &[String]) 
 }
 
 struct Table {
-    /// Quoted as SQL needs it.
+    /// The table's name, quoted as SQL needs it.
     name: String,
-    /// A partition, which gets its row triggers from its parent.
+    /// Whether the table is a partition, which gets its row triggers from its parent.
     inherits_triggers: bool,
     trigger: Trigger,
 }
@@ -203,7 +215,7 @@ pub async fn check_names(source: &Connection<'_>, write_block: &[String]) -> Res
     Ok(())
 }
 
-/// The tables of the setting `write_block`, each followed by its partitions and children.
+/// Returns the tables of the setting `write_block`, each followed by its partitions and children.
 async fn tables(source: &Connection<'_>, write_block: &[String]) -> Result<Vec<Table>, Failure> {
     if write_block.is_empty() {
         return Err(Failure::usage("write_block: no table is named")
@@ -233,13 +245,16 @@ async fn tables(source: &Connection<'_>, write_block: &[String]) -> Result<Vec<T
 
 /// The statements that create a write block, without their `COMMIT`.
 pub struct Creation {
-    /// Blocks neither readers nor writers, unless they use `LOCK TABLE`.
+    /// The statements that begin the transaction and create the schema. They block only sessions that use `LOCK TABLE`,
+    /// and no other reader or writer.
     pub prepare: String,
-    /// Blocks the writers of the tables. It is one statement, so that no time is left to the client without a timeout.
+    /// The statement that creates the triggers, and so blocks the tables' writers. It is one statement, so that a
+    /// timeout covers all the time for which it holds its locks.
     pub raise: String,
 }
 
 impl Creation {
+    /// Returns the statements for a migration's tables. Fails if those tables don't cover what the queries read.
     pub async fn of(source: &Connection<'_>, migration: &Migration, pause_max: Duration) -> Result<Creation, Failure> {
         let tables = tables(source, &migration.write_block).await?;
         check_covers(source, &tables, &migration.writable).await?;
@@ -249,10 +264,14 @@ impl Creation {
                  run: CREATE SCHEMA jangbu_migration; CREATE TABLE jangbu_migration.state (cursor text, log_time bigint, mapping text)"
             ));
         }
+
         let role = literal(&source.value::<String>("SELECT session_user::text").await?);
-        let (pause_ms, mapping) = (pause_max.as_millis(), source.source.mapping());
-        // Below PostgreSQL's default deadlock_timeout, so that in a deadlock the cut-over gives up, and not a payment.
-        let (lock_ms, statement_ms) = ((pause_ms / 4).min(800), pause_ms / 2);
+        let mapping = source.source.mapping();
+        let pause_ms = pause_max.as_millis();
+        // The lock timeout is below PostgreSQL's default deadlock_timeout, so that in a deadlock the cut-over gives up,
+        // and not a payment.
+        let lock_ms = (pause_ms / 4).min(800);
+        let statement_ms = pause_ms / 2;
         let names = tables.iter().map(|table| table.name.as_str()).collect::<Vec<_>>().join(", ");
         let prepare = format!(
             "BEGIN;
@@ -273,6 +292,7 @@ CREATE FUNCTION jangbu_migration.write_block() RETURNS trigger LANGUAGE plpgsql 
   RAISE object_not_in_prerequisite_state USING MESSAGE = format('table %s is write-blocked: this ledger has moved to Jangbu', TG_TABLE_NAME);
 END $write_block$;"
         );
+
         let mut raise = "DO $write_block$ BEGIN\n".to_owned();
         raise.extend(tables.iter().map(Table::create_triggers));
         raise += &format!(
@@ -285,8 +305,8 @@ END $write_block$;"
     }
 }
 
-/// Refuses a write block on other tables than those of the transfers, or one that leaves out a table of the queries that isn't listed
-/// as `writable`.
+/// Refuses a write block on other tables than those of the transfers, or one that leaves out a table of the queries
+/// that isn't listed as `writable`.
 async fn check_covers(source: &Connection<'_>, write_blocked: &[Table], writable: &[String]) -> Result<(), Failure> {
     for (setting, query) in [("transfers", &source.source.transfers), ("accounts", &source.source.accounts)] {
         // The locks of a query show which tables it reads. A function takes its locks only when it runs, so the query
@@ -300,6 +320,7 @@ async fn check_covers(source: &Connection<'_>, write_blocked: &[Table], writable
             WHERE pid = pg_backend_pid() AND relkind IN ('r', 'p', 'm', 'f') AND relnamespace <> 'pg_catalog'::regnamespace::oid";
         let mut open: Vec<String> = source.column(locked).await?;
         source.execute("COMMIT").await?;
+
         let covered_count = open.extract_if(.., |name| write_blocked.iter().any(|table| table.name == *name)).count();
         let advice = if setting == "transfers" && covered_count == 0 {
             "add the tables that hold transfers to `write_block`"

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-/// A bar over `total` steps.
+/// Returns a progress bar for `total` steps.
 pub fn bar(what: &'static str, total: u64) -> ProgressBar {
     styled(what, total, "{msg:>22} {wide_bar} {human_pos}/{human_len} {per_sec} {eta}")
 }
 
-/// A bar over bytes.
+/// Returns a progress bar for `total` bytes.
 pub fn bytes(what: &'static str, total: u64) -> ProgressBar {
     styled(what, total, "{msg:>22} {wide_bar} {bytes}/{total_bytes} {bytes_per_sec} {eta}")
 }
@@ -19,7 +19,7 @@ fn styled(what: &'static str, total: u64, template: &str) -> ProgressBar {
     ProgressBar::new(total).with_style(style).with_message(what)
 }
 
-/// A spinner for work of unknown length.
+/// Returns a spinner for work of unknown length.
 pub fn spinner(what: impl Into<String>) -> ProgressBar {
     let spinner = ProgressBar::new_spinner();
     spinner.set_message(what.into());

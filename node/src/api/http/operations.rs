@@ -2,7 +2,7 @@
 //! answers.
 //!
 //! Invariants
-//! * 200 and 201 to a PUT mean that the account or transfer stands in the ledger.
+//! * 200 and 201 to a PUT mean that the account or transfer exists in the ledger.
 //! * Each result and each refusal names its id.
 //!
 //! Not here: what the operations do (`service.rs`), the records' JSON (`proto::json`).
@@ -18,7 +18,7 @@ use jangbu_ledger::{
 };
 use jangbu_proto::{
     Malformed,
-    convert::{Refusal, TransferDetails},
+    convert::{Consistency, Refusal, TransferDetails},
     json::{self, AccountView, BalanceAtView, BalanceView, ChangeEventView, PendingView, TransferView, difference},
     request::PackedRequest,
 };
@@ -42,7 +42,7 @@ const PAGE: &str = include_str!("index.html");
 pub struct Call {
     pub endpoint: Endpoint,
     pub context: CallContext,
-    /// 0 where the path has none.
+    /// The id in the request's path. It is 0, and unused, if the route has no id.
     pub id: u128,
     pub parameters: Parameters,
     pub body: Bytes,
@@ -50,8 +50,9 @@ pub struct Call {
 
 type Answer = Result<Response<Bytes>, CallError>;
 
+/// Runs the operation of a call's endpoint, and encodes the response. May block on a quorum or on the disk.
 pub async fn answer(service: &LedgerService, call: Call) -> Answer {
-    let Call { endpoint, context, id, mut parameters, body } = call;
+    let Call { endpoint, context, id, parameters, body } = call;
     match endpoint {
         Endpoint::CreateAccount => {
             parameters.end()?;
@@ -71,34 +72,26 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
                 Endpoint::CreateAccounts => json::read_accounts(&body)?,
                 _ => json::read_transfers(&body)?,
             };
-            // Before the call waits: it is larger than what admission counts.
+            // The body is freed before the call waits, because it is larger than what admission counts.
             drop(body);
             create_many(service, &context, request).await
         }
         Endpoint::GetAccount => get_account(service, &context, parameters, id).await,
         Endpoint::GetTransfer => get_transfer(service, &context, parameters, id).await,
-        Endpoint::LookupAccounts | Endpoint::LookupTransfers => {
-            let consistency = parameters.consistency()?;
-            let refused = endpoint == Endpoint::LookupTransfers && parameters.flag("refused")?;
-            parameters.end()?;
-            let ids = json::read_ids(&body)?;
-            drop(body);
-            if endpoint == Endpoint::LookupAccounts {
-                let ids = ids.into_iter().map(AccountId).collect();
-                let (at, accounts) = service.lookup_accounts(&context, consistency, ids).await?;
-                return Ok(ok(&Accounts { accounts: views(&accounts), next: None, read_at: at.into() }));
-            }
-            let ids = ids.into_iter().map(TransferId).collect();
-            if refused {
-                let (at, refusals) = service.lookup_refusals(&context, consistency, ids).await?;
-                return Ok(ok(&Transfers::<RefusalView> {
-                    transfers: views(&refusals),
-                    next: None,
-                    read_at: at.into(),
-                }));
-            }
+        Endpoint::LookupAccounts => {
+            let (consistency, ids) = decode_lookup(parameters, body, AccountId)?;
+            let (at, accounts) = service.lookup_accounts(&context, consistency, ids).await?;
+            Ok(ok(&Accounts { accounts: views(&accounts), next: None, read_at: at.into() }))
+        }
+        Endpoint::LookupTransfers => {
+            let (consistency, ids) = decode_lookup(parameters, body, TransferId)?;
             let (at, transfers) = service.lookup_transfers(&context, consistency, ids).await?;
             Ok(ok(&Transfers::<TransferView> { transfers: views(&transfers), next: None, read_at: at.into() }))
+        }
+        Endpoint::LookupRefusals => {
+            let (consistency, ids) = decode_lookup(parameters, body, TransferId)?;
+            let (at, refusals) = service.lookup_refusals(&context, consistency, ids).await?;
+            Ok(ok(&Transfers::<RefusalView> { transfers: views(&refusals), next: None, read_at: at.into() }))
         }
         Endpoint::GetStatement => get_statement(service, &context, parameters, id).await,
         Endpoint::GetAccountBalances => get_balances(service, &context, parameters, id).await,
@@ -118,6 +111,19 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             Ok(page)
         }
     }
+}
+
+/// Decodes the consistency and the ids of a lookup, and frees the body before the call waits.
+fn decode_lookup<Id>(
+    mut parameters: Parameters,
+    body: Bytes,
+    to_id: impl Fn(u128) -> Id,
+) -> Result<(Consistency, Vec<Id>), CallError> {
+    let consistency = parameters.consistency()?;
+    parameters.end()?;
+    let ids = json::read_ids(&body)?;
+    drop(body);
+    Ok((consistency, ids.into_iter().map(to_id).collect()))
 }
 
 fn response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Bytes> {
@@ -145,16 +151,17 @@ fn views<'a, T: 'a, V: From<&'a T>>(items: impl IntoIterator<Item = &'a T>) -> V
 #[derive(Serialize)]
 struct ReadAtView {
     log_index: String,
-    /// Log time of the last entry in it, in nanoseconds since 1970.
+    /// The log time of the state's last entry, in nanoseconds since 1970.
     timestamp: String,
-    /// Upper bound; absent: not known.
+    /// An upper bound on the replica's staleness. It is absent if the staleness is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     staleness_ms: Option<u64>,
 }
 
 impl From<ReadAt> for ReadAtView {
     fn from(at: ReadAt) -> Self {
-        let staleness_ms = (at.staleness_ns != u64::MAX).then(|| at.staleness_ns.div_ceil(1_000_000));
+        let is_staleness_known = at.staleness_ns != u64::MAX;
+        let staleness_ms = if is_staleness_known { Some(at.staleness_ns.div_ceil(1_000_000)) } else { None };
         Self { log_index: at.log_index.to_string(), timestamp: at.timestamp.to_string(), staleness_ms }
     }
 }
@@ -165,7 +172,7 @@ struct CreatedOne {
     status: &'static str,
     timestamp: String,
     log_index: String,
-    /// Of a transfer: what was moved, reserved or released.
+    /// The amount that a transfer moved, reserved or released. It is absent for an account.
     #[serde(skip_serializing_if = "Option::is_none")]
     amount: Option<String>,
 }
@@ -202,6 +209,7 @@ struct CreatedMany {
     log_index: String,
 }
 
+/// Creates a request's accounts or transfers. The response is a problem only if the rules refuse every event.
 async fn create_many(service: &LedgerService, call: &CallContext, request: PackedRequest) -> Answer {
     let packed = request.packed.clone();
     let created = service.create(call, request).await?;
@@ -219,7 +227,7 @@ async fn create_many(service: &LedgerService, call: &CallContext, request: Packe
     if created.refused_count < outcomes.len() {
         return Ok(ok(&created));
     }
-    // Of a chain, the event that made it fail says why.
+    // The cause is an event that failed by itself, and not merely because its chain failed.
     let cause = outcomes.iter().find(|outcome| !outcome.status.failed_with_its_chain()).unwrap_or(&outcomes[0]);
     Ok(Problem::all_refused(cause).with(&created).into_response())
 }
@@ -239,16 +247,17 @@ async fn get_account(service: &LedgerService, call: &CallContext, mut parameters
     })
 }
 
+/// Responds with a transfer, with its outcome if it is a pending transfer, and with its refunds if it is refundable.
 async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameters: Parameters, id: u128) -> Answer {
     #[derive(Serialize)]
     struct Found {
         transfer: TransferView,
         #[serde(skip_serializing_if = "Option::is_none")]
         pending: Option<PendingView>,
-        /// Of a refundable transfer: the sum of all its refunds, …
+        /// The sum of all refunds of the transfer, if the transfer is refundable.
         #[serde(skip_serializing_if = "Option::is_none")]
         refunded: Option<String>,
-        /// … and the newest of them.
+        /// The newest refunds of the transfer, if the transfer is refundable.
         #[serde(skip_serializing_if = "Option::is_none")]
         refunds: Option<Vec<TransferView>>,
         read_at: ReadAtView,
@@ -256,16 +265,20 @@ async fn get_transfer(service: &LedgerService, call: &CallContext, mut parameter
     let consistency = parameters.consistency()?;
     parameters.end()?;
     let (at, found) = service.get_transfer(call, consistency, TransferId(id)).await?;
-    Ok(match found {
-        Some(TransferDetails { transfer, outcome, refunded, refunds }) => {
-            let pending = outcome.map(|outcome| PendingView::new(&transfer, &outcome));
-            let (refunded, refunds) = transfer.is_refundable().then(|| (refunded.to_string(), views(&refunds))).unzip();
-            ok(&Found { transfer: (&transfer).into(), pending, refunded, refunds, read_at: at.into() })
-        }
-        None => absent("transfer", id, at),
-    })
+    let Some(TransferDetails { transfer, outcome, refunded, refunds }) = found else {
+        return Ok(absent("transfer", id, at));
+    };
+
+    let pending = outcome.map(|outcome| PendingView::new(&transfer, &outcome));
+    let mut found = Found { transfer: (&transfer).into(), pending, refunded: None, refunds: None, read_at: at.into() };
+    if transfer.is_refundable() {
+        found.refunded = Some(refunded.to_string());
+        found.refunds = Some(views(&refunds));
+    }
+    Ok(ok(&found))
 }
 
+/// Returns the 404 response for a record that doesn't exist in the state that was read.
 fn absent(what: &str, id: u128, at: ReadAt) -> Response<Bytes> {
     #[derive(Serialize)]
     struct Absent {
@@ -312,6 +325,7 @@ struct StatementLine {
     balance_after: String,
 }
 
+/// Reads all remaining parameters as a filter on the history of the account `id`.
 fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, AccountFilter), Malformed> {
     let window = parameters.window()?;
     let reversed = if window.reversed { AccountFilterFlags::REVERSED } else { AccountFilterFlags::NONE };
@@ -388,6 +402,7 @@ async fn get_balance_at(service: &LedgerService, call: &CallContext, mut paramet
     })
 }
 
+/// Reads all remaining parameters as the filter of a query for accounts or transfers.
 fn query_filter(parameters: &mut Parameters) -> Result<(Window, QueryFilter), Malformed> {
     let window = parameters.window()?;
     let filter = QueryFilter {
@@ -407,7 +422,7 @@ fn query_filter(parameters: &mut Parameters) -> Result<(Window, QueryFilter), Ma
     Ok((window, filter))
 }
 
-/// A filter's refusal, by the name that the URL has for the field.
+/// Rewords the error of an invalid filter, so that it names the URL's parameter instead of the filter's field.
 fn of_parameter(invalid: Invalid) -> Malformed {
     let name = match invalid.field {
         "timestamp_min" => "since",
@@ -465,7 +480,8 @@ async fn get_change_events(service: &LedgerService, call: CallContext, mut param
         _ => of_parameter(invalid),
     })?;
     let (at, page) = service.get_change_events(call, consistency, filter, wait).await?;
-    let (events, cursor) = (views(&page.events), page.cursor.to_string());
+    let events = views(&page.events);
+    let cursor = page.cursor.to_string();
     Ok(ok(&ChangeEvents { events, cursor, has_more: page.has_more, read_at: at.into() }))
 }
 

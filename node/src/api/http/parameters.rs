@@ -12,29 +12,32 @@ use jangbu_proto::{
 };
 use percent_encoding::percent_decode_str;
 
-/// As many results as a page has if the caller doesn't say.
+/// The number of results on a page if the caller gives no `limit`.
 const LIMIT_DEFAULT: u32 = 100;
 
-/// More than any route has. They are counted first: parsed, an empty one takes many times its two bytes.
+/// The most parameters in a URL, which is more than any route has. They are counted before they are parsed, because an
+/// empty parameter takes two bytes in the URL and many times that in memory.
 const PARAMETERS_MAX: usize = 32;
 
+/// The names and values of a query. An endpoint reads those that it knows, and then calls [`Parameters::end`].
 pub struct Parameters {
     path: String,
     unread: Vec<(String, String)>,
     read: Vec<(String, String)>,
-    /// Names that the call has and the URL hasn't; complete only if a parameter stays unread.
+    /// The names that the endpoint asked for and the URL lacks. Only the error for an unread parameter lists them, so
+    /// they are collected only while a parameter is unread.
     absent: Vec<&'static str>,
 }
 
 /// The part of a list that is wanted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Window {
-    /// Inclusive; 0: from the first.
+    /// The lowest timestamp that is included, or 0 for no lower bound.
     pub since: u64,
-    /// Inclusive; 0: to the newest.
+    /// The highest timestamp that is included, or 0 for no upper bound.
     pub until: u64,
     pub limit: u32,
-    /// Newest first.
+    /// Whether the newest item comes first.
     pub reversed: bool,
 }
 
@@ -44,7 +47,7 @@ impl Parameters {
         if encoded.clone().count() > PARAMETERS_MAX {
             return Err(Malformed::new("query", format!("has more than {PARAMETERS_MAX} parameters")));
         }
-        // `Query` would replace such bytes, and a search for the result would find nothing.
+        // `Query` would replace bytes that aren't UTF-8, and a search for the changed text would find nothing.
         if let Some(invalid) = encoded.find(|parameter| percent_decode_str(parameter).decode_utf8().is_err()) {
             let name = if invalid.starts_with("reference=") { "reference" } else { "query" };
             return Err(Malformed::new(name, "isn't percent-encoded UTF-8"));
@@ -53,9 +56,12 @@ impl Parameters {
         Ok(Self { path: uri.path().to_owned(), unread, read: Vec::new(), absent: Vec::new() })
     }
 
+    /// Returns the value of a parameter, and marks the parameter as read.
     fn take(&mut self, name: &'static str) -> Option<String> {
         let Some(index) = self.unread.iter().position(|(known, _)| known == name) else {
-            self.absent.extend((!self.unread.is_empty()).then_some(name));
+            if !self.unread.is_empty() {
+                self.absent.push(name);
+            }
             return None;
         };
         let parameter = self.unread.remove(index);
@@ -68,15 +74,17 @@ impl Parameters {
         name: &'static str,
         parse: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Option<T>, Malformed> {
-        self.take(name).map(|text| parse(&text).map_err(|reason| Malformed::new(name, reason))).transpose()
+        let Some(text) = self.take(name) else { return Ok(None) };
+        let value = parse(&text).map_err(|reason| Malformed::new(name, reason))?;
+        Ok(Some(value))
     }
 
-    /// 0 if it isn't given.
+    /// Returns a parameter as a number, or 0 if it isn't given.
     pub fn number<T: FromStr + Default>(&mut self, name: &'static str) -> Result<T, Malformed> {
         Ok(self.parse(name, parse_number)?.unwrap_or_default())
     }
 
-    /// 0 if it isn't given.
+    /// Returns a parameter as a 128-bit id, or 0 if it isn't given.
     pub fn id(&mut self, name: &'static str) -> Result<u128, Malformed> {
         Ok(self.parse(name, parse_id)?.unwrap_or_default())
     }
@@ -93,11 +101,13 @@ impl Parameters {
 
     fn time(&mut self, name: &'static str, parse: fn(&str) -> Result<u64, String>) -> Result<u64, Malformed> {
         let Some(time_ns) = self.parse(name, parse)? else { return Ok(0) };
-        // For `next`.
-        self.read.last_mut().expect("it was just read").1 = bound_text(time_ns);
+        // The URL of the next page repeats the time in its normalized form.
+        let (_, value) = self.read.last_mut().expect("it was just read");
+        *value = bound_text(time_ns);
         Ok(time_ns)
     }
 
+    /// Returns where a page of change events starts. At most one of three parameters may say so.
     pub fn events_start(&mut self) -> Result<EventsStart, Malformed> {
         let starts = [
             self.parse("cursor", |text| text.parse().map_err(str::to_owned))?.map(EventsStart::After),
@@ -111,7 +121,8 @@ impl Parameters {
         }
     }
 
-    /// Empty if it isn't given. An empty value is refused: it would select everything. No error repeats the value.
+    /// Returns a parameter as text, or an empty string if it isn't given. An empty value is refused, because it would
+    /// select everything. No error repeats the value.
     pub fn text(&mut self, name: &'static str) -> Result<String, Malformed> {
         match self.take(name) {
             Some(text) if text.is_empty() => Err(Malformed::new(name, "must not be empty")),
@@ -123,7 +134,7 @@ impl Parameters {
         self.parse(name, duration)
     }
 
-    /// `read`: how fresh a read must be.
+    /// Returns how fresh a read must be, according to the parameter `read`.
     pub fn consistency(&mut self) -> Result<Consistency, Malformed> {
         Ok(self.parse("read", consistency)?.unwrap_or_default())
     }
@@ -132,13 +143,13 @@ impl Parameters {
         Ok(self.parse("limit", parse_number)?.unwrap_or(LIMIT_DEFAULT))
     }
 
-    /// `false` if it isn't given.
+    /// Returns a parameter as a boolean, or `false` if it isn't given.
     pub fn flag(&mut self, name: &'static str) -> Result<bool, Malformed> {
         let parse = |text: &str| text.parse::<bool>().map_err(|_| "is neither true nor false".to_owned());
         Ok(self.parse(name, parse)?.unwrap_or_default())
     }
 
-    /// `side`: an account's debits or its credits; both if it isn't given.
+    /// Returns the flags that select an account's debits or credits by the parameter `side`. The default is both.
     pub fn sides(&mut self) -> Result<AccountFilterFlags, Malformed> {
         let side = self.parse("side", |text| match text {
             "debit" => Ok(AccountFilterFlags::DEBITS),
@@ -158,24 +169,27 @@ impl Parameters {
     /// Refuses parameters that weren't read: an unknown parameter would silently have no effect.
     pub fn end(&self) -> Result<(), Malformed> {
         let Some((name, _)) = self.unread.first() else { return Ok(()) };
-        let known: Vec<&str> =
-            self.read.iter().map(|(name, _)| name.as_str()).chain(self.absent.iter().copied()).collect();
-        let reason = match known.contains(&name.as_str()) {
-            true => "is given more than once".to_owned(),
-            false => format!("is unknown here; the parameters are {}", known.join(", ")),
+        let read_names = self.read.iter().map(|(name, _)| name.as_str());
+        let known: Vec<&str> = read_names.chain(self.absent.iter().copied()).collect();
+        let is_repeated = known.contains(&name.as_str());
+        let reason = if is_repeated {
+            "is given more than once".to_owned()
+        } else {
+            format!("is unknown here; the parameters are {}", known.join(", "))
         };
-        // After an unescaped `&`, the rest of a reference is taken for a name.
-        let may_be_text = !known.contains(&name.as_str()) && self.read.iter().any(|(name, _)| name == "reference");
+
+        // After an unescaped `&`, the rest of a reference is taken for a name. No error may repeat a reference.
+        let may_be_text = !is_repeated && self.read.iter().any(|(name, _)| name == "reference");
         if may_be_text {
             return Err(Malformed::new("query", format!("has a parameter that {reason}")));
         }
         Err(Malformed::new(name.chars().take(60).collect::<String>(), reason))
     }
 
-    /// The URL of the next page: this one, from `timestamp` on.
+    /// Returns the URL of the next page, which is this request's URL with the window starting at `timestamp`.
     pub fn next(&self, window: &Window, timestamp: u64) -> String {
         let moved = if window.reversed { "until" } else { "since" };
-        // A time limit is that of one attempt: clients add a new one.
+        // A timeout belongs to one attempt, so it is left out. Clients add a new one.
         let others = self.read.iter().filter(|(name, _)| name != moved && name != "timeout");
         let others: String = others.map(|(name, value)| format!("{name}={}&", percent_encoded(value))).collect();
         format!("{}?{others}{moved}={}", self.path, bound_text(timestamp))
@@ -183,16 +197,26 @@ impl Parameters {
 }
 
 impl Window {
-    /// Where the next page begins. `last`: the timestamp of the last item of `count`; `scanned_to`: see
-    /// `raft_store::Page`. `None`: the list has ended.
+    /// Returns the timestamp at which the next page begins, or `None` if the list has ended.
+    ///
+    /// This page has `count` items, and `last` is the timestamp of the last one. `scanned_to` is the timestamp at which
+    /// the scan stopped early, or 0 if it didn't (`raft_store::Page`).
     pub fn next(&self, count: usize, last: Option<u64>, scanned_to: u64) -> Option<u64> {
-        let reached = match scanned_to {
-            0 => last.filter(|_| count >= self.limit as usize)?,
-            scanned_to => scanned_to,
+        let is_page_full = count >= self.limit as usize;
+        let reached = if scanned_to != 0 {
+            scanned_to
+        } else if is_page_full {
+            last?
+        } else {
+            return None;
         };
-        match self.reversed {
-            false => Some(reached + 1).filter(|next| self.until == 0 || *next <= self.until),
-            true => reached.checked_sub(1).filter(|next| *next > 0 && *next >= self.since),
+
+        if self.reversed {
+            let next = reached.checked_sub(1)?;
+            if next > 0 && next >= self.since { Some(next) } else { None }
+        } else {
+            let next = reached + 1;
+            if self.until == 0 || next <= self.until { Some(next) } else { None }
         }
     }
 }
@@ -212,15 +236,16 @@ fn consistency(text: &str) -> Result<Consistency, String> {
         bound => {
             let max = duration(bound)
                 .map_err(|_| "must be linearizable, local, or a maximum staleness such as 500ms".to_owned())?;
-            match max.is_zero() || max > STALENESS_MAX {
-                true => Err("as a maximum staleness must be within 1ms and 60m".into()),
-                false => Ok(Consistency::BoundedStaleness(max)),
+            if max.is_zero() || max > STALENESS_MAX {
+                return Err("as a maximum staleness must be within 1ms and 60m".into());
             }
+            Ok(Consistency::BoundedStaleness(max))
         }
     }
 }
 
-/// The unit in which a number is a time between 2001 and 2286. As nanoseconds it would be one in early 1970.
+/// Returns the unit that a caller probably meant instead of nanoseconds: the unit in which the number is a time between
+/// 2001 and 2286. As nanoseconds, the number would be a time in early 1970.
 fn mistaken_unit(number: u64) -> Option<&'static str> {
     match number.checked_ilog10()? {
         9 => Some("seconds"),
@@ -230,7 +255,7 @@ fn mistaken_unit(number: u64) -> Option<&'static str> {
     }
 }
 
-/// A time that selects records. One in the wrong unit would silently select none, or all.
+/// Parses a time that selects records. A number in the wrong unit is refused: it would select no records, or all.
 fn bound(text: &str) -> Result<u64, String> {
     match text.parse::<u64>().ok().and_then(mistaken_unit) {
         Some(unit) => Err(format!("must be RFC 3339 or nanoseconds since 1970, and looks like {unit}")),
@@ -243,12 +268,12 @@ fn upper_bound(text: &str) -> Result<u64, String> {
     if text == "0" { Ok(0) } else { Ok(bound(text)?.max(1)) }
 }
 
-/// A time as [`bound`] accepts it: imported records may have any timestamp.
+/// Formats a time so that [`bound`] accepts it. An imported record's timestamp may look like one in the wrong unit.
 fn bound_text(time_ns: u64) -> String {
     if mistaken_unit(time_ns).is_some() { format_time(time_ns) } else { time_ns.to_string() }
 }
 
-/// A time in RFC 3339, or as nanoseconds since 1970.
+/// Parses a time that is given in RFC 3339, or as nanoseconds since 1970.
 fn nanoseconds(text: &str) -> Result<u64, String> {
     // In a query, the unescaped `+` of an offset is decoded as a space.
     let text = match text.rsplit_once(' ') {
@@ -258,18 +283,23 @@ fn nanoseconds(text: &str) -> Result<u64, String> {
     parse_time_bound(&text)
 }
 
-/// A whole number of up to nine digits with its unit: `500ms`, `2s`, `1m`.
+/// Parses a duration, which is a whole number of up to nine digits with its unit: `500ms`, `2s`, `1m`.
 fn duration(text: &str) -> Result<Duration, String> {
-    let (digits, unit) = text.split_at(text.find(|character: char| !character.is_ascii_digit()).unwrap_or(text.len()));
-    let unit_ms = match unit {
-        "ms" => Some(1),
-        "s" => Some(1_000),
-        "m" => Some(60_000),
-        _ => None,
+    let invalid = || "must be a duration such as 500ms, 2s or 1m".to_owned();
+    let digits_count = text.bytes().take_while(u8::is_ascii_digit).count();
+    if digits_count > 9 {
+        return Err(invalid());
+    }
+
+    let (digits, unit) = text.split_at(digits_count);
+    let unit_ms: u64 = match unit {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        _ => return Err(invalid()),
     };
-    let count = parse_number::<u32>(digits).ok().filter(|_| digits.len() <= 9);
-    let ms = count.zip(unit_ms).map(|(count, unit_ms)| u64::from(count) * unit_ms);
-    ms.map(Duration::from_millis).ok_or_else(|| "must be a duration such as 500ms, 2s or 1m".to_owned())
+    let count = parse_number::<u32>(digits).map_err(|_| invalid())?;
+    Ok(Duration::from_millis(u64::from(count) * unit_ms))
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ fn as_number<S: serde::Serializer>(status: &StatusCode, serializer: S) -> Result
     serializer.serialize_u16(status.as_u16())
 }
 
-/// What the name of a status leaves unsaid, to be appended to it.
+/// Returns advice to append to the name of a status, or an empty string if the name says enough.
 fn explanation(status: EventStatus) -> &'static str {
     use CreateTransferStatus as Status;
     use EventStatus::{Account, Transfer};
@@ -130,7 +130,7 @@ impl Problem {
         Self::new(StatusCode::NOT_FOUND, NOT_FOUND, format!("there is no {what} {id}"), Done::No).about(id)
     }
 
-    /// What the rules of the ledger refuse.
+    /// Returns the problem for an event that the rules refuse: 409 if its id is already used, and 422 otherwise.
     pub fn refused(outcome: &EventOutcome) -> Self {
         let status = outcome.status;
         let (code, detail) = if let Some(field) = status.differing_field() {
@@ -142,15 +142,13 @@ impl Problem {
                 "an earlier attempt with this id was refused, and the id can't be used again: try with a new one";
             (StatusCode::CONFLICT, detail.to_owned())
         } else {
-            (
-                StatusCode::UNPROCESSABLE_ENTITY,
-                format!("the rules of the ledger refuse it: {}{}", status.name(), explanation(status)),
-            )
+            let detail = format!("the rules of the ledger refuse it: {}{}", status.name(), explanation(status));
+            (StatusCode::UNPROCESSABLE_ENTITY, detail)
         };
         Self::new(code, status.name(), detail, Done::NotByThisCall)
     }
 
-    /// The rules of the ledger refuse each event of a request, the first one for `cause`.
+    /// Returns the problem for a request whose events were all refused. The status of `cause` becomes its reason.
     pub fn all_refused(cause: &EventOutcome) -> Self {
         let detail =
             format!("the rules of the ledger refuse all of it: {}{}", cause.status.name(), explanation(cause.status));

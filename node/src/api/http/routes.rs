@@ -45,30 +45,37 @@ pub fn find<'a>(method: &str, path: &'a str) -> Result<Matched<'a>, NoRoute> {
     let method = if method == "HEAD" { "GET" } else { method };
     let mut allowed = Vec::new();
     for (operation, route) in all() {
-        match matches(route.path, path) {
-            Some(id) if route.method == method => return Ok(Matched { operation, endpoint: route.endpoint, id }),
-            Some(_) if route.method == "GET" => allowed.push("GET, HEAD"),
-            Some(_) => allowed.push(route.method),
-            None => {}
+        let PathMatch::Yes { id } = match_path(route.path, path) else { continue };
+        if route.method == method {
+            return Ok(Matched { operation, endpoint: route.endpoint, id });
         }
+        allowed.push(if route.method == "GET" { "GET, HEAD" } else { route.method });
     }
-    match allowed.is_empty() {
-        true => Err(NoRoute::UnknownPath),
-        false => Err(NoRoute::WrongMethod { allowed: allowed.join(", ") }),
+
+    if allowed.is_empty() {
+        return Err(NoRoute::UnknownPath);
     }
+    Err(NoRoute::WrongMethod { allowed: allowed.join(", ") })
 }
 
-fn matches<'a>(template: &str, path: &'a str) -> Option<Option<&'a str>> {
+/// Whether a path fits a route's template, and if so, the text in the place of `{id}`.
+enum PathMatch<'a> {
+    No,
+    Yes { id: Option<&'a str> },
+}
+
+/// Compares a path with a route's template, segment by segment. The segment `lookup` is never an id.
+fn match_path<'a>(template: &str, path: &'a str) -> PathMatch<'a> {
     let mut parts = path.split('/');
     let mut id = None;
     for expected in template.split('/') {
-        match parts.next()? {
-            part if expected == "{id}" && !matches!(part, "" | "lookup") => id = Some(part),
-            part if part == expected => {}
-            _ => return None,
+        match parts.next() {
+            Some(part) if expected == "{id}" && !matches!(part, "" | "lookup") => id = Some(part),
+            Some(part) if part == expected => {}
+            _ => return PathMatch::No,
         }
     }
-    parts.next().is_none().then_some(id)
+    if parts.next().is_some() { PathMatch::No } else { PathMatch::Yes { id } }
 }
 
 #[cfg(test)]

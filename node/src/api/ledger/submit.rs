@@ -1,10 +1,12 @@
-//! The `Submit` stream of packed (128-byte) records: several requests in flight, each answered by its tag, in any order.
+//! The `Submit` stream of packed (128-byte) records: several requests in flight, each answered by its tag, in any
+//! order.
 //!
 //! Invariants
-//! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the sender.
-//! * A refused request leaves the stream open. A message that can't be decoded ends it with the reason, and so do a node
-//!   that stops and a client that sends nothing: after all requests that were read have been answered. So nothing was done for
-//!   the others.
+//! * A window bounds the requests in flight; while it is full nothing more is read, so HTTP/2's flow control stops the
+//!   sender.
+//! * A refused request leaves the stream open.
+//! * The stream ends with an error if a message can't be decoded, if the node stops, or if the client sends nothing.
+//!   Every request that was read is answered first, so nothing was done for a request without a reply.
 //!
 //! Not here: batching (`group/write/batcher.rs`), how a stream carries a failure (`proto::reason::failure`).
 
@@ -23,6 +25,7 @@ use crate::{api::status::to_status, error::shutting_down, service::CallContext};
 
 type Reply = Result<v1::SubmitReply, Status>;
 
+/// Starts the task that serves one stream, and returns the stream of its replies.
 pub(super) fn serve(
     api: LedgerApi,
     caller: StreamCaller,
@@ -31,11 +34,13 @@ pub(super) fn serve(
     let window = api.process.config.limits.stream_window_max;
     // One slot per request in flight: a response never waits for space.
     let (replies, outgoing) = mpsc::channel(window);
-    let (tasks, connection) = (api.process.clients.tracker.clone(), caller.connection.clone());
+    let tasks = api.process.clients.tracker.clone();
+    let connection = caller.connection.clone();
     tasks.spawn(connection.metered(run(api, caller, requests, replies, window)));
     Box::pin(stream::unfold(outgoing, |mut outgoing| async { Some((outgoing.recv().await?, outgoing)) }))
 }
 
+/// Answers up to `window` requests at a time, until the requests end, the client disconnects or the node stops.
 async fn run(
     api: LedgerApi,
     caller: StreamCaller,
@@ -46,7 +51,13 @@ async fn run(
     let closing = &api.process.clients.stop;
     let mut unreadable = None;
     let requests = requests
-        .scan((), |(), request| std::future::ready(request.map_err(|status| unreadable = Some(status)).ok()))
+        .scan((), |(), request| match request {
+            Ok(request) => std::future::ready(Some(request)),
+            Err(status) => {
+                unreadable = Some(status);
+                std::future::ready(None)
+            }
+        })
         .take_until(closing.cancelled());
     let answering = requests.for_each_concurrent(window, |request| async {
         let reply = answer(&api, &caller, request).await;
@@ -58,16 +69,21 @@ async fn run(
         () = replies.closed() => return,
         () = answering => {}
     }
-    if let Some(status) = unreadable.or_else(|| closing.is_cancelled().then(|| to_status(shutting_down()))) {
-        let _ = replies.send(Err(status)).await;
-    }
+
+    let status = match unreadable {
+        Some(status) => status,
+        None if closing.is_cancelled() => to_status(shutting_down()),
+        None => return,
+    };
+    let _ = replies.send(Err(status)).await;
 }
 
 async fn answer(api: &LedgerApi, caller: &StreamCaller, mut request: v1::SubmitRequest) -> v1::SubmitReply {
     // Admission counts records and text, and a slice would keep all of a message that is padded with unknown fields.
     request.records = Bytes::copy_from_slice(&request.records);
     request.texts = Bytes::copy_from_slice(&request.texts);
-    let (tag, deadline_ms) = (request.tag, request.deadline_ms);
+    let tag = request.tag;
+    let deadline_ms = request.deadline_ms;
     let work = async |call: CallContext| api.service.create(&call, convert::submitted(request)?).await;
     let created = api.answer_message(caller, deadline_ms, work).await;
     let outcome = match created {

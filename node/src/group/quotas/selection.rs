@@ -1,13 +1,15 @@
 //! Selects the events of a request that a limit refuses, so that its other events go on. Pure.
 //!
-//! Events take the room that is left in their order. A refused event is replaced by a blank record, which the rules refuse without a
-//! trace, so the others keep their places and timestamps. The reply then gets the status of the refusal.
+//! Events take the room that is left in their order. A refused event is replaced by a blank record, which the rules
+//! refuse without a trace, so the others keep their places and timestamps. The reply then gets the status of the
+//! refusal.
 //!
 //! Invariants
 //! * An event whose id is used is never refused.
-//! * A chain is refused as a whole, and then takes no room. One with a used id creates nothing anyway: only its events before that id are blanked.
-//! * A post or void is refused only with its chain, or if it would burn its id: its pending transfer was refused in this request,
-//!   or disk space is low and the pending transfer doesn't exist, or is to be posted on a closed account.
+//! * A chain is refused as a whole, and then takes no room. One with a used id creates nothing anyway: only its events
+//!   before that id are blanked.
+//! * A post or void is refused only with its chain, or if it would burn its id: its pending transfer was refused in
+//!   this request, or disk space is low and the pending transfer doesn't exist, or is to be posted on a closed account.
 //! * A refund is refused if its original was refused in this request: it would burn its id.
 //! * After a refused import no new event is admitted: its later timestamp would lock the refused one out for good.
 //!
@@ -35,9 +37,9 @@ pub(super) type UsedIds = BTreeMap<u128, bool>;
 /// What the selection needs of an account or a transfer.
 pub(super) struct Event {
     pub(super) id: u128,
-    /// Of a post or void.
+    /// The pending transfer that the event names, if it is a post or void.
     pub(super) pending_id: Option<u128>,
-    /// Of a refund.
+    /// The original transfer that the event names, if it is a refund.
     original_id: Option<u128>,
     is_post: bool,
     ledger: u32,
@@ -84,7 +86,7 @@ impl Event {
 /// Why an event is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Limit {
-    /// Of a ledger, or without one of all together.
+    /// The quota of a resource in one ledger. Without a ledger, it is the quota of the whole cluster.
     Quota(Resource, Option<u32>),
     DiskSpace,
 }
@@ -131,8 +133,16 @@ pub(super) struct Room {
     new_ledgers: BTreeSet<u32>,
     /// The ledgers and ids that have taken room: repeated within the request, they take no more.
     taken: BTreeSet<(u32, u128)>,
-    /// Those of the current chain, and whether each is the first of its ledger.
-    taken_by_chain: Vec<(u32, u128, bool)>,
+    /// The room that the current chain has taken, which is given back if the chain is refused.
+    taken_by_chain: Vec<Taken>,
+}
+
+/// The room that one event has taken.
+struct Taken {
+    ledger: u32,
+    id: u128,
+    /// Whether the event creates the first account of its ledger, and so counts against the quota of ledgers.
+    is_first: bool,
 }
 
 impl Room {
@@ -156,8 +166,11 @@ impl Room {
     fn take(&mut self, event: &Event, used: &UsedIds) -> Result<(), Limit> {
         // A post in another ledger burns nothing, and must not learn that an account is closed.
         let is_closed = |id| self.closed_pendings.get(&id).is_some_and(|ledger| [0, *ledger].contains(&event.ledger));
-        let resolves =
-            event.pending_id.is_some_and(|id| used.get(&id) == Some(&true) && !(event.is_post && is_closed(id)));
+        let resolves = event.pending_id.is_some_and(|id| {
+            let pending_exists = used.get(&id) == Some(&true);
+            let posts_on_closed_account = event.is_post && is_closed(id);
+            pending_exists && !posts_on_closed_account
+        });
         if self.is_disk_low && !resolves {
             return Err(Limit::DiskSpace);
         }
@@ -179,12 +192,12 @@ impl Room {
         *ledger_left -= 1;
         self.total_left -= 1;
         self.taken.insert((event.ledger, event.id));
-        self.taken_by_chain.push((event.ledger, event.id, is_first));
+        self.taken_by_chain.push(Taken { ledger: event.ledger, id: event.id, is_first });
         Ok(())
     }
 
     fn give_back_chain(&mut self) {
-        for (ledger, id, is_first) in self.taken_by_chain.drain(..) {
+        for Taken { ledger, id, is_first } in self.taken_by_chain.drain(..) {
             self.taken.remove(&(ledger, id));
             self.total_left += 1;
             *self.left_by_ledger.entry(ledger).or_default() += 1;
@@ -196,37 +209,55 @@ impl Room {
     }
 }
 
+/// Returns the events that are refused. Each chain in turn takes room for its events before the first used id. If one
+/// of those events meets a limit, all of them are refused, and the chain gives its room back.
 pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refused {
     let mut refused = Refused::default();
-    let (mut refused_ids, mut refused_import) = (BTreeMap::new(), None);
+    let mut refused_ids: BTreeMap<u128, Limit> = BTreeMap::new();
+    let mut refused_import: Option<Limit> = None;
     // An id may be in a refused chain and in an admitted one, and then it can be named.
-    let (mut admitted_ids, mut first) = (BTreeSet::new(), 0);
+    let mut admitted_ids = BTreeSet::new();
+    let mut chain_start = 0;
     for chain in events.chunk_by(|event, _| event.is_linked) {
         room.taken_by_chain.clear();
         let new_count = chain.iter().take_while(|event| !used.contains_key(&event.id)).count();
-        let cause = chain[..new_count].iter().enumerate().find_map(|(place, event)| {
-            let named = event.pending_id.or(event.original_id).filter(|id| !admitted_ids.contains(id));
-            let of_named = named.and_then(|id| refused_ids.get(&id).copied());
-            let limit = refused_import.or(of_named).or_else(|| room.take(event, used).err());
-            limit.map(|limit| (place, limit))
-        });
-        if let Some((cause, limit)) = cause {
+        let is_new_chain = new_count == chain.len();
+
+        let mut first_refusal = None;
+        for (place, event) in chain[..new_count].iter().enumerate() {
+            let limit_of_named = match event.pending_id.or(event.original_id) {
+                Some(named_id) if !admitted_ids.contains(&named_id) => refused_ids.get(&named_id).copied(),
+                _ => None,
+            };
+            let admission = match refused_import.or(limit_of_named) {
+                Some(limit) => Err(limit),
+                None => room.take(event, used),
+            };
+            if let Err(limit) = admission {
+                first_refusal = Some((place, limit));
+                break;
+            }
+        }
+
+        if let Some((cause, limit)) = first_refusal {
             room.give_back_chain();
-            let is_new_chain = new_count == chain.len();
             for (place, event) in chain[..new_count].iter().enumerate() {
-                refused.0.insert(first + place, (is_new_chain && place == cause).then_some(limit));
+                let own_limit = if is_new_chain && place == cause { Some(limit) } else { None };
+                refused.0.insert(chain_start + place, own_limit);
                 refused_ids.insert(event.id, limit);
             }
-            refused_import = refused_import.or((is_new_chain && chain[0].is_imported).then_some(limit));
-        } else if new_count == chain.len() {
+            if refused_import.is_none() && is_new_chain && chain[0].is_imported {
+                refused_import = Some(limit);
+            }
+        } else if is_new_chain {
             admitted_ids.extend(chain.iter().map(|event| event.id));
         }
-        first += chain.len();
+        chain_start += chain.len();
     }
     refused
 }
 
-/// The refused events of a request, by index, each with its limit; without one, it fails with its chain.
+/// The refused events of a request, by index, each with its limit. An event without a limit fails with its chain.
 #[derive(Debug, Default)]
 pub struct Refused(BTreeMap<usize, Option<Limit>>);
 
@@ -243,8 +274,8 @@ impl Refused {
         self.0.values().find_map(|limit| *limit)
     }
 
-    /// Replaces these events by records without an id and without text. The flag `imported` stays: the first event has it for the
-    /// whole request.
+    /// Replaces these events by records without an id and without text. The flag `imported` stays: the first event has
+    /// it for the whole request.
     pub(super) fn blank(&self, request: &mut PackedRequest) {
         request.packed = match request.operation {
             Operation::CreateAccounts => Packed::of_accounts(&self.replaced(request.packed.accounts(), |account| {
@@ -266,7 +297,8 @@ impl Refused {
             .collect()
     }
 
-    /// Puts the statuses of these events into the reply to the blanked request. Their codes are the same for accounts and transfers.
+    /// Puts the statuses of these events into the reply to the blanked request. Their codes are the same for accounts
+    /// and transfers.
     pub fn mark(&self, reply: ReplyView) -> ReplyView {
         if self.is_empty() {
             return reply;

@@ -1,10 +1,12 @@
 //! Confirms the leader by a heartbeat to one follower, where the two are a quorum.
 //!
-//! openraft sends heartbeats to all followers for each round of reads, though only the first response counts. So the follower that
-//! gave it becomes the read confirmer, and for a second it is asked alone. If it is late once, all are asked for the rest of that second.
+//! openraft sends heartbeats to all followers for each round of reads, though only the first response counts. So the
+//! follower that gave it becomes the read confirmer, and for a second it is asked alone. If it is late once, all are
+//! asked for the rest of that second.
 //!
 //! Invariants
-//! * A read confirmer that has become slow or has failed delays one round, by [`MARGIN`] and twice the time that it took before.
+//! * A read confirmer that has become slow or has failed delays one round, by [`MARGIN`] and twice the time that it
+//!   took before.
 //!
 //! Not here: whether the leader and this follower are a quorum (`read_index.rs`).
 
@@ -24,19 +26,19 @@ const MARGIN: Duration = Duration::from_millis(3);
 
 #[derive(Default)]
 pub(super) struct ReadConfirmer {
-    /// With the time limit of its responses.
+    /// The link to the chosen follower, and the time limit of its responses.
     follower: Option<(Arc<Link>, Duration)>,
     chosen_at: Option<Instant>,
     heartbeats: Heartbeats,
 }
 
 impl ReadConfirmer {
-    /// Whether another is to be chosen.
+    /// Returns whether it is time to choose a new read confirmer.
     pub(super) fn is_due(&self) -> bool {
         self.chosen_at.is_none_or(|at| at.elapsed() >= TENURE)
     }
 
-    /// Whether there is one to ask.
+    /// Returns whether there is a read confirmer to ask.
     pub(super) fn is_present(&self) -> bool {
         self.follower.is_some() && !self.is_due()
     }
@@ -44,10 +46,12 @@ impl ReadConfirmer {
     /// Chooses the follower that was the first to answer, after `took`.
     pub(super) fn choose(&mut self, follower: Arc<Link>, took: Duration) {
         std::mem::take(&mut self.heartbeats).end();
-        (self.follower, self.chosen_at) = (Some((follower, 2 * took + MARGIN)), Some(Instant::now()));
+        self.follower = Some((follower, 2 * took + MARGIN));
+        self.chosen_at = Some(Instant::now());
     }
 
-    /// Sends a heartbeat of this leader to the read confirmer. Returns the follower's id if it has accepted the heartbeat in time.
+    /// Sends a heartbeat of this leader to the read confirmer. Returns the follower's id if it has accepted the
+    /// heartbeat in time.
     pub(super) async fn ask(&mut self, leader_id: LeaderId) -> Option<u64> {
         // Taken, so that a call which is dropped dismisses the read confirmer, too.
         let (link, limit) = self.follower.take()?;

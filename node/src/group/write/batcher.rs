@@ -6,27 +6,29 @@
 //!                                 └────── provably not proposed ──────┘
 //! ```
 //!
-//! A lone caller isn't delayed: with nothing in flight, all queued requests are sent at once, together with those just arriving,
-//! and with those of callers that were just answered if they return at once (`linger.rs`). While an entry is in flight, requests
-//! gather until it is answered, or the next entry is full, or the first of them has waited half as long as an entry takes. So ten
-//! thousand callers with one transfer each cost about as much as one caller with ten thousand.
+//! A lone caller isn't delayed: with nothing in flight, all queued requests are sent at once, together with those just
+//! arriving, and with those of callers that were just answered if they return at once (`linger.rs`). While an entry is
+//! in flight, requests gather until it is answered, or the next entry is full, or the first of them has waited half as
+//! long as an entry takes. So ten thousand callers with one transfer each cost about as much as one caller with ten
+//! thousand.
 //!
-//! What was provably not proposed (no leader, a deposed leader, a refused connection) returns to the front of its queue and is
-//! retried until its deadline. All other requests are answered: applied, or unknown. Retrying an unknown one here would be safe for
-//! the money, but if the first attempt did succeed, the response would be `exists`, as if another caller had made the transfer; so
-//! the retry is left to the caller, which knows what it sent before.
+//! What was provably not proposed (no leader, a deposed leader, a refused connection) returns to the front of its queue
+//! and is retried until its deadline. All other requests are answered: applied, or unknown. Retrying an unknown one
+//! here would be safe for the money, but if the first attempt did succeed, the response would be `exists`, as if
+//! another caller had made the transfer; so the retry is left to the caller, which knows what it sent before.
 //!
-//! When more arrives than gets done, new transfers that waited too long are refused, and the newest go first while the oldest is late:
-//! in order of arrival each would be answered when its caller has given up. Posts and voids, and what other nodes forward, keep their
-//! order and are never refused here.
+//! Under overload, new transfers that have waited too long are refused. While the oldest is late, the newest go first:
+//! in order of arrival, each would be answered after its caller has given up. Posts, voids and what other nodes forward
+//! keep their order, and are never refused for being late.
 //!
-//! When no entry is answered for longer than a change of the leader takes, the leader has lost its quorum or can't be reached from here.
-//! From then on one entry at a time is tried, and the other submissions are refused at once: their callers can ask another node.
-//! A leader whose committed entries wait to be applied reports overload instead; other nodes can't tell that from a lost leader.
+//! When no entry is answered for longer than a change of the leader takes, the leader has lost its quorum or can't be
+//! reached from here. From then on one entry at a time is tried, and the other submissions are refused at once: their
+//! callers can ask another node. A leader whose committed entries wait to be applied reports overload instead; other
+//! nodes can't tell that from a lost leader.
 //!
 //! Invariants
-//! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it, never both
-//!   (`Ticket`). So `NOT_PROPOSED` is true.
+//! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it,
+//!   never both (`Ticket`). So `NOT_PROPOSED` is true.
 //! * Callers that leave don't free an entry's place, or their capacity, before it has had the time to be applied.
 //! * Requests keep their boundaries, and those of one submission stay together in one entry.
 //! * What another node has forwarded is proposed here or returned to that node, never forwarded again.
@@ -75,17 +77,18 @@ use crate::{
     traces::TraceContext,
 };
 
-/// The size up to which requests share an entry, their headers included: 8,189 events without text fit. A request that its text
-/// makes larger has an entry of its own.
+/// The size up to which requests share an entry, their headers included: 8,189 events without text fit. A request that
+/// its text makes larger has an entry of its own.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 
-/// How often submissions whose callers gave up are removed while nothing can be sent: they must not use up the capacity.
+/// How often submissions whose callers gave up are removed while nothing can be sent: they must not use up the
+/// capacity.
 const SWEEP_EVERY: Duration = Duration::from_millis(50);
 
 /// How often other tasks run before an entry is sent, so that requests which have just arrived can join it.
-const TURNS_MAX: usize = 8;
+const YIELDS_MAX: usize = 8;
 
-/// The newest new transfers go first while the oldest has waited for longer than this. A few entries' time: a burst keeps its order.
+/// The wait after which a submission is late. It is the time of a few entries, so that a burst keeps its order.
 const LATE: Duration = Duration::from_millis(100);
 
 /// After a pause of this length the cause of a silence may be gone: the next submission waits for a response again.
@@ -94,11 +97,13 @@ const SILENCE_MEMORY: Duration = Duration::from_secs(10);
 /// After an attempt that was not proposed, the next one waits for a change of the leader, or for this long.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// What callers that were just answered may need beyond the time of an entry to be back, through another node and on a busy machine.
+/// The time, beyond an entry's latency, that callers may need to send their next request after a response. It allows
+/// for a hop through another node, and for a busy machine.
 const RETURN_TIME: Duration = Duration::from_millis(2);
 
-/// How long an entry is awaited at least, for each of its events: many times what the most expensive event takes to apply. If
-/// large entries were given up at their callers' deadlines, short deadlines would fill the log faster than it is applied.
+/// How long an entry is awaited at least, for each of its events: many times what the most expensive event takes to
+/// apply. If large entries were given up at their callers' deadlines, short deadlines would fill the log faster than it
+/// is applied.
 const AWAITED_PER_EVENT: Duration = Duration::from_millis(1);
 
 /// Accepts requests, from clients and from nodes that forward them. Cheap to clone.
@@ -130,7 +135,7 @@ impl Batcher {
             has_forwarded: false,
             may_hold_forwarded: false,
             gather_max: config.limits.gather_max(),
-            entry_takes: Duration::ZERO,
+            entry_latency: Duration::ZERO,
             linger: Linger::default(),
             in_flight_max: config.limits.entries_in_flight_max,
             write_capacity: write_capacity.clone(),
@@ -164,8 +169,8 @@ impl Batcher {
         let (reply, answer) = oneshot::channel();
         let caller = WaitingCaller(ticket.clone());
         let trace = WriteTrace::begin(trace);
-        let work = Submission { requests, size, arrived: Instant::now(), deadline, ticket, reply, trace, permit };
-        self.inbox.send(work).map_err(|_| shutting_down())?;
+        let submission = Submission { requests, size, arrived: Instant::now(), deadline, ticket, reply, trace, permit };
+        self.inbox.send(submission).map_err(|_| shutting_down())?;
         tokio::select! {
             biased;
             answer = answer => match answer {
@@ -176,7 +181,8 @@ impl Batcher {
         }
     }
 
-    /// The error of a submission that gets no response.
+    /// Gives up a submission that has got no response, and returns its error. The outcome is unknown if the batcher has
+    /// claimed the submission. Otherwise nothing was done, and the error says why.
     fn unanswered(&self, caller: &WaitingCaller, deadline: Instant) -> CallError {
         if !caller.give_up() {
             return CallError::outcome_unknown();
@@ -243,8 +249,8 @@ impl Size {
     }
 }
 
-/// The state of a submission, shared by its caller and the batcher: it waits until either the caller gives up or the batcher
-/// claims it for an entry.
+/// The state of a submission, shared by its caller and the batcher: it waits until either the caller gives up or the
+/// batcher claims it for an entry.
 struct Ticket {
     state: AtomicU8,
     /// An attempt has failed, and was provably not proposed.
@@ -283,7 +289,7 @@ impl Ticket {
 struct WaitingCaller(Arc<Ticket>);
 
 impl WaitingCaller {
-    /// True if nothing was and nothing will be proposed.
+    /// Gives up, unless the batcher has claimed the submission. Returns true if nothing was or will be proposed.
     fn give_up(&self) -> bool {
         self.0.turn(WAITING, GIVEN_UP)
     }
@@ -300,9 +306,9 @@ struct Dispatcher {
     proposer: Arc<Proposer>,
     forwarder: Forwarder,
     leadership: watch::Receiver<Leadership>,
-    /// For the response of a leader that was replaced and is alive.
+    /// How long the response of a replaced leader is still awaited, if that leader may be alive.
     answer_margin: Duration,
-    /// Another node that hasn't answered for so long isn't waited for once it is replaced.
+    /// The leader's lease. A replaced leader on another node gets no margin if it hasn't answered for this long.
     lease: Duration,
 }
 
@@ -336,8 +342,9 @@ impl Dispatcher {
 
     /// Returns when another node has become the leader; a moment later if the old one may still answer.
     async fn replaced(&self, leader: u64) {
-        let (mut leadership, sent_at) = (self.leadership.clone(), Instant::now());
-        // An error: the node stops.
+        let mut leadership = self.leadership.clone();
+        let sent_at = Instant::now();
+        // The wait fails only when the node stops.
         let _ = leadership.wait_for(|now| now.leader_id().is_some_and(|id| id != leader)).await;
         if leader == leadership.borrow().this_node || sent_at.elapsed() < self.lease {
             sleep(self.answer_margin).await;
@@ -351,16 +358,24 @@ struct Silence {
     last_attempt: Instant,
 }
 
+/// The report of an entry's task to the batcher's loop.
 struct Finished {
+    /// The epoch in which the entry was sent.
     epoch: u64,
     requests_count: usize,
     took: Duration,
-    /// Whether the leader has answered.
+    attempt: Attempt,
+}
+
+/// How the attempt to send an entry has ended.
+struct Attempt {
+    /// Whether the leader has answered, with replies or with a refusal.
     is_answered: bool,
-    /// Not proposed, in their original order.
+    /// The submissions to retry because they were provably not proposed, in their original order.
     returned: Vec<Submission>,
 }
 
+/// The batcher's task, which owns the queues and decides when an entry is sent.
 struct BatchLoop {
     queues: [VecDeque<Submission>; Priority::ALL.len()],
     /// The total of all queues.
@@ -369,22 +384,26 @@ struct BatchLoop {
     in_flight: usize,
     /// Counts the changes of the leader. Entries in flight to an earlier leader delay no others.
     epoch: u64,
-    /// Since when this leader is known: requests that waited for an election aren't late.
+    /// When the current epoch began. Waits count from then, so that requests which waited for an election aren't late.
     led_since: Instant,
+    /// How long a new transfer may wait in its queue before it is refused.
     wait_max: Duration,
     silence: Option<Silence>,
+    /// How long a silence, or a time without a leader, may last before queued submissions are refused.
     silence_max: Duration,
+    /// The end of the pause after an attempt that was not proposed.
     paused_until: Option<Instant>,
     swept_at: Instant,
     /// When the latest entry was sent.
     launched_at: Instant,
-    /// Whether another node has forwarded requests since then.
+    /// Whether another node has forwarded requests since the latest entry was sent.
     has_forwarded: bool,
-    /// False if the queues hold no forwarded submission.
+    /// Whether the queues may hold a forwarded submission. If it is false, they needn't be searched for one.
     may_hold_forwarded: bool,
+    /// The longest time that an entry is delayed so that more requests can join it.
     gather_max: Duration,
     /// Moving average of the time from sending an entry to its response.
-    entry_takes: Duration,
+    entry_latency: Duration,
     linger: Linger,
     in_flight_max: usize,
     write_capacity: Arc<WriteCapacity>,
@@ -397,6 +416,7 @@ struct BatchLoop {
 }
 
 impl BatchLoop {
+    /// Sends the entries that are due, and waits for the next event or timer, until the node stops.
     async fn run(
         mut self,
         mut submissions: mpsc::UnboundedReceiver<Submission>,
@@ -411,8 +431,8 @@ impl BatchLoop {
                     Err(_) => return,
                 },
                 Some(finished) = finished.recv() => self.finish(finished),
-                Some(work) = submissions.recv() => {
-                    self.enqueue(work);
+                Some(submission) = submissions.recv() => {
+                    self.enqueue(submission);
                     self.enqueue_concurrent(&mut submissions).await;
                 }
                 () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {}
@@ -422,25 +442,26 @@ impl BatchLoop {
 
     /// Enqueues requests that arrive at the same time: their calls were received, and their tasks have yet to run.
     async fn enqueue_concurrent(&mut self, submissions: &mut mpsc::UnboundedReceiver<Submission>) {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..YIELDS_MAX {
             yield_now().await;
-            let before = submissions.len();
-            while let Ok(work) = submissions.try_recv() {
-                self.enqueue(work);
+            let arrived_count = submissions.len();
+            while let Ok(submission) = submissions.try_recv() {
+                self.enqueue(submission);
             }
-            if before == 0 || self.is_full() {
+            if arrived_count == 0 || self.is_full() {
                 return;
             }
         }
     }
 
-    fn enqueue(&mut self, work: Submission) {
-        self.has_forwarded |= work.permit.is_forwarded;
-        self.may_hold_forwarded |= work.permit.is_forwarded;
-        self.waiting = self.waiting.plus(work.size);
-        self.queues[work.permit.priority as usize].push_back(work);
+    fn enqueue(&mut self, submission: Submission) {
+        self.has_forwarded |= submission.permit.is_forwarded;
+        self.may_hold_forwarded |= submission.permit.is_forwarded;
+        self.waiting = self.waiting.plus(submission.size);
+        self.queues[submission.permit.priority as usize].push_back(submission);
     }
 
+    /// Forgets what was known about the previous leader, including the entries in flight to it.
     fn begin_epoch(&mut self) {
         self.epoch += 1;
         self.led_since = Instant::now();
@@ -450,25 +471,29 @@ impl BatchLoop {
         self.paused_until = None;
     }
 
+    /// Records the end of an entry, and puts the submissions to retry back at the front of their queues. An entry that
+    /// was sent to an earlier leader says nothing about the current leader's latency or silence.
     fn finish(&mut self, finished: Finished) {
+        let Attempt { is_answered, returned } = finished.attempt;
         if finished.epoch == self.epoch {
             self.in_flight -= 1;
-            self.entry_takes = (self.entry_takes * 3 + finished.took) / 4;
+            self.entry_latency = (self.entry_latency * 3 + finished.took) / 4;
             let now = Instant::now();
-            if finished.is_answered {
+            if is_answered {
                 self.concurrency.note_quorum();
-                self.silence = (self.in_flight > 0).then_some(Silence { since: now, last_attempt: now });
+                self.silence = if self.in_flight > 0 { Some(Silence { since: now, last_attempt: now }) } else { None };
             }
-            if !finished.returned.is_empty() {
+            if !returned.is_empty() {
                 self.paused_until = Some(now + RETRY_PAUSE);
             } else if self.in_flight == 0 {
-                let until = now + (self.entry_takes + RETURN_TIME).min(self.gather_max);
+                let until = now + (self.entry_latency + RETURN_TIME).min(self.gather_max);
                 self.linger.answered(finished.requests_count, self.waiting.requests, until);
             }
         }
-        for work in finished.returned.into_iter().rev() {
-            self.waiting = self.waiting.plus(work.size);
-            self.queues[work.permit.priority as usize].push_front(work);
+
+        for submission in returned.into_iter().rev() {
+            self.waiting = self.waiting.plus(submission.size);
+            self.queues[submission.permit.priority as usize].push_front(submission);
         }
         if self.is_cut_off(Instant::now()) {
             self.refuse_all();
@@ -481,38 +506,51 @@ impl BatchLoop {
         if !matches!(route, Route::Here) && mem::take(&mut self.may_hold_forwarded) {
             self.refuse_forwarded();
         }
-        let wake = self.launch_by(&route);
-        // Otherwise waiting says nothing of the load.
-        let known = !matches!(route, Route::Unknown) && !self.is_silent(Instant::now());
-        let since = |queue: &VecDeque<Submission>| Some(queue.front()?.arrived.max(self.led_since)).filter(|_| known);
-        self.write_capacity.set_oldest(self.queues.each_ref().map(since));
+        let wake = self.launch_entries(&route);
+        self.report_queue_ages(&route);
         wake
     }
 
-    fn launch_by(&mut self, route: &Route) -> Option<Instant> {
+    /// Tells admission since when the oldest submission of each queue has waited.
+    fn report_queue_ages(&self, route: &Route) {
+        // Without a leader that answers, a long wait says nothing about the load.
+        let leader_answers = !matches!(route, Route::Unknown) && !self.is_silent(Instant::now());
+        let waiting_since = |queue: &VecDeque<Submission>| match queue.front() {
+            Some(oldest) if leader_answers => Some(oldest.arrived.max(self.led_since)),
+            _ => None,
+        };
+        self.write_capacity.set_oldest(self.queues.each_ref().map(waiting_since));
+    }
+
+    /// Refuses the submissions that can't be served in time, and sends entries along `route` until none is due. Returns
+    /// when to check again, or `None` if the queues are empty.
+    fn launch_entries(&mut self, route: &Route) -> Option<Instant> {
+        let has_leader = !matches!(route, Route::Unknown);
         loop {
             let now = Instant::now();
-            let is_unknown = matches!(route, Route::Unknown);
-            if is_unknown && now - self.led_since > self.silence_max || self.is_cut_off(now) && self.in_flight > 0 {
+            let is_election_overdue = !has_leader && now - self.led_since > self.silence_max;
+            // While this node is cut off, one entry at a time probes the leader.
+            let is_probing = self.is_cut_off(now) && self.in_flight > 0;
+            if is_election_overdue || is_probing {
                 self.refuse_all();
-            } else if !is_unknown {
+            } else if has_leader {
                 self.refuse_late(now);
             }
+
             let oldest = self.oldest()?;
-            if is_unknown || self.in_flight >= self.in_flight_max {
+            if !has_leader || self.in_flight >= self.in_flight_max {
                 return self.sweep(now);
             }
-            if let Some(paused_until) = self.paused_until.filter(|until| *until > now) {
+            if let Some(paused_until) = self.paused_until
+                && paused_until > now
+            {
                 return Some(paused_until);
             }
-            let due = match self.in_flight {
-                0 => self.linger.wait_until(self.waiting.requests, now).unwrap_or(now),
-                _ => oldest + self.gather_max.min(self.entry_takes / 2),
-            };
-            let due = due.max(self.launched_at + self.concurrency.pace(self.has_forwarded, self.in_flight));
+            let due = self.next_entry_due(oldest, now);
             if !self.is_full() && due > now {
                 return Some(due);
             }
+
             let entry = self.next_entry(now);
             if !entry.is_empty() {
                 self.launch(route.clone(), entry);
@@ -520,38 +558,51 @@ impl BatchLoop {
         }
     }
 
+    /// Returns when the next entry should be sent if it doesn't fill up before.
+    fn next_entry_due(&mut self, oldest_arrival: Instant, now: Instant) -> Instant {
+        let gathered_at = if self.in_flight == 0 {
+            self.linger.wait_until(self.waiting.requests, now).unwrap_or(now)
+        } else {
+            oldest_arrival + self.gather_max.min(self.entry_latency / 2)
+        };
+        let paced_at = self.launched_at + self.concurrency.pace(self.has_forwarded, self.in_flight);
+        gathered_at.max(paced_at)
+    }
+
     /// Removes submissions whose callers gave up, now and then. Returns when to check again, if any are left.
     fn sweep(&mut self, now: Instant) -> Option<Instant> {
         if self.swept_at + SWEEP_EVERY <= now {
             self.swept_at = now;
             for queue in &mut self.queues {
-                queue.retain(|work| {
-                    let given_up = work.ticket.is_given_up();
+                queue.retain(|submission| {
+                    let given_up = submission.ticket.is_given_up();
                     if given_up {
-                        self.waiting = self.waiting.minus(work.size);
+                        self.waiting = self.waiting.minus(submission.size);
                     }
                     !given_up
                 });
             }
         }
-        self.oldest().map(|_| self.swept_at + SWEEP_EVERY)
+        if self.queues.iter().all(VecDeque::is_empty) { None } else { Some(self.swept_at + SWEEP_EVERY) }
     }
 
+    /// Returns the earliest arrival among the fronts of the queues, or `None` if all queues are empty.
     fn oldest(&self) -> Option<Instant> {
-        self.queues.iter().filter_map(|queue| queue.front()).map(|work| work.arrived).min()
+        self.queues.iter().filter_map(|queue| queue.front()).map(|submission| submission.arrived).min()
     }
 
+    /// Returns whether the queues hold enough to fill an entry.
     fn is_full(&self) -> bool {
         self.waiting.events >= EVENTS_MAX || self.waiting.bytes >= ENTRY_BYTES_MAX
     }
 
     /// How long a submission has waited although a leader is known.
-    fn waited(&self, work: &Submission, now: Instant) -> Duration {
-        now.saturating_duration_since(work.arrived.max(self.led_since))
+    fn waited(&self, submission: &Submission, now: Instant) -> Duration {
+        now.saturating_duration_since(submission.arrived.max(self.led_since))
     }
 
-    /// Refuses new transfers that have waited for too long: nothing was done, and their callers can still ask elsewhere. While no entry
-    /// is answered they wait for another leader, not for their turn.
+    /// Refuses new transfers that have waited too long: nothing was done, and their callers can still ask elsewhere.
+    /// Refuses none while the leader is silent, because overload isn't the cause of that wait.
     fn refuse_late(&mut self, now: Instant) {
         if self.is_silent(now) {
             return;
@@ -560,11 +611,11 @@ impl BatchLoop {
             while let Some(oldest) = self.queues[priority as usize].front()
                 && self.waited(oldest, now) > self.wait_max
             {
-                let work = self.queues[priority as usize].pop_front().expect("the queue isn't empty");
-                self.waiting = self.waiting.minus(work.size);
-                if work.ticket.claim() {
-                    let _ =
-                        work.reply.send(Err(self.write_capacity.refuse(priority, "time in the queue", self.wait_max)));
+                let submission = self.queues[priority as usize].pop_front().expect("the queue isn't empty");
+                self.waiting = self.waiting.minus(submission.size);
+                if submission.ticket.claim() {
+                    let error = self.write_capacity.refuse(priority, "time in the queue", self.wait_max);
+                    let _ = submission.reply.send(Err(error));
                 }
             }
         }
@@ -580,16 +631,18 @@ impl BatchLoop {
         self.silence.as_ref().is_some_and(|silence| now - silence.since > self.silence_max)
     }
 
-    /// Returns forwarded submissions to their nodes, which look for the leader themselves. They wait for a replaced leader only
-    /// for a moment ([`Dispatcher::replaced`]), and would report unknown outcomes while this node went on trying.
+    /// Returns forwarded submissions to their nodes, which look for the leader themselves. They wait for a replaced
+    /// leader only for a moment ([`Dispatcher::replaced`]), and would report unknown outcomes while this node went on
+    /// trying.
     fn refuse_forwarded(&mut self) {
         for queue in &mut self.queues {
-            let forwarded: VecDeque<_>;
-            (forwarded, *queue) = queue.drain(..).partition(|work| work.permit.is_forwarded);
-            for work in forwarded {
-                self.waiting = self.waiting.minus(work.size);
-                if work.ticket.claim() {
-                    let _ = work.reply.send(Err(not_leader()));
+            let (forwarded, local): (VecDeque<_>, VecDeque<_>) =
+                queue.drain(..).partition(|submission| submission.permit.is_forwarded);
+            *queue = local;
+            for submission in forwarded {
+                self.waiting = self.waiting.minus(submission.size);
+                if submission.ticket.claim() {
+                    let _ = submission.reply.send(Err(not_leader()));
                 }
             }
         }
@@ -598,111 +651,134 @@ impl BatchLoop {
     /// Refuses all queued submissions, with the reason why no entry is answered.
     fn refuse_all(&mut self) {
         let route = self.leadership.borrow().route();
-        for work in self.queues.iter_mut().flat_map(|queue| queue.drain(..)) {
-            if work.ticket.claim() {
+        for submission in self.queues.iter_mut().flat_map(|queue| queue.drain(..)) {
+            if submission.ticket.claim() {
                 let error = match route {
                     Route::Unknown => no_leader(),
                     Route::Here if self.dispatcher.proposer.has_unapplied_commits() => self.write_capacity.refuse(
-                        work.permit.priority,
+                        submission.permit.priority,
                         "entries that wait to be applied",
                         self.silence_max,
                     ),
                     Route::Here | Route::There(..) => no_quorum(),
                 };
-                let _ = work.reply.send(Err(error));
+                let _ = submission.reply.send(Err(error));
             }
         }
         self.waiting = Size::default();
     }
 
-    /// Takes the next entry from the queues: in order of priority, as much as fits. Drops submissions whose callers gave up.
+    /// Takes the next entry from the queues: in order of priority, as much as fits. Drops submissions whose callers
+    /// gave up.
     fn next_entry(&mut self, now: Instant) -> Vec<Submission> {
         let mut entry = Vec::new();
         let mut size = Size::default();
         for priority in Priority::ALL {
             let oldest = self.queues[priority as usize].front();
-            let newest_first =
-                priority != Priority::PostOrVoid && oldest.is_some_and(|work| self.waited(work, now) > LATE);
+            let newest_first = priority != Priority::PostOrVoid
+                && oldest.is_some_and(|submission| self.waited(submission, now) > LATE);
             let queue = &mut self.queues[priority as usize];
-            while let Some(work) = if newest_first { queue.back() } else { queue.front() } {
-                if !size.plus(work.size).fits_one_entry() && !entry.is_empty() {
+            while let Some(submission) = if newest_first { queue.back() } else { queue.front() } {
+                if !size.plus(submission.size).fits_one_entry() && !entry.is_empty() {
                     return entry;
                 }
-                let work = if newest_first { queue.pop_back() } else { queue.pop_front() };
-                let work = work.expect("the queue isn't empty");
-                self.waiting = self.waiting.minus(work.size);
-                // At its deadline a caller gives up by itself; a request that is almost late isn't worth proposing.
-                if work.deadline <= now || !work.ticket.claim() {
+                let submission = if newest_first { queue.pop_back() } else { queue.pop_front() };
+                let submission = submission.expect("the queue isn't empty");
+                self.waiting = self.waiting.minus(submission.size);
+                // A submission past its deadline is dropped unclaimed, so its caller reports that nothing was done.
+                if submission.deadline <= now || !submission.ticket.claim() {
                     continue;
                 }
-                size = size.plus(work.size);
-                entry.push(work);
+                size = size.plus(submission.size);
+                entry.push(submission);
             }
         }
         entry
     }
 
+    /// Counts an entry as in flight, and starts a task that sends it and reports its end to [`Self::finish`].
     fn launch(&mut self, route: Route, entry: Vec<Submission>) {
-        let is_first_hop = matches!(route, Route::Here) || entry.iter().all(|work| !work.permit.is_forwarded);
+        let is_first_hop =
+            matches!(route, Route::Here) || entry.iter().all(|submission| !submission.permit.is_forwarded);
         assert!(is_first_hop, "a request is forwarded at most once");
+
         self.in_flight += 1;
         let now = Instant::now();
-        (self.launched_at, self.has_forwarded) = (now, false);
+        self.launched_at = now;
+        self.has_forwarded = false;
+        // A silence continues until an entry is answered. It begins anew only after a long time without attempts.
         match &mut self.silence {
             Some(silence) if self.in_flight > 1 || now - silence.last_attempt < SILENCE_MEMORY => {
                 silence.last_attempt = now;
             }
             silence => *silence = Some(Silence { since: now, last_attempt: now }),
         }
-        for work in &entry {
-            self.metrics.queue_wait.observe((now - work.arrived).as_secs_f64());
+
+        for submission in &entry {
+            self.metrics.queue_wait.observe((now - submission.arrived).as_secs_f64());
         }
-        self.metrics.entry(entry.iter().map(|work| work.size.events).sum(), entry.len());
+        self.metrics.entry(entry.iter().map(|submission| submission.size.events).sum(), entry.len());
+
         let dispatcher = self.dispatcher.clone();
         let finished = self.finished_sender.clone();
-        let (epoch, silence_max) = (self.epoch, self.silence_max);
-        let requests_count = entry.iter().map(|work| work.size.requests).sum();
+        let epoch = self.epoch;
+        let silence_max = self.silence_max;
+        let requests_count = entry.iter().map(|submission| submission.size.requests).sum();
         self.tasks.spawn(async move {
-            let (is_answered, returned) = settle(&dispatcher, route, entry, silence_max).await;
+            let attempt = send_and_answer(&dispatcher, route, entry, silence_max).await;
             // If the batcher has stopped, the submissions are dropped, and their callers get an error.
-            let _ = finished.send(Finished { epoch, requests_count, took: now.elapsed(), is_answered, returned });
+            let _ = finished.send(Finished { epoch, requests_count, took: now.elapsed(), attempt });
         });
     }
 }
 
-/// Sends one entry and answers its submissions. Returns whether the leader has answered, and the submissions that may be retried.
-/// Waits for `silence_max` at least, or one caller's short deadline would pass for a silent leader, and have others refused.
-async fn settle(
+/// Sends one entry and answers its submissions, except those that this node will retry. Blocks on a quorum.
+///
+/// The response is awaited for at least `silence_max`. Otherwise one caller's short deadline would look like a silent
+/// leader, and other callers would be refused.
+async fn send_and_answer(
     dispatcher: &Dispatcher,
     route: Route,
     mut entry: Vec<Submission>,
     silence_max: Duration,
-) -> (bool, Vec<Submission>) {
-    let observer = EntryObserver::sent(!matches!(route, Route::Here), entry.iter_mut().map(|work| &mut work.trace));
-    let deadline = entry.iter().map(|work| work.deadline).max().expect("an entry has submissions");
-    let events_count: usize = entry.iter().map(|work| work.size.events).sum();
-    let deadline = deadline.max(Instant::now() + silence_max.max(AWAITED_PER_EVENT * events_count as u32));
+) -> Attempt {
+    let is_forwarded = !matches!(route, Route::Here);
+    let observer = EntryObserver::sent(is_forwarded, entry.iter_mut().map(|submission| &mut submission.trace));
+
+    let callers_deadline = entry.iter().map(|submission| submission.deadline).max().expect("an entry has submissions");
+    let events_count: usize = entry.iter().map(|submission| submission.size.events).sum();
+    let wait_min = silence_max.max(AWAITED_PER_EVENT * events_count as u32);
+    let deadline = callers_deadline.max(Instant::now() + wait_min);
+
     let mut builder = BatchBuilder::new();
-    for request in entry.iter().flat_map(|work| &work.requests) {
+    for request in entry.iter().flat_map(|submission| &submission.requests) {
         builder.push(request.operation, &request.packed);
     }
     let outcome = dispatcher.send(route, builder, &observer, deadline).await;
-    observer.ended(&outcome, entry.iter_mut().map(|work| &mut work.trace));
+    observer.ended(&outcome, entry.iter_mut().map(|submission| &mut submission.trace));
+
     match outcome {
-        ProposalOutcome::Applied(replies) => answer_each(entry, replies),
-        ProposalOutcome::NotProposed => {
-            let forwarded = entry.extract_if(.., |work| work.permit.is_forwarded);
-            answer_all(forwarded.collect(), &not_leader());
-            entry.iter().for_each(|work| work.ticket.give_back());
-            return (false, entry);
+        ProposalOutcome::Applied(replies) => {
+            answer_each(entry, replies);
+            Attempt { is_answered: true, returned: Vec::new() }
         }
-        ProposalOutcome::Refused(error) => answer_all(entry, &error),
+        ProposalOutcome::NotProposed => {
+            let forwarded = entry.extract_if(.., |submission| submission.permit.is_forwarded);
+            answer_all(forwarded.collect(), &not_leader());
+            for submission in &entry {
+                submission.ticket.give_back();
+            }
+            Attempt { is_answered: false, returned: entry }
+        }
+        ProposalOutcome::Refused(error) => {
+            answer_all(entry, &error);
+            Attempt { is_answered: true, returned: Vec::new() }
+        }
         ProposalOutcome::Unknown => {
             answer_all(entry, &CallError::outcome_unknown());
-            return (false, Vec::new());
+            Attempt { is_answered: false, returned: Vec::new() }
         }
     }
-    (true, Vec::new())
 }
 
 fn not_leader() -> CallError {
@@ -719,20 +795,20 @@ fn no_quorum() -> CallError {
 }
 
 fn answer_all(entry: Vec<Submission>, error: &CallError) {
-    for work in entry {
-        let _ = work.reply.send(Err(error.clone()));
+    for submission in entry {
+        let _ = submission.reply.send(Err(error.clone()));
     }
 }
 
-/// Each submission gets the replies to its own requests; they are in the order of the requests.
+/// Sends each submission the replies to its own requests. The entry's replies are in the order of its requests.
 fn answer_each(entry: Vec<Submission>, replies: EntryReplies) {
     let EntryReplies { log_index, term, replies } = replies;
-    let asked: usize = entry.iter().map(|work| work.requests.len()).sum();
+    let asked: usize = entry.iter().map(|submission| submission.requests.len()).sum();
     assert_eq!(asked, replies.len(), "an entry is answered request by request");
     let mut replies = replies.into_iter();
-    for work in entry {
-        let replies = replies.by_ref().take(work.requests.len()).collect();
+    for submission in entry {
+        let replies = replies.by_ref().take(submission.requests.len()).collect();
         // A caller that has gone only misses its response.
-        let _ = work.reply.send(Ok(EntryReplies { log_index, term, replies }));
+        let _ = submission.reply.send(Ok(EntryReplies { log_index, term, replies }));
     }
 }

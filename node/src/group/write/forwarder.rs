@@ -1,8 +1,8 @@
 //! Forwards a batch to the leader, within its deadline.
 //!
-//! The leader treats it as one submission and answers request by request. After a failure one question decides: can the leader have
-//! proposed the batch? Not if the connection was never made, or if the leader itself says so. Any other failure leaves the outcome
-//! unknown.
+//! The leader treats it as one submission and answers request by request. After a failure one question decides: can the
+//! leader have proposed the batch? Not if the connection was never made, or if the leader itself says so. Any other
+//! failure leaves the outcome unknown.
 //!
 //! Not here: retries (`batcher.rs`).
 
@@ -23,7 +23,7 @@ use crate::{
     peers::{Peers, Purpose},
 };
 
-/// Subtracted from the callers' deadline, so that the leader's response arrives before it.
+/// The most that is subtracted from the callers' deadline, so that the leader's response arrives before it.
 const RETURN_MARGIN_MAX: Duration = Duration::from_millis(10);
 
 pub struct Forwarder {
@@ -35,7 +35,8 @@ impl Forwarder {
         Self { peers }
     }
 
-    /// Blocks on the leader and its quorum; the caller enforces the deadline.
+    /// Sends a batch to the leader, and returns its outcome. Blocks on the leader and its quorum. The leader is told
+    /// the deadline, but the caller must enforce it.
     pub async fn forward(
         &self,
         leader: u64,
@@ -73,11 +74,12 @@ fn applied(reply: ForwardReply, requests_count: usize) -> ProposalOutcome {
             term: reply.term,
             replies: replies.into_views(),
         }),
-        // It was applied, but this node can't decode the results.
+        // The batch was applied, but this node can't decode the results.
         _ => ProposalOutcome::Unknown,
     }
 }
 
+/// Returns the outcome of a call that has failed. It is unknown unless the status proves that nothing was proposed.
 fn failed(status: &Status) -> ProposalOutcome {
     let details = reason::details(status);
     match details.reason.as_str() {
@@ -92,12 +94,13 @@ fn failed(status: &Status) -> ProposalOutcome {
             what: "requests at the leader",
             retry_after: details.retry_after.unwrap_or(Duration::from_millis(100)),
         }),
-        // This node was removed and doesn't know yet: callers would wait in vain here, and any other node can serve them.
+        // This node was removed and doesn't know yet: callers would wait in vain here, and any other node can serve
+        // them.
         _ if status.code() == Code::PermissionDenied => {
             let message = "this node isn't a member of the cluster any more; use another";
             ProposalOutcome::Refused(CallError::unavailable(reason::NOT_READY, message))
         }
-        // As when its certificate has expired. The leader has read nothing of the request.
+        // This node's certificate may have expired. The leader has read nothing of the request.
         _ if status.code() == Code::Unauthenticated => {
             let message = "the leader doesn't accept this node's certificate; nothing was done; use another node";
             ProposalOutcome::Refused(CallError::unavailable(reason::NOT_READY, message))
@@ -107,7 +110,7 @@ fn failed(status: &Status) -> ProposalOutcome {
     }
 }
 
-/// Without a connection nothing was proposed.
+/// Returns whether the call failed because no connection was made, in which case nothing was proposed.
 fn never_connected(status: &Status) -> bool {
     let mut cause: Option<&(dyn Error + 'static)> = status.source();
     while let Some(error) = cause {

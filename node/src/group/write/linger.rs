@@ -1,12 +1,14 @@
 //! Delays the next batch briefly for callers that were just answered, because many send their next request at once.
 //!
 //! ```text
-//! entry of 16 answered -> 16 callers return one by one -> without delay: the first alone, then the others:  two entries in turns
-//!                                                      -> with it:       all of them together:              one entry
+//! entry of 16 answered -> 16 callers return one by one
+//!   -> without the delay:  the first alone, then the others:  two entries
+//!   -> with the delay:     all of them together:              one entry
 //! ```
 //!
-//! So once nothing is in flight, the next entry waits until as many requests are queued as were just answered, but little longer than
-//! an entry takes. Callers that send at random times aren't back by then; after a delay in vain the next few entries aren't delayed.
+//! So once nothing is in flight, the next entry waits until as many requests are queued as were just answered, but
+//! little longer than an entry takes. Callers that send at random times aren't back by then; after a delay in vain the
+//! next few entries aren't delayed.
 //!
 //! Invariants
 //! * A lone caller isn't delayed.
@@ -16,8 +18,8 @@
 
 use tokio::time::Instant;
 
-/// Entries that aren't delayed after one that was delayed in vain. Fewer detect returning callers sooner; more cost callers at
-/// random times less: with 8, a ninth of such a delay.
+/// How many entries aren't delayed after one that was delayed in vain. A smaller number detects returning callers
+/// sooner. A larger number costs less for callers that send at random times: with 8, they pay a ninth of a delay.
 const SKIPPED: u32 = 8;
 
 #[derive(Default)]
@@ -27,20 +29,25 @@ pub struct Linger {
 }
 
 struct Awaited {
-    /// Requests in the queue once all callers are back.
+    /// The number of requests in the queue once all callers are back.
     expected: usize,
     until: Instant,
 }
 
 impl Linger {
-    /// Records that an entry of so many requests was answered, and that nothing is in flight.
+    /// Records that an entry was answered and that nothing is in flight. Its callers are awaited up to `until`.
     pub fn answered(&mut self, answered_count: usize, waiting_count: usize, until: Instant) {
         let expected = answered_count + waiting_count;
-        self.awaited = (self.to_skip == 0).then_some(Awaited { expected, until });
-        self.to_skip = self.to_skip.saturating_sub(1);
+        if self.to_skip == 0 {
+            self.awaited = Some(Awaited { expected, until });
+        } else {
+            self.awaited = None;
+            self.to_skip -= 1;
+        }
     }
 
-    /// Until when the queued requests should wait for more. `None`: all callers are back, or won't return.
+    /// Returns until when the queued requests should wait for more. Returns `None` if no caller is awaited any longer,
+    /// because all are back or their time is up.
     pub fn wait_until(&mut self, waiting_count: usize, now: Instant) -> Option<Instant> {
         let Awaited { expected, until } = *self.awaited.as_ref()?;
         if waiting_count < expected && now < until {

@@ -6,8 +6,8 @@
 //!
 //! Invariants
 //! * `NotProposed` is returned only for what is in no log. openraft refuses with `ForwardToLeader` before it appends
-//!   (raft_core.rs, `write_entries`, 0.10.2); for an entry that was appended and lost it returns `LogEntryDiscarded`, which is
-//!   unknown, as is everything else.
+//!   (raft_core.rs, `write_entries`, 0.10.2); for an entry that was appended and lost it returns `LogEntryDiscarded`,
+//!   which is unknown, as is everything else.
 //! * A node that has never had the right time, and knows it, proposes nothing (`clock_skew.rs`). No other waits for a
 //!   clock.
 //!
@@ -43,9 +43,9 @@ pub struct Proposer {
 /// Why a proposal has no result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unapplied {
-    /// Provably in no log.
+    /// The entry is provably in no log.
     NotProposed,
-    /// It may or may not be in the log.
+    /// The entry may or may not be in the log.
     Unknown,
 }
 
@@ -56,8 +56,8 @@ impl Proposer {
 
     /// Proposes the requests as one entry and waits until it is applied here. Blocks on a quorum, without a limit.
     ///
-    /// The entry is applied in `StateMachine::apply_requests` (`raft-store/src/state_machine.rs`), on every replica; the
-    /// replies of this one come back through openraft.
+    /// The entry is applied in `StateMachine::apply_requests` (`raft-store/src/state_machine.rs`), on every replica;
+    /// the replies of this one come back through openraft.
     pub async fn propose(&self, builder: BatchBuilder, observer: Option<Arc<dyn WriteObserver>>) -> ProposalOutcome {
         let Some(time) = self.clock_skew.timestamp() else { return ProposalOutcome::NotProposed };
         self.write(builder.finish(time), observer).await
@@ -111,7 +111,7 @@ impl Proposer {
         }
     }
 
-    /// As openraft's `client_write`, with an observer.
+    /// Does what openraft's `client_write` does, and tells `observer` when the entry is committed and applied.
     async fn write_observed(&self, command: Command, observer: Arc<dyn WriteObserver>) -> Written {
         let (responder, answer) = ObservedResponder::new(observer);
         self.raft.client_write_ff(command, Some(responder)).await.map_err(RaftError::Fatal)?;

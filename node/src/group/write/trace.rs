@@ -1,6 +1,7 @@
 //! Traces requests on their way into the log: a span for each phase, in the trace of each call.
 //!
-//! The write path knows of tracing only a [`WriteTrace`] beside each submission and an [`EntryObserver`] for each entry.
+//! The write path knows of tracing only a [`WriteTrace`] beside each submission and an [`EntryObserver`] for each
+//! entry.
 //!
 //! Invariants
 //! * Where no call is traced, this allocates nothing and reads no clock.
@@ -30,17 +31,18 @@ use crate::{
 /// A part of a request's way into the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// In the batcher's queue.
+    /// The request waits in the batcher's queue.
     Gather,
-    /// From the proposal until a quorum has the entry on disk and the leader knows.
+    /// The entry is proposed. The phase ends when the leader knows that a quorum has the entry on disk.
     Commit,
-    /// Until the leader's state machine has answered.
+    /// The entry is committed. The phase ends when the leader's state machine has answered.
     Apply,
+    /// The request was sent to the leader on another node, whose response is awaited.
     Forward,
 }
 
 impl Phase {
-    /// Begins now, unless given. `None`: the call isn't sampled.
+    /// Starts this phase's span at `began`, or else now. Returns `None` if the call isn't sampled.
     fn span(self, traces: &Traces, call: &SpanContext, began: Option<SystemTime>) -> Option<Span> {
         let (name, kind) = match self {
             Phase::Gather => ("gather", SpanKind::Internal),
@@ -82,8 +84,8 @@ impl WriteTrace {
         self.spans.iter_mut().for_each(|(_, span)| change(span));
     }
 
-    /// Commit and apply, as far as the entry has come.
-    fn pass(&mut self, times: &EntryTimes) {
+    /// Ends the spans of commit and apply at the recorded times, as far as the entry has come.
+    fn record_commit_and_apply(&mut self, times: &EntryTimes) {
         let Some(&committed) = times.committed.get() else { return };
         self.each_span(|span| span.end_with_timestamp(committed));
         self.enter(Phase::Apply, Some(committed));
@@ -116,13 +118,13 @@ impl WriteObserver for EntryTimes {
 
 /// Follows the traced calls of one entry from the batcher to the outcome.
 pub struct EntryObserver {
-    /// `None`: no call of the entry is traced.
+    /// The times of the entry's commit and apply. They are recorded only if one of its calls is traced.
     times: Option<Arc<EntryTimes>>,
     traceparents: Vec<String>,
 }
 
 impl EntryObserver {
-    /// The entry leaves the batcher, for the leader if it is `forwarded`.
+    /// Records that an entry leaves the batcher: for the leader if it is `forwarded`, or else for this node's log.
     pub fn sent<'a>(forwarded: bool, calls: impl Iterator<Item = &'a mut WriteTrace>) -> Self {
         let phase = if forwarded { Phase::Forward } else { Phase::Commit };
         let mut traceparents = Vec::new();
@@ -131,19 +133,21 @@ impl EntryObserver {
             traceparents.extend(call.spans.iter().map(|(_, span)| traceparent(span.span_context())));
         }
         traceparents.truncate(FORWARDED_MAX);
-        Self { times: (!traceparents.is_empty()).then(Arc::default), traceparents }
+        let times = if traceparents.is_empty() { None } else { Some(Arc::default()) };
+        Self { times, traceparents }
     }
 
-    /// For the leader, which continues the same traces.
+    /// Returns the trace contexts to send to the leader, which continues the same traces.
     pub fn traceparents(&self) -> Vec<String> {
         self.traceparents.clone()
     }
 
-    /// For the proposer.
+    /// Returns the observer to which the proposer reports commit and apply, if any call is traced.
     pub fn write_observer(&self) -> Option<Arc<dyn WriteObserver>> {
         self.times.clone().map(|times| times as Arc<dyn WriteObserver>)
     }
 
+    /// Records the entry's outcome in each traced call. A call that wasn't proposed begins to gather again.
     pub fn ended<'a>(self, outcome: &ProposalOutcome, calls: impl Iterator<Item = &'a mut WriteTrace>) {
         let Some(times) = self.times else { return };
         for call in calls {
@@ -155,7 +159,7 @@ impl EntryObserver {
                 ];
                 call.each_span(|span| span.set_attributes(attributes.clone()));
             }
-            call.pass(&times);
+            call.record_commit_and_apply(&times);
             match outcome {
                 ProposalOutcome::Applied(_) => {}
                 ProposalOutcome::NotProposed => {

@@ -63,6 +63,7 @@ impl Command {
     }
 }
 
+/// Formats a table with a row for each node: its status, or the reason why the status is missing.
 fn status_text(nodes: &[Node]) -> String {
     let newest = nodes.iter().filter_map(|node| node.status.as_ref()).max_by_key(|status| status.recency());
     let role = |status: &NodeStatus| match newest {
@@ -118,32 +119,36 @@ fn status_text(nodes: &[Node]) -> String {
 
 #[derive(Debug, Serialize)]
 pub struct Health {
-    /// `None`, like `quorum_margin`: not known, as no node could be asked.
+    /// Whether no problem was found. Like `quorum_margin`, it is `None` if no node responded.
     healthy: Option<bool>,
     /// Nodes answer, but none of them is in a cluster.
     #[serde(rename = "unmade")]
     uninitialized: bool,
     pub leader_id: Option<u64>,
-    /// How many members the cluster has, whether they respond or not; at how many of them payments get through, and at how
-    /// many balances can be read. Without a cluster, the nodes that respond are counted.
+    /// The number of members, responding or not. Without a cluster, it is the number of nodes that respond.
     nodes_count: usize,
+    /// The number of members at which writes are available.
     nodes_paying: usize,
+    /// The number of members at which reads are available.
     nodes_reading: usize,
     pub voters: usize,
     pub voters_serving: usize,
     /// How many voters may still be lost before writes stop.
     pub quorum_margin: Option<i64>,
-    /// How far log time is ahead of the clocks, milliseconds. No problem: it is made up without help.
+    /// The time by which log time is ahead of the clocks. It isn't a problem, because the clocks catch up.
     log_time_ahead_ms: u64,
     pub problems: Vec<String>,
 }
 
 impl Health {
+    /// Derives the leader, the quorum margin and the problems from the nodes' statuses. The most recent status decides
+    /// which nodes are members.
     pub fn of(nodes: &[Node]) -> Health {
         let answers: Vec<(&str, &NodeStatus)> =
             nodes.iter().filter_map(|node| Some((node.endpoint.as_str(), node.status.as_ref()?))).collect();
         let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
         let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
+
         let with_lost_entries: BTreeSet<u64> =
             answers.iter().flat_map(|(_, status)| status.members_with_lost_entries.iter().copied()).collect();
         let mut problems: Vec<String> = with_lost_entries.into_iter().map(lost_entries_problem).collect();
@@ -163,22 +168,27 @@ impl Health {
         for (_, status) in &answers {
             problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
         }
+
         // A ready node has heard from a quorum under its leader, which may be out of reach from here. A leader that has
         // lost its quorum leads no node, whether or not it knows that.
         let leaders = answers.iter().filter_map(|(_, status)| match status.role.as_str() {
-            "Leader" => Some((status.term, status.node_id)).filter(|_| status.has_quorum()),
-            _ => Some((status.term, status.leader_id)).filter(|(_, leader)| status.ready && *leader > 0),
+            "Leader" if status.has_quorum() => Some((status.term, status.node_id)),
+            "Leader" => None,
+            _ if status.ready && status.leader_id > 0 => Some((status.term, status.leader_id)),
+            _ => None,
         });
         let leader_id = leaders.max().map(|(_, id)| id);
         if leader_id.is_none() && !answers.is_empty() {
             problems.push("there is no leader".into());
         }
+
         let voters: BTreeSet<u64> = newest.map(|status| status.voters.iter().copied().collect()).unwrap_or_default();
         let members_count = newest.map_or(0, |status| status.voters.len() + status.learners.len());
         let serving = answers.iter().filter(|(_, status)| status.serves() && voters.contains(&status.node_id)).count();
         let margin = serving as i64 - (voters.len() as i64 / 2 + 1);
-        // Again, others may be out of reach from here only.
+        // A ready node proves that a quorum exists, even if this command can't reach all of its voters.
         let margin = if answers.iter().any(|(_, status)| status.ready) { margin.max(0) } else { margin };
+
         let mut digests: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
         for (_, status) in &answers {
             digests.entry(status.applied_index).or_default().insert(&status.digest);
@@ -186,6 +196,7 @@ impl Health {
         for index in digests.iter().filter(|(_, digests)| digests.len() > 1).map(|(index, _)| index) {
             problems.push(format!("replicas differ at log index {index}: run `jangbu verify`"));
         }
+
         Health {
             healthy: (!answers.is_empty()).then_some(problems.is_empty()),
             uninitialized: !answers.is_empty() && answers.iter().all(|(_, status)| status.cluster_id.is_empty()),
@@ -203,10 +214,14 @@ impl Health {
 
     pub fn log_time_note(&self) -> Option<String> {
         // Less than a second is how far two good clocks may differ.
-        let seconds = Some(self.log_time_ahead_ms / 1_000).filter(|seconds| *seconds > 0)?;
+        let seconds = self.log_time_ahead_ms / 1_000;
+        if seconds == 0 {
+            return None;
+        }
         Some(format!("log time is {seconds} s ahead of the clocks: pending transfers last up to a tenth longer"))
     }
 
+    /// Returns the failure that decides the exit code, unless the cluster is healthy.
     fn verdict(&self) -> Result<(), Failure> {
         if self.uninitialized {
             return Err(Failure::new(Kind::Unavailable, "these nodes are in no cluster yet")

@@ -83,8 +83,9 @@ impl Command {
             Command::Remove { node, force } => {
                 let (leader, status) = nodes::leader(global).await?;
                 let reply = leader.remove_member(node, force).await?;
-                // To the cluster it is a retry, but the id may be mistyped.
-                if status.members.iter().all(|member| member.node.as_ref().is_none_or(|it| it.node_id != node)) {
+                // The cluster accepts a repeated removal as a retry, but the user may have mistyped the id.
+                let mut members = status.members.iter().filter_map(|member| member.node.as_ref());
+                if !members.any(|member| member.node_id == node) {
                     output::note(format!("warning: node {node} wasn't a member, so nothing has changed"));
                 }
                 reply
@@ -94,7 +95,8 @@ impl Command {
     }
 }
 
-/// Returns the members as the leader knows them, or without a leader, as any member does. Only a leader knows who answers.
+/// Returns the members as the leader knows them, or without a leader, as any member does. Only a leader knows who
+/// answers.
 async fn list(global: &Global) -> Result<MembershipReply, Failure> {
     let (operator, mut status) = nodes::any(global).await?;
     let leader = timeout(nodes::OPTIONAL_STATUS_TIMEOUT, nodes::leader_of(global, operator, status.clone())).await;
@@ -104,7 +106,7 @@ async fn list(global: &Global) -> Result<MembershipReply, Failure> {
     Ok(MembershipReply { members: status.members, cluster_id: status.cluster_id, node_ids: Vec::new() })
 }
 
-/// Adds new nodes. `promote`: waits until they have caught up, and makes voters of all of them in one change.
+/// Adds nodes as learners. With `promote`, waits until they have caught up, and promotes them all in one change.
 pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<MembershipReply, Failure> {
     let (leader, _) = nodes::leader(global).await?;
     let reply = leader.add_members(peers).await?;
@@ -133,7 +135,7 @@ async fn update(global: &Global, peers: &[String]) -> Result<MembershipReply, Fa
     Ok(reply)
 }
 
-/// Between two looks for a new leader, or for a node that catches up.
+/// The time between two polls for a new leader, or for the lag of a node that catches up.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Tells all named nodes that answer where the members are now, and waits until they have a leader.
@@ -171,7 +173,8 @@ async fn elect_at_new_addresses(global: &Global, peers: &[String]) -> Result<Ope
 /// A learner that lacks at most so many entries is promoted; the rest arrives during the membership change.
 const LAG_ENTRIES_MAX: u64 = 100;
 
-/// Waits until all these nodes have nearly the whole log. Calls `show` with the number of entries that one of them lacks.
+/// Waits until all these nodes have nearly the whole log. Calls `show` with the number of entries that one of them
+/// lacks.
 pub async fn wait_caught_up(
     global: &Global,
     nodes: &[u64],
@@ -181,12 +184,14 @@ pub async fn wait_caught_up(
     loop {
         let (_, status) = nodes::leader(global).await?;
         let lag = |id: u64| {
-            let is_it = |member: &&MemberStatus| member.node.as_ref().is_some_and(|node| node.node_id == id);
-            status.members.iter().find(is_it).and_then(|member| member.lag_entries)
+            let has_id = |member: &&MemberStatus| member.node.as_ref().is_some_and(|node| node.node_id == id);
+            status.members.iter().find(has_id).and_then(|member| member.lag_entries)
         };
         let behind = nodes.iter().find(|id| lag(**id).is_none_or(|lag| lag > LAG_ENTRIES_MAX));
         let Some(behind) = behind else { return Ok(()) };
-        lag(*behind).into_iter().for_each(&mut show);
+        if let Some(lag_entries) = lag(*behind) {
+            show(lag_entries);
+        }
         if Instant::now() >= deadline {
             let ids: Vec<String> = nodes.iter().map(u64::to_string).collect();
             return Err(Failure::new(Kind::Unavailable, format!("node {behind} has not caught up yet")).advise(
@@ -213,7 +218,8 @@ struct Member {
     client_address: String,
     voter: bool,
     lag_entries: Option<u64>,
-    /// `None`: no leader was reached, or this member hasn't answered the present one.
+    /// The time since the member last answered the present leader. It is `None` if the member never did, or if no
+    /// leader was reached.
     last_answer_age_ms: Option<u64>,
 }
 
@@ -232,6 +238,7 @@ impl From<&MemberStatus> for Member {
     }
 }
 
+/// Prints the members, as a table or as JSON.
 pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
     let members = Members { members: reply.members.iter().map(Member::from).collect() };
     // A leader reports at least itself.

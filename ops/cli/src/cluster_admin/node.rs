@@ -1,7 +1,7 @@
 //! `jangbu node`: drains, removes or replaces a node, in the order that is safe.
 //!
-//! Every command first shows the effect on the quorum; with --dry-run it stops there. Steps that were done before are skipped, so an
-//! interrupted command can be repeated.
+//! Every command first shows the effect on the quorum; with --dry-run it stops there. Steps that were done before are
+//! skipped, so an interrupted command can be repeated.
 //!
 //! Invariants
 //! * Nothing is removed before its replacement is there.
@@ -28,7 +28,8 @@ use crate::{
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Drain a node: it transfers leadership away and reports that it isn't ready, so that it can be stopped without disturbance.
+    /// Drain a node: it transfers leadership away and reports that it isn't ready, so that it can be stopped without
+    /// disturbance.
     #[command(after_help = "It continues to vote, to replicate and to serve requests. A restart ends the drain.
 
 Examples:
@@ -90,6 +91,7 @@ impl Command {
             Command::Drain { node, dry_run } => {
                 let plan = Plan::new(&nodes, node, vec![Step::Drain], None)?;
                 plan.announce(global, dry_run)?;
+                // A drained node is usually stopped next, which takes a ready voter away as a removal does.
                 if Plan::new(&nodes, node, vec![Step::Remove], None)?.is_needed_for_the_quorum() {
                     output::note(format!(
                         "warning: don't stop node {node} now: too few voters would be ready, and writes would stop"
@@ -150,7 +152,7 @@ enum Step {
 struct Quorum {
     voters: usize,
     serving: usize,
-    /// Negative: so many more must be ready.
+    /// The number of voters that may still fail. A negative number says how many are missing for a quorum.
     may_be_lost: i64,
 }
 
@@ -165,7 +167,7 @@ impl Quorum {
 struct Plan {
     node: u64,
     role: String,
-    /// `None`: it doesn't answer.
+    /// The node's client address, or `None` if the node doesn't respond.
     endpoint: Option<String>,
     with: Option<String>,
     steps: Vec<Step>,
@@ -174,6 +176,8 @@ struct Plan {
 }
 
 impl Plan {
+    /// Computes the quorum before and after the steps for node `id`. `with` is the peer address of its replacement.
+    /// Fails if the node is no member, or if the replacement is one of the old voters.
     fn new(nodes: &[Node], id: u64, steps: Vec<Step>, with: Option<String>) -> Result<Plan, Failure> {
         let answers = || nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?)));
         let newest = newest(nodes);
@@ -182,17 +186,23 @@ impl Plan {
             return Err(Failure::new(Kind::Conflict, format!("node {id} is no member"))
                 .advise("see the members: jangbu member list"));
         }
+
         let found = answers().find(|(_, status)| status.node_id == id);
         let serves = |id: &u64| answers().any(|(_, status)| status.node_id == *id && status.serves());
         let serving = voters.iter().filter(|id| serves(id)).count();
         let now = Quorum::of(voters.len(), serving);
-        let leaves = steps.contains(&Step::Remove) && voters.contains(&id);
+
+        let loses_voter = steps.contains(&Step::Remove) && voters.contains(&id);
         let named = answers().find(|(_, status)| with.as_ref() == Some(&status.peer_address));
         let voter = named.map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
-        voter.map_or(Ok(()), |voter| check_resumed(voters, voter, id))?;
-        let comes = steps.contains(&Step::Promote) && voter.is_none();
-        let left = serving - usize::from(leaves && serves(&id)) + usize::from(comes);
-        let afterwards = Quorum::of(voters.len() - usize::from(leaves) + usize::from(comes), left);
+        if let Some(voter) = voter {
+            check_resumed(voters, voter, id)?;
+        }
+        let gains_voter = steps.contains(&Step::Promote) && voter.is_none();
+        let voters_afterwards = voters.len() - usize::from(loses_voter) + usize::from(gains_voter);
+        let serving_afterwards = serving - usize::from(loses_voter && serves(&id)) + usize::from(gains_voter);
+        let afterwards = Quorum::of(voters_afterwards, serving_afterwards);
+
         let endpoint = found.map(|(node, _)| node.endpoint.clone());
         let role = found.map_or_else(|| "does not answer".into(), |(_, status)| status.role.clone());
         Ok(Plan { node: id, role, endpoint, with, steps, now, afterwards })
@@ -224,7 +234,8 @@ impl Plan {
     }
 
     fn step_text(&self, step: Step) -> String {
-        let (node, with) = (self.node, self.with.as_deref().unwrap_or_default());
+        let node = self.node;
+        let with = self.with.as_deref().unwrap_or_default();
         match step {
             Step::Add => format!("add {with}"),
             Step::CatchUp => "wait until it has caught up".into(),
@@ -237,7 +248,7 @@ impl Plan {
         }
     }
 
-    /// Whether the node of a removal is a ready voter, and none may fail.
+    /// Returns whether the plan removes a ready voter while the quorum has no voter to spare.
     fn is_needed_for_the_quorum(&self) -> bool {
         self.afterwards.serving < self.now.serving && self.now.may_be_lost <= 0
     }
@@ -261,6 +272,7 @@ impl Plan {
         }
     }
 
+    /// Drains the node, or ends its drain if `drain` is false, and prints the result.
     async fn drain(&self, global: &Global, drain: bool) -> Result<(), Failure> {
         let Some(endpoint) = &self.endpoint else {
             return Err(Failure::new(Kind::Unavailable, format!("node {} doesn't answer", self.node))
@@ -283,8 +295,9 @@ impl Plan {
     }
 }
 
-/// Accepts a replacement that votes already only as what an earlier attempt leaves: the newest voter, and with it an odd number of
-/// three or more besides the replaced one. Any other would be a mere removal.
+/// Checks that the replacement `id`, which votes already, looks as if an interrupted attempt had promoted it. It must
+/// have the highest id, and the voters without `replaced` must be an odd number of at least three. Otherwise the
+/// command would remove a voter without replacing it.
 fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> {
     let left = voters.iter().filter(|voter| **voter != replaced).count();
     if voters.iter().max() == Some(&id) && id != replaced && left >= 3 && left % 2 == 1 {
@@ -322,7 +335,7 @@ fn newest(nodes: &[Node]) -> &NodeStatus {
 struct Drained {
     node: u64,
     draining: bool,
-    /// 0: unknown.
+    /// The leader's id, or 0 if the leader is unknown.
     leader_id: u64,
 }
 
@@ -339,7 +352,7 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
     let voters = reply.members.iter().filter(|member| member.voter);
     let voters: Vec<u64> = voters.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
     if voters.contains(&id) {
-        // The plan knows a voter only by the address that it advertises.
+        // The plan misses this case if `peer` is spelled differently from the address that the voter advertises.
         check_resumed(&voters, id, replaced)?;
     } else {
         output::note(format!("node {id} at {peer} is a learner until it has caught up"));

@@ -1,6 +1,7 @@
 //! `jangbu quota`: shows and sets the maximums of what every replica holds in memory.
 //!
-//! Not here: the defaults (`raft-store/control/src/quotas.rs`), what is refused beyond a quota (`node/src/group/quotas.rs`).
+//! Not here: the defaults (`raft-store/control/src/quotas.rs`), what is refused beyond a quota
+//! (`node/src/group/quotas.rs`).
 
 use clap::{Args, Subcommand};
 use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};
@@ -47,7 +48,7 @@ pub struct Set {
     each_ledger: bool,
 }
 
-/// `None`: the default.
+/// The maximum that the user gave. `None` restores the default.
 #[derive(Clone, Copy, Debug)]
 struct Max(Option<u64>);
 
@@ -68,7 +69,7 @@ struct Row {
     resource: &'static str,
     /// `all`: all ledgers together; `each`: each that has no quota of its own; or a ledger's number.
     ledger: String,
-    /// `None` for `each`.
+    /// The current usage. The row for `each` has none.
     used: Option<u64>,
     max: u64,
     is_default: bool,
@@ -125,7 +126,7 @@ impl Command {
                     quota: String,
                     audit_record: u64,
                 }
-                let ledger = ledger.or(each_ledger.then_some(EACH_LEDGER));
+                let ledger = if each_ledger { Some(EACH_LEDGER) } else { ledger };
                 let quota = Quota { resource: resource.into(), ledger, max };
                 let done = Done { audit_record: operator.set_quota(quota).await?.number, quota: describe(&quota) };
                 output::show(global.output, &done, |done| format!("quota set: {}", done.quota))
@@ -134,9 +135,11 @@ impl Command {
     }
 }
 
-/// Those of the cluster and the defaults, then those of the ledgers, or of `only` that one, the fullest first.
+/// Returns the rows of the cluster and of the defaults, then the ledgers' rows, fullest first. If `only` names a
+/// ledger, the other ledgers are left out.
 fn rows(quotas: &[QuotaUsage], only: Option<u32>) -> Vec<Row> {
-    let (mut rows, mut of_ledgers) = (Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut of_ledgers = Vec::new();
     for usage in quotas {
         match usage.quota.unwrap_or_default().ledger {
             None | Some(EACH_LEDGER) => rows.push(Row::new(usage)),

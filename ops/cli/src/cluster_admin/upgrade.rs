@@ -1,7 +1,7 @@
 //! `jangbu upgrade`: shows and raises the cluster's version, which is independent of the binaries' versions.
 //!
-//! Binaries are upgraded one node at a time. Until the cluster's version is raised, log entries and snapshots stay in the old format, and
-//! the old binary can be used again.
+//! Binaries are upgraded one node at a time. Until the cluster's version is raised, log entries and snapshots stay in
+//! the old format, and the old binary can be used again.
 
 use clap::Subcommand;
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
@@ -14,7 +14,8 @@ use crate::common::{connection::Global, nodes};
 pub enum Command {
     /// Show the cluster's version, and the newest that each node supports.
     Status,
-    /// Raise the cluster's version to the newest that all nodes support. Afterwards older binaries can't be used any more.
+    /// Raise the cluster's version to the newest that all nodes support. Afterwards older binaries can't be used any
+    /// more.
     #[command(after_help = "Examples:\n  jangbu upgrade finalize --dry-run\n  jangbu upgrade finalize")]
     Finalize {
         /// Only show what would happen.

@@ -40,7 +40,7 @@ pub struct Global {
 }
 
 impl Global {
-    /// The nodes that were named, or those of the cluster in ./jangbu-dev.
+    /// Returns the nodes that were named, or those of the cluster in ./jangbu-dev.
     pub fn endpoints(&self) -> Result<Vec<String>, Failure> {
         let named = self.endpoints.iter().map(|address| address.trim().to_string());
         let named: Vec<String> = named.filter(|address| !address.is_empty()).collect();
@@ -58,7 +58,8 @@ impl Global {
         }
     }
 
-    /// Whether there is a cluster to ask, for commands that also work without one. `--endpoints ''` says that there is none.
+    /// Returns whether there is a cluster to ask, for commands that also work without one. `--endpoints ''` says that
+    /// there is none.
     pub fn has_cluster(&self) -> Result<bool, Failure> {
         match self.endpoints.is_empty() {
             true => Ok(local_cluster()?.is_some()),
@@ -66,7 +67,8 @@ impl Global {
         }
     }
 
-    /// The credentials that were named. If all endpoints belong to the cluster in ./jangbu-dev, the defaults are those of that cluster.
+    /// Returns the credentials that were named. If all endpoints belong to the cluster in ./jangbu-dev, the defaults
+    /// are those of that cluster.
     pub fn credentials(&self) -> Result<Credentials, Failure> {
         if self.credentials.ca.is_some() {
             return Ok(self.credentials.clone());
@@ -84,12 +86,12 @@ impl Global {
         }
     }
 
-    /// TLS with these credentials; without any, plain text.
+    /// Returns a TLS transport with the command's credentials, or a plain-text transport if there are none.
     pub fn transport(&self) -> Result<SharedTransport, Failure> {
         Ok(self.credentials()?.transport()?.unwrap_or_else(credentials::plain_text))
     }
 
-    /// The same cluster, called with this token only.
+    /// Returns options for the same cluster that authenticate with this token only.
     pub fn with_token(&self, token: Secret) -> Result<Global, Failure> {
         let credentials = Credentials { ca: self.credentials()?.ca, token: Some(token), ..Credentials::default() };
         Ok(Global { endpoints: self.endpoints()?, credentials, ..self.clone() })
@@ -107,12 +109,12 @@ impl Global {
         }
     }
 
-    /// A client of the ledger.
+    /// Returns a client of the ledger.
     pub fn client(&self) -> Result<Client, Failure> {
         client(&self.endpoints()?, self.cluster_id, self.timeout, &self.transport()?)
     }
 
-    /// A client of one node's operator API.
+    /// Returns a client of one node's operator API.
     pub fn operator(&self, endpoint: &str) -> Result<Operator, Failure> {
         let operator = Operator::new(&self.transport()?, endpoint, self.timeout)?;
         Ok(operator.keeping_to(self.cluster_id))

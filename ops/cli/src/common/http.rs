@@ -10,10 +10,10 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::common::nodes::Node;
 
-/// Far more than a node's metrics.
+/// The size limit of a response, which is far above the size of a node's metrics.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// The node's address for metrics: the host of its endpoint, and the port in its status.
+/// Returns the node's address for metrics: the host of its endpoint, and the port in its status.
 pub fn address(node: &Node) -> Option<String> {
     let port = node.status.as_ref().map(|status| status.http_port).filter(|port| *port > 0)?;
     let (host, _) = node.endpoint.rsplit_once(':')?;

@@ -1,6 +1,7 @@
 //! Derives 128-bit ids from a name and a number, so that a repeated command creates nothing twice.
 
-/// Packed, not hashed: ids of different sources can't collide, and are readable in hexadecimal.
+/// Returns the id of a source's record. The parts are packed, not hashed, so that ids of different sources can't
+/// collide, and are readable in hexadecimal.
 ///
 /// ```text
 ///     127          80 79     64 63                     0
@@ -8,7 +9,11 @@
 /// ```
 pub fn derived(source: &str, kind: u16, number: u64) -> u128 {
     assert!((1..=6).contains(&source.len()), "a source's name has one to six letters");
-    let name = source.bytes().chain(std::iter::repeat(0)).take(6).fold(0, |name, byte| name << 8 | u128::from(byte));
+    let padded = source.bytes().chain(std::iter::repeat(0)).take(6);
+    let mut name: u128 = 0;
+    for byte in padded {
+        name = name << 8 | u128::from(byte);
+    }
     name << 80 | u128::from(kind) << 64 | u128::from(number)
 }
 

@@ -22,13 +22,14 @@ use x509_parser::{
     prelude::{GeneralName, ParsedExtension, X509Certificate},
 };
 
-/// Clocks differ: a new certificate must be valid on a machine whose clock is late.
+/// How long before its creation a certificate becomes valid, so that a machine whose clock is late accepts it.
 const BACKDATED: Duration = Duration::minutes(10);
 
-/// Not rcgen's default, P-384: its handshakes take several times the CPU, and all clients of a failed node need one at once.
+/// The algorithm of all keys. It isn't rcgen's default, P-384, whose handshakes take several times the CPU, and all
+/// clients of a failed node need one at once.
 static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P256_SHA256;
 
-/// A certificate and its key.
+/// The paths of a certificate and its key.
 #[derive(Debug, Clone)]
 pub struct Files {
     pub certificate: PathBuf,
@@ -52,7 +53,8 @@ impl Files {
         Files::of(dir, &format!("node-{id}-peer"))
     }
 
-    /// For its client port. Configurations name this file, so under another name a renewal would not reach them.
+    /// Returns the files for a node's client port. Configurations name this file, so under another name a renewal would
+    /// not reach them.
     pub fn node_to_clients(dir: &Path, id: u64) -> Files {
         Files::of(dir, &format!("node-{id}-client-port"))
     }
@@ -78,7 +80,7 @@ impl Files {
         }
     }
 
-    /// By content, as an authority may have been copied to any name.
+    /// Fails if the certificate is an authority's. It checks the content, as an authority may be copied to any name.
     fn refuse_to_replace_authority(&self) -> Result<(), Failure> {
         let pem = atomic_file::read(&self.certificate).unwrap_or_default();
         if parse_x509_pem(&pem).is_ok_and(|(_, pem)| pem.parse_x509().is_ok_and(|parsed| parsed.is_ca())) {
@@ -103,21 +105,29 @@ struct Installation {
 }
 
 impl Installation {
-    /// Removes what a killed command has left under this name. Then none of the files may exist, unless they are renewed.
+    /// Removes what a killed command has left under this name, and checks that the wanted files may be written. With
+    /// `renew`, none of them may be an authority's. Without it, none of them may exist.
     fn begin(dir: &Path, name: &str, wanted: &[&Files], renew: bool) -> Result<Installation, Failure> {
         let set = FileSet::begin(dir, name).during(|| dir.display().to_string())?;
-        let check = if renew { Files::refuse_to_replace_authority } else { Files::refuse_to_replace };
-        wanted.iter().copied().try_for_each(check)?;
+        for files in wanted {
+            if renew {
+                files.refuse_to_replace_authority()?;
+            } else {
+                files.refuse_to_replace()?;
+            }
+        }
         Ok(Installation { set, dir: dir.to_owned(), renew })
     }
 
+    /// Writes the files. New files are created all or none; renewed files are replaced one by one.
     fn put(self, pairs: &[(&Files, PemPair)]) -> Result<(), Failure> {
         if self.renew {
             return pairs.iter().try_for_each(|(files, pair)| files.replace(pair));
         }
         let mut files: Vec<(&Path, &[u8], u32)> = Vec::new();
         for (Files { certificate, key }, pair) in pairs {
-            files.extend([(&**key, pair.key.as_bytes(), 0o600), (&**certificate, pair.certificate.as_bytes(), 0o644)]);
+            files.push((key.as_path(), pair.key.as_bytes(), 0o600));
+            files.push((certificate.as_path(), pair.certificate.as_bytes(), 0o644));
         }
         self.set.create(&files).during(|| self.dir.display().to_string())
     }
@@ -134,7 +144,8 @@ pub struct Validity {
 pub fn authorities(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
     check_name("--cluster", cluster)?;
     fs::create_dir_all(dir).during(|| dir.display().to_string())?;
-    let (clients, peers) = (Files::client_authority(dir), Files::peer_authority(dir));
+    let clients = Files::client_authority(dir);
+    let peers = Files::peer_authority(dir);
     let installation = Installation::begin(dir, "authorities", &[&clients, &peers], false)?;
     let make = |signs: &str| {
         let mut params = params(&format!("{cluster} authority for {signs}"), cluster, days);
@@ -148,24 +159,25 @@ pub fn authorities(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> 
 }
 
 /// Issues the certificates that a node shows to peers and to clients.
-pub fn node(dir: &Path, id: u64, hosts: &[String], term: Validity) -> Result<[Files; 2], Failure> {
-    let (peers, clients) =
-        (Authority::open(Files::peer_authority(dir))?, Authority::open(Files::client_authority(dir))?);
+pub fn node(dir: &Path, id: u64, hosts: &[String], validity: Validity) -> Result<[Files; 2], Failure> {
+    let peers = Authority::open(Files::peer_authority(dir))?;
+    let clients = Authority::open(Files::client_authority(dir))?;
     let to_peers = Files::node_to_peers(dir, id);
     let to_clients = Files::node_to_clients(dir, id);
-    let installation = Installation::begin(dir, &format!("node-{id}"), &[&to_peers, &to_clients], term.renew)?;
+    let installation = Installation::begin(dir, &format!("node-{id}"), &[&to_peers, &to_clients], validity.renew)?;
     let identity = Identity::Node { cluster: peers.cluster.clone(), id };
-    let both = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    let server_and_client = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     let names = hosts.iter().map(|host| host_name(host)).collect::<Result<Vec<_>, _>>()?;
     let name = format!("node {id}");
-    let shown_to_peers = peers.sign(&name, [vec![uri(&identity)?], names.clone()].concat(), &both, term)?;
-    let shown_to_clients = clients.sign(&name, names, &both[..1], term)?;
+    let shown_to_peers =
+        peers.sign(&name, [vec![uri(&identity)?], names.clone()].concat(), &server_and_client, validity)?;
+    let shown_to_clients = clients.sign(&name, names, &[ExtendedKeyUsagePurpose::ServerAuth], validity)?;
     installation.put(&[(&to_peers, shown_to_peers), (&to_clients, shown_to_clients)])?;
     Ok([to_peers, to_clients])
 }
 
 /// Issues a client's certificate.
-pub fn client(dir: &Path, grant: Grant, term: Validity) -> Result<Files, Failure> {
+pub fn client(dir: &Path, grant: Grant, validity: Validity) -> Result<Files, Failure> {
     check_name("NAME", &grant.name)?;
     // Some file systems ignore case.
     if grant.name.eq_ignore_ascii_case("authority") {
@@ -175,13 +187,14 @@ pub fn client(dir: &Path, grant: Grant, term: Validity) -> Result<Files, Failure
     let authority = Authority::open(Files::client_authority(dir))?;
     let files = Files::client(dir, &grant.name);
     let name = grant.name.clone();
-    let installation = Installation::begin(dir, &format!("client-{name}"), &[&files], term.renew)?;
+    let installation = Installation::begin(dir, &format!("client-{name}"), &[&files], validity.renew)?;
     let identity = Identity::Client { cluster: authority.cluster.clone(), grant: Arc::new(grant) };
-    let shown = authority.sign(&name, vec![uri(&identity)?], &[ExtendedKeyUsagePurpose::ClientAuth], term)?;
+    let shown = authority.sign(&name, vec![uri(&identity)?], &[ExtendedKeyUsagePurpose::ClientAuth], validity)?;
     installation.put(&[(&files, shown)])?;
     Ok(files)
 }
 
+/// A certificate authority with its key, ready to sign.
 struct Authority {
     cluster: String,
     issuer: Issuer<'static, KeyPair>,
@@ -189,14 +202,16 @@ struct Authority {
 }
 
 impl Authority {
+    /// Reads an authority's key and the certificate of that key, whose organization is the cluster's name.
     fn open(files: Files) -> Result<Authority, Failure> {
         let read = |path: &Path| {
             fs::read_to_string(path).map_err(|error| {
                 Failure::unreadable(path, &error).advise("create the authorities first: jangbu cert authority")
             })
         };
-        let (certificate, key) = (read(&files.certificate)?, read(&files.key)?);
-        let strange = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
+        let certificate = read(&files.certificate)?;
+        let key = read(&files.key)?;
+        let invalid = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
         let key =
             KeyPair::from_pem(&key).map_err(|error| Failure::usage(format!("{}: {error}", files.key.display())))?;
         // The file has two certificates while an authority is replaced.
@@ -204,28 +219,30 @@ impl Authority {
             pem.parse_x509().is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
         };
         let pem = Pem::iter_from_buffer(certificate.as_bytes()).map_while(Result::ok).find(has_key);
-        let pem = pem.ok_or_else(|| strange(format!("it has no certificate of the key {}", files.key.display())))?;
-        let parsed = pem.parse_x509().map_err(|error| strange(error.to_string()))?;
+        let pem = pem.ok_or_else(|| invalid(format!("it has no certificate of the key {}", files.key.display())))?;
+        let parsed = pem.parse_x509().map_err(|error| invalid(error.to_string()))?;
         let cluster = parsed.subject().iter_organization().next().and_then(|name| name.as_str().ok());
         let cluster = cluster
-            .ok_or_else(|| strange("it has no cluster name: use an authority of `jangbu cert authority`".into()))?;
+            .ok_or_else(|| invalid("it has no cluster name: use an authority of `jangbu cert authority`".into()))?;
         let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
-            .map_err(|error| strange(error.to_string()))?;
+            .map_err(|error| invalid(error.to_string()))?;
         Ok(Authority { cluster: cluster.to_owned(), issuer, expires_at_s: parsed.validity().not_after.timestamp() })
     }
 
+    /// Generates a key and signs its certificate, with the common name `name` and the alternative names `names`. Fails
+    /// if the certificate would outlive the authority.
     fn sign(
         &self,
         name: &str,
         names: Vec<SanType>,
         usages: &[ExtendedKeyUsagePurpose],
-        term: Validity,
+        validity: Validity,
     ) -> Result<PemPair, Failure> {
-        let mut params = params(name, &self.cluster, term.days);
+        let mut params = params(name, &self.cluster, validity.days);
         if params.not_after.unix_timestamp() > self.expires_at_s {
-            let left = (self.expires_at_s - OffsetDateTime::now_utc().unix_timestamp()) / 86_400;
-            return Err(Failure::usage(format!("the authority itself expires in {left} days"))
-                .advise(format!("use a shorter time, as --days {}, or create a new authority", left.max(0))));
+            let days_left = (self.expires_at_s - OffsetDateTime::now_utc().unix_timestamp()) / 86_400;
+            return Err(Failure::usage(format!("the authority itself expires in {days_left} days"))
+                .advise(format!("use a shorter time, as --days {}, or create a new authority", days_left.max(0))));
         }
         params.subject_alt_names = names;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
@@ -275,7 +292,8 @@ pub struct CertificateInfo {
 pub fn read(pem: &[u8]) -> Result<CertificateInfo, String> {
     let (_, pem) = parse_x509_pem(pem).map_err(|_| "it holds no certificate (PEM)".to_string())?;
     let certificate = pem.parse_x509().map_err(|error| error.to_string())?;
-    let (mut identity, mut hosts) = (None, Vec::new());
+    let mut identity = None;
+    let mut hosts = Vec::new();
     for name in alternative_names(&certificate) {
         match name {
             GeneralName::URI(uri) if Identity::has_scheme(uri) => identity = Some(uri.to_string()),
@@ -309,26 +327,26 @@ fn address(bytes: &[u8]) -> Option<IpAddr> {
 }
 
 /// Creates everything that a local cluster needs: authorities, nodes' certificates, and a client with all roles.
-/// `nodes`: the id of each, and the host on which it listens.
+/// `nodes` yields the id of each node, and the host on which it listens.
 pub fn for_local_cluster<'a>(
     dir: &Path,
     cluster: &str,
     nodes: impl Iterator<Item = (u64, &'a str)>,
 ) -> Result<(), Failure> {
     fs::create_dir_all(dir).during(|| dir.display().to_string())?;
-    let term = Validity { days: 365, renew: false };
+    let validity = Validity { days: 365, renew: false };
     authorities(dir, cluster, 3_650)?;
     for (id, host) in nodes {
         let mut hosts = [host, "127.0.0.1", "::1", "localhost"].map(String::from).to_vec();
         hosts.dedup();
-        node(dir, id, &hosts, term)?;
+        node(dir, id, &hosts, validity)?;
     }
     let roles = jangbu_proto::identity::Role::ALL.into_iter().collect();
-    client(dir, Grant { name: DEV_CLIENT.into(), roles, ledgers: Ledgers::All }, term)?;
+    client(dir, Grant { name: DEV_CLIENT.into(), roles, ledgers: Ledgers::All }, validity)?;
     Ok(())
 }
 
-/// The client of a local cluster.
+/// The name of the client that has all roles in a local cluster.
 pub const DEV_CLIENT: &str = "dev";
 
 fn check_name(field: &str, name: &str) -> Result<(), Failure> {

@@ -40,8 +40,9 @@ use crate::common::{
 pub const DEFAULT: &str = "jangbu-dev";
 const DESCRIPTION: &str = "cluster.toml";
 
-/// The certificates while they are made. It is created first, also without TLS, and so marks an interrupted creation.
-const MAKING: &str = "certs.making";
+/// The directory that holds the certificates while they are made. It is created first, also without TLS, and so marks
+/// an interrupted creation.
+const UNFINISHED_CERTS: &str = "certs.making";
 
 /// A local cluster, as `cluster.toml` describes it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -57,11 +58,11 @@ pub struct LocalCluster {
 pub struct Node {
     pub id: u64,
     pub data_center: String,
-    /// Its addresses, host:port.
+    /// The node's client address. Like the other addresses, it has the form host:port.
     pub client: String,
     pub peer: String,
     pub http: String,
-    /// The HTTP API; absent in clusters that were made before there was one.
+    /// The address of the HTTP API, if the node serves it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
 }
@@ -75,14 +76,15 @@ impl Node {
 /// Options of a new cluster.
 pub struct ClusterSpec<'a> {
     pub nodes_count: usize,
-    /// Assigned to the nodes in turn, and so are their hosts.
+    /// The data centres, which are assigned to the nodes round-robin.
     pub data_centers: &'a [String],
+    /// The hosts to listen on, which are assigned to the nodes round-robin.
     pub hosts: &'a [String],
     pub jangbud: PathBuf,
     pub network: &'a str,
     /// Additional settings for each node's configuration: `section.key` and value.
     pub settings: &'a [(String, String)],
-    /// Without TLS.
+    /// Whether the nodes use plain text instead of TLS.
     pub plain: bool,
 }
 
@@ -90,7 +92,7 @@ pub struct ClusterSpec<'a> {
 const CLUSTER: &str = "dev";
 
 impl LocalCluster {
-    /// `None` where there is no cluster in `path`.
+    /// Reads the description of the cluster in `path`. Returns `None` if there is no cluster.
     pub fn open(path: &Path) -> Result<Option<LocalCluster>, Failure> {
         if fs::symlink_metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return Ok(None);
@@ -116,6 +118,8 @@ impl LocalCluster {
         })
     }
 
+    /// Creates the directory of a new cluster: chooses ports, and writes configurations and certificates. It starts no
+    /// node.
     pub fn create(path: &Path, spec: &ClusterSpec) -> Result<LocalCluster, Failure> {
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).during(|| parent.display().to_string())?;
@@ -138,7 +142,7 @@ impl LocalCluster {
             })
             .collect();
         let cluster = LocalCluster { path, jangbud: spec.jangbud.clone(), nodes };
-        fs::create_dir_all(cluster.path.join(MAKING)).during(|| cluster.path.display().to_string())?;
+        fs::create_dir_all(cluster.path.join(UNFINISHED_CERTS)).during(|| cluster.path.display().to_string())?;
         for node in &cluster.nodes {
             cluster.write_config(node, spec)?;
         }
@@ -152,25 +156,27 @@ impl LocalCluster {
     /// Fails if a directory without a cluster has content, which [`Self::remove`] would delete; that of an interrupted
     /// [`Self::create`] is accepted.
     pub fn check_empty(path: &Path) -> Result<(), Failure> {
-        if !is_taken(path)? || path.join(MAKING).exists() {
+        if !is_taken(path)? || path.join(UNFINISHED_CERTS).exists() {
             return Ok(());
         }
         Err(Failure::new(Kind::Conflict, format!("{} has no cluster, and isn't empty", path.display()))
             .advise("name a new or empty directory with --dir: `jangbu dev stop --remove` deletes everything in it"))
     }
 
-    /// Certificates of an interrupted attempt are replaced.
+    /// Issues the cluster's certificates, unless it uses plain text. Those of an interrupted attempt are removed.
     fn make_certs(&self, plain: bool) -> Result<(), Failure> {
-        let (certs, making) = (self.certs(), self.path.join(MAKING));
-        fs::remove_dir_all(&making).during(|| making.display().to_string())?;
+        let certs = self.certs();
+        let unfinished = self.path.join(UNFINISHED_CERTS);
+        fs::remove_dir_all(&unfinished).during(|| unfinished.display().to_string())?;
         if plain {
             return Ok(());
         }
-        issuer::for_local_cluster(&making, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
-        fs::rename(&making, &certs).during(|| certs.display().to_string())
+        issuer::for_local_cluster(&unfinished, CLUSTER, self.nodes.iter().map(|node| (node.id, node.host())))?;
+        fs::rename(&unfinished, &certs).during(|| certs.display().to_string())
     }
 
-    /// Removes the directory with all data. `cluster.toml` is removed last, so that an interrupted removal can be repeated.
+    /// Removes the directory with all data. `cluster.toml` is removed last, so that an interrupted removal can be
+    /// repeated.
     pub fn remove(&self) -> Result<(), Failure> {
         let failed = || self.path.display().to_string();
         for entry in fs::read_dir(&self.path).during(failed)? {
@@ -205,7 +211,7 @@ impl LocalCluster {
         self.path.join("certs")
     }
 
-    /// Credentials for this cluster; empty if it uses plain text.
+    /// Returns the credentials of the client with all roles. They are empty if the cluster uses plain text.
     pub fn credentials(&self) -> Credentials {
         let certs = self.certs();
         if !certs.exists() {
@@ -233,12 +239,12 @@ impl LocalCluster {
         Ok(self.credentials().transport()?.unwrap_or_else(credentials::plain_text))
     }
 
-    /// A client of one node's operator API.
+    /// Returns a client of one node's operator API.
     pub fn operator(&self, node: &Node, timeout: Duration) -> Result<Operator, Failure> {
         Operator::new(&self.transport()?, &node.client, timeout)
     }
 
-    /// The node's process, if it is running.
+    /// Returns the node's process, if it is running.
     pub fn process(&self, node: &Node) -> Option<ProcessHandle> {
         ProcessHandle::running(&self.pid_path(node), &self.config_path(node).to_string_lossy())
     }
@@ -257,7 +263,7 @@ impl LocalCluster {
         })
     }
 
-    /// Whether every node's configuration has these values already.
+    /// Returns whether every node's configuration has these values already.
     pub fn has_settings(&self, settings: &[(String, String)]) -> bool {
         self.nodes.iter().all(|node| {
             let text = fs::read_to_string(self.config_path(node)).unwrap_or_default();
@@ -270,10 +276,11 @@ impl LocalCluster {
         })
     }
 
+    /// Writes a node's configuration file, and creates its data directory.
     fn write_config(&self, node: &Node, spec: &ClusterSpec) -> Result<(), Failure> {
         let mut config = toml::Table::new();
         let data_dir = self.node_path(node).join("data");
-        let settings = [
+        let mut settings = vec![
             ("node_id", node.id.to_string()),
             ("data_dir", data_dir.display().to_string()),
             ("data_center", node.data_center.clone()),
@@ -282,25 +289,31 @@ impl LocalCluster {
             ("listen.peer", node.peer.clone()),
             ("listen.http", node.http.clone()),
         ];
-        let api = node.api.iter().map(|address| ("listen.api", address.clone()));
-        let more: Vec<_> = api.chain(self.tls(node, spec.plain)).collect();
-        let own = settings.iter().chain(&more).map(|(key, value)| (*key, value.as_str()));
-        for (key, value) in own.chain(spec.settings.iter().map(|(key, value)| (key.as_str(), value.as_str()))) {
+        if let Some(address) = &node.api {
+            settings.push(("listen.api", address.clone()));
+        }
+        settings.extend(self.tls(node, spec.plain));
+        for (key, value) in &settings {
             set(&mut config, key, value);
         }
+        // The user's settings come last, so that they override the others.
+        for (key, value) in spec.settings {
+            set(&mut config, key, value);
+        }
+
         fs::create_dir_all(&data_dir).during(|| data_dir.display().to_string())?;
         let path = self.config_path(node);
         atomic_file::replace(&path, config.to_string().as_bytes(), 0o644).during(|| path.display().to_string())
     }
-}
 
-impl LocalCluster {
+    /// Returns a node's TLS settings, as pairs of a dotted key and a value.
     fn tls(&self, node: &Node, plain: bool) -> Vec<(&'static str, String)> {
         if plain {
             return vec![("tls.mode", "off".into())];
         }
         let certs = self.certs();
-        let (client, peer) = (Files::node_to_clients(&certs, node.id), Files::node_to_peers(&certs, node.id));
+        let client = Files::node_to_clients(&certs, node.id);
+        let peer = Files::node_to_peers(&certs, node.id);
         let path = |path: PathBuf| path.display().to_string();
         vec![
             ("tls.mode", "on".into()),
@@ -337,16 +350,24 @@ fn set(table: &mut toml::Table, key: &str, value: &str) {
     }
 }
 
-/// Below the ephemeral ports (32,768 and up): while a node is down, no outgoing connection may take its port.
+/// The ports that nodes may get. They are below the ephemeral ports (32,768 and up): while a node is down, no outgoing
+/// connection may take its port.
 const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
-/// Searches from a random port on, so that clusters that start at the same time don't compete. All ports are held until the last is
-/// found, so that no port is returned twice.
+/// Returns `count` free ports. It searches from a random port on, so that clusters that start at the same time don't
+/// compete. All ports are held until the last is found, so that no port is returned twice.
 pub fn free_ports(count: usize) -> io::Result<Vec<u16>> {
     let first = rand::random_range(PORTS);
     let candidates = (first..PORTS.end).chain(PORTS.start..first);
-    let held: Vec<(u16, TcpListener)> =
-        candidates.filter_map(|port| Some((port, TcpListener::bind(("127.0.0.1", port)).ok()?))).take(count).collect();
+    let mut held: Vec<(u16, TcpListener)> = Vec::new();
+    for port in candidates {
+        if held.len() == count {
+            break;
+        }
+        if let Ok(listener) = TcpListener::bind(("127.0.0.1", port)) {
+            held.push((port, listener));
+        }
+    }
     if held.len() < count {
         return Err(io::Error::other(format!("fewer than {count} free ports from {PORTS:?}")));
     }

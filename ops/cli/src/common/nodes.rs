@@ -43,23 +43,29 @@ pub fn no_answer<'a>(endpoints: impl Iterator<Item = &'a str>) -> Failure {
         .advise("check the addresses, and that the nodes run")
 }
 
-/// The first node that has a quorum, or else a member that answers: for questions that any member can answer.
+/// Returns the first named node that has a quorum, or else a member that responds. Use it for calls that any member can
+/// serve.
 pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = choose(global).await?;
     Ok((operator, status?))
 }
 
-/// As [`any`], or else a node that denies the caller its status: the error of the next call then names that call and its roles.
+/// Returns the node that [`any`] would return, or else a node that denies the caller its status. If the next call is
+/// denied too, its error names that call and the roles that it needs.
 pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
     Ok(choose(global).await?.0)
 }
 
-/// The best of the named nodes, with its status or its denial. A node that is cut off still answers, with an old leader and state.
+/// Returns the best of the named nodes, with its status or its denial. The first choice is a node with a quorum. The
+/// second is a member that is cut off, whose leader and state may be stale. The third is a node that denies the caller
+/// its status.
 async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failure>), Failure> {
-    // Some commands poll.
+    // The note about a stale node is printed only once, because some commands call this in a loop.
     static NOTED: Once = Once::new();
     let endpoints = global.endpoints()?;
-    let (mut last, mut stale, mut denying) = (no_answer(endpoints.iter().map(String::as_str)), None, None);
+    let mut last_failure = no_answer(endpoints.iter().map(String::as_str));
+    let mut first_stale = None;
+    let mut last_denying = None;
     for endpoint in endpoints {
         let operator = global.operator(&endpoint)?;
         match confirmed_status(&operator).await {
@@ -67,13 +73,13 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
                 check_same_cluster(global, &endpoint, &status).await?;
                 return Ok((operator, Ok(status)));
             }
-            Ok(status) if status.cluster_id.is_empty() => last = in_no_cluster(&endpoint),
-            Ok(status) => stale = stale.or(Some((operator, status))),
-            Err(failure) if failure.kind == Kind::Denied => denying = Some((operator, Err(failure))),
-            Err(failure) => last = failure,
+            Ok(status) if status.cluster_id.is_empty() => last_failure = in_no_cluster(&endpoint),
+            Ok(status) => first_stale = first_stale.or(Some((operator, status))),
+            Err(failure) if failure.kind == Kind::Denied => last_denying = Some((operator, Err(failure))),
+            Err(failure) => last_failure = failure,
         }
     }
-    let Some((operator, status)) = stale else { return denying.ok_or(last) };
+    let Some((operator, status)) = first_stale else { return last_denying.ok_or(last_failure) };
     check_same_cluster(global, &operator.address, &status).await?;
     NOTED.call_once(|| {
         output::note(format!("no named node has a quorum: asking {}, whose state may be stale", operator.address))
@@ -81,13 +87,14 @@ async fn choose(global: &Global) -> Result<(Operator, Result<StatusReply, Failur
     Ok((operator, Ok(status)))
 }
 
-/// Its empty state says nothing about a cluster.
+/// Returns the error for a node that is in no cluster, and whose empty state therefore says nothing about one.
 pub fn in_no_cluster(address: &str) -> Failure {
     Failure::new(Kind::Unavailable, format!("the node at {address} is in no cluster"))
         .advise("name a running member in --endpoints; if there is no cluster yet, create one: jangbu cluster init")
 }
 
-/// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is changed.
+/// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is
+/// changed.
 async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
     let others = global.endpoints()?.into_iter().filter(|endpoint| endpoint != chosen).map(|endpoint| async move {
         let answer = timeout(OPTIONAL_STATUS_TIMEOUT, global.operator(&endpoint).ok()?.status()).await.ok()?;
@@ -98,11 +105,13 @@ async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply)
     common_cluster_id(&answers).map(drop)
 }
 
-/// The time limit for a status that a command can do without. A node that hangs mustn't hold up the commands that deal with it.
+/// The time limit for a status that a command can do without. A node that hangs mustn't hold up the commands that deal
+/// with it.
 pub const OPTIONAL_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Waits until the node has applied all that was acknowledged before this call, or fails [`has_quorum`]: for two seconds at most.
-/// A single status doesn't show that, as a node that was just cut off still counts as having a quorum.
+/// Returns the node's status once the node has applied all that was acknowledged before this call, or once it fails
+/// [`has_quorum`]. That takes two seconds at most. A single status isn't enough, because a node that was just cut off
+/// still counts as having a quorum.
 pub async fn confirmed_status(operator: &Operator) -> Result<StatusReply, Failure> {
     let began = Instant::now();
     loop {
@@ -115,21 +124,22 @@ pub async fn confirmed_status(operator: &Operator) -> Result<StatusReply, Failur
     }
 }
 
-/// An idle node has its state confirmed every 100 to 500 ms, depending on its `network`.
+/// The interval at which [`confirmed_status`] polls. An idle node has its state confirmed every 100 to 500 ms,
+/// depending on its `network`.
 const CONFIRMATION_POLL: Duration = Duration::from_millis(100);
 
-/// As [`NodeStatus::has_quorum`].
+/// Returns whether the node has heard from a quorum within the last two seconds.
 pub fn has_quorum(status: &StatusReply) -> bool {
     status.staleness_ns <= QUORUM_SILENCE_NS_MAX
 }
 
-/// The leader: only it changes membership and leadership.
+/// Returns a client of the leader, and its status. Only the leader changes membership and leadership.
 pub async fn leader(global: &Global) -> Result<(Operator, StatusReply), Failure> {
     let (operator, status) = any(global).await?;
     leader_of(global, operator, status).await
 }
 
-/// The leader that a node's status names.
+/// Returns the leader that a node's status names.
 pub async fn leader_of(
     global: &Global,
     operator: Operator,
@@ -138,12 +148,12 @@ pub async fn leader_of(
     if status.role == "Leader" {
         return Ok((operator, status));
     }
-    let address = status
-        .members
-        .iter()
-        .filter_map(|member| member.node.as_ref())
-        .find_map(|node| (node.node_id == status.leader_id).then(|| node.client_address.clone()));
-    let Some(address) = address else { return Err(no_leader(&operator.address)) };
+    let leading =
+        status.members.iter().filter_map(|member| member.node.as_ref()).find(|node| node.node_id == status.leader_id);
+    let Some(leading) = leading else {
+        return Err(no_leader(&operator.address));
+    };
+    let address = leading.client_address.clone();
     let leader = global.operator(&address)?;
     let status = of_cluster(Some(&text::hex(&status.cluster_id)), &address, leader.status().await?)?;
     Ok((leader, status))
@@ -159,16 +169,16 @@ pub struct Node {
     pub endpoint: String,
     pub status: Option<NodeStatus>,
     pub error: Option<String>,
-    /// The error, if it answered and refused the call.
+    /// The error, if the node answered and refused the call.
     #[serde(skip)]
     pub refusal: Option<Failure>,
-    /// What the others know of it: its id and data centre.
+    /// The node's id and data centre, as the cluster's membership lists them.
     #[serde(skip)]
     pub member: Option<(u64, String)>,
 }
 
 impl Node {
-    /// Its id; its address if that isn't known.
+    /// Returns the node's id, or its address if the id isn't known.
     pub fn name(&self) -> String {
         let id = self.status.as_ref().map(|status| status.node_id).or(self.member.as_ref().map(|(id, _)| *id));
         id.map_or_else(|| self.endpoint.clone(), |id| id.to_string())
@@ -204,39 +214,41 @@ pub struct NodeStatus {
     pub not_ready_because: String,
     pub cluster_version: u32,
     pub draining: bool,
-    /// Empty: payments get through from this node.
+    /// The reason why payments through this node fail. It is empty if they succeed.
     pub payments_fail_because: String,
     pub warnings: Vec<String>,
     /// How far log time is ahead of the clocks, milliseconds.
     pub log_time_ahead_ms: u64,
-    /// Port for metrics and health checks; 0: disabled.
+    /// The port for metrics and health checks, or 0 if they are disabled.
     pub http_port: u32,
 }
 
-/// As long as a node calls itself ready without hearing from a quorum (`node/src/health.rs`).
+/// The longest time for which a node calls itself ready without hearing from a quorum (`node/src/health.rs`).
 const QUORUM_SILENCE_NS_MAX: u64 = 2_000_000_000;
 
 impl NodeStatus {
-    /// Whether it has heard from a quorum just now. A draining node may have, though it isn't ready.
+    /// Returns whether the node has heard from a quorum just now. A draining node may have, though it isn't ready.
     pub fn has_quorum(&self) -> bool {
         self.staleness_ns.parse().is_ok_and(|staleness: u64| staleness <= QUORUM_SILENCE_NS_MAX)
     }
 
-    /// Orders statuses from the oldest to the newest: by leader id, as one term can have several leaders, then by applied index.
+    /// Returns a key that orders statuses from the oldest to the newest: by leader id, as one term can have several
+    /// leaders, then by applied index.
     pub fn recency(&self) -> (u64, u64, u64) {
         (self.term, self.leader_id, self.applied_index)
     }
 
-    /// Whether it counts for a quorum: a drained node votes and replicates, unless it is cut off.
+    /// Returns whether the node counts for a quorum: a drained node votes and replicates, unless it is cut off.
     pub fn serves(&self) -> bool {
         self.ready || (self.draining && self.has_quorum())
     }
 
+    /// Returns whether the node is ready, and payments through it succeed.
     pub fn pays(&self) -> bool {
         self.ready && self.payments_fail_because.is_empty()
     }
 
-    /// Whether node `id` is a member, as far as this node knows.
+    /// Returns whether node `id` is a member, as far as this node knows.
     pub fn is_member(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.learners.contains(&id)
     }
@@ -248,7 +260,8 @@ impl From<StatusReply> for NodeStatus {
             let members = reply.members.iter().filter(|member| member.voter == voter);
             members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect()
         };
-        let (voters, learners) = (ids(true), ids(false));
+        let voters = ids(true);
+        let learners = ids(false);
         let with_lost_entries = reply.members.iter().filter(|member| member.has_lost_entries);
         let members_with_lost_entries =
             with_lost_entries.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
@@ -290,6 +303,43 @@ impl From<StatusReply> for NodeStatus {
 
 /// Asks the named nodes and every member that they know, concurrently.
 pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
+    let mut answers = collect_statuses(global).await?;
+    let members: BTreeMap<String, (u64, String)> = answers
+        .values()
+        .flatten()
+        .flat_map(|status| &status.members)
+        .filter_map(|member| member.node.as_ref())
+        .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
+        .collect();
+    reject_reused_ids(&mut answers);
+    let displaced = displaced_members(&answers);
+    // A node that is reachable at two addresses is listed once.
+    let mut seen = BTreeSet::new();
+    let mut nodes: Vec<Node> = Vec::new();
+    for (endpoint, answer) in answers {
+        let member = members.get(&endpoint).cloned();
+        match answer {
+            Ok(reply) => {
+                let status = NodeStatus::from(reply);
+                if seen.insert(status.node_id) {
+                    nodes.push(Node { endpoint, status: Some(status), error: None, refusal: None, member });
+                }
+            }
+            Err(failure) => {
+                let error = Some(failure.message.clone());
+                let refusal = if is_refusal(&failure) { Some(failure) } else { None };
+                nodes.push(Node { endpoint, status: None, error, refusal, member });
+            }
+        }
+    }
+    nodes.extend(displaced);
+    nodes.sort_by_key(|node| node.status.as_ref().map_or(u64::MAX, |status| status.node_id));
+    Ok(nodes)
+}
+
+/// Returns the status or the error of each node, by client address. The first round asks the named nodes, and each
+/// further round asks the members that the replies have revealed.
+async fn collect_statuses(global: &Global) -> Result<BTreeMap<String, Result<StatusReply, Failure>>, Failure> {
     let mut answers: BTreeMap<String, Result<StatusReply, Failure>> = BTreeMap::new();
     let mut to_ask: BTreeSet<String> = global.endpoints()?.into_iter().collect();
     let mut cluster_id = None;
@@ -308,44 +358,11 @@ pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
         let known = members.filter_map(|member| Some(member.node.as_ref()?.client_address.clone()));
         to_ask.extend(known.filter(|address| !answers.contains_key(address)));
     }
-    let members: BTreeMap<String, (u64, String)> = answers
-        .values()
-        .flatten()
-        .flat_map(|status| &status.members)
-        .filter_map(|member| member.node.as_ref())
-        .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
-        .collect();
-    reject_reused_ids(&mut answers);
-    let displaced = displaced_members(&answers);
-    // A node that is reachable at two addresses is listed once.
-    let mut seen = BTreeSet::new();
-    let mut nodes: Vec<Node> = answers
-        .into_iter()
-        .filter_map(|(endpoint, answer)| match answer {
-            Ok(status) => {
-                let (status, member) = (NodeStatus::from(status), members.get(&endpoint).cloned());
-                seen.insert(status.node_id).then_some(Node {
-                    endpoint,
-                    status: Some(status),
-                    error: None,
-                    refusal: None,
-                    member,
-                })
-            }
-            Err(failure) => {
-                let error = Some(failure.message.clone());
-                let refusal = Some(failure).filter(is_refusal);
-                let member = members.get(&endpoint).cloned();
-                Some(Node { endpoint, status: None, error, refusal, member })
-            }
-        })
-        .chain(displaced)
-        .collect();
-    nodes.sort_by_key(|node| node.status.as_ref().map_or(u64::MAX, |status| status.node_id));
-    Ok(nodes)
+    Ok(answers)
 }
 
-/// `None` if no node is in a cluster. Fails if there are two: their nodes can have the same id, and one would hide the other.
+/// Returns the id of the nodes' cluster, or `None` if no node is in a cluster. Fails if there are two clusters: their
+/// nodes can have the same id, and one would hide the other.
 fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Result<Option<String>, Failure> {
     let ids =
         answers.iter().filter_map(|(endpoint, answer)| Some((endpoint, text::hex(&answer.as_ref().ok()?.cluster_id))));
@@ -358,7 +375,8 @@ fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -
         .advise("name the nodes of one cluster"))
 }
 
-/// A member is absent if a node of another cluster answers at its address.
+/// Returns the status, unless it comes from a node of another cluster than `cluster_id`. The member at that address
+/// then counts as unavailable. A node that is in no cluster passes, and so does any node if `cluster_id` is `None`.
 fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> Result<StatusReply, Failure> {
     let its_id = text::hex(&status.cluster_id);
     if its_id.is_empty() || cluster_id.is_none_or(|id| id == its_id) {
@@ -367,7 +385,8 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
     Err(Failure::new(Kind::Unavailable, format!("a node of another cluster, {its_id}, answers at {address}")))
 }
 
-/// A fresh or wiped node can have the id of a member. Without its status, a node id names one node.
+/// Replaces a node's status with an error if the node is in no cluster but has a member's id, as a wiped node has.
+/// Otherwise that node would be taken for the member.
 fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>>) {
     let members = answers.values().flatten().flat_map(|status| &status.members);
     let ids: BTreeSet<u64> = members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
@@ -382,27 +401,33 @@ fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>
     }
 }
 
-/// The members that haven't answered because another node has at their address. Otherwise nothing would show their absence.
+/// Returns the members that haven't responded because another node responds at their address. Nothing else would show
+/// that they are absent.
 fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Vec<Node> {
     let id_of = |status: &StatusReply| status.node.as_ref().map(|node| node.node_id);
     let newest = answers.values().flatten().max_by_key(|status| NodeStatus::from((*status).clone()).recency());
     let members = newest.into_iter().flat_map(|status| &status.members).filter_map(|member| member.node.as_ref());
-    members
-        .filter(|node| answers.values().flatten().all(|status| id_of(status) != Some(node.node_id)))
-        .filter_map(|node| {
-            let other = id_of(answers.get(&node.client_address)?.as_ref().ok()?)?;
-            Some(Node {
-                endpoint: node.client_address.clone(),
-                status: None,
-                error: Some(format!("node {other} answers at the client address of node {}", node.node_id)),
-                refusal: None,
-                member: Some((node.node_id, node.data_center.clone())),
-            })
-        })
-        .collect()
+
+    let mut displaced = Vec::new();
+    for node in members {
+        let has_answered = answers.values().flatten().any(|status| id_of(status) == Some(node.node_id));
+        if has_answered {
+            continue;
+        }
+        let Some(Ok(status_at_address)) = answers.get(&node.client_address) else { continue };
+        let Some(other) = id_of(status_at_address) else { continue };
+        displaced.push(Node {
+            endpoint: node.client_address.clone(),
+            status: None,
+            error: Some(format!("node {other} answers at the client address of node {}", node.node_id)),
+            refusal: None,
+            member: Some((node.node_id, node.data_center.clone())),
+        });
+    }
+    displaced
 }
 
-/// Whether a node that runs has refused to return its status.
+/// Returns whether a node that runs has refused to return its status.
 fn is_refusal(failure: &Failure) -> bool {
     matches!(failure.kind, Kind::Denied | Kind::Conflict) || failure.advice.as_deref() == Some(USE_A_CERTIFICATE)
 }

@@ -22,7 +22,7 @@ use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
 use tonic::{Code, ConnectError, Request, Status, Streaming};
 use tonic_types::StatusExt as _;
 
-/// Holds the list of all tokens, and a page of the largest audit records.
+/// The size limit of a reply. It is enough for the list of all tokens, and a page of the largest audit records.
 const REPLY_BYTES_MAX: usize = 32 << 20;
 
 /// Client of the operator API of one node.
@@ -36,7 +36,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// Connects with the first call.
+    /// Creates a client, which connects when its first call is made.
     pub fn new(transport: &SharedTransport, address: &str, timeout: Duration) -> Result<Operator, Failure> {
         // Commands that wait for a restarted node should notice it soon.
         let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
@@ -102,6 +102,7 @@ impl Operator {
         self.change(format!("the removal of node {node_id}"), self.client.clone().remove_member(request)).await
     }
 
+    /// Transfers leadership to a node, and fails if another node is elected. With `node_id` 0, any node may take over.
     pub async fn move_leader(&self, node_id: u64) -> Result<MoveLeaderReply, Failure> {
         let request = self.request(MoveLeaderRequest { node_id });
         let what = match node_id {
@@ -130,7 +131,7 @@ impl Operator {
         self.answer(self.client.clone().take_snapshot(self.request(TakeSnapshotRequest {})).await)
     }
 
-    /// Only the node itself can do it.
+    /// Drains the node that this client addresses, or ends its drain. No node can drain another one.
     pub async fn drain(&self, undrain: bool) -> Result<DrainReply, Failure> {
         let request = self.request(DrainRequest { undrain });
         self.change(if undrain { "the end of the drain" } else { "the drain" }, self.client.clone().drain(request))
@@ -149,7 +150,7 @@ impl Operator {
         self.answer(self.client.clone().audit(self.request(AuditRequest { from_number, limit })).await)
     }
 
-    /// Sends the hash of the secret, never the secret.
+    /// Creates a token. The request carries the hash of the secret, never the secret.
     pub async fn create_token(&self, token: Token) -> Result<AuditRecord, Failure> {
         let what = format!("token {}", token.token_id);
         let request = self.request(CreateTokenRequest { token: Some(token) });
@@ -180,7 +181,7 @@ impl Operator {
         self.answer(self.client.clone().record_backup(self.request(RecordBackupRequest { log_index, place })).await)
     }
 
-    /// Without a deadline: the reader checks for progress.
+    /// Opens a stream that reads the node's snapshot. The call has no deadline, so the caller must check for progress.
     pub async fn read_snapshot(
         &self,
         requests: impl Stream<Item = ReadSnapshotRequest> + Send + 'static,
@@ -190,7 +191,7 @@ impl Operator {
         self.answer(client.read_snapshot(self.name_cluster(Request::new(requests))).await)
     }
 
-    /// Without a deadline; with `follow` it never ends.
+    /// Opens a stream of the log entries after `after`. The call has no deadline, and with `follow` it never ends.
     pub async fn read_log(&self, after: EntryId, follow: bool) -> Result<Streaming<ReadLogReply>, Failure> {
         let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let request = Request::new(ReadLogRequest { after: Some(after), follow });
@@ -215,7 +216,8 @@ impl Operator {
         request
     }
 
-    /// A call that changes something. An interruption before its reply reports it as perhaps done.
+    /// Awaits a call that changes something. If the command is interrupted before the reply, it reports that the
+    /// outcome of `what` is unknown.
     async fn change<T>(
         &self,
         what: impl Into<String>,
@@ -233,7 +235,8 @@ impl Operator {
 /// What to do at a node that can't check the caller's token.
 pub const USE_A_CERTIFICATE: &str = "use a certificate (--cert and --key), or start nodes until there is a quorum";
 
-/// As [`failure`], for the call `Status`. That needs no quorum, so `NOT_READY` means a token that the node doesn't know yet.
+/// Converts an error of the call `Status`, like [`failure`]. That call needs no quorum, so `NOT_READY` means a token
+/// that the node doesn't know yet.
 pub fn status_failure(address: &str, status: &Status) -> Failure {
     match status.get_details_error_info().is_some_and(|info| info.reason == "NOT_READY") {
         true => failure(address, status).advise(USE_A_CERTIFICATE),
@@ -241,8 +244,9 @@ pub fn status_failure(address: &str, status: &Status) -> Failure {
     }
 }
 
-/// As [`failure`], for a change. Its outcome is unknown unless a node's reason, or the lack of a connection, proves that nothing was
-/// done: a timeout, a broken connection and a proxy's error can all follow the change.
+/// Converts the error of a call that changes something, like [`failure`]. The outcome is unknown unless a node's
+/// reason, or the lack of a connection, proves that nothing was done: a timeout, a broken connection and a proxy's
+/// error can all follow the change.
 fn change_failure(address: &str, status: &Status) -> Failure {
     let was_not_sent =
         iter::successors(status.source(), |&error| error.source()).any(|error| error.is::<ConnectError>());
@@ -260,7 +264,7 @@ fn change_failure(address: &str, status: &Status) -> Failure {
 const CHECK_THE_OUTCOME: &str =
     "it may have been done: check with `jangbu cluster status` or `jangbu audit list`; repeating it is safe";
 
-/// A gRPC status with advice and exit code.
+/// Converts a gRPC status to a failure with advice and an exit code.
 pub fn failure(address: &str, status: &Status) -> Failure {
     let reason = status.get_details_error_info().map(|info| info.reason).unwrap_or_default();
     let message = format!("{address}: {}", status.message());

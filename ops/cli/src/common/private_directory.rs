@@ -1,7 +1,7 @@
 //! Working directories that no other user controls.
 //!
-//! In a shared parent such as `/tmp`, another user can create a directory of a predictable name first, and so choose what a command
-//! finds there, or who can read what it writes.
+//! In a shared parent such as `/tmp`, another user can create a directory of a predictable name first, and so choose
+//! what a command finds there, or who can read what it writes.
 //!
 //! Not here: the parents, which are trusted not to exchange the directory.
 
@@ -13,7 +13,8 @@ use std::{
 
 use jangbu_shared::failure::{During as _, Failure, Kind};
 
-/// Creates a directory that only this user can enter, or accepts an existing one that passes [`check`]. Its parent must exist.
+/// Creates a directory that only this user can enter, or accepts an existing one that passes [`check`]. Its parent must
+/// exist.
 pub fn create(path: &Path) -> Result<(), Failure> {
     // The umask isn't enough: a default ACL of the parent overrides it.
     match fs::DirBuilder::new().mode(0o700).create(path) {
@@ -24,10 +25,12 @@ pub fn create(path: &Path) -> Result<(), Failure> {
 
 /// Fails unless this is a directory of this user, not a link, that others can't write to.
 pub fn check(path: &Path) -> Result<(), Failure> {
-    // Without a trailing slash, with which a link would be followed.
+    // `components` drops a trailing slash, which would make the system follow a link.
     let meta = fs::symlink_metadata(path.components().as_path()).map_err(|error| unusable(path, error))?;
-    // SAFETY: both only read a number of this process.
-    let (user, group) = unsafe { (libc::geteuid(), libc::getegid()) };
+    // SAFETY: `geteuid` only reads a number of this process.
+    let user = unsafe { libc::geteuid() };
+    // SAFETY: `getegid` only reads a number of this process.
+    let group = unsafe { libc::getegid() };
     // Where each user has a group of their own, the usual umask lets that group write.
     let others_write = if meta.gid() == group { 0o002 } else { 0o022 };
     let why = if !meta.is_dir() {
@@ -43,9 +46,10 @@ pub fn check(path: &Path) -> Result<(), Failure> {
         .advise("remove it, or name another directory: another user may have chosen what is in this one"))
 }
 
-/// Returns `TARGET.extension`, in which a command works before it renames that to `target`. Fails if `target` can't be replaced so.
+/// Returns `TARGET.extension`, in which a command works before it renames that to `target`. Fails if `target` can't be
+/// replaced so.
 pub fn work_path(target: &Path, extension: &str) -> Result<PathBuf, Failure> {
-    // Without a trailing slash, with which a link would be followed.
+    // `components` drops a trailing slash, which would make the system follow a link.
     let target = target.components().as_path();
     if target.is_symlink() || is_mount_point(target) {
         return Err(unusable(target, "it is a link or a mount point, which the finished directory can't replace")
@@ -55,16 +59,19 @@ pub fn work_path(target: &Path, extension: &str) -> Result<PathBuf, Failure> {
         return Err(Failure::new(Kind::Conflict, format!("{} exists already, and isn't empty", target.display()))
             .advise("name another directory: nothing is overwritten"));
     }
-    target.file_name().ok_or_else(|| unusable(target, "no valid directory name"))?;
+    if target.file_name().is_none() {
+        return Err(unusable(target, "no valid directory name"));
+    }
     Ok(target.with_added_extension(extension))
 }
 
-/// Device numbers don't show a bind mount. Renaming `.` always fails, and Linux first checks that both names are on one mount.
+/// Returns whether `path` is a mount point, by trying to rename `path/.` to `path`. That always fails, but Linux first
+/// checks that both names are on one mount. Comparing device numbers would miss a bind mount.
 fn is_mount_point(path: &Path) -> bool {
     fs::rename(path.join("."), path).is_err_and(|error| error.kind() == io::ErrorKind::CrossesDevices)
 }
 
-/// Whether a directory exists and isn't empty.
+/// Returns whether a directory exists and isn't empty.
 pub fn is_taken(directory: &Path) -> Result<bool, Failure> {
     match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

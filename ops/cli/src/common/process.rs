@@ -1,9 +1,10 @@
 //! Starts processes that outlive the command, and finds them again by a pid file.
 //!
 //! Invariants
-//! * Only a process that this directory started is ever signalled: id, start time and command line must match the pid file.
-//! * No process runs without a pid file: it writes its id there itself before it executes the binary. If the starting command is
-//!   killed before it has added the start time, id and command line identify the process.
+//! * Only a process that this directory started is ever signalled: id, start time and command line must match the pid
+//!   file.
+//! * No process runs without a pid file: it writes its id there itself before it executes the binary. If the starting
+//!   command is killed before it has added the start time, id and command line identify the process.
 //! * A process that has ended but isn't reaped counts as ended.
 
 use std::{
@@ -21,20 +22,22 @@ use jangbu_shared::atomic_file;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessHandle {
     pub pid: u32,
-    /// Clock ticks from boot to its start.
+    /// The start time of the process, in clock ticks since boot.
     started: u64,
 }
 
 /// When a started process ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime<'a> {
-    /// When it is told to. This file identifies it for later commands.
+    /// The process runs until it is signalled. This pid file identifies it for later commands.
     Detached(&'a Path),
-    /// At the latest with the thread that starts it, by SIGKILL: that must be the main thread, or one that lives as long.
+    /// The process gets SIGKILL when the thread that started it ends. That thread must be the main thread, or live as
+    /// long.
     OfParent,
 }
 
-/// Starts a binary with its output appended to `log`, in its own process group: a Ctrl-C at the terminal doesn't reach it.
+/// Starts a binary with its output appended to `log`, in its own process group: a Ctrl-C at the terminal doesn't reach
+/// it.
 pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Result<ProcessHandle> {
     let log = File::options().create(true).append(true).open(log)?;
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
@@ -50,19 +53,20 @@ pub fn start(mut command: Command, lifetime: Lifetime<'_>, log: &Path) -> io::Re
     }
     let child = command.spawn()?;
     let pid = child.id();
-    // Before it is reaped: a child that exits at once is reported by its log, like one that exits later.
+    // The state is read before the child is reaped, so that a child that exits at once is reported by its log, like one
+    // that exits later.
     let stat = Stat::read(pid).ok_or_else(|| io::Error::other("it ended immediately"))?;
     // Reaps the child if it ends first.
     std::thread::spawn(move || {
         let mut child = child;
         let _ = child.wait();
     });
-    let mark = ProcessHandle { pid, started: stat.started };
-    until_it_has_a_command_line(pid);
+    let handle = ProcessHandle { pid, started: stat.started };
+    wait_for_command_line(pid);
     if let Lifetime::Detached(file) = lifetime {
-        mark.write(file)?;
+        handle.write(file)?;
     }
-    Ok(mark)
+    Ok(handle)
 }
 
 /// Makes the new process write its id into a file, right before it executes the binary.
@@ -73,8 +77,10 @@ fn write_pid_file(command: &mut Command, file: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Writes the id of this process to a file, in decimal. It runs between fork and exec, so it must not allocate.
 fn write_own_pid(path: &CStr) -> io::Result<()> {
-    let (mut digits, mut left) = ([0; 10], std::process::id());
+    let mut digits = [0; 10];
+    let mut left = std::process::id();
     let mut first = digits.len();
     while left > 0 {
         first -= 1;
@@ -92,8 +98,9 @@ fn write_own_pid(path: &CStr) -> io::Result<()> {
     if usize::try_from(written) == Ok(text.len()) { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// A new process has none for a moment, and [`ProcessHandle::running`] needs it. Also returns if the process ends.
-fn until_it_has_a_command_line(pid: u32) {
+/// Waits until a new process has a command line, or has ended. The command line is empty for a moment after the start,
+/// and [`ProcessHandle::running`] needs it.
+fn wait_for_command_line(pid: u32) {
     while Stat::read(pid).is_some_and(|stat| !stat.has_ended()) && command_line(pid).is_none_or(|line| line.is_empty())
     {
         std::thread::yield_now();
@@ -109,30 +116,30 @@ impl ProcessHandle {
         atomic_file::replace(path, format!("{} {}\n", self.pid, self.started).as_bytes(), 0o644)
     }
 
-    /// The process in the pid file `path`, if it still runs and has `argument` on its command line.
+    /// Returns the process in the pid file `path`, if it still runs and has `argument` on its command line.
     pub fn running(path: &Path, argument: &str) -> Option<ProcessHandle> {
         let text = fs::read_to_string(path).ok()?;
         let mut numbers = text.split_whitespace();
         let pid = numbers.next()?.parse().ok()?;
         let started: Option<u64> = numbers.next().and_then(|started| started.parse().ok());
-        let mark = ProcessHandle { pid, started: started.or_else(|| Some(Stat::read(pid)?.started))? };
-        let line = command_line(mark.pid)?;
+        let handle = ProcessHandle { pid, started: started.or_else(|| Some(Stat::read(pid)?.started))? };
+        let line = command_line(handle.pid)?;
         let is_named = line.split(|&byte| byte == 0).any(|word| word == argument.as_bytes());
         // An exiting process has no command line any more, but still holds its ports.
         let is_ours = is_named || (line.is_empty() && started.is_some());
-        (is_ours && mark.is_running()).then_some(mark)
+        (is_ours && handle.is_running()).then_some(handle)
     }
 
     pub fn is_running(&self) -> bool {
         Stat::read(self.pid).is_some_and(|stat| stat.started == self.started && !stat.has_ended())
     }
 
-    /// SIGTERM: an orderly shutdown.
+    /// Sends SIGTERM, which asks for an orderly shutdown.
     pub fn terminate(&self) -> io::Result<()> {
         self.signal(libc::SIGTERM)
     }
 
-    /// SIGKILL.
+    /// Sends SIGKILL.
     pub fn kill(&self) -> io::Result<()> {
         self.signal(libc::SIGKILL)
     }
@@ -157,17 +164,18 @@ pub struct Stat {
 }
 
 impl Stat {
-    /// From /proc/PID/stat: after the command's name in parentheses, which may itself hold spaces and parentheses, the
-    /// first field is the state, the eighteenth the number of threads, and the twentieth the start.
+    /// Parses /proc/PID/stat. After the command's name in parentheses, which may itself hold spaces and parentheses,
+    /// the first field is the state, the eighteenth the number of threads, and the twentieth the start.
     pub fn read(pid: u32) -> Option<Stat> {
         let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         let mut fields = text.rsplit_once(')')?.1.split_whitespace();
         let state = fields.next()?.chars().next()?;
-        let (threads_count, started) = (fields.nth(16)?.parse().ok()?, fields.nth(1)?.parse().ok()?);
+        let threads_count = fields.nth(16)?.parse().ok()?;
+        let started = fields.nth(1)?.parse().ok()?;
         Some(Stat { state, threads_count, started })
     }
 
-    /// The main thread may have exited while others still hold files and ports.
+    /// Returns whether all threads have ended. The main thread may have exited while others still hold files and ports.
     pub fn has_ended(&self) -> bool {
         matches!(self.state, 'Z' | 'X') && self.threads_count <= 1
     }
@@ -193,10 +201,10 @@ mod tests {
     #[test]
     fn a_process_is_found_again_and_counts_as_ended_once_killed() {
         let directory = directory("found");
-        let mark = start_sleep(&directory);
-        assert_eq!(ProcessHandle::running(&directory.join("pid"), "1000"), Some(mark));
-        mark.kill().unwrap();
-        while mark.is_running() {
+        let handle = start_sleep(&directory);
+        assert_eq!(ProcessHandle::running(&directory.join("pid"), "1000"), Some(handle));
+        handle.kill().unwrap();
+        while handle.is_running() {
             std::thread::yield_now();
         }
         assert_eq!(ProcessHandle::running(&directory.join("pid"), "1000"), None);
@@ -206,12 +214,12 @@ mod tests {
     #[test]
     fn a_process_with_a_reused_pid_is_not_killed() {
         let directory = directory("same-id");
-        let mark = start_sleep(&directory);
-        let other = ProcessHandle { started: mark.started + 1, ..mark };
+        let handle = start_sleep(&directory);
+        let other = ProcessHandle { started: handle.started + 1, ..handle };
         other.kill().unwrap();
-        assert!(mark.is_running());
+        assert!(handle.is_running());
         assert_eq!(ProcessHandle::running(&directory.join("pid"), "2000"), None, "another command line");
-        mark.kill().unwrap();
+        handle.kill().unwrap();
         fs::remove_dir_all(directory).unwrap();
     }
 
@@ -224,8 +232,8 @@ mod tests {
         write_pid_file(command.arg("1000"), &pid_file).unwrap();
         let mut child = command.spawn().unwrap();
         assert_eq!(fs::read_to_string(&pid_file).unwrap(), child.id().to_string());
-        until_it_has_a_command_line(child.id());
-        assert_eq!(ProcessHandle::running(&pid_file, "1000").map(|mark| mark.pid), Some(child.id()));
+        wait_for_command_line(child.id());
+        assert_eq!(ProcessHandle::running(&pid_file, "1000").map(|handle| handle.pid), Some(child.id()));
         assert_eq!(ProcessHandle::running(&pid_file, "2000"), None, "another command line");
         child.kill().unwrap();
         child.wait().unwrap();

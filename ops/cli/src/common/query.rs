@@ -22,7 +22,8 @@ use crate::common::connection::Global;
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct ReadConsistency {
-    /// linearizable (sees every acknowledged write), local (the node's own state, also without a quorum), or a maximum staleness such as 500ms.
+    /// linearizable (sees every acknowledged write), local (the node's own state, also without a quorum), or a maximum
+    /// staleness such as 500ms.
     #[arg(long, value_name = "CONSISTENCY", default_value = "linearizable", value_parser = consistency)]
     pub read: Consistency,
 }
@@ -74,7 +75,8 @@ pub struct TextArgs {
 }
 
 impl TextArgs {
-    /// Checked here, because clap's errors quote the value.
+    /// Returns the reference and the memo, if they are valid. They are checked here, because clap's errors quote the
+    /// value.
     pub fn checked(&self) -> Result<Text, Failure> {
         Text::new(&self.reference, &self.memo).map_err(|invalid| Failure::usage(format!("--{invalid}")))
     }
@@ -97,7 +99,7 @@ pub struct Window {
     pub reversed: bool,
 }
 
-/// In a filter, 0 means that there is no bound.
+/// Parses `--until`. It refuses 0, which a filter would take for no bound.
 fn upper_bound(text: &str) -> Result<u64, String> {
     match text::timestamp(text)? {
         0 => Err("must be after the beginning of 1970".into()),
@@ -108,7 +110,7 @@ fn upper_bound(text: &str) -> Result<u64, String> {
 /// What a query has found.
 pub struct Found<T> {
     pub items: Vec<T>,
-    /// If there is more than the limit: the arguments for the next part.
+    /// The arguments that list the next part, if there are more results than the limit.
     next: Option<String>,
 }
 
@@ -151,10 +153,11 @@ impl Window {
         }
         let is_more = items.len() as u64 > self.limit;
         items.truncate(usize::try_from(self.limit).unwrap_or(usize::MAX));
-        let next = items.last().filter(|_| is_more).map(|last| match self.reversed {
-            false => format!("--since {}", last.timestamp() + 1),
-            true => format!("--until {}", last.timestamp() - 1),
-        });
+        let next = match items.last() {
+            Some(last) if is_more && self.reversed => Some(format!("--until {}", last.timestamp() - 1)),
+            Some(last) if is_more => Some(format!("--since {}", last.timestamp() + 1)),
+            _ => None,
+        };
         Ok(Found { items, next })
     }
 }
@@ -184,6 +187,7 @@ pub fn available(account: &Account) -> Option<Amount> {
     Some(cover.saturating_add(account.limit).saturating_sub(posted).saturating_sub(pending))
 }
 
+/// Returns a table of accounts. Columns for limits and text appear only if an account has a value in them.
 pub fn accounts_text(accounts: &[Account]) -> String {
     let rows = accounts.iter().map(|account| {
         [
@@ -222,10 +226,10 @@ pub fn transfers_text(transfers: &[TransferView]) -> String {
     statement_text(transfers.iter().map(|transfer| (transfer, String::new())))
 }
 
-/// A table of transfers, each with the balance after it, unless that is empty.
+/// Returns a table of transfers, each with the balance after it, unless that is empty.
 pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)>) -> String {
     let rows = lines.map(|(transfer, balance)| {
-        let with = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
+        let if_flag = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
         [
             transfer.id.clone(),
             transfer.debit_account_id.clone(),
@@ -236,8 +240,9 @@ pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)
             transfer.flags.join("|"),
             text::timestamp_text(transfer.timestamp.parse().unwrap_or(0)),
             balance,
-            with("post_pending_transfer", &transfer.pending_id) + &with("void_pending_transfer", &transfer.pending_id),
-            with("refund", &transfer.original_id),
+            if_flag("post_pending_transfer", &transfer.pending_id)
+                + &if_flag("void_pending_transfer", &transfer.pending_id),
+            if_flag("refund", &transfer.original_id),
             transfer.limit.clone().unwrap_or_default(),
             transfer.reference.clone(),
             transfer.memo.clone(),
@@ -247,7 +252,7 @@ pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)
     sparse_table(&always, &["balance", "hold", "original", "new limit", "reference", "memo"], rows.collect())
 }
 
-/// A table with the columns `always`, then those of `optional` in which some row has a value.
+/// Returns a table with the columns `always`, then those of `optional` in which some row has a value.
 fn sparse_table<const N: usize>(always: &[&str], optional: &[&str], rows: Vec<[String; N]>) -> String {
     let names = [always, optional].concat();
     let is_shown = |column: &usize| *column < always.len() || rows.iter().any(|row| !row[*column].is_empty());

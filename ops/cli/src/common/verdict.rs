@@ -3,7 +3,7 @@
 use jangbu_shared::output;
 use serde::Serialize;
 
-/// One line of the table.
+/// One check, which is a row in the verdict's table.
 #[derive(Debug, Serialize)]
 pub struct Check {
     pub what: &'static str,

@@ -1,7 +1,8 @@
 //! `jangbu demo`: a cluster of three nodes under load loses its leader, and everything is verified.
 //!
-//! Three nodes start as three data centres; a directory of CSV files is imported if one is named; clients pay through all nodes; the
-//! leader is killed and later restarted; then all acknowledged payments, balances and digests are checked.
+//! Three nodes start as three data centres; a directory of CSV files is imported if one is named; clients pay through
+//! all nodes; the leader is killed and later restarted; then all acknowledged payments, balances and digests are
+//! checked.
 //!
 //! Invariants
 //! * It succeeds only if every check in its table passed.
@@ -33,7 +34,7 @@ use crate::{
     monitoring::verify,
 };
 
-/// The leader is killed in the middle, and an election takes time on a busy machine.
+/// The shortest `--duration`. It leaves time to kill the leader and to elect another on a busy machine.
 const DURATION_MIN: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Args)]
@@ -68,7 +69,7 @@ impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         self.check()?;
         dev::clear(&self.dir, global.timeout).await?;
-        let outcome = dev::undone_if_interrupted(&self.dir, global.timeout, self.story(global)).await?;
+        let outcome = dev::undone_if_interrupted(&self.dir, global.timeout, self.run_scenario(global)).await?;
         match &outcome {
             Ok(_) if self.keep => {}
             // Keep the data for analysis.
@@ -86,7 +87,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// Before anything is started.
+    /// Validates the options, before anything is started.
     fn check(&self) -> Result<(), Failure> {
         if self.duration < DURATION_MIN {
             return Err(Failure::usage("that is too short to kill and restart a node")
@@ -100,7 +101,8 @@ impl Arguments {
         }
     }
 
-    async fn story(&self, global: &Global) -> Result<Verdict, Failure> {
+    /// Starts the cluster, imports, pays and verifies. If a check fails, prints all checks and returns an error.
+    async fn run_scenario(&self, global: &Global) -> Result<Verdict, Failure> {
         let started = dev::start(&self.cluster(), global.timeout).await?;
         output::note(format!("three nodes are ready, {} ms after they were started:", started.ready_after_ms));
         for node in &started.nodes {
@@ -211,6 +213,7 @@ impl Arguments {
         Ok(())
     }
 
+    /// Runs `jangbu verify` with the ack log, and adds its findings to `checks`.
     async fn prove(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
         output::note("verifying: every replica recomputes its digest, and every event is checked");
         let arguments =
@@ -259,11 +262,12 @@ impl Arguments {
         self.dir.join("acknowledged")
     }
 
+    /// Returns the commands to try on a cluster that `--keep` has left running.
     fn what_next(&self) -> Result<String, Failure> {
         let cluster = LocalCluster::existing(&self.dir)?;
         let endpoints = output::shell_word(cluster.client_addresses().join(","));
         let exports = dev::exports(&cluster);
-        // An alias is read twice.
+        // The shell parses an alias when it is defined and again when it is used, so the path is quoted twice.
         let binary = output::shell_word(output::shell_word(std::env::current_exe()?.display()));
         let dir = output::shell_word(cluster.path.display());
         Ok(format!(
@@ -283,9 +287,10 @@ the cluster is still running; what to try next:
     }
 }
 
-/// Far more than an election takes.
+/// The pause in payments at which the demo fails. It is far longer than an election takes.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
+/// Imports the CSV files of a directory, and checks that each row became a transfer.
 async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
     let arguments = || import::Arguments::csv(directory.join("transfers.csv"), directory.join("accounts.csv"));
     let predicted = import::Arguments { dry_run: true, ..arguments() }.report_of(global).await?;
@@ -304,12 +309,12 @@ async fn import(directory: &Path, global: &Global) -> Result<Check, Failure> {
     Ok(Check {
         what: "imported transfers; balances as the file sums",
         found: format!("{} of {}", text::grouped(loaded.transfers_created), text::grouped(totals.rows)),
-        // A recorded balance may be wrong; then it must be so by what the file's own rows give.
+        // A balance in the file may be wrong. The import may differ from the file only as the dry run predicted.
         good: loaded.transfers_created == totals.rows && report.differing() == predicted.differing(),
     })
 }
 
-/// Whether the longest pause was caused by the kill.
+/// Returns a remark if the leader was killed during the longest pause, and an empty string otherwise.
 fn at_the_kill(run: &Arc<Run>, report: &load::report::Report, killed_at: Instant) -> &'static str {
     let began = run.began + Duration::from_secs_f64(report.longest_pause.at_second);
     let ended = began + Duration::from_secs_f64(report.longest_pause.ms / 1e3);

@@ -1,7 +1,7 @@
 //! `jangbu dev`: a whole cluster on this machine, in one directory.
 //!
-//! Each node is a real process with its own data directory and synced writes; data centres are only names. Several clusters can run side
-//! by side, each in its own directory.
+//! Each node is a real process with its own data directory and synced writes; data centres are only names. Several
+//! clusters can run side by side, each in its own directory.
 //!
 //! Not here: the directory's layout (`common/local_cluster.rs`), finding processes again (`common/process.rs`).
 
@@ -147,7 +147,8 @@ impl StartArgs {
         }
     }
 
-    /// Refuses options that an existing cluster doesn't have. Equal ones are accepted, so that a command can be repeated.
+    /// Refuses options that an existing cluster doesn't have. Equal ones are accepted, so that a command can be
+    /// repeated.
     fn check_against(&self, cluster: &LocalCluster) -> Result<(), Failure> {
         let binary = self.jangbud.as_deref().map(|path| jangbud(Some(path))).transpose()?;
         let are_assigned = |names: &[String]| {
@@ -275,7 +276,8 @@ struct Killed {
 
 fn started_text(started: &Started) -> String {
     let rows = started.nodes.iter().map(|node| {
-        let (api, metrics) = (node.api.clone().unwrap_or_else(|| "-".into()), format!("http://{}/metrics", node.http));
+        let api = node.api.clone().unwrap_or_else(|| "-".into());
+        let metrics = format!("http://{}/metrics", node.http);
         [node.id.to_string(), node.data_center.clone(), node.client.clone(), api, metrics]
     });
     format!(
@@ -308,7 +310,8 @@ fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
     files.into_iter().filter_map(|(name, file)| Some((name, file?.display().to_string()))).chain(addresses).collect()
 }
 
-/// Returns a command that shows how to reach the HTTP API. It only reads, because tutorials and imports need an empty cluster.
+/// Returns a command that shows how to reach the HTTP API. It only reads, because tutorials and imports need an empty
+/// cluster.
 fn curl(cluster: &LocalCluster) -> String {
     let Some(api) = cluster.nodes.iter().find_map(|node| node.api.as_ref()) else { return String::new() };
     let Credentials { ca, cert, key, .. } = cluster.credentials();
@@ -380,7 +383,8 @@ pub fn spawn(cluster: &LocalCluster, node: &Node) -> Result<(), Failure> {
     if cluster.process(node).is_some() {
         return Ok(());
     }
-    let (config, pid) = (cluster.config_path(node), cluster.pid_path(node));
+    let config = cluster.config_path(node);
+    let pid = cluster.pid_path(node);
     let mut command = std::process::Command::new(&cluster.jangbud);
     command.arg("--config").arg(config).current_dir(cluster.node_path(node));
     process::start(command, Lifetime::Detached(&pid), &cluster.log_path(node))
@@ -389,7 +393,7 @@ pub fn spawn(cluster: &LocalCluster, node: &Node) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Makes these nodes a cluster. New ones belong to none: the first one initializes it.
+/// Makes these nodes a cluster, through the first of them. Does nothing if any of them is already in a cluster.
 pub async fn initialize(cluster: &LocalCluster, nodes: &[Node], timeout: Duration) -> Result<(), Failure> {
     for node in nodes {
         let status = wait_answering(cluster, node, timeout).await?;
@@ -410,7 +414,7 @@ pub async fn wait_answering(cluster: &LocalCluster, node: &Node, timeout: Durati
     wait_for(cluster, node, timeout, |_| true).await
 }
 
-/// Short compared with the start of a node.
+/// The pause between two checks of a node. It is short compared with the start of a node.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 async fn wait_for(
@@ -419,7 +423,8 @@ async fn wait_for(
     timeout: Duration,
     is_reached: impl Fn(&StatusReply) -> bool,
 ) -> Result<StatusReply, Failure> {
-    let (operator, log) = (cluster.operator(node, timeout)?, cluster.log_path(node));
+    let operator = cluster.operator(node, timeout)?;
+    let log = cluster.log_path(node);
     let answer = wait_for_status(&operator, || cluster.process(node).is_some(), timeout, is_reached).await;
     answer.map_err(|why| match why {
         NotServing::Exited => Failure::general(format!("node {} exited: {}", node.id, last_log_message(&log)))
@@ -435,7 +440,7 @@ async fn wait_for(
 #[derive(Debug)]
 pub enum NotServing {
     Exited,
-    /// With its last reply or error.
+    /// The time ran out. The string is the node's last reason for not being ready, or the last error.
     TimedOut(String),
 }
 
@@ -476,7 +481,7 @@ pub fn last_log_message(log: &Path) -> String {
     }
 }
 
-/// The leader; waits for an election.
+/// Returns the leader. If there is none, waits up to `timeout` for an election.
 pub async fn leader(cluster: &LocalCluster, timeout: Duration) -> Result<&Node, Failure> {
     let deadline = Instant::now() + timeout;
     loop {
@@ -498,14 +503,14 @@ pub async fn leader(cluster: &LocalCluster, timeout: Duration) -> Result<&Node, 
 }
 
 pub async fn kill(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
-    let Some(mark) = cluster.process(node) else {
+    let Some(handle) = cluster.process(node) else {
         return Err(Failure::new(Kind::Conflict, format!("node {} does not run", node.id)));
     };
-    mark.kill()?;
-    wait_ended(&mark, timeout)
-        .await
-        .then_some(())
-        .ok_or_else(|| Failure::general(format!("process {} didn't end", mark.pid)))
+    handle.kill()?;
+    if !wait_ended(&handle, timeout).await {
+        return Err(Failure::general(format!("process {} didn't end", handle.pid)));
+    }
+    Ok(())
 }
 
 /// Starts a node and waits until it is ready.
@@ -516,8 +521,8 @@ pub async fn restart(cluster: &LocalCluster, node: &Node, timeout: Duration) -> 
 
 pub async fn stop(cluster: &LocalCluster, timeout: Duration) -> Result<(), Failure> {
     for node in &cluster.nodes {
-        if let Some(mark) = cluster.process(node) {
-            mark.terminate()?;
+        if let Some(handle) = cluster.process(node) {
+            handle.terminate()?;
             interruption::completed(format!("node {} was told to stop", node.id));
         }
     }
@@ -548,17 +553,17 @@ pub async fn clear(dir: &Path, timeout: Duration) -> Result<(), Failure> {
     cluster.remove()
 }
 
-/// Carries out something with a new cluster in `dir`. After a signal, the cluster is stopped and removed, and the outer result is an
-/// error.
+/// Runs `work`, which creates a cluster in `dir`, and returns its result as the inner result. After a signal, the
+/// cluster is stopped and removed, and the outer result is an error.
 pub async fn undone_if_interrupted<T>(
     dir: &Path,
     timeout: Duration,
-    story: impl Future<Output = Result<T, Failure>>,
+    work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<Result<T, Failure>, Failure> {
     interruption::advise(format!("jangbu dev stop --remove --dir {}", output::shell_word(dir.display())));
     let mut shutdown = interruption::graceful_shutdown("stopping the nodes, and removing their data");
     let finished = tokio::select! {
-        outcome = story => Some(outcome),
+        outcome = work => Some(outcome),
         () = shutdown.requested() => None,
     };
     if let Some(outcome) = finished {
@@ -570,20 +575,20 @@ pub async fn undone_if_interrupted<T>(
 }
 
 async fn stop_node(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Result<(), Failure> {
-    let Some(mark) = cluster.process(node) else { return Ok(()) };
-    mark.terminate()?;
-    if !wait_ended(&mark, timeout).await {
+    let Some(handle) = cluster.process(node) else { return Ok(()) };
+    handle.terminate()?;
+    if !wait_ended(&handle, timeout).await {
         output::note(format!("node {} didn't stop in {} s and is killed", node.id, timeout.as_secs()));
-        mark.kill()?;
-        wait_ended(&mark, timeout).await;
+        handle.kill()?;
+        wait_ended(&handle, timeout).await;
     }
     Ok(())
 }
 
 /// Whether the process ends within that time.
-pub async fn wait_ended(mark: &ProcessHandle, timeout: Duration) -> bool {
+pub async fn wait_ended(handle: &ProcessHandle, timeout: Duration) -> bool {
     let deadline = Instant::now() + timeout;
-    while mark.is_running() {
+    while handle.is_running() {
         if Instant::now() >= deadline {
             return false;
         }
@@ -602,7 +607,7 @@ pub struct ClusterStatus {
 pub struct NodeStatus {
     #[serde(flatten)]
     pub node: Node,
-    /// `None`: it isn't running.
+    /// The node's process id, or `None` if the node isn't running.
     pub pid: Option<u32>,
     pub ready: bool,
     pub role: String,
@@ -622,6 +627,7 @@ impl ClusterStatus {
     }
 }
 
+/// Asks each running node for its status. A node that doesn't run or respond is reported as not ready.
 async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
     let mut nodes = Vec::with_capacity(cluster.nodes.len());
     for node in &cluster.nodes {
@@ -632,7 +638,7 @@ async fn status(cluster: &LocalCluster, timeout: Duration) -> ClusterStatus {
         };
         let mut status = NodeStatus {
             node: node.clone(),
-            pid: process.map(|mark| mark.pid),
+            pid: process.map(|handle| handle.pid),
             ready: false,
             role: "-".into(),
             term: 0,

@@ -1,15 +1,15 @@
 //! `jangbu load`: generates load, and measures what clients see.
 //!
 //! ```text
-//!     driver, tally            the load driver and its measurements, for any protocol; the lab's experiments use them too
+//!     driver, tally            the load driver and its measurements, for any protocol; the lab uses them too
 //!     workload, request        the requests: accounts, amounts, hot accounts, two-phase transfers. Pure, from a seed
 //!     closed_loop, open_loop   the clients of each mode
 //!     ack_log                  the acknowledged transfers, for `jangbu verify --acknowledged`
 //!     report                   the result
 //! ```
 //!
-//! A closed loop shows what a cluster can do: it never offers more. An open loop (`--rate`) shows what happens when more arrives than
-//! that, and how long a pause of the cluster is for those who wait.
+//! A closed loop shows what a cluster can do: it never offers more. An open loop (`--rate`) shows what happens when
+//! more arrives than that, and how long a pause of the cluster is for those who wait.
 //!
 //! Invariants
 //! * In a closed loop, a request is retried with the same ids until its outcome is known or `--patience` is over.
@@ -135,7 +135,7 @@ impl Ids {
     }
 }
 
-/// Shared by all clients of a run.
+/// The state that all clients of a run share.
 pub struct Run {
     pub arguments: Arguments,
     /// Marks this run's transfers (`user_data_128`).
@@ -189,7 +189,7 @@ impl Run {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Whether another request may be sent; it counts as sent.
+    /// Returns whether another request may be sent, and deducts its transfers from `--count`.
     fn may_send(&self) -> bool {
         let batch = i64::from(self.arguments.batch);
         !self.stopped.load(Ordering::Relaxed)
@@ -252,7 +252,9 @@ impl Run {
                 status => *self.counts().refused.entry(status.name()).or_default() += 1,
             }
         }
-        acknowledged.iter().for_each(|transfer| workload.acknowledged(transfer));
+        for transfer in &acknowledged {
+            workload.acknowledged(transfer);
+        }
         if let Some(Err(failure)) = self.ack_log.as_ref().map(|log| log.acknowledged(&acknowledged)) {
             // Without a complete ack log, the run can't be verified.
             let _ = self.ack_log_failure.set(failure);
@@ -277,7 +279,8 @@ impl Arguments {
         let endpoints = self.chosen(&global.endpoints()?)?;
         let transport = global.transport()?;
         let report = if let Some(OpenLoop { per_second, in_flight_max }) = self.rate {
-            let (steps, patience) = (vec![Step { per_second: per_second.into(), lasts: self.duration }], self.patience);
+            let steps = vec![Step { per_second: per_second.into(), lasts: self.duration }];
+            let timeout = self.patience;
             let run = self.prepare(&endpoints, global.timeout, &transport).await?;
             let load = Load {
                 run: run.clone(),
@@ -287,7 +290,7 @@ impl Arguments {
                 transport: transport.clone(),
             };
             let connect =
-                move |number: usize| connection::client(&rotated(&endpoints, number), cluster_id, patience, &transport);
+                move |number: usize| connection::client(&rotated(&endpoints, number), cluster_id, timeout, &transport);
             Report::of(&run, &watched(&run, load.send(connect)).await?, BTreeMap::new())
         } else {
             let (run, workers) = self.begin(&endpoints, global.timeout, &transport).await?;
@@ -341,7 +344,8 @@ impl Arguments {
 
 /// Shows the progress of a run. After a signal it sends no new requests, and still has its result.
 async fn watched<T>(run: &Arc<Run>, result: impl Future<Output = T>) -> T {
-    let (bar, run) = (progress::spinner("paying"), run.clone());
+    let bar = progress::spinner("paying");
+    let run = run.clone();
     let mut shutdown = interruption::graceful_shutdown("finishing requests in flight");
     let beside = tokio::spawn(async move {
         loop {
@@ -361,7 +365,7 @@ async fn watched<T>(run: &Arc<Run>, result: impl Future<Output = T>) -> T {
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// As many as a program with that many threads would use.
+/// The number of closed-loop clients that share a connection, as the threads of an application would.
 const CLIENTS_PER_CONNECTION: usize = 32;
 
 /// Connections to the nodes in turn, as many as the clients need. Each falls back to the other nodes.
@@ -387,7 +391,7 @@ pub fn rotated(endpoints: &[String], number: usize) -> Vec<String> {
     order
 }
 
-/// Retries for a short time only, to report wrong endpoints soon.
+/// Creates the missing accounts. Retries for a short time only, to report wrong endpoints soon.
 async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Duration) -> Result<(), Failure> {
     let shape = Shape::of(arguments, 0);
     let account = |number| Account {
@@ -412,7 +416,8 @@ async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Durati
 
 /// Waits for all clients and sums up their measurements.
 pub async fn finish(run: &Run, workers: Workers) -> Result<Report, Failure> {
-    let (mut total, mut by_endpoint) = (Tally::new(run.began), BTreeMap::<String, u64>::new());
+    let mut total = Tally::new(run.began);
+    let mut by_endpoint = BTreeMap::<String, u64>::new();
     for (endpoint, worker) in workers {
         let tally = worker.await.map_err(|error| Failure::general(format!("a client failed: {error}")))?;
         *by_endpoint.entry(endpoint).or_default() += Summary::of(&tally, 0..usize::MAX).all(|class| class.answered);

@@ -249,7 +249,7 @@ async fn show(ids: &[AccountId], client: &Client, global: &Global) -> Result<(),
         });
         std::iter::once(accounts_text(&accounts)).chain(freezes).collect::<Vec<_>>().join("\n\n")
     })?;
-    absent(ids, &accounts)
+    check_all_found(ids, &accounts)
 }
 
 /// Returns the newest transfer that froze the account.
@@ -267,9 +267,12 @@ async fn last_freeze(client: &Client, account_id: AccountId) -> Result<Option<Tr
     }
 }
 
+/// Prints the posted balances as of `at`. Then fails if one of the accounts didn't exist at that time.
 async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, global: &Global) -> Result<(), Failure> {
     let client = consistency.client(global)?;
-    let (mut views, mut missing, mut log_time) = (Vec::new(), None, u64::MAX);
+    let mut views = Vec::new();
+    let mut missing = None;
+    let mut log_time = u64::MAX;
     for id in ids.iter().copied() {
         let read = client.get_balance_at(id, at).await.map_err(connection::failure)?;
         log_time = log_time.min(read.at.timestamp);
@@ -292,7 +295,8 @@ async fn show_at(ids: &[AccountId], at: u64, consistency: &ReadConsistency, glob
     missing.map_or(Ok(()), |id| Err(Failure::general(format!("there was no account {id} at {time}"))))
 }
 
-fn absent(ids: &[AccountId], accounts: &[Account]) -> Result<(), Failure> {
+/// Fails with the first of `ids` that is not among `accounts`.
+fn check_all_found(ids: &[AccountId], accounts: &[Account]) -> Result<(), Failure> {
     match ids.iter().find(|id| !accounts.iter().any(|account| account.id == **id)) {
         Some(id) => Err(Failure::general(format!("there is no account {id}"))),
         None => Ok(()),
@@ -332,18 +336,20 @@ async fn create(args: CreateArgs, global: &Global) -> Result<(), Failure> {
     }
 }
 
+/// Creates a control transfer: a freeze, an unfreeze or a new limit.
 async fn create_control(
     args: ControlArgs,
     flags: TransferFlags,
     limit: Option<Amount>,
     global: &Global,
 ) -> Result<(), Failure> {
-    let (text, client) = (args.text.checked()?, global.client()?);
+    let text = args.text.checked()?;
+    let client = global.client()?;
     let ledger = match args.ledger {
         Some(ledger) => ledger,
         None => {
             let accounts = client.lookup_accounts(&[args.account]).await.map_err(connection::failure)?.value;
-            absent(&[args.account], &accounts)?;
+            check_all_found(&[args.account], &accounts)?;
             accounts[0].ledger
         }
     };
@@ -396,7 +402,7 @@ async fn balances(args: HistoryArgs, global: &Global) -> Result<(), Failure> {
     if statement.items.is_empty() { check_exists(&client, args.id).await } else { Ok(()) }
 }
 
-/// A mistyped id has an empty history, too.
+/// Fails if the account doesn't exist. This tells a mistyped id from an account with an empty history.
 async fn check_exists(client: &Client, id: AccountId) -> Result<(), Failure> {
-    absent(&[id], &client.lookup_accounts(&[id]).await.map_err(connection::failure)?.value)
+    check_all_found(&[id], &client.lookup_accounts(&[id]).await.map_err(connection::failure)?.value)
 }

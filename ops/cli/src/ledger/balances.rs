@@ -1,7 +1,8 @@
 //! `jangbu balances`: the posted balances of all accounts as of a time, or the trial balance, as a table, JSON or CSV.
 //!
 //! Invariants
-//! * Standard output holds nothing of the run itself: the report of a closed period is the same each time, byte for byte.
+//! * Standard output holds nothing of the run itself: the report of a closed period is the same each time, byte for
+//!   byte.
 //! * Rows are formatted as they are written, as there may be millions.
 //!
 //! Not here: the computation (`balances/as_of.rs`, `balances/trial_balance.rs`).
@@ -139,7 +140,7 @@ impl Row {
         }
     }
 
-    /// In the order of [`Report::columns`].
+    /// Returns the row's cells in the order of [`Report::columns`].
     fn cells(self) -> Vec<String> {
         let code = self.code.map_or_else(|| "total".to_owned(), |code| code.to_string());
         let cells = self.id.into_iter().chain([self.ledger.to_string(), code]);
@@ -181,7 +182,9 @@ impl Report<'_> {
         let lines = || std::iter::once(heading.clone()).chain(self.rows().map(Row::cells));
         let mut widths = [0usize; 6];
         for cells in lines() {
-            widths.iter_mut().zip(cells).for_each(|(width, cell)| *width = cell.len().max(*width));
+            for (width, cell) in widths.iter_mut().zip(cells) {
+                *width = cell.len().max(*width);
+            }
         }
         writeln!(out, "as of {}\n", text::timestamp_text(self.balances.at))?;
         for cells in lines() {

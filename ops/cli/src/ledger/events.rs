@@ -29,7 +29,8 @@ use crate::common::{
 
 Exit code 7 if the cluster doesn't have the cursor's event, as after a restore that lost it.")]
 pub struct Arguments {
-    /// Continue after this cursor: that of an event in JSON, or the one printed at the end. Default: from the first event.
+    /// Continue after this cursor: that of an event in JSON, or the one printed at the end. Default: from the first
+    /// event.
     #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
     cursor: Cursor,
     /// Skip the events, and the linked chains, that begin before this time (RFC 3339, or nanoseconds since 1970).
@@ -57,7 +58,9 @@ impl Arguments {
             let cursor = self.consistency.client(global)?.latest_cursor().await.map_err(connection::failure)?;
             return output::show(global.output, &cursor.to_string(), String::clone);
         }
-        let (mut cursor, mut left, mut has_more) = (self.cursor, self.limit.unwrap_or(u64::MAX), true);
+        let mut cursor = self.cursor;
+        let mut left = self.limit.unwrap_or(u64::MAX);
+        let mut has_more = true;
         let limit = left.min(EVENTS_MAX as u64) as u32;
         let filter = ChangeEventsFilter {
             timestamp_min: self.since,
@@ -65,13 +68,13 @@ impl Arguments {
             limit,
             ..ChangeEventsFilter::after(cursor)
         };
-        let mut follower = self.consistency.client(global)?.follow(filter);
+        let mut reader = self.consistency.client(global)?.follow(filter);
         let mut shutdown = interruption::graceful_shutdown("");
         while left > 0 && (has_more || self.follow) {
             let page = tokio::select! {
                 biased;
                 () = shutdown.requested() => break,
-                page = follower.next_page() => page,
+                page = reader.next_page() => page,
             };
             let page = match page {
                 // `--follow` continues after an election.
@@ -82,12 +85,20 @@ impl Arguments {
                 other => other.map_err(connection::failure)?,
             };
             let shown = &page.events[..left.min(page.events.len() as u64) as usize];
-            shown.iter().try_for_each(|event| print(global.output, event))?;
+            for event in shown {
+                print(global.output, event)?;
+            }
             left -= shown.len() as u64;
-            (cursor, has_more) = match shown.last() {
-                Some(last) if shown.len() < page.events.len() => (last.cursor(), true),
-                _ => (page.cursor, page.has_more),
-            };
+            if let Some(last) = shown.last()
+                && shown.len() < page.events.len()
+            {
+                // `--limit` was reached in the middle of the page.
+                cursor = last.cursor();
+                has_more = true;
+            } else {
+                cursor = page.cursor;
+                has_more = page.has_more;
+            }
         }
         if matches!(global.output, Output::Table) {
             output::note(format!("to continue from here: jangbu events {}", self.continuation(cursor)));
@@ -108,9 +119,9 @@ impl Arguments {
 
 /// Passes all events up to now to `each_page`, in order.
 pub async fn read_all(client: &Client, mut each_page: impl FnMut(&[ChangeEvent])) -> Result<(), Failure> {
-    let mut follower = client.follow(ChangeEventsFilter::after(Cursor::START));
+    let mut reader = client.follow(ChangeEventsFilter::after(Cursor::START));
     loop {
-        let page = follower.next_page().await.map_err(connection::failure)?;
+        let page = reader.next_page().await.map_err(connection::failure)?;
         each_page(&page.events);
         if !page.has_more {
             return Ok(());

@@ -2,13 +2,14 @@
 //!
 //! ```text
 //!     state_copy           a snapshot of the cluster, or a backup  ──►  a copy of the state as of one entry
-//!     archive/src/export   tables and manifest                     ──►  summed up, and compared with the replicas' digest
+//!     archive/src/export   tables and manifest                     ──►  sums, compared with the replicas' digest
 //! ```
 //!
 //! Invariants
-//! * Everything is as of one entry, and the digest of what was written is the one that the replicas kept there, or the export fails.
-//! * A directory under its final name is complete. Until then its name ends with `.exporting`; it is locked, and removed after an
-//!   interruption or by the next export.
+//! * Everything is as of one entry, and the digest of what was written is the one that the replicas kept there, or the
+//!   export fails.
+//! * A directory under its final name is complete. Until then its name ends with `.exporting`; it is locked, and
+//!   removed after an interruption or by the next export.
 //! * Memory doesn't grow with the number of transfers.
 //!
 //! Not here: importing (`ops/migrate/src/import/from_export.rs`), restoring a cluster (`recovery/backup`).
@@ -108,9 +109,12 @@ impl Arguments {
         let copy = work.directory.path().join(COPY);
         let state = self.copy_state(global, &copy).await?;
         let mut shutdown = interruption::graceful_shutdown("");
-        let (cluster_id, contents) = (state.cluster_id.clone(), state.contents.clone());
-        let (directory, format, ended) =
-            (work.directory.path().to_owned(), self.format, Arc::new(AtomicBool::new(false)));
+
+        let cluster_id = state.cluster_id.clone();
+        let contents = state.contents.clone();
+        let directory = work.directory.path().to_owned();
+        let format = self.format;
+        let ended = Arc::new(AtomicBool::new(false));
         let watched = ended.clone();
         let mut writing =
             tokio::task::spawn_blocking(move || write(&contents, cluster_id, format, &directory, &watched));
@@ -174,7 +178,7 @@ struct Work {
     _lock: fs::File,
 }
 
-/// Its subdirectory for the copied state.
+/// The subdirectory of `OUT.exporting` that holds the copied state.
 const COPY: &str = "books";
 
 impl Work {
@@ -259,7 +263,7 @@ struct Copying<'a> {
     contents: &'a ExportReader,
     ended: &'a AtomicBool,
     tally: Tally,
-    /// Of everything that was written.
+    /// The digest of everything that was written.
     digest: Digest,
 }
 
@@ -284,6 +288,7 @@ impl Copying<'_> {
         }
     }
 
+    /// Writes each event to the table of transfers or of expiries, and adds it to the digest and the sums.
     fn events(
         &mut self,
         mut transfers: Box<dyn Sink<Transfer>>,
@@ -325,7 +330,8 @@ impl Copying<'_> {
         if self.digest == kept {
             return Ok(());
         }
-        let (counted, kept) = (text::hex(&self.digest.to_bytes()), text::hex(&kept.to_bytes()));
+        let counted = text::hex(&self.digest.to_bytes());
+        let kept = text::hex(&kept.to_bytes());
         Err(Failure::new(
             Kind::Unhealthy,
             format!("the exported state has digest {counted}, but the replicas kept {kept}"),

@@ -161,9 +161,9 @@ struct CreateView {
     id: String,
     status: &'static str,
     timestamp: String,
-    /// Transferred, reserved or, by a void, released. Null: nothing was recorded, or it can't be read.
+    /// The amount that was transferred, reserved or released. It is null if nothing was recorded or can be read.
     amount: Option<String>,
-    /// Only for a repeated control transfer that a later one has undone.
+    /// Whether this is a repeated control transfer that a later one has undone.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     superseded: bool,
     /// What is left to refund. Only for a refund of all whose id is that of an earlier, partial refund.
@@ -175,10 +175,10 @@ struct CreateView {
 struct ShowView<'a> {
     #[serde(flatten)]
     transfer: &'a TransferView,
-    /// Only for a pending transfer.
+    /// The state of a pending transfer. Other transfers have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pending: Option<PendingView>,
-    /// Both only for a transfer that can be refunded, or a hold whose post can.
+    /// The refunded amount. It and `refunds` are set only if the transfer, or a hold's post, can be refunded.
     #[serde(skip_serializing_if = "Option::is_none")]
     refunded: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -243,12 +243,13 @@ impl Command {
     }
 }
 
-/// Fields that are zero are taken from the pending transfer.
+/// Builds a post or a void. The ledger takes the fields that are zero from the pending transfer.
 fn resolving(client: &Client, args: ResolveArgs, amount: Amount, flags: TransferFlags) -> Result<Transfer, Failure> {
     let id = args.id.unwrap_or_else(|| TransferId(client.next_id()));
     Ok(Transfer { id, pending_id: args.pending, amount, flags, text: args.text.checked()?, ..Transfer::default() })
 }
 
+/// Prints transfers with their outcomes and refunds. Then fails if one of the ids wasn't found.
 async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<(), Failure> {
     let mut found: Vec<TransferDetails> = Vec::new();
     for id in ids {
@@ -285,11 +286,12 @@ async fn payment_of(client: &Client, details: &TransferDetails) -> Result<Option
         Some(post) if post.is_refundable() => {
             Ok(client.get_transfer(post.id).await.map_err(connection::failure)?.value)
         }
-        _ => Ok(details.transfer.is_refundable().then(|| details.clone())),
+        _ if details.transfer.is_refundable() => Ok(Some(details.clone())),
+        _ => Ok(None),
     }
 }
 
-/// `None` unless the transfer is a pending one.
+/// Describes what became of a pending transfer. Returns `None` for any other transfer.
 fn outcome_text(details: &TransferDetails) -> Option<String> {
     let PendingOutcome { state, by } = details.outcome.as_ref()?;
     let by = by.as_ref().map_or_else(String::new, |by| format!(" by\n{}", transfers_text(&[TransferView::from(by)])));
@@ -321,7 +323,8 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
     let is_recorded = matches!(result.status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
     let recorded = if is_recorded { as_recorded(client, &transfer).await } else { Vec::new() };
     let repeats = |flags| result.status == CreateTransferStatus::Exists && transfer.flags.intersects(flags);
-    let (repeats_control, repeats_refund) = (repeats(TransferFlags::CONTROL), repeats(TransferFlags::REFUND));
+    let repeats_control = repeats(TransferFlags::CONTROL);
+    let repeats_refund = repeats(TransferFlags::REFUND);
     let superseded = repeats_control && warn_if_superseded(client, &transfer).await;
     let refundable = if repeats_refund && transfer.amount == Amount::MAX {
         warn_if_refundable(client, &transfer).await
@@ -389,6 +392,7 @@ async fn warn_if_refundable(client: &Client, refund: &Transfer) -> Option<Amount
     Some(rest)
 }
 
+/// Returns the ledger to send with a transfer.
 /// A post, void or refund could inherit its ledger, but a credential for some ledgers must state it.
 async fn ledger_of(client: &Client, transfer: &Transfer) -> Result<u32, Failure> {
     if !transfer.flags.intersects(TransferFlags::INHERITING) {

@@ -4,7 +4,7 @@
 //!     routes     a browser's request, checked ──► a page, or JSON
 //!     problem    the error that a browser gets
 //!     viewers    whose credentials a browser uses, and the connections that they open
-//!     cluster    how is it: samples as of `jangbu top`, and what is wrong
+//!     cluster    the status screen: the samples of `jangbu top`, and the problems
 //!     ledger     accounts, statements, transfers, change events
 //!     names      currencies and names, from a file
 //!     assets     the pages themselves (web/), compressed
@@ -44,7 +44,8 @@ use crate::common::connection::Global;
 /// How long requests in progress have after a signal.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// Of browsers; a new one replaces an old one. The rest of a process's usual 1,024 file descriptors is for connections to nodes.
+/// The most connections of browsers; a new connection replaces an old one. The rest of a process's usual 1,024 file
+/// descriptors is for connections to nodes.
 const CONNECTIONS_MAX: usize = 200;
 
 #[derive(Debug, Args)]
@@ -105,7 +106,8 @@ impl Arguments {
         Ok(())
     }
 
-    /// Plain text on this machine, where a proxy may add TLS. Elsewhere tokens would be readable on the way.
+    /// Returns the transport for browsers: TLS if a certificate is given, otherwise plain text. Plain text is allowed
+    /// only on loopback, because elsewhere others could read the tokens.
     fn transport(&self, global: &Global) -> Result<SharedTransport, Failure> {
         let (Some(certificate), Some(key)) = (self.listen_cert.clone(), self.listen_key.clone()) else {
             return match &self.listen {

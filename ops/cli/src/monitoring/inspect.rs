@@ -1,6 +1,7 @@
 //! `jangbu inspect`: shows log, vote, snapshots and state in the directory of a stopped node.
 //!
-//! Nothing is changed, and the directory of a running node is refused. The files are read by the node's own code (`raft_store::inspect`).
+//! Nothing is changed, and the directory of a running node is refused. The files are read by the node's own code
+//! (`raft_store::inspect`).
 //!
 //! Not here: running nodes (`jangbu cluster`, `jangbu verify`).
 
@@ -105,7 +106,7 @@ pub fn open(directory: &DataDir) -> Result<Inspector, Failure> {
 
 /// Refuses to write to another user's directory: its node couldn't open the files that are created there.
 pub fn check_owner(dir: &Path) -> Result<(), Failure> {
-    // Of the calling process, by its effective user.
+    // /proc/self belongs to the effective user of this process.
     let user = fs::metadata("/proc/self")?.uid();
     match fs::metadata(dir) {
         Ok(directory) if directory.uid() != user => {
@@ -118,7 +119,7 @@ pub fn check_owner(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Unreadable data is a finding, not a usage error.
+/// Reports unreadable data as a problem of the node, not as a usage error.
 fn failure(error: StoreError) -> Failure {
     Failure::new(Kind::Unhealthy, error.to_string())
 }
@@ -162,7 +163,7 @@ impl From<Identity> for Owner {
 #[derive(Debug, Serialize)]
 pub struct Log {
     owner: Owner,
-    /// `None`, like `last_index`: the log holds no entry.
+    /// The index of the oldest entry. Like `last_index`, it is `None` if the log is empty.
     first_index: Option<u64>,
     last_index: Option<u64>,
     purged: Option<LogIdView>,
@@ -176,7 +177,7 @@ struct Entry {
     term: u64,
     node_id: u64,
     kind: &'static str,
-    /// Nanoseconds since the epoch.
+    /// The entry's time, in nanoseconds since 1970.
     time: Option<String>,
     requests: Option<usize>,
     events: Option<usize>,
@@ -200,15 +201,18 @@ impl Log {
         Ok(Log::of(&inspector, view))
     }
 
-    /// The arguments for the next part, if not all entries that were asked for are here. Without `--from` that are the
-    /// older ones.
+    /// Returns the arguments that show the next page, if there is one. With `--from` the next page has newer entries;
+    /// without it, older entries.
     fn next(&self, arguments: &LogArguments) -> Option<String> {
-        let (first, last) = (self.entries.first()?.index, self.entries.last()?.index);
+        let first = self.entries.first()?.index;
+        let last = self.entries.last()?.index;
         match arguments.from {
             Some(_) => {
-                (last < self.last_index?.min(arguments.to.unwrap_or(u64::MAX))).then(|| format!("--from {}", last + 1))
+                let last_wanted = self.last_index?.min(arguments.to.unwrap_or(u64::MAX));
+                if last < last_wanted { Some(format!("--from {}", last + 1)) } else { None }
             }
-            None => (first > self.first_index?).then(|| format!("--to {}", first - 1)),
+            None if first > self.first_index? => Some(format!("--to {}", first - 1)),
+            None => None,
         }
     }
 
@@ -256,19 +260,28 @@ impl From<EntryView> for Entry {
         match view.payload {
             PayloadView::Blank => {}
             PayloadView::Batch { time, requests, events, bytes } => {
-                (entry.kind, entry.time) = ("batch", Some(time.to_string()));
-                (entry.requests, entry.events, entry.bytes) = (Some(requests), Some(events), Some(bytes));
+                entry.kind = "batch";
+                entry.time = Some(time.to_string());
+                entry.requests = Some(requests);
+                entry.events = Some(events);
+                entry.bytes = Some(bytes);
             }
             PayloadView::Skipped { requests, events, bytes } => {
                 entry.kind = "skipped";
-                (entry.requests, entry.events, entry.bytes) = (Some(requests), Some(events), Some(bytes));
+                entry.requests = Some(requests);
+                entry.events = Some(events);
+                entry.bytes = Some(bytes);
             }
             PayloadView::Pulse { time } => (entry.kind, entry.time) = ("pulse", Some(time.to_string())),
             PayloadView::Admin { time, bytes } => {
-                (entry.kind, entry.time, entry.bytes) = ("admin", Some(time.to_string()), Some(bytes));
+                entry.kind = "admin";
+                entry.time = Some(time.to_string());
+                entry.bytes = Some(bytes);
             }
             PayloadView::Unreadable { bytes, reason } => {
-                (entry.kind, entry.bytes, entry.detail) = ("unreadable", Some(bytes), Some(reason));
+                entry.kind = "unreadable";
+                entry.bytes = Some(bytes);
+                entry.detail = Some(reason);
             }
             PayloadView::Membership { configs, nodes } => {
                 let voters: Vec<String> = configs.iter().map(|voters| format!("{voters:?}")).collect();
@@ -313,7 +326,7 @@ fn log_text(log: &Log) -> String {
 #[derive(Debug, Serialize)]
 pub struct VoteRecord {
     owner: Owner,
-    /// `None`: it never voted.
+    /// The node's last vote, or `None` if it never voted.
     vote: Option<VoteView>,
     committed: Option<LogIdView>,
     last_index: Option<u64>,
@@ -323,7 +336,7 @@ pub struct VoteRecord {
 struct VoteView {
     term: u64,
     for_node_id: u64,
-    /// This node knew that a quorum had voted for it.
+    /// Whether this node knew that a quorum had voted for that candidate.
     won: bool,
 }
 

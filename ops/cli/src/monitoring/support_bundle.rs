@@ -97,6 +97,7 @@ impl Arguments {
         })
     }
 
+    /// Adds the cluster's status and health, and each node's metrics and readiness, to the bundle.
     async fn ask_cluster(&self, global: &Global, bundle: &mut Bundle) {
         let nodes = match nodes::ask_all(global).await {
             Ok(nodes) => nodes,
@@ -122,19 +123,22 @@ impl Arguments {
         }
     }
 
-    /// The nodes whose files are on this machine.
+    /// Returns the files named by --config and --log. If none is named, returns those of the development cluster.
     fn sources(&self, bundle: &mut Bundle) -> Vec<Source> {
         let mut sources = Vec::new();
-        if self.config.is_empty()
-            && self.log.is_empty()
-            && let Some(cluster) = LocalCluster::open(Path::new(local_cluster::DEFAULT)).unwrap_or_else(|failure| {
-                bundle.missing(local_cluster::DEFAULT, &failure.message);
-                None
-            })
-        {
-            for node in &cluster.nodes {
-                let (config, log) = (cluster.config_path(node), cluster.log_path(node));
-                sources.push(Source { name: format!("node-{}", node.id), config: Some(config), log: Some(log) });
+        if self.config.is_empty() && self.log.is_empty() {
+            match LocalCluster::open(Path::new(local_cluster::DEFAULT)) {
+                Ok(Some(cluster)) => {
+                    for node in &cluster.nodes {
+                        sources.push(Source {
+                            name: format!("node-{}", node.id),
+                            config: Some(cluster.config_path(node)),
+                            log: Some(cluster.log_path(node)),
+                        });
+                    }
+                }
+                Ok(None) => {}
+                Err(failure) => bundle.missing(local_cluster::DEFAULT, &failure.message),
             }
         }
         let named = |path: &Path| path.file_stem().map_or("file".into(), |stem| stem.to_string_lossy().into_owned());
@@ -206,6 +210,7 @@ impl Bundle {
         }
     }
 
+    /// Writes the bundle and its README to a new tar file, which only its owner can read.
     fn write(mut self, path: &Path) -> Result<Made, Failure> {
         let mut readme = format!(
             "A support bundle of jangbu {}. Secrets are redacted; it contains no accounts and no transfers.\n",
@@ -252,7 +257,7 @@ impl Inspection {
     }
 }
 
-/// The end of a file, from the start of a line.
+/// Reads the last `bytes_max` bytes of a file, and drops the first line if it may be incomplete.
 fn tail(path: &Path, bytes_max: u64) -> std::io::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
@@ -268,7 +273,7 @@ fn tail(path: &Path, bytes_max: u64) -> std::io::Result<String> {
 
 const REDACTED: &str = "(redacted)";
 
-/// Whether a setting's name suggests a secret. The path of a file with a secret is none.
+/// Returns whether a setting's name suggests a secret. A path to a file that holds a secret isn't secret.
 fn is_secret(name: &str) -> bool {
     let name = name.to_lowercase();
     let says_so =
@@ -291,15 +296,16 @@ fn redact_settings(table: &mut toml::Table) {
     }
 }
 
-/// Redacts what looks like a secret in a text: private keys, tokens, credentials in URLs, and values whose names suggest one, as `name=value`,
-/// `name: value` or `"name":"value"`.
+/// Redacts what looks like a secret in a text: private keys, tokens, credentials in URLs, and values whose names
+/// suggest one, as `name=value`, `name: value` or `"name":"value"`.
 fn redact(text: &str) -> String {
     static PATTERNS: LazyLock<[Regex; 4]> = LazyLock::new(|| {
         [
             r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
             r"(?i)\b(bearer\s+|authorization\W+basic\s+)[^\s\x22,}]+",
             r"\b(jangbu\.\S+?\.)[0-9a-f]{64}|(://)[^\s\x22]+(@)",
-            // The value is quoted, perhaps escaped or truncated, or extends to the next space. A bracket opens no value.
+            // The value is quoted, perhaps escaped or truncated, or extends to the next space. A bracket opens no
+            // value.
             r#"(?i)([\w.-]*(?:secret|password|passphrase|token|credential|key)[\w.-]*)(\\?"?\s*[=:]\s*)(\\?"[^"\n]*"?|'[^'\n]*'?|[^\s,}&{\["'][^\s,}&]*)"#,
         ]
         .map(|pattern| Regex::new(pattern).expect("it is a constant"))

@@ -90,7 +90,7 @@ impl Arguments {
         }
     }
 
-    /// Ends when the reader closes the pipe.
+    /// Prints a line of JSON for each sample, until the reader closes the pipe.
     async fn lines(&self, global: &Global) -> Result<(), Failure> {
         let mut before = Sample::take(global).await?;
         let mut ticks = ticks(self.interval).await;
@@ -102,6 +102,7 @@ impl Arguments {
         }
     }
 
+    /// Draws the full screen anew after each sample, until the user quits.
     async fn live(&self, global: &Global) -> Result<(), Failure> {
         let mut before = Sample::take(global).await?;
         // Also restores the terminal after a panic.
@@ -132,7 +133,7 @@ impl Arguments {
     }
 }
 
-/// The first tick comes after one interval, as a rate needs two samples.
+/// Returns a timer whose first tick comes after one interval, because a rate needs two samples.
 async fn ticks(every: Duration) -> tokio::time::Interval {
     let mut ticks = interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);

@@ -1,8 +1,10 @@
-//! `jangbu verify`: checks that the replicas agree, that debits equal credits, and that no acknowledged transfer is lost.
+//! `jangbu verify`: checks that the replicas agree, that debits equal credits, and that no acknowledged transfer is
+//! lost.
 //!
 //! ```text
-//!     replicas      every node recomputes its digest at one log index: digests equal, debits equal credits, limits kept
-//!     replay        with --acknowledged or --audit: all events, against the balances, limits, freezes, refunds and a load's ack log
+//!     replicas      every node recounts at one log index: digests equal, debits equal credits, limits kept
+//!     replay        with --acknowledged or --audit: checks all events against the balances, limits, freezes,
+//!                   refunds and a load's ack log
 //!     stored_data   with --deep: every node reads everything that it has stored
 //! ```
 //!
@@ -41,12 +43,12 @@ pub struct Arguments {
     /// A log of acknowledged transfers (jangbu load --ack-log): each must exist once, as acknowledged.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
-    /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of memory, besides accounts and
-    /// that log; reads all events again for every 12 million of them.
+    /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of
+    /// memory, besides accounts and that log; reads all events again for every 12 million of them.
     #[arg(long)]
     pub audit: bool,
-    /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and stops, as
-    /// always; the others continue. Needs a credential for all ledgers.
+    /// Make each node read everything that it has stored, one after the other. A node that finds damage reports it and
+    /// stops, as always; the others continue. Needs a credential for all ledgers.
     #[arg(long)]
     pub deep: bool,
     /// Succeed if a majority of the voters responds.
@@ -58,7 +60,7 @@ pub struct Arguments {
 pub struct Report {
     pub replicas: Replicas,
     pub audit: Option<AuditReport>,
-    /// With --deep.
+    /// The result of each node's check of its stored data. It is empty without --deep.
     pub deep: Vec<StoredData>,
     pub problems: Vec<String>,
 }
@@ -80,7 +82,7 @@ pub struct AuditReport {
     /// Refunds of more than was left of their original.
     pub over_refunded: u64,
     pub out_of_order: u64,
-    /// Some of these ids, lost transfers first.
+    /// The ids of some transfers and accounts that have problems, lost transfers first.
     pub examples: Vec<String>,
 }
 
@@ -97,6 +99,7 @@ impl Arguments {
         }
     }
 
+    /// Compares the replicas, runs the further checks that the arguments ask for, and collects all problems.
     pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
         let replicas = replicas::ask(global).await?;
         let audit = if self.audit || self.acknowledged.is_some() {
@@ -114,7 +117,8 @@ impl Arguments {
     }
 }
 
-/// Checks all events up to now.
+/// Replays all change events up to now, and reports the problems. `events` is their approximate number, which decides
+/// how many passes are needed.
 async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> Result<AuditReport, Failure> {
     let acknowledged_count = acknowledged.len() as u64;
     let mut audit = Replay::new(acknowledged, true, events.div_ceil(replay::IDS_AT_ONCE).max(1));

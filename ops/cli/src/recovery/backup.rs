@@ -102,7 +102,7 @@ impl PlaceArguments {
         Place::at(&self.place, self.key_file.as_deref())
     }
 
-    /// A repository that must exist, and be of the cluster that `--cluster-id` names.
+    /// Opens the repository. Fails if it doesn't exist, or is of another cluster than `--cluster-id` names.
     pub async fn existing(&self, global: &Global) -> Result<Repository, Failure> {
         if !self.place.contains("://") && !std::path::Path::new(&self.place).is_dir() {
             return Err(Failure::usage(format!("{}: there is no such directory", self.place))
@@ -132,7 +132,7 @@ struct Listed {
     place: String,
     cluster_id: String,
     backups: Vec<Backup>,
-    /// Damaged records of full backups, and missing log segments.
+    /// The messages about damaged records of full backups, and missing log segments.
     faults: Vec<String>,
 }
 
@@ -140,7 +140,7 @@ struct Listed {
 #[derive(Serialize)]
 struct Backup {
     log_index: u64,
-    /// Log time of the state.
+    /// The log time of the state.
     time: String,
     digest: String,
     bytes: String,
@@ -150,6 +150,7 @@ struct Backup {
     restorable_to: u64,
 }
 
+/// Prints the full backups of a repository, and how far the log continues each of them.
 async fn list(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
     let catalog = Catalog::read(&repository).await?;
@@ -191,7 +192,7 @@ pub fn megabytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
 
-/// The current user, for the audit trail of a cluster that isn't running.
+/// Returns the current user, for the audit trail of a cluster that isn't running.
 pub fn operator_name() -> String {
     let named = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
     format!("{} (offline)", named.as_deref().unwrap_or("-"))

@@ -1,7 +1,8 @@
 //! `jangbu recover`: makes one survivor the only member of its cluster, after a majority was lost permanently.
 //!
-//! The first call shows what the survivor has and what may be lost, and changes nothing. The second call, with the index that the first
-//! one showed, appends a membership of that node alone to the log, and a record to the audit trail.
+//! The first call shows what the survivor has and what may be lost, and changes nothing. The second call, with the
+//! index that the first one showed, appends a membership of that node alone to the log, and a record to the audit
+//! trail.
 //!
 //! Invariants
 //! * It is refused if the node is running, another member can be reached, or a better survivor is at hand.
@@ -32,10 +33,10 @@ use crate::{
     recovery::backup,
 };
 
-/// For a connection to another member, which is on the same network or lost.
+/// The time limit for a connection to another member, which is on the same network or lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Of its record in the audit trail.
+/// The action by which the audit trail names a recovery.
 pub const ACTION: &str = "recover";
 
 #[derive(Debug, Args)]
@@ -71,11 +72,12 @@ struct Survivor {
     last: LogId,
     last_index: u64,
     last_term: u64,
-    /// As far as the node knew.
+    /// The last index that the node knew to be committed.
     committed_index: u64,
-    /// Time of the last log entry after the flushed state, RFC 3339.
+    /// The time of the last log entry after the flushed state, RFC 3339.
     last_time: Option<String>,
     voters: Vec<u64>,
+    /// The id and peer address of each other member.
     #[serde(skip)]
     others: Vec<(u64, String)>,
 }
@@ -83,14 +85,16 @@ struct Survivor {
 #[derive(Serialize)]
 struct Report {
     survivor: Survivor,
-    /// False: nothing was changed.
+    /// Whether the survivor was made the only member. Otherwise nothing was changed.
     recovered: bool,
 }
 
 impl Arguments {
+    /// Shows what the survivor has, and recovers if `--i-understand` names its last entry. Without that option, it
+    /// changes nothing, and fails with the command that confirms.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         inspect::check_owner(&self.dir)?;
-        let survivor = Survivor::look(self.dir.clone())?;
+        let survivor = Survivor::read(self.dir.clone())?;
         global.check_cluster_id(self.dir.display(), &survivor.cluster_id)?;
         self.check(&survivor).await?;
         let last = survivor.last_index;
@@ -101,7 +105,7 @@ impl Arguments {
                     .advise("run it without --i-understand first"));
             }
             Some(_) => {
-                self.stand_alone(&survivor).await?;
+                self.make_only_member(&survivor).await?;
                 true
             }
         };
@@ -115,7 +119,8 @@ impl Arguments {
         )))
     }
 
-    /// Refuses if there is a better way to recover.
+    /// Fails if this survivor must not be recovered: it is no voter or the only voter; a compared directory is of
+    /// another cluster, is its only voter, or has a newer log; or another member still accepts connections.
     async fn check(&self, survivor: &Survivor) -> Result<(), Failure> {
         let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
         let node_id = survivor.node_id;
@@ -129,7 +134,7 @@ impl Arguments {
             );
         }
         for dir in &self.compare {
-            let other = Survivor::look(dir.clone())?;
+            let other = Survivor::read(dir.clone())?;
             if other.cluster_id != survivor.cluster_id {
                 return refuse(
                     format!(
@@ -176,7 +181,8 @@ impl Arguments {
         Ok(())
     }
 
-    async fn stand_alone(&self, survivor: &Survivor) -> Result<(), Failure> {
+    /// Makes the survivor the only member, and records in the audit trail which voters were given up.
+    async fn make_only_member(&self, survivor: &Survivor) -> Result<(), Failure> {
         let lost: Vec<String> =
             survivor.voters.iter().filter(|id| **id != survivor.node_id).map(ToString::to_string).collect();
         let record = AuditNote {
@@ -189,29 +195,32 @@ impl Arguments {
             "check whether it is done: jangbu recover {}",
             output::shell_word(self.dir.display())
         ));
-        let alone = async {
+        let recovery = async {
             recover::make_only_member(&self.dir, &record).await.map(drop).map_err(|error| match error {
                 RestoreError::Store(StoreError::Refused { .. }) => Failure::new(Kind::Conflict, error.to_string()),
                 error => Failure::new(Kind::Unhealthy, error.to_string())
                     .advise("recover another survivor, or restore a backup (jangbu backup restore)"),
             })
         };
-        interruption::track(format!("node {} is the only member", survivor.node_id), alone).await
+        interruption::track(format!("node {} is the only member", survivor.node_id), recovery).await
     }
 }
 
-/// Whether a process accepts connections at a member's peer address.
+/// Returns whether a process accepts connections at a member's peer address.
 pub async fn is_running(peer_address: &str) -> bool {
     timeout(CONNECT_TIMEOUT, TcpStream::connect(peer_address)).await.is_ok_and(|connected| connected.is_ok())
 }
 
 impl Survivor {
-    /// With the whole leader id, by which logs are compared: one term can have several leaders.
+    /// Describes the last entry with the whole leader id, by which logs are compared: one term can have several
+    /// leaders.
     fn last_entry(&self) -> String {
         format!("{} (term {}, proposed by node {})", self.last_index, self.last_term, self.last.leader_id.node_id)
     }
 
-    fn look(directory: PathBuf) -> Result<Survivor, Failure> {
+    /// Reads the end of the log and the newest membership from a stopped node's directory. Fails if the replica is
+    /// fenced, or has no entry.
+    fn read(directory: PathBuf) -> Result<Survivor, Failure> {
         let inspector = inspect::open(&DataDir { dir: directory.clone() })?;
         let unreadable = |error: StoreError| {
             Failure::new(Kind::Unhealthy, error.to_string())
@@ -256,7 +265,8 @@ impl Survivor {
 }
 
 struct Members {
-    /// Of both configurations while they change: a quorum of each is needed.
+    /// The ids of the voters. During a membership change, they are those of both configurations, as a quorum of each is
+    /// needed.
     voters: Vec<u64>,
     /// All nodes with their peer addresses.
     nodes: Vec<(u64, String)>,

@@ -1,12 +1,14 @@
 //! `jangbu skip-entry`: marks the requests that stop every replica as skipped, on stopped nodes.
 //!
-//! The first call finds the entry that this binary can't apply, prints a code for it, and changes nothing. It is typed on each member's
-//! machine. The second call, typed on each of them with the codes of all, marks the entry in that node's log.
+//! The first call finds the entry that this binary can't apply, prints a code for it, and changes nothing. It is typed
+//! on each member's machine. The second call, typed on each of them with the codes of all, marks the entry in that
+//! node's log.
 //!
 //! Invariants
-//! * A code covers the entry, the state before it and the node: a member's code proves here that it holds the same, and that its flushed
-//!   state lacks the entry. It doesn't prove that no other version of the binary has applied it.
-//! * It is refused unless a majority of the voters holds the entry, every member is accounted for, and no other member runs.
+//! * A code covers the entry, the state before it and the node: a member's code proves here that it holds the same, and
+//!   that its flushed state lacks the entry. It doesn't prove that no other version of the binary has applied it.
+//! * It is refused unless a majority of the voters holds the entry, every member is accounted for, and no other member
+//!   runs.
 //!
 //! Not here: how the entry is found and marked (`raft-store/src/skip.rs`).
 
@@ -67,7 +69,7 @@ impl FromStr for MemberCode {
     }
 }
 
-/// The code of a member whose log ends before the entry.
+/// The prefix of the code of a member whose log ends before the entry. The member's last index follows it.
 const ENDS: &str = "ends-";
 
 #[derive(Serialize)]
@@ -77,26 +79,29 @@ struct Report {
     members: Vec<u64>,
     /// The last entry of this node's log.
     last_index: u64,
-    /// The entry that can't be applied; `None`: this binary applies the whole log.
+    /// The index of the entry that can't be applied, or `None` if this binary applies the whole log.
     index: Option<u64>,
     term: Option<u64>,
-    /// The assertion that fails; `None`: the entry is marked.
+    /// The assertion that fails, or `None` if the entry is marked already or there is no faulty entry.
     failure: Option<String>,
-    /// For --codes.
+    /// This node's id and code, as `--codes` takes them.
     code: String,
-    /// What isn't executed.
+    /// The number of accounts that aren't created if the entry is skipped.
     accounts_count: usize,
+    /// The transfers that aren't executed if the entry is skipped.
     transfers: Vec<TransferView>,
     /// Retries of transfers that were made before the entry, as the ledger has them: they must not be made again.
     transfers_existing: Vec<TransferView>,
-    /// False: nothing was changed.
+    /// Whether the codes were accepted, and the entry is marked if this node has it. Otherwise nothing was changed.
     marked: bool,
 }
 
 impl Arguments {
+    /// Shows the faulty entry and this node's code, and marks the entry if `--codes` passes the checks. Without
+    /// `--codes`, it changes nothing, and fails with advice on the next step.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         inspect::check_owner(&self.directory.dir)?;
-        // Says what to do if the directory is in use, or no node's.
+        // The directory is opened only for the error, which says what to do if it is in use or belongs to no node.
         drop(inspect::open(&self.directory)?);
         let examined = skip::examine(&self.directory.dir).await.map_err(failure)?;
         let cluster_id = text::hex(&examined.identity.cluster_id.unwrap_or_default());
@@ -124,9 +129,9 @@ impl Arguments {
         Err(Failure::new(Kind::Conflict, "nothing was changed").advise(advice))
     }
 
-    /// Refuses unless the codes prove that all members hold the same, or lack the entry.
+    /// Fails unless the codes prove that each member that isn't lost either holds the same entry and state as this
+    /// node, or lacks the entry. It also fails if another member runs, or if no majority holds the entry.
     async fn check(&self, examined: &Examination) -> Result<(), Failure> {
-        let refuse = |why: String, advice: &str| Err(Failure::new(Kind::Conflict, why).advise(advice));
         let membership = &examined.membership;
         let mut codes = BTreeMap::new();
         for MemberCode { node_id, code } in &self.codes {
@@ -140,10 +145,10 @@ impl Arguments {
         if let Some(unknown) = self.without.iter().find(|id| membership.membership().get_node(id).is_none()) {
             return refuse(format!("--without: node {unknown} isn't a member"), "name the members of this cluster");
         }
-        let this = examined.identity.node_id;
-        if codes.get(&this).is_none_or(|code| **code != code_of(examined, this)) {
+        let own_id = examined.identity.node_id;
+        if codes.get(&own_id).is_none_or(|code| **code != code_of(examined, own_id)) {
             return refuse(
-                format!("--codes: the code of this node is {this}:{}", code_of(examined, this)),
+                format!("--codes: the code of this node is {own_id}:{}", code_of(examined, own_id)),
                 "type the same codes on every machine, as each has printed its own",
             );
         }
@@ -157,6 +162,7 @@ impl Arguments {
                         "type `jangbu skip-entry` on its machine first; if its directory is lost for good: --without",
                     );
                 }
+                // If this node has no faulty entry, it has nothing to compare a code with, and accepts any.
                 Some(code) if examined.code(*id).is_none_or(|expected| expected == **code) => holders.push(*id),
                 Some(code) if lacks_entry(code, examined) => {}
                 Some(code) => {
@@ -168,14 +174,19 @@ impl Arguments {
                     );
                 }
             }
-            if *id != this && is_running(&node.peer_address).await {
+            if *id != own_id && is_running(&node.peer_address).await {
                 return refuse(
                     format!("node {id} accepts connections at {}", node.peer_address),
                     "stop all members, and start them when the entry is marked on each",
                 );
             }
         }
-        let voters: Vec<u64> = membership.voter_ids().collect();
+        self.check_majority(examined, &holders)
+    }
+
+    /// Fails if this node has a faulty entry, and the `holders` of that entry are no majority of the voters.
+    fn check_majority(&self, examined: &Examination, holders: &[u64]) -> Result<(), Failure> {
+        let voters: Vec<u64> = examined.membership.voter_ids().collect();
         let holding = voters.iter().filter(|id| holders.contains(id)).count();
         if examined.faulty.is_some() && holding <= voters.len() / 2 {
             let lost = voters.iter().filter(|id| self.without.contains(id)).count();
@@ -200,11 +211,15 @@ impl Arguments {
     }
 }
 
+fn refuse(why: String, advice: &str) -> Result<(), Failure> {
+    Err(Failure::new(Kind::Conflict, why).advise(advice))
+}
+
 fn code_of(examined: &Examination, node_id: u64) -> String {
     examined.code(node_id).unwrap_or_else(|| format!("{ENDS}{}", examined.last.index))
 }
 
-/// Whether a member's log ends before the entry: it will receive the marked one.
+/// Returns whether a member's log ends before the entry: it will receive the marked one.
 fn lacks_entry(code: &str, examined: &Examination) -> bool {
     let end = code.strip_prefix(ENDS).and_then(|index| index.parse::<u64>().ok());
     end.zip(examined.faulty.as_ref()).is_some_and(|(end, faulty)| end < faulty.log_id.index)

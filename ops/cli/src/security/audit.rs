@@ -19,7 +19,7 @@ use serde::Serialize;
 
 use crate::common::{connection::Global, nodes, operator::Operator};
 
-/// Records per request.
+/// The number of records that one request reads.
 const PAGE: u32 = audit_chain::RECORDS_MAX as u32;
 
 #[derive(Debug, Subcommand)]
@@ -43,7 +43,7 @@ pub enum Command {
 struct Record {
     number: u64,
     log_index: u64,
-    /// RFC 3339.
+    /// The time of the record, in RFC 3339.
     time: String,
     who: String,
     from: String,
@@ -78,7 +78,7 @@ impl From<AuditRecord> for Record {
     }
 }
 
-/// Action, detail, outcome.
+/// Returns the texts that a list shows for a command: its action, its detail and its outcome, in this order.
 fn describe(command: &AdminCommand) -> (String, String, String) {
     use admin_command::Command::{CreateToken, Note, RaiseVersion, RevokeToken, SetQuota};
     match &command.command {
@@ -106,7 +106,7 @@ fn describe(command: &AdminCommand) -> (String, String, String) {
 #[derive(Serialize)]
 struct Verified {
     nodes: Vec<VerifiedNode>,
-    /// Nodes without a response, and why.
+    /// The reason for each node that wasn't verified.
     absent: Vec<String>,
 }
 
@@ -115,9 +115,9 @@ struct VerifiedNode {
     endpoint: String,
     records: u64,
     last_hash: String,
-    /// What is wrong, if anything.
+    /// What is wrong with the node's trail, if anything.
     fault: Option<String>,
-    /// The hashes of its valid records, oldest first.
+    /// The hashes of the node's valid records, oldest first.
     #[serde(skip)]
     hashes: Vec<Vec<u8>>,
 }
@@ -131,6 +131,7 @@ impl Command {
     }
 }
 
+/// Prints the records from number `from` on. Without `from`, it prints the newest `last` records.
 async fn list(global: &Global, from: Option<u64>, last: u64) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
     let is_part = from.is_none();
@@ -174,10 +175,13 @@ fn show(output: Output, records: &[Record]) -> Result<(), Failure> {
     })
 }
 
+/// Verifies every node's trail, compares the trails, and prints the result. Fails if a trail is damaged or differs, or
+/// if a node is absent.
 async fn verify(global: &Global) -> Result<(), Failure> {
     let answers = nodes::ask_all(global).await?;
     nodes::check_any_answer(&answers)?;
-    let (mut nodes, mut absent) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut absent = Vec::new();
     for node in answers {
         match node.status {
             Some(status) if status.cluster_id.is_empty() => absent.push(nodes::in_no_cluster(&node.endpoint).message),
@@ -211,7 +215,8 @@ async fn verify(global: &Global) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Marks the trails that differ from another. A node may lag behind, so two trails are compared up to the end of the shorter one.
+/// Marks the trails that differ from another. A node may lag behind, so two trails are compared up to the end of the
+/// shorter one.
 fn compare(nodes: &mut [VerifiedNode]) {
     for at in 0..nodes.len() {
         let differing = nodes.iter().filter(|other| other.hashes.iter().zip(&nodes[at].hashes).any(|(a, b)| a != b));
@@ -222,14 +227,20 @@ fn compare(nodes: &mut [VerifiedNode]) {
     }
 }
 
+/// Recomputes the hash chain of one node's trail, and compares its end with the count and the hash in the node's state.
+/// A mismatch is returned in `fault`, not as an error.
 async fn verify_node(operator: &Operator) -> Result<VerifiedNode, Failure> {
-    let mut end = (0, vec![0; 32]);
+    let mut verified_count = 0;
+    let mut verified_hash = vec![0; 32];
     let mut hashes = Vec::new();
     let (records, last_hash) = loop {
-        let page = operator.audit(end.0 + 1, PAGE).await?;
+        let page = operator.audit(verified_count + 1, PAGE).await?;
         let is_end = page.records.is_empty();
-        match audit_chain::verify(end.clone(), &page.records) {
-            Ok(next) => end = next,
+        match audit_chain::verify((verified_count, verified_hash.clone()), &page.records) {
+            Ok((count, hash)) => {
+                verified_count = count;
+                verified_hash = hash;
+            }
             Err(fault) => {
                 let last_hash = text::hex(&page.last_hash);
                 return Ok(VerifiedNode {
@@ -246,10 +257,12 @@ async fn verify_node(operator: &Operator) -> Result<VerifiedNode, Failure> {
             break (page.records_count, page.last_hash);
         }
     };
-    let fault = match (end.0 == records, end.1[..] == last_hash[..]) {
-        (true, true) => None,
-        (false, _) => Some(format!("only {} of {records} records exist", end.0)),
-        (_, false) => Some("its last hash isn't the one in the state".into()),
+    let fault = if verified_count != records {
+        Some(format!("only {verified_count} of {records} records exist"))
+    } else if verified_hash[..] != last_hash[..] {
+        Some("its last hash isn't the one in the state".into())
+    } else {
+        None
     };
     Ok(VerifiedNode { endpoint: operator.address.clone(), records, last_hash: text::hex(&last_hash), fault, hashes })
 }

@@ -11,8 +11,8 @@
 //! Invariants
 //! * Nothing is overwritten without `--renew`, and an authority never is: everything it signed would become invalid.
 //! * Only the owner can read a key (0600), from the moment it exists.
-//! * The files of a command are created completely or not at all (`atomic_file`). Renewed files are replaced one by one; after an
-//!   interruption, renew them again.
+//! * The files of a command are created completely or not at all (`atomic_file`). Renewed files are replaced one by
+//!   one; after an interruption, renew them again.
 //!
 //! Not here: what an identity contains (`proto::identity`), how a node reloads certificates (`node/src/tls.rs`).
 
@@ -143,6 +143,7 @@ fn roles(text: &str) -> Result<Roles, String> {
 }
 
 impl Command {
+    /// Issues the certificates that the subcommand asks for, if any, and prints their descriptions.
     pub fn run(self, output: Output) -> Result<(), Failure> {
         let made = match self {
             Command::Authority(args) => {
@@ -190,7 +191,7 @@ struct Shown {
 }
 
 fn show(output: Output, files: &[PathBuf]) -> Result<(), Failure> {
-    let shown = files.iter().map(|file| seen(file)).collect::<Result<Vec<_>, _>>()?;
+    let shown = files.iter().map(|file| describe_file(file)).collect::<Result<Vec<_>, _>>()?;
     output::show(output, &shown, |shown| {
         let rows = shown.iter().map(|one| {
             let hosts = if one.hosts.is_empty() { "-".into() } else { one.hosts.join(" ") };
@@ -200,7 +201,7 @@ fn show(output: Output, files: &[PathBuf]) -> Result<(), Failure> {
     })
 }
 
-fn seen(file: &Path) -> Result<Shown, Failure> {
+fn describe_file(file: &Path) -> Result<Shown, Failure> {
     let pem = std::fs::read(file).map_err(|error| Failure::unreadable(file, &error))?;
     let CertificateInfo { identity, hosts, authority, expires_at_s } =
         issuer::read(&pem).map_err(|why| Failure::usage(format!("{}: {why}", file.display())))?;

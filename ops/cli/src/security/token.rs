@@ -70,7 +70,7 @@ pub struct Create {
 enum Expiry {
     Never,
     After(Duration),
-    /// ns since 1970.
+    /// The token expires at this time, in nanoseconds since 1970.
     At(u64),
 }
 
@@ -92,17 +92,21 @@ pub fn ledgers(text: &str) -> Result<Ledgers, String> {
 }
 
 fn expiry(text: &str) -> Result<Expiry, String> {
-    let strange = |_| format!("`{text}`: write 90d, 12h, 2027-01-01T00:00:00Z or never");
+    let invalid = |_| format!("`{text}`: write 90d, 12h, 2027-01-01T00:00:00Z or never");
+    if text == "never" {
+        return Ok(Expiry::Never);
+    }
+    if text.contains('T') {
+        return text::timestamp(text).map(Expiry::At).map_err(invalid);
+    }
     match text::duration(text) {
-        _ if text == "never" => Ok(Expiry::Never),
-        _ if text.contains('T') => text::timestamp(text).map(Expiry::At).map_err(strange),
         Ok(duration) if duration.is_zero() => Err("a token must be valid for some time".into()),
-        duration => duration.map(Expiry::After).map_err(strange),
+        duration => duration.map(Expiry::After).map_err(invalid),
     }
 }
 
 impl Expiry {
-    /// ns since 1970; 0: never.
+    /// Returns the time of expiry in nanoseconds since 1970, or 0 for never, as the API takes it.
     fn at(self, now: u64) -> Result<u64, Failure> {
         match self {
             Expiry::Never => Ok(0),
@@ -117,11 +121,11 @@ impl Expiry {
 struct Token {
     name: String,
     role: &'static str,
-    /// `all`, or numbers joined with `+`.
+    /// The ledgers that the token grants: `all`, or numbers joined with `+`.
     ledgers: String,
-    /// valid, expired or revoked, by this machine's clock.
+    /// The token's state: valid, expired or revoked, by this machine's clock.
     state: &'static str,
-    /// RFC 3339; `-`: never.
+    /// The time of creation. All three times are in RFC 3339, or `-` for never.
     created: String,
     expires: String,
     revoked: String,
@@ -167,19 +171,19 @@ fn wire(role: Role) -> v1::Role {
 
 /// A new token.
 #[derive(Serialize)]
-struct Made {
+struct CreatedToken {
     name: String,
     role: &'static str,
     ledgers: String,
     expires: String,
-    /// Shown only now; `None`: it is in the file.
+    /// The secret, which is shown only now. It is `None` if it was written to a file.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     file: Option<PathBuf>,
 }
 
-impl Made {
+impl CreatedToken {
     fn text(&self) -> String {
         let mut rows = vec![
             ("name", self.name.clone()),
@@ -203,7 +207,8 @@ impl Command {
     }
 }
 
-/// Uses one connection, and makes no call afterwards: the node may be under attack, or the last token the caller's own.
+/// Revokes tokens in order. It uses one connection, because the node may be under attack. It makes no call afterwards,
+/// because the last token may be the caller's own.
 async fn revoke(global: &Global, names: &[String]) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
     for name in names {
@@ -215,18 +220,20 @@ async fn revoke(global: &Global, names: &[String]) -> Result<(), Failure> {
     })
 }
 
+/// Generates a secret, registers its hash in the cluster, and shows the secret or saves it in a file. If the call
+/// fails, the file is removed, unless the outcome is unknown.
 async fn create(global: &Global, options: Create) -> Result<(), Failure> {
     let operator = nodes::reachable(global).await?;
-    let made =
+    let bearer =
         BearerToken::new(&options.name, rand::random()).map_err(|malformed| Failure::usage(malformed.to_string()))?;
     let expires_at = options.expires.at(now_ns())?;
-    // Before the cluster knows the token: without its secret it would be useless.
+    // The secret is saved before the cluster knows the token, because a token without its secret would be useless.
     if let Some(path) = &options.out {
-        write_new(path, made.to_secret().reveal())?;
+        write_new(path, bearer.to_secret().reveal())?;
     }
     let request = v1::Token {
         token_id: options.name.clone(),
-        secret_hash: made.hash().to_vec().into(),
+        secret_hash: bearer.hash().to_vec().into(),
         role: wire(options.role).into(),
         ledgers: match &options.ledgers {
             Ledgers::All => Vec::new(),
@@ -247,18 +254,18 @@ async fn create(global: &Global, options: Create) -> Result<(), Failure> {
     if options.out.is_none() {
         output::note("save the token now: it isn't shown again");
     }
-    let made = Made {
+    let made = CreatedToken {
         name: options.name,
         role: options.role.name(),
         ledgers: options.ledgers.to_string(),
         expires: text::timestamp_text(expires_at),
-        token: options.out.is_none().then(|| made.to_secret().reveal().to_owned()),
+        token: if options.out.is_none() { Some(bearer.to_secret().reveal().to_owned()) } else { None },
         file: options.out,
     };
-    output::show(global.output, &made, Made::text)
+    output::show(global.output, &made, CreatedToken::text)
 }
 
-/// After an unknown outcome.
+/// Returns what the user should do if it is unknown whether the token was created.
 fn advice_if_unknown(options: &Create) -> String {
     let name = &options.name;
     match &options.out {

@@ -4,11 +4,13 @@ use jangbu_client::Client;
 use jangbu_ledger::{Transfer, TransferFlags};
 use jangbu_shared::failure::{Failure, Kind};
 
-/// The kinds of control transfers of an import, as one transfer. Its id is 0, so the ledger refuses it without a trace.
+/// A probe: one transfer that has the flags of all control transfers of an import. Its id is 0, so the ledger refuses
+/// it without a trace.
 #[derive(Default)]
 pub struct Controls(Transfer);
 
 impl Controls {
+    /// Adds a transfer's control flags to the probe, if it has any.
     pub fn note(&mut self, transfer: &Transfer) {
         if transfer.flags.intersects(TransferFlags::CONTROL) {
             self.0.flags.0 |= transfer.flags.0 & TransferFlags::CONTROL.0;
@@ -20,7 +22,8 @@ impl Controls {
         self.0.flags == TransferFlags::NONE
     }
 
-    /// Fails if the credential may not send them, so that an import doesn't stop halfway. Blocks on a quorum.
+    /// Fails if the credential may not send the noted control transfers, so that an import doesn't stop halfway. Blocks
+    /// on a quorum.
     pub async fn check_role(&self, client: &Client) -> Result<(), Failure> {
         if self.is_empty() {
             return Ok(());

@@ -6,9 +6,10 @@
 //!     compare    every account with the file's; the digest of all balances with the manifest's
 //! ```
 //!
-//! The import keeps ids, amounts, user data, text, flags, order and timestamps. A pending transfer loses its timeout, as there is no clock
-//! that it could refer to; an expired one is voided by a transfer whose id is derived from the time. An account that a transfer
-//! closed is created open, and closed by that transfer. Likewise, control transfers restore its limit and its freeze.
+//! The import keeps ids, amounts, user data, text, flags, order and timestamps. A pending transfer loses its timeout,
+//! as there is no clock that it could refer to; an expired one is voided by a transfer whose id is derived from the
+//! time. An account that a transfer closed is created open, and closed by that transfer. Likewise, control transfers
+//! restore its limit and its freeze.
 //!
 //! Invariants
 //! * An interrupted import can be repeated: what exists stays, and what differs is reported.
@@ -44,14 +45,14 @@ use crate::{records, target::Target};
 
 pub struct Options<'a> {
     pub directory: &'a Path,
-    /// Events per request.
+    /// The maximum number of events in a request.
     pub batch: usize,
 }
 
 #[derive(Debug, Serialize)]
 pub struct Report {
     directory: String,
-    /// Of the exported cluster.
+    /// The id of the cluster that was exported.
     cluster_id: String,
     log_index: u64,
     dry_run: bool,
@@ -59,16 +60,16 @@ pub struct Report {
     accounts_already_there: u64,
     transfers_created: u64,
     transfers_already_there: u64,
-    /// Pending transfers that had expired: each is created and voided.
+    /// The number of pending transfers that had expired. Each is created and then voided.
     expiries_voided: u64,
-    /// Open pending transfers with a timeout, which is dropped.
+    /// The number of open pending transfers that lose their timeout.
     timeouts_dropped: u64,
-    /// Of the accounts in the ledger after the import; `None` of a dry run.
+    /// The digest of the balances in the ledger after the import. A dry run has none.
     balances_digest: Option<String>,
     seconds: f64,
 }
 
-/// Without a client, only checks the files.
+/// Imports an export and prints the report. Without a client, this is a dry run that only checks the files.
 pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output) -> Result<(), Failure> {
     let began = Instant::now();
     let manifest = Manifest::read(options.directory)?;
@@ -76,7 +77,8 @@ pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output)
         let message = format!("{} is an export as Parquet, which can't be imported", options.directory.display());
         return Err(Failure::usage(message).advise("export again as CSV: jangbu export OUT --format csv"));
     }
-    let (closed_later, controls) =
+
+    let CheckedFiles { closed_later, controls } =
         tokio::task::block_in_place(|| check_files(options.directory, &manifest)).map_err(|mut failure| {
             failure.message.push_str("; nothing was imported");
             failure
@@ -95,20 +97,24 @@ pub async fn run(options: &Options<'_>, client: Option<&Client>, output: Output)
         balances_digest: None,
         seconds: 0.0,
     };
+
     if let Some(client) = client {
         let import = Import { options, client, manifest: &manifest, closed_later: &closed_later };
         import.check_empty().await?;
         controls.check_role(client).await?;
         let accounts = import.accounts().await?;
         let transfers = import.transfers().await?;
-        (report.accounts_created, report.accounts_already_there) = (accounts.created, accounts.exists);
-        (report.transfers_created, report.transfers_already_there) = (transfers.created, transfers.exists);
+        report.accounts_created = accounts.created;
+        report.accounts_already_there = accounts.exists;
+        report.transfers_created = transfers.created;
+        report.transfers_already_there = transfers.exists;
         report.balances_digest = Some(import.compare().await?);
     }
     report.seconds = began.elapsed().as_secs_f64();
     output::show(output, &report, text_of)
 }
 
+/// Formats the report for people.
 fn text_of(report: &Report) -> String {
     let counted =
         |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
@@ -139,13 +145,22 @@ fn text_of(report: &Report) -> String {
     }
 }
 
-/// Reads all files and compares their sums with the manifest. Returns the accounts that a transfer of the export closed, and
-/// its control transfers. Blocks on the disk.
-fn check_files(directory: &Path, manifest: &Manifest) -> Result<(BTreeSet<AccountId>, Controls), Failure> {
+/// What an import must know about an export's transfers before it creates the accounts.
+struct CheckedFiles {
+    /// The accounts that a transfer of the export closes.
+    closed_later: BTreeSet<AccountId>,
+    controls: Controls,
+}
+
+/// Reads all files and compares their sums with the manifest. Blocks on the disk.
+fn check_files(directory: &Path, manifest: &Manifest) -> Result<CheckedFiles, Failure> {
     for file in &manifest.files {
         table::check(directory, file)?;
     }
-    let (mut tally, mut closed_later, mut controls) = (Tally::default(), BTreeSet::new(), Controls::default());
+
+    let mut tally = Tally::default();
+    let mut closed_later = BTreeSet::new();
+    let mut controls = Controls::default();
     for account in csv::Reader::<Account>::open(directory)? {
         tally.account(&account?);
     }
@@ -158,21 +173,24 @@ fn check_files(directory: &Path, manifest: &Manifest) -> Result<(BTreeSet<Accoun
     for expiry in csv::Reader::<Expiry>::open(directory)? {
         tally.expiry(&expiry?);
     }
+
     let found = tally.finish();
     if found == manifest.sums {
-        return Ok((closed_later, controls));
+        return Ok(CheckedFiles { closed_later, controls });
     }
     let message = format!("the tables don't match the manifest: {}", difference(&found, &manifest.sums));
     Err(Failure::new(Kind::Unhealthy, message).advise("export again"))
 }
 
-/// The first difference, as text.
+/// Describes the first difference between the files' sums and the manifest's.
 fn difference(found: &Sums, expected: &Sums) -> String {
-    let counts = |sums: &Sums| [sums.accounts_count, sums.transfers_count, sums.expiries_count];
-    for (what, (found, expected)) in
-        ["accounts", "transfers", "expiries"].iter().zip(counts(found).iter().zip(counts(expected)))
-    {
-        if *found != expected {
+    let counts = [
+        ("accounts", found.accounts_count, expected.accounts_count),
+        ("transfers", found.transfers_count, expected.transfers_count),
+        ("expiries", found.expiries_count, expected.expiries_count),
+    ];
+    for (what, found, expected) in counts {
+        if found != expected {
             return format!("{found} {what}, and {expected} were exported");
         }
     }
@@ -191,8 +209,8 @@ struct Import<'a> {
 
 /// Counts the records that this command has created, and those that existed before it.
 ///
-/// A status can't tell them apart, because the command's own retry gets `exists` too. A timestamp can: records are created in the
-/// order of their timestamps.
+/// A status can't tell them apart, because the command's own retry gets `exists` too. A timestamp can: records are
+/// created in the order of their timestamps.
 struct Counts {
     /// The timestamp of the newest record before this command; 0 if there was none.
     newest_before: u64,
@@ -219,7 +237,7 @@ fn newest_record() -> QueryFilter {
 }
 
 impl Import<'_> {
-    /// The cluster must be empty, or contain the first account of this export.
+    /// Fails unless the cluster is empty, or begins with the first account of this export, as after an interruption.
     async fn check_empty(&self) -> Result<(), Failure> {
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
         let first = self.client.query_accounts(&filter).await?.value;
@@ -239,6 +257,7 @@ impl Import<'_> {
         csv::Reader::open(self.options.directory)
     }
 
+    /// Creates the export's accounts. Fails at the first account that is refused.
     async fn accounts(&self) -> Result<Counts, Failure> {
         let bar = progress::bar("accounts", self.manifest.sums.accounts_count);
         record_progress(&bar);
@@ -246,11 +265,13 @@ impl Import<'_> {
         let newest = self.client.query_accounts(&filter).await?.value;
         let mut counts = Counts::after(newest.first().map(|account| account.timestamp));
         let is_linked = |account: &Account| account.flags.contains(AccountFlags::LINKED);
-        // One that is closed was closed by its transfer, in an interrupted import. `compare` checks all fields of every account.
+        // An account's flags differ if an interrupted import has already created the transfer that closes it. This
+        // hides no other difference, because `compare` checks all fields of every account.
         let exists = |account: &Account, status| match status {
             CreateAccountStatus::ExistsWithDifferentFlags => self.closed_later.contains(&account.id),
             status => status == CreateAccountStatus::Exists,
         };
+
         let rows = self.rows::<Account>()?.map(|account| account.map(|account| self.as_created(&account)));
         let mut requests = Requests::new(rows, self.options.batch);
         while let Some(accounts) = requests.next(is_linked)? {
@@ -273,6 +294,7 @@ impl Import<'_> {
         Ok(counts)
     }
 
+    /// Creates the export's transfers, and a void for each expiry. Fails at the first transfer that is refused.
     async fn transfers(&self) -> Result<Counts, Failure> {
         let sums = &self.manifest.sums;
         let bar = progress::bar("transfers", sums.transfers_count + sums.expiries_count);
@@ -303,10 +325,11 @@ impl Import<'_> {
     /// Compares every account in the ledger with the file's, and returns the digest of their balances.
     async fn compare(&self) -> Result<String, Failure> {
         let bar = progress::bar("comparing", self.manifest.sums.accounts_count);
-        let (mut requests, mut tally) = (Requests::new(self.rows::<Account>()?, EVENTS_MAX), Tally::default());
+        let mut requests = Requests::new(self.rows::<Account>()?, EVENTS_MAX);
+        let mut tally = Tally::default();
         while let Some(rows) = requests.next(|_| false)? {
             let ids: Vec<AccountId> = rows.iter().map(|account| account.id).collect();
-            // In the order of the ids; missing ones are left out.
+            // The lookup returns the accounts in the order of the ids, and leaves out the missing ones.
             let found = self.client.lookup_accounts(&ids).await?.value;
             let mut found = found.iter().peekable();
             for row in &rows {
@@ -320,7 +343,8 @@ impl Import<'_> {
         Ok(tally.finish().balances_digest)
     }
 
-    /// The event that creates an account: without balances, limit and freeze, and open if a transfer closes it later.
+    /// Returns the event that creates an account: without balances, limit and freeze, and open if a transfer closes it
+    /// later.
     fn as_created(&self, account: &Account) -> Account {
         let created = records::as_created(account, self.closed_later);
         Account { flags: created.flags.with(AccountFlags::IMPORTED), ..created }
@@ -333,16 +357,15 @@ fn check_account(row: &Account, found: &Account) -> Result<(), Failure> {
         return Ok(());
     }
     let differs = Account::COLUMNS.iter().find(|column| {
-        let imported = u128::from(AccountFlags::IMPORTED.0) * u128::from(column.name == "flags");
+        let imported = if column.name == "flags" { u128::from(AccountFlags::IMPORTED.0) } else { 0 };
         (column.get)(row) | imported != (column.get)(found)
     });
-    let what = differs.map_or_else(
-        || "it has another reference or memo".into(),
-        |column| format!("its {} is {}", column.name, (column.get)(found)),
-    );
+    let what = match differs {
+        Some(column) => format!("its {} is {}", column.name, (column.get)(found)),
+        None => "it has another reference or memo".into(),
+    };
     let message = format!("account {} differs from the export: {what} in the ledger", row.id);
-    Err(Failure::new(Kind::Conflict, message)
-        .advise("was anything else written to this cluster? Start again with an empty one"))
+    Err(Failure::new(Kind::Conflict, message).advise(OTHER_WRITER))
 }
 
 fn refused(what: &str, id: u128, status: &str) -> Failure {
@@ -353,13 +376,14 @@ const CLOCK_IS_BEHIND: &str =
     "its timestamp is later than this cluster's time: compare the clocks, and repeat the import later";
 const OTHER_WRITER: &str = "was anything else written to this cluster? Start again with an empty one";
 
-/// Transfers in the order of their timestamps, and between them the voids of those that expired.
+/// Merges the transfers and a void for each expiry, in the order of their timestamps.
 fn history(
     transfers: impl Iterator<Item = Result<Transfer, Failure>>,
     expiries: impl Iterator<Item = Result<Expiry, Failure>>,
     salt: u64,
 ) -> impl Iterator<Item = Result<Transfer, Failure>> {
-    let (mut transfers, mut expiries) = (transfers.peekable(), expiries.peekable());
+    let mut transfers = transfers.peekable();
+    let mut expiries = expiries.peekable();
     std::iter::from_fn(move || {
         let expiry_is_next = match (transfers.peek(), expiries.peek()) {
             (Some(Ok(transfer)), Some(Ok(expiry))) => expiry.timestamp <= transfer.timestamp,
@@ -376,12 +400,13 @@ fn imported(transfer: Transfer) -> Transfer {
     Transfer { flags: transfer.flags.with(TransferFlags::IMPORTED), timeout: 0, ..transfer }
 }
 
-/// The high half of the voids' ids. It follows from the files' SHA-256, so a writer can't have chosen an id with it for one of their rows.
+/// Returns the high half of the voids' ids. It is derived from the files' SHA-256, so no writer can have chosen such an
+/// id for an exported transfer.
 fn salt_of(manifest: &Manifest) -> u64 {
     xxh3_64(manifest.files.iter().map(|file| file.sha256.as_str()).collect::<String>().as_bytes())
 }
 
-/// Releases what the expiry released, at the same time. Timestamps are unique, so the id is, too.
+/// Returns the void that replaces an expiry, with the expiry's timestamp. Timestamps are unique, so the id is too.
 fn void(expiry: &Expiry, salt: u64) -> Transfer {
     Transfer {
         id: TransferId(u128::from(salt) << 64 | u128::from(expiry.timestamp)),

@@ -2,15 +2,17 @@
 //!
 //! ```text
 //!     look up    the accounts and transfers that exist already are compared, and left out
-//!     order      the source's; by date if the dates are far from that order, unless that refuses more rows, or could change a result
+//!     order      as in the source; by date if the dates are far from that order, unless sorting refuses more rows
+//!                or could change a result
 //!     rehearse   a row that lacks money or its pending transfer is held back, and tried again when that comes
 //!     date       each record gets its date, or the next free nanosecond
 //! ```
 //!
 //! Invariants
 //! * Planning only reads.
-//! * The ledger accepts every row of a plan without problems, unless another client has written to its accounts since; with dates, to the cluster.
-//!   That needs a credential for all ledgers. A killed run's last request counts as such a write: balances are read before ids.
+//! * The ledger accepts every row of a plan that has no problems, unless another client has since written to the plan's
+//!   accounts or, if dates are kept, to the cluster. The last request of a killed run counts as such a write, because
+//!   balances are read before ids. The guarantee needs a credential for all ledgers.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque, hash_map::Entry},
@@ -41,8 +43,8 @@ use crate::{
 
 const SECOND: u64 = 1_000_000_000;
 
-/// How far dates may be from the source's order, or ahead of this machine's clock. A row's date is often the start of its
-/// transaction, and its place in the order the end.
+/// How far dates may be from the source's order, or ahead of this machine's clock. A row's date is often the start of
+/// its transaction, and its place in the order the end.
 pub const DATES_SLACK: u64 = 60 * SECOND;
 
 pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it can't see whether others have used these ids \
@@ -50,25 +52,28 @@ pub const OTHER_LEDGERS: &str = "the credential isn't granted all ledgers, so it
 
 const TAKEN: &str = "exists_with_different_ledger: a record of another ledger has this id";
 
-/// What to create. Rows are named by their indexes in the extract.
+/// The rows that an import creates, and the problems that prevent it. Rows are named by their indexes in the extract.
 #[derive(Default)]
 pub struct Plan {
     pub accounts: Vec<usize>,
-    /// In the order of creation.
+    /// The new transfers, in the order of their creation.
     pub transfers: Vec<usize>,
+    /// The number of rows whose account exists already, with the same fields.
     pub accounts_there: u64,
+    /// The number of rows whose transfer exists already, with the same fields.
     pub transfers_there: u64,
-    /// The lines of those among them whose date the ledger doesn't confirm, as it wasn't kept or was moved.
+    /// The lines of the existing transfers whose timestamp isn't the row's date, because the date was moved or not
+    /// kept.
     pub unconfirmed_lines: Vec<u64>,
     /// The latest timestamp of the transfers that exist already.
     pub newest_there: u64,
-    /// Rows that are created later than the source has them.
+    /// The number of rows that are created out of order, because they wait for a later row.
     pub held_back: u64,
     /// Rows that the ledger would refuse, or has with other fields. A plan with a refused row must not be run.
     pub problems: Vec<Problem>,
     pub controls: Controls,
     longest_chain: usize,
-    /// The timestamp before the first record. `None`: the cluster gives the timestamps.
+    /// The timestamp before the first record, if dates are kept. Otherwise the cluster assigns the timestamps.
     pub dated_after: Option<u64>,
     rehearsal: Rehearsal,
     /// What the refused rows would have posted.
@@ -77,7 +82,7 @@ pub struct Plan {
     bad_accounts: HashSet<AccountId>,
 }
 
-/// Rows that are linked; most are one row.
+/// The indexes of rows that are linked. Most chains have one row.
 type Chain = Range<usize>;
 
 /// What a refused chain waits for.
@@ -87,40 +92,57 @@ enum Need {
     Original(TransferId),
 }
 
+/// The order in which chains are tried.
+#[derive(Clone, Copy, PartialEq)]
+enum Order {
+    Source,
+    Date,
+}
+
+/// What becomes of a refused chain that a later row could make valid.
+#[derive(Clone, Copy, PartialEq)]
+enum OnNeed {
+    HoldBack,
+    Report,
+}
+
 impl Plan {
     /// Plans without dates, for a cluster or, without one, for an empty cluster. Blocks on a quorum and on the disk.
     pub async fn of(extract: &Extract, target: Option<Target<'_>>) -> Result<Plan, Failure> {
-        let (plan, is_sorted) = Plan::in_order(extract, target, true).await?;
-        if !is_sorted || plan.problems.is_empty() {
+        let (plan, order) = Plan::in_order(extract, target, Order::Date).await?;
+        if order == Order::Source || plan.problems.is_empty() {
             return Ok(plan);
         }
-        let (unsorted, _) = Plan::in_order(extract, target, false).await?;
+        let (unsorted, _) = Plan::in_order(extract, target, Order::Source).await?;
         Ok(if unsorted.problems.len() < plan.problems.len() { unsorted } else { plan })
     }
 
-    /// Also returns whether it has sorted the rows by date.
-    async fn in_order(extract: &Extract, target: Option<Target<'_>>, may_sort: bool) -> Result<(Plan, bool), Failure> {
+    /// Returns a plan and the order that it has used. Even if `Order::Date` is preferred, the rows are sorted only if
+    /// their dates are far from the source's order, and none is a control transfer.
+    async fn in_order(
+        extract: &Extract,
+        target: Option<Target<'_>>,
+        preferred: Order,
+    ) -> Result<(Plan, Order), Failure> {
         let mut plan = Plan::default();
         if let Some(target) = target {
             plan.rehearsal.accounts = target.accounts(extract.account_keys.keys().copied()).await?;
         }
         plan.add_accounts(extract);
         plan.note_bad_accounts(extract);
+
         let mut chains = plan.new_chains(extract, target).await?;
         plan.longest_chain = chains.iter().map(Chain::len).fold(plan.longest_chain, usize::max);
-        let mut latest = 0;
-        let is_far_from_order = chains.iter().map(|chain| extract.date(chain.start)).any(|date| {
-            latest = latest.max(date);
-            latest - date > DATES_SLACK
-        });
-        // Of two limits the later one stays.
-        let is_sorted = may_sort && is_far_from_order && plan.controls.is_empty();
-        if is_sorted {
+        // Control transfers keep their order, because the later of two limits replaces the earlier one.
+        let may_sort = plan.controls.is_empty() && are_dates_far_from_order(extract, &chains);
+        let order = if may_sort { preferred } else { Order::Source };
+        if order == Order::Date {
             chains.sort_by_key(|chain| extract.date(chain.start));
         }
+
         tokio::task::block_in_place(|| plan.add_transfers(extract, chains))?;
         plan.problems.sort_by_key(|problem| (problem.record, problem.line));
-        Ok((plan, is_sorted))
+        Ok((plan, order))
     }
 
     /// Fails unless each chain fits into a request of `batch` events.
@@ -128,17 +150,18 @@ impl Plan {
         if self.longest_chain > batch { Err(chain_too_long()) } else { Ok(()) }
     }
 
-    /// Whether a row names a pending transfer with this id, and that has a timeout.
+    /// Returns whether this id is that of a pending transfer that a row names, and that has a timeout.
     pub fn may_expire(&self, id: TransferId) -> bool {
         self.rehearsal.originals.get(&id).is_some_and(|original| original.transfer.timeout != 0)
     }
 
-    /// An account's balance if all new rows were created, the refused ones too.
+    /// Returns the balance that an account would have if all new rows were created, including the refused ones.
     pub fn balance(&self, id: AccountId) -> Option<i128> {
         let booked = self.rehearsal.accounts.get(&id).map(Sums::of).unwrap_or_default();
         booked.plus(self.refused.get(&id).copied().unwrap_or_default()).balance()
     }
 
+    /// Compares the accounts that exist with their rows, and plans each chain of new accounts that the rules accept.
     fn add_accounts(&mut self, extract: &Extract) {
         let mut end = 0;
         for rows in extract.accounts.split_inclusive(|row| !row.account.flags.contains(AccountFlags::LINKED)) {
@@ -157,6 +180,7 @@ impl Plan {
                     None => absent.push(row),
                 }
             }
+
             if absent.len() < rows.len() {
                 self.problems.extend(absent.iter().map(|row| row.problem(ProblemKind::Refused, PART_OF_CHAIN)));
                 continue;
@@ -178,9 +202,13 @@ impl Plan {
         self.bad_accounts = problems.map(|problem| AccountId(text_id(&problem.key))).collect();
     }
 
-    /// Returns the chains that aren't in the cluster, and loads the transfers there that they name.
+    /// Returns the chains that aren't in the cluster, and loads the existing transfers that they name. Compares the
+    /// other rows with the cluster's transfers.
     async fn new_chains(&mut self, extract: &Extract, target: Option<Target<'_>>) -> Result<Vec<Chain>, Failure> {
-        let (mut chains, mut chain, mut absent) = (Vec::new(), 0..0, Vec::new());
+        let mut chains: Vec<Chain> = Vec::new();
+        let mut chain = 0..0;
+        // These are the rows of the current chain whose ids the cluster doesn't know.
+        let mut absent = Vec::new();
         let mut originals = Vec::new();
         for start in (0..extract.len()).step_by(EVENTS_MAX) {
             let rows = read_rows(extract, start..extract.len().min(start + EVENTS_MAX))?;
@@ -189,49 +217,58 @@ impl Plan {
                 chain.end += 1;
                 let is_last = !row.transfer.flags.contains(TransferFlags::LINKED) || chain.end == extract.len();
                 match used.get(&row.transfer.id) {
-                    Some(Some(found)) => self.compare(extract, &row, found),
-                    Some(None) => {
+                    Some(UsedId::Exists(found)) => self.compare(extract, &row, found),
+                    Some(UsedId::Burnt) => {
                         self.problems.push(row.problem(ProblemKind::Refused, BURNT));
                         self.note_refused(&row.transfer);
                     }
                     None => {
                         self.controls.note(&row.transfer);
-                        originals.extend(Some(row.transfer.named_id()).filter(|id| *id != TransferId::ZERO));
+                        if row.transfer.named_id() != TransferId::ZERO {
+                            originals.push(row.transfer.named_id());
+                        }
                         absent.push(row);
                     }
                 }
                 if is_last {
-                    match absent.len() == chain.len() {
-                        true => chains.push(chain.clone()),
-                        false => self
-                            .problems
-                            .extend(absent.iter().map(|it| it.problem(ProblemKind::Refused, PART_OF_CHAIN))),
+                    if absent.len() == chain.len() {
+                        chains.push(chain.clone());
+                    } else {
+                        self.problems.extend(absent.iter().map(|row| row.problem(ProblemKind::Refused, PART_OF_CHAIN)));
                     }
                     absent.clear();
                     chain.start = chain.end;
                 }
             }
         }
+
         let Some(target) = target else { return Ok(chains) };
         let is_new = |index: usize| {
-            chains.get(chains.partition_point(|it| it.end <= index)).is_some_and(|it| it.contains(&index))
+            let candidate = chains.partition_point(|chain| chain.end <= index);
+            chains.get(candidate).is_some_and(|chain| chain.contains(&index))
         };
         originals.retain(|id| !extract.find(*id).is_some_and(is_new));
-        for id in originals {
-            if let Some(found) = target.client.get_transfer(id).await?.value {
-                let state = found.outcome.map(|outcome| outcome.state);
-                self.rehearsal
-                    .originals
-                    .insert(id, Original { transfer: found.transfer, state, refunded: found.refunded });
-            }
-        }
+        self.load_originals(originals, target).await?;
         Ok(chains)
     }
 
+    /// Copies the transfers with these ids from the cluster into the rehearsal, if they exist.
+    async fn load_originals(&mut self, originals: Vec<TransferId>, target: Target<'_>) -> Result<(), Failure> {
+        for id in originals {
+            if let Some(found) = target.client.get_transfer(id).await?.value {
+                let state = found.outcome.map(|outcome| outcome.state);
+                let original = Original { transfer: found.transfer, state, refunded: found.refunded };
+                self.rehearsal.originals.insert(id, original);
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts a row as already there if it agrees with the transfer that has its id. Otherwise notes a problem.
     fn compare(&mut self, extract: &Extract, row: &TransferRow, found: &Transfer) {
         self.newest_there = self.newest_there.max(found.timestamp);
         match different(compare::transfers(extract, &row.transfer, found)) {
-            // A post, a void or a refund may leave its ledger to its original.
+            // A post, a void or a refund may have the ledger 0, which means the ledger of its original.
             Some(_) if ![0, found.ledger].contains(&row.transfer.ledger) => {
                 self.problems.push(row.problem(ProblemKind::Taken, TAKEN));
             }
@@ -245,23 +282,29 @@ impl Plan {
             }
             None => {
                 self.transfers_there += 1;
-                self.unconfirmed_lines.extend((row.date.abs_diff(found.timestamp) > DATES_SLACK).then_some(row.line));
+                if row.date.abs_diff(found.timestamp) > DATES_SLACK {
+                    self.unconfirmed_lines.push(row.line);
+                }
             }
         }
     }
 
+    /// Rehearses the chains in order. A chain that lacks money or its original is held back, and is tried again when
+    /// another chain may have supplied that need.
     fn add_transfers(&mut self, extract: &Extract, chains: Vec<Chain>) -> io::Result<()> {
         let mut held: HashMap<Need, VecDeque<Chain>> = HashMap::new();
-        let (mut supplied, mut held_rows) = (Vec::new(), HashSet::new());
+        let mut held_rows = HashSet::new();
+        let mut supplied = Vec::new();
         for chain in chains {
-            if let Some(need) = self.attempt(extract, &chain, false, &mut supplied)? {
+            if let Some(need) = self.attempt(extract, &chain, OnNeed::HoldBack, &mut supplied)? {
                 held_rows.extend(chain.clone());
                 held.entry(need).or_default().push_back(chain);
             }
-            // Only the first of each queue is tried again, which keeps the work linear if an account never gets enough.
+            // A queue is retried only up to the first chain that still has the same need. That keeps the work linear if
+            // an account never gets enough.
             while let Some(need) = supplied.pop() {
                 while let Some(chain) = held.get_mut(&need).and_then(VecDeque::pop_front) {
-                    match self.attempt(extract, &chain, false, &mut supplied)? {
+                    match self.attempt(extract, &chain, OnNeed::HoldBack, &mut supplied)? {
                         None => {}
                         Some(next) if next != need => held.entry(next).or_default().push_back(chain),
                         Some(_) => {
@@ -272,28 +315,38 @@ impl Plan {
                 }
             }
         }
-        // What was queued behind a row that stays may pass. The round after the last success names what is left.
-        let mut rest: Vec<Chain> = held.into_values().flatten().collect();
-        rest.sort_by_key(|chain| chain.start);
-        let mut is_last_round = false;
-        while !rest.is_empty() {
-            let planned = self.transfers.len();
-            for chain in std::mem::take(&mut rest) {
-                rest.extend(self.attempt(extract, &chain, is_last_round, &mut Vec::new())?.map(|_| chain));
-            }
-            is_last_round = self.transfers.len() == planned;
-        }
-        // A row that stays refused counts as a problem.
+
+        self.add_remaining(extract, held.into_values().flatten().collect())?;
+        // A row that stays refused counts as a problem, and not as held back.
         self.held_back = self.transfers.iter().filter(|index| held_rows.contains(*index)).count() as u64;
         Ok(())
     }
 
-    /// Adds a chain to the plan or to the problems, or returns what it needs. Notes what it has `supplied`.
+    /// Retries the chains that are still held back, in rounds: a valid chain may have been queued behind one that stays
+    /// refused. After a round without a success, the next round reports the refusals.
+    fn add_remaining(&mut self, extract: &Extract, mut remaining: Vec<Chain>) -> io::Result<()> {
+        remaining.sort_by_key(|chain| chain.start);
+        let mut on_need = OnNeed::HoldBack;
+        while !remaining.is_empty() {
+            let planned_before = self.transfers.len();
+            for chain in std::mem::take(&mut remaining) {
+                let need = self.attempt(extract, &chain, on_need, &mut Vec::new())?;
+                if need.is_some() {
+                    remaining.push(chain);
+                }
+            }
+            on_need = if self.transfers.len() == planned_before { OnNeed::Report } else { OnNeed::HoldBack };
+        }
+        Ok(())
+    }
+
+    /// Rehearses a chain, and adds it to the plan or to the problems. If the chain is held back instead, returns what
+    /// it needs. Adds to `supplied` the needs of other chains that this chain may have met.
     fn attempt(
         &mut self,
         extract: &Extract,
         chain: &Chain,
-        is_final: bool,
+        on_need: OnNeed,
         supplied: &mut Vec<Need>,
     ) -> io::Result<Option<Need>> {
         let rows = read_rows(extract, chain.clone())?;
@@ -301,17 +354,23 @@ impl Plan {
         self.substitute_missing_accounts(extract, &rows);
         let Err((index, status)) = self.rehearsal.create_transfers(&transfers, &extract.originals) else {
             self.transfers.extend(chain.clone());
-            supplied.extend(transfers.iter().flat_map(|it| {
-                [Need::Balance(it.debit_account_id), Need::Balance(it.credit_account_id), Need::Original(it.id)]
-            }));
+            for transfer in &transfers {
+                supplied.push(Need::Balance(transfer.debit_account_id));
+                supplied.push(Need::Balance(transfer.credit_account_id));
+                supplied.push(Need::Original(transfer.id));
+            }
             return Ok(None);
         };
+
         let refused = &transfers[index];
         if let Some(account) = self.unusable_account(refused, status) {
             self.report_once(extract, account, &rows[index], status);
-            transfers.iter().for_each(|transfer| self.fund_despite_refusal(transfer, supplied));
+            for transfer in &transfers {
+                self.fund_despite_refusal(transfer, supplied);
+            }
             return Ok(None);
         }
+
         let account = status.account_at_fault(refused);
         let need = match status {
             Status::ExceedsCredits | Status::ExceedsDebits => account.map(Need::Balance),
@@ -319,19 +378,24 @@ impl Plan {
             _ => None,
         };
         // A limit that is held back would replace a later one.
-        let has_control = transfers.iter().any(|it| it.flags.intersects(TransferFlags::CONTROL));
-        if need.is_some() && !is_final && !has_control {
+        let has_control = transfers.iter().any(|transfer| transfer.flags.intersects(TransferFlags::CONTROL));
+        if need.is_some() && on_need == OnNeed::HoldBack && !has_control {
             return Ok(need);
         }
-        let account = account.map(|id| format!(" (account {})", compare::account_key(extract, id)));
-        self.problems
-            .push(rows[index].problem(ProblemKind::Refused, format!("{status}{}", account.unwrap_or_default())));
-        transfers.iter().for_each(|transfer| self.note_refused(transfer));
+
+        let reason = match account {
+            Some(id) => format!("{status} (account {})", compare::account_key(extract, id)),
+            None => status.to_string(),
+        };
+        self.problems.push(rows[index].problem(ProblemKind::Refused, reason));
+        for transfer in &transfers {
+            self.note_refused(transfer);
+        }
         Ok(None)
     }
 
-    /// Reports each missing account of these rows, and rehearses with an account without limits in its place. Otherwise all its
-    /// rows would be refused, and then the rows that need their money.
+    /// Reports each missing account of these rows, and rehearses with an account without limits in its place. Otherwise
+    /// all its rows would be refused, and then the rows that need their money.
     fn substitute_missing_accounts(&mut self, extract: &Extract, rows: &[TransferRow]) {
         for row in rows {
             let Transfer { debit_account_id, credit_account_id, ledger, code, .. } = row.transfer;
@@ -346,7 +410,8 @@ impl Plan {
         }
     }
 
-    /// Returns the account that has caused a refusal, if it would refuse any such transfer: it is closed, or in another ledger.
+    /// Returns the account that has caused a refusal, if it would refuse any such transfer: it is closed, or in another
+    /// ledger.
     fn unusable_account(&self, refused: &Transfer, status: Status) -> Option<AccountId> {
         let is_elsewhere = |id: &AccountId| self.rehearsal.accounts[id].ledger != refused.ledger;
         match status {
@@ -368,8 +433,8 @@ impl Plan {
         }
     }
 
-    /// Notes a refused transfer, but gives an account with a limit the money that it would have got. Otherwise that account's
-    /// later rows would be refused too.
+    /// Notes a refused transfer, but gives an account with a limit the money that it would have got. Otherwise that
+    /// account's later rows would be refused too.
     fn fund_despite_refusal(&mut self, transfer: &Transfer, supplied: &mut Vec<Need>) {
         for (id, sums) in Sums::postings(transfer, posted(transfer)) {
             let account = self.rehearsal.accounts.get_mut(&id).expect("a missing account has a substitute");
@@ -385,17 +450,21 @@ impl Plan {
                 account.credits_posted.0 = after.credits;
                 supplied.push(Need::Balance(id));
             } else {
-                let refused = self.refused.entry(id).or_default();
-                *refused = refused.plus(sums);
+                self.note_refused_posting(id, sums);
             }
         }
     }
 
+    /// Notes what a refused transfer would have posted, so that `balance` includes it.
     fn note_refused(&mut self, transfer: &Transfer) {
         for (id, sums) in Sums::postings(transfer, posted(transfer)) {
-            let refused = self.refused.entry(id).or_default();
-            *refused = refused.plus(sums);
+            self.note_refused_posting(id, sums);
         }
+    }
+
+    fn note_refused_posting(&mut self, id: AccountId, sums: Sums) {
+        let refused = self.refused.entry(id).or_default();
+        *refused = refused.plus(sums);
     }
 }
 
@@ -403,33 +472,34 @@ const BURNT: &str =
     "id_already_failed: the ledger has refused this id before, and never takes it again; the row needs another id";
 const PART_OF_CHAIN: &str = "the id of another row of its linked chain is used already";
 
-/// Dates.
+/// These methods turn the rows' dates into timestamps.
 impl Plan {
-    /// Gives the records their dates, if the source has any and the cluster's records aren't later. Blocks on a quorum.
+    /// Gives the records their dates, if the source has any. Fails if the cluster has a later record that isn't from
+    /// this source. Blocks on a quorum.
     pub async fn keep_dates(&mut self, extract: &Extract, target: Option<Target<'_>>) -> Result<(), Failure> {
-        let first = self.transfers.first().filter(|_| extract.transfer_fields.contains("timestamp"));
-        let Some(first) = first.map(|index| extract.date(*index)) else { return Ok(()) };
-        let (account, transfer) = match target {
-            Some(target) => latest_records(extract, target).await?,
-            None => (None, None),
-        };
-        let is_continued = transfer.as_ref().is_some_and(|transfer| extract.find(transfer.id).is_some());
-        let own_account = account.as_ref().filter(|it| is_continued && extract.account_keys.contains_key(&it.id));
-        if (is_continued && transfer.as_ref().is_some_and(|it| !it.flags.contains(TransferFlags::IMPORTED)))
-            || own_account.is_some_and(|it| !it.flags.contains(AccountFlags::IMPORTED))
-        {
-            // Rows of this source have the cluster's timestamps already.
+        let Some(&first_index) = self.transfers.first() else { return Ok(()) };
+        if !extract.transfer_fields.contains("timestamp") {
             return Ok(());
         }
-        let is_own_account = own_account.is_some();
-        let records = [
-            account.map(|account| ("account", account.id.0, account.timestamp, is_own_account)),
-            transfer.map(|transfer| ("transfer", transfer.id.0, transfer.timestamp, is_continued)),
-        ];
-        let mut after = first.min(clock::now_ns() - SECOND).saturating_sub(self.accounts.len() as u64 + 1);
-        for (record, id, timestamp, is_own) in records.into_iter().flatten() {
-            if !is_own && timestamp > first + SECOND {
-                let (timestamp, first) = (text::timestamp_text(timestamp), text::timestamp_text(first));
+        let first_date = extract.date(first_index);
+
+        let latest = match target {
+            Some(target) => latest_records(extract, target).await?,
+            None => Vec::new(),
+        };
+        if latest.iter().any(|record| record.is_own && !record.is_imported) {
+            // Earlier rows of this source have got the cluster's timestamps, so the new rows get them too.
+            return Ok(());
+        }
+
+        // Each new account needs a nanosecond before the first transfer.
+        let first_timestamp = first_date.min(clock::now_ns() - SECOND);
+        let mut after = first_timestamp.saturating_sub(self.accounts.len() as u64 + 1);
+        for LatestRecord { record, id, timestamp, is_own, .. } in latest {
+            if !is_own && timestamp > first_date + SECOND {
+                let record = record.name();
+                let timestamp = text::timestamp_text(timestamp);
+                let first = text::timestamp_text(first_date);
                 let message = format!(
                     "dates can't be kept: the cluster has {record} {id} of {timestamp}, and the rows begin at {first}"
                 );
@@ -438,7 +508,11 @@ impl Plan {
             after = after.max(timestamp);
         }
         self.dated_after = Some(after);
+        self.report_undatable_rows(extract)
+    }
 
+    /// Reports the rows that can't keep their dates, because they are in the future or have a timeout.
+    fn report_undatable_rows(&mut self, extract: &Extract) -> Result<(), Failure> {
         let future = clock::now_ns() + DATES_SLACK;
         let has_timeouts = extract.transfer_fields.contains("timeout");
         for index in self.transfers.iter().filter(|index| has_timeouts || extract.date(**index) > future) {
@@ -452,18 +526,21 @@ impl Plan {
         Ok(())
     }
 
-    /// The timestamps of the accounts and then of the transfers; 0 without dates.
+    /// Returns the increasing timestamps of the accounts and then of the transfers. All are 0 if dates aren't kept.
     pub fn timestamps<'a>(&'a self, extract: &'a Extract) -> impl Iterator<Item = u64> + 'a {
-        // The ledger takes only the past.
-        let (mut last, past) = (self.dated_after, clock::now_ns() - SECOND);
+        // The ledger accepts only timestamps in the past.
+        let past = clock::now_ns() - SECOND;
+        let mut previous = self.dated_after;
         let dates = self.accounts.iter().map(|_| 0).chain(self.transfers.iter().map(|index| extract.date(*index)));
         dates.map(move |date| {
-            last = last.map(|last| date.min(past).max(last + 1));
-            last.unwrap_or(0)
+            let Some(after) = previous else { return 0 };
+            let timestamp = date.min(past).max(after + 1);
+            previous = Some(timestamp);
+            timestamp
         })
     }
 
-    /// How many transfers get a timestamp that is more than a second later than their date.
+    /// Returns how many transfers get a timestamp that is more than a second later than their date.
     pub fn dates_moved(&self, extract: &Extract) -> u64 {
         let timestamps = self.timestamps(extract).skip(self.accounts.len()).zip(&self.transfers);
         timestamps.filter(|(timestamp, index)| *timestamp > extract.date(**index) + SECOND).count() as u64
@@ -473,45 +550,98 @@ impl Plan {
 pub const NO_DATES: &str = "timestamps are ordered over the whole cluster: use a cluster that nothing else writes to, or add \
     --no-dates, which gives every row the time of its creation";
 
-/// The latest account and transfer of the cluster; of the source's ledgers, if the credential isn't granted all.
-async fn latest_records(extract: &Extract, target: Target<'_>) -> Result<(Option<Account>, Option<Transfer>), Failure> {
-    let Target { client } = target;
-    let latest = |ledger| QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
-    let ledgers = if target.sees_all_ledgers().await? { [0].into() } else { records::ledgers(extract) };
-    let (mut accounts, mut transfers) = (Vec::new(), Vec::new());
-    for filter in ledgers.into_iter().map(latest) {
-        accounts.extend(client.query_accounts(&filter).await?.value);
-        // One page: a transfer beyond it is older than many of other ledgers, and those decide whether dates can be kept.
-        transfers.extend(client.query_transfers(&filter).await?.value.items);
+/// Returns whether a chain is dated more than `DATES_SLACK` before a chain that precedes it.
+fn are_dates_far_from_order(extract: &Extract, chains: &[Chain]) -> bool {
+    let mut latest: u64 = 0;
+    for chain in chains {
+        let date = extract.date(chain.start);
+        latest = latest.max(date);
+        if latest - date > DATES_SLACK {
+            return true;
+        }
     }
-    Ok((accounts.into_iter().max_by_key(|it| it.timestamp), transfers.into_iter().max_by_key(|it| it.timestamp)))
+    false
 }
 
-/// The ids of these rows that the cluster knows: with their transfer, or without one if the id is burnt.
-async fn used_ids(
-    rows: &[TransferRow],
-    target: Option<Target<'_>>,
-) -> Result<HashMap<TransferId, Option<Transfer>>, Failure> {
+/// The cluster's latest account, or its latest transfer.
+struct LatestRecord {
+    record: Record,
+    id: u128,
+    timestamp: u64,
+    is_imported: bool,
+    /// Whether the record is from this source. An account counts only if the latest transfer is from this source too.
+    is_own: bool,
+}
+
+/// Returns the cluster's latest account and then its latest transfer, as far as they exist. Searches only the source's
+/// ledgers if the credential isn't granted all.
+async fn latest_records(extract: &Extract, target: Target<'_>) -> Result<Vec<LatestRecord>, Failure> {
+    let Target { client } = target;
+    let latest = |ledger| QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
+    // In a filter, the ledger 0 means all ledgers.
+    let ledgers = if target.sees_all_ledgers().await? { [0].into() } else { records::ledgers(extract) };
+    let mut accounts: Vec<Account> = Vec::new();
+    let mut transfers: Vec<Transfer> = Vec::new();
+    for filter in ledgers.into_iter().map(latest) {
+        accounts.extend(client.query_accounts(&filter).await?.value);
+        // One page suffices. A transfer beyond it is older than many transfers of other ledgers, which then decide
+        // whether dates can be kept.
+        transfers.extend(client.query_transfers(&filter).await?.value.items);
+    }
+
+    let account = accounts.iter().max_by_key(|account| account.timestamp);
+    let transfer = transfers.iter().max_by_key(|transfer| transfer.timestamp);
+    let is_own_transfer = transfer.is_some_and(|transfer| extract.find(transfer.id).is_some());
+    let account = account.map(|account| LatestRecord {
+        record: Record::Account,
+        id: account.id.0,
+        timestamp: account.timestamp,
+        is_imported: account.flags.contains(AccountFlags::IMPORTED),
+        is_own: is_own_transfer && extract.account_keys.contains_key(&account.id),
+    });
+    let transfer = transfer.map(|transfer| LatestRecord {
+        record: Record::Transfer,
+        id: transfer.id.0,
+        timestamp: transfer.timestamp,
+        is_imported: transfer.flags.contains(TransferFlags::IMPORTED),
+        is_own: is_own_transfer,
+    });
+    Ok(account.into_iter().chain(transfer).collect())
+}
+
+/// What the cluster knows about a transfer id.
+enum UsedId {
+    Exists(Transfer),
+    /// The ledger has refused a transfer with this id, and never accepts the id again.
+    Burnt,
+}
+
+/// Returns the ids of these rows that the cluster knows.
+async fn used_ids(rows: &[TransferRow], target: Option<Target<'_>>) -> Result<HashMap<TransferId, UsedId>, Failure> {
     let Some(Target { client }) = target else { return Ok(HashMap::new()) };
     let mut ids: Vec<TransferId> = rows.iter().map(|row| row.transfer.id).collect();
     let found = client.lookup_transfers(&ids).await?.value;
-    let mut used: HashMap<_, _> = found.into_iter().map(|transfer| (transfer.id, Some(transfer))).collect();
+    let mut used: HashMap<_, _> = found.into_iter().map(|transfer| (transfer.id, UsedId::Exists(transfer))).collect();
     ids.retain(|id| !used.contains_key(id));
     if !ids.is_empty() {
-        let refusals = client.lookup_refusals(&ids).await?.value;
-        let burnt = refusals.iter().filter(|it| it.status.is_transient() || it.status == Status::IdAlreadyFailed);
-        used.extend(burnt.map(|refusal| (refusal.transfer.id, None)));
+        for refusal in client.lookup_refusals(&ids).await?.value {
+            if refusal.status.is_transient() || refusal.status == Status::IdAlreadyFailed {
+                used.insert(refusal.transfer.id, UsedId::Burnt);
+            }
+        }
     }
     Ok(used)
 }
 
-/// Whether the row can't be the one that `found` was made from: a bank's numbers may start again on each statement. A transfer's
-/// timestamp is never before its row's date, unless that was in the future and wasn't kept.
+/// Returns whether the row is dated too late to be the origin of `found`, as when a bank's numbers start again on each
+/// statement. A transfer's timestamp is never before its row's date, unless that date was in the future and wasn't
+/// kept.
 fn is_of_a_later_date(row: &TransferRow, found: &Transfer) -> bool {
     row.date > found.timestamp + DATES_SLACK
         && (found.flags.contains(TransferFlags::IMPORTED) || row.date <= clock::now_ns())
 }
 
+/// Describes the first field that differs, if there is one.
 fn different(fields: Vec<Field>) -> Option<String> {
     let Field { name, source, ledger } = fields.first()?;
     Some(format!("exists_with_different_{name}: `{source}` here, `{ledger}` in the ledger"))
@@ -528,7 +658,8 @@ mod tests {
 
     use super::*;
 
-    /// Account 1 has no limit; 2 and 3 must not be overdrawn. A row is id, debit, credit, amount, flags, named id, second.
+    /// Account 1 has no limit; 2 and 3 must not be overdrawn. A row is id, debit, credit, amount, flags, named id,
+    /// second.
     async fn plan(rows: &[&str]) -> (Extract, Plan) {
         let accounts = "id,ledger,code,flags\n1,1,1,\n2,1,1,debits_must_not_exceed_credits\n3,1,1,debits_must_not_exceed_credits\n";
         let mut transfers =

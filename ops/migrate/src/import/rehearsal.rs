@@ -1,7 +1,7 @@
 //! Tries accounts and transfers on a copy of what they name, with the ledger's own rules.
 //!
-//! Each chain gets `Books` of its own, which are thrown away afterwards. So a refusal burns no id, the chain can be tried
-//! again later, and memory doesn't grow with the number of transfers.
+//! Each chain gets `Books` of its own, which are thrown away afterwards. So a refusal burns no id, the chain can be
+//! tried again later, and memory doesn't grow with the number of transfers.
 //!
 //! Not here: in which order rows are tried (`plan.rs`).
 
@@ -24,14 +24,15 @@ pub struct Rehearsal {
 /// A transfer that a post, a void or a refund names.
 pub struct Original {
     pub transfer: Transfer,
-    /// `None` unless it is a pending transfer.
+    /// The state of a pending transfer. Other transfers have none.
     pub state: Option<PendingState>,
     pub refunded: Amount,
 }
 
 impl Default for Rehearsal {
     fn default() -> Rehearsal {
-        let (key, time) = (HashKey::new(rand::random()), clock::now_ns());
+        let key = HashKey::new(rand::random());
+        let time = clock::now_ns();
         Rehearsal { accounts: HashMap::new(), originals: HashMap::new(), key, time }
     }
 }
@@ -49,19 +50,22 @@ impl Rehearsal {
         Ok(())
     }
 
-    /// Books a chain of new transfers, or returns the index and the status of the one that is refused. Keeps those of `named`.
+    /// Books a chain of new transfers, or returns the index and the status of the one that is refused. Keeps a transfer
+    /// as an original if its id is in `named`.
     pub fn create_transfers(
         &mut self,
         chain: &[Transfer],
         named: &HashSet<TransferId>,
     ) -> Result<(), (usize, CreateTransferStatus)> {
         use CreateTransferStatus::{Created, LinkedEventFailed};
-        let (mut books, mut results) = (self.books_for(chain), Vec::new());
+        let mut books = self.books_for(chain);
+        let mut results = Vec::new();
         let first = books.head().next_event.0;
         books.create_transfers(self.time, chain, &mut results);
         if let Some(index) = results.iter().position(|result| !matches!(result.status, Created | LinkedEventFailed)) {
             return Err((index, results[index].status));
         }
+
         self.accounts.extend(books.accounts().map(|account| (account.id, account)));
         for event in (first..).map_while(|number| books.recent_event(EventNumber(number))) {
             let transfer = &event.transfer;
@@ -80,8 +84,10 @@ impl Rehearsal {
         Ok(())
     }
 
+    /// Returns new books that hold only the originals that the chain names, and the accounts of both.
     fn books_for(&self, chain: &[Transfer]) -> Books {
-        let mut originals: Vec<&Original> = chain.iter().filter_map(|it| self.originals.get(&it.named_id())).collect();
+        let mut originals: Vec<&Original> =
+            chain.iter().filter_map(|transfer| self.originals.get(&transfer.named_id())).collect();
         originals.sort_by_key(|original| original.transfer.id);
         originals.dedup_by_key(|original| original.transfer.id);
         let transfers = chain.iter().chain(originals.iter().map(|original| &original.transfer));
@@ -102,8 +108,10 @@ impl Rehearsal {
             last_account_timestamp: accounts.last().map_or(0, |account| account.timestamp),
             ..Head::START
         });
+
         for (original, number) in originals.iter().zip(0..) {
-            // Whether it has expired is in its state; these books have no index of expiries.
+            // The timeout is dropped because these books have no index of expiries. The original's state says whether
+            // it has expired.
             let transfer = Transfer { timeout: 0, ..original.transfer.clone() };
             books.load_transfer(EventNumber(number), transfer, original.state);
             books.load_refunded(EventNumber(number), original.refunded);

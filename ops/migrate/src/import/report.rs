@@ -22,27 +22,41 @@ pub struct Report {
     pub source: String,
     pub dry_run: bool,
     pub control_totals: ControlTotals,
-    /// With any, nothing is created.
+    /// The problems of the rows. If there is any, nothing is created.
     pub problems: Vec<Problem>,
     /// Columns of the transfers that aren't loaded.
     pub unused_columns: Vec<String>,
     pub warnings: Vec<String>,
-    /// Rows that wait for a later row.
+    /// The number of rows that wait for a later row.
     pub held_back: u64,
-    /// `kept` or `not_kept`; `None` if no transfer is to be created.
-    pub dates: Option<&'static str>,
-    /// Transfers whose timestamp is more than a second later than their date.
+    /// Whether the new transfers keep their dates. It is `None` if no transfer is to be created.
+    pub dates: Option<Dates>,
+    /// The number of transfers whose timestamp is more than a second later than their date.
     pub dates_moved: u64,
-    /// Why dates that the source has can't be kept. With it, nothing is created.
+    /// The reason why the source's dates can't be kept. If there is one, nothing is created.
     #[serde(skip)]
     pub dates_failure: Option<Failure>,
-    /// `None` if the source records no balance, or the rows weren't tried.
+    /// The balances that differ. It is `None` if the source records no balance, or the rows weren't tried.
     pub end_balances_that_differ: Option<Vec<EndBalance>>,
-    /// `None` of a dry run, or with problems.
+    /// What the import has created. It is `None` after a dry run, or if a problem has prevented the import.
     pub loaded: Option<Loaded>,
 }
 
-/// A recorded balance that isn't the account's after the source's last transfer. In the source's unit.
+/// Whether new transfers get the dates of their rows as timestamps.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dates {
+    Kept,
+    NotKept,
+}
+
+impl Dates {
+    pub fn of(plan: &Plan) -> Dates {
+        if plan.dated_after.is_some() { Dates::Kept } else { Dates::NotKept }
+    }
+}
+
+/// A recorded balance that isn't the account's after the source's last transfer. Amounts are in the source's unit.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct EndBalance {
     pub account_id: String,
@@ -73,17 +87,21 @@ impl Report {
     /// Adds what the plan has found, and compares the balances that it predicts.
     pub fn add_plan(&mut self, extract: &Extract, plan: &Plan) {
         self.problems.extend(plan.problems.iter().cloned());
-        self.warnings.extend(plan.unconfirmed_lines.first().map(|line| {
-            format!(
+        if let Some(line) = plan.unconfirmed_lines.first() {
+            self.warnings.push(format!(
                 "{} row(s), such as line {line}, count as already there by their ids and fields, but the ledger doesn't have \
                  their dates. If the source uses an id for several payments, give each new payment an id of its own",
                 text::grouped(plan.unconfirmed_lines.len() as u64)
-            )
-        }));
-        (self.held_back, self.dates_moved) = (plan.held_back, plan.dates_moved(extract));
-        self.dates = plan.transfers.first().map(|_| if plan.dated_after.is_some() { "kept" } else { "not_kept" });
+            ));
+        }
+        self.held_back = plan.held_back;
+        self.dates_moved = plan.dates_moved(extract);
+        self.dates = if plan.transfers.is_empty() { None } else { Some(Dates::of(plan)) };
+
         let differing = recorded(extract).filter_map(|(id, recorded)| differs(extract, id, recorded, plan.balance(id)));
-        self.end_balances_that_differ = recorded(extract).next().map(|_| differing.collect());
+        if recorded(extract).next().is_some() {
+            self.end_balances_that_differ = Some(differing.collect());
+        }
     }
 
     /// Compares the recorded balances with the ledger's as of a timestamp (0: now), so that later payments make no
@@ -94,14 +112,16 @@ impl Report {
         for (id, recorded) in recorded(extract) {
             let mut sums = accounts.get(&id).map(Sums::of).unwrap_or_default();
             if sums.balance() != Some(recorded) && at != 0 {
-                let then = target.client.get_balance_at(id, at).await?.value;
-                sums = then
-                    .map(|it| Sums { debits: it.debits_posted.0, credits: it.credits_posted.0 })
-                    .unwrap_or_default();
+                sums = match target.client.get_balance_at(id, at).await?.value {
+                    Some(balance) => Sums { debits: balance.debits_posted.0, credits: balance.credits_posted.0 },
+                    None => Sums::default(),
+                };
             }
             differing.extend(differs(extract, id, recorded, sums.balance()));
         }
-        self.end_balances_that_differ = recorded(extract).next().map(|_| differing);
+        if recorded(extract).next().is_some() {
+            self.end_balances_that_differ = Some(differing);
+        }
         Ok(())
     }
 
@@ -109,9 +129,12 @@ impl Report {
         self.end_balances_that_differ.as_deref().unwrap_or_default()
     }
 
+    /// Fails if a row has a problem, the dates can't be kept, or an end balance differs.
     pub fn check(&self) -> Result<(), Failure> {
         check(&self.problems)?;
-        self.dates_failure.clone().map_or(Ok(()), Err)?;
+        if let Some(failure) = &self.dates_failure {
+            return Err(failure.clone());
+        }
         let created = if self.loaded.is_some() { "the rows are in the ledger" } else { "nothing was created" };
         match self.differing().len() {
             0 => Ok(()),
@@ -120,7 +143,8 @@ impl Report {
         }
     }
 
-    pub fn text(&self) -> String {
+    /// Formats the totals and counts as a table.
+    fn summary(&self) -> String {
         let totals = &self.control_totals;
         let mut pairs =
             vec![("accounts", text::grouped(totals.accounts)), ("transfers", text::grouped(totals.transfers))];
@@ -132,12 +156,15 @@ impl Report {
         if self.held_back > 0 {
             pairs.push(("rows held back", format!("{}, until a later row covers them", text::grouped(self.held_back))));
         }
-        pairs.extend(self.dates.map(|dates| ("dates", dates_text(dates == "kept", self.dates_moved))));
+        if let Some(dates) = self.dates {
+            pairs.push(("dates", dates_text(dates, self.dates_moved)));
+        }
         pairs.push(("rows with problems", text::grouped(self.problems.len() as u64)));
         pairs.push(match &self.end_balances_that_differ {
             Some(differing) => ("end balances that differ", text::grouped(differing.len() as u64)),
             None => ("end balances", "not compared".into()),
         });
+
         let counted =
             |created: u64, there: u64| format!("{} ({} already there)", text::grouped(created), text::grouped(there));
         match &self.loaded {
@@ -149,9 +176,17 @@ impl Report {
             None if self.dry_run => pairs.push(("created", "nothing: this is a dry run".into())),
             None => pairs.push(("created", "nothing".into())),
         }
-        let mut lines = vec![output::pairs(pairs)];
+
+        output::pairs(pairs)
+    }
+
+    /// Formats the report for people: the summary, then warnings, problems and balances that differ.
+    pub fn text(&self) -> String {
+        let mut lines = vec![self.summary()];
         lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
-        // Otherwise one wrong column would hide all other problems. A reason begins with its field or its status.
+
+        // Each cause gets its own excerpt, so that one wrong column doesn't hide all other problems. The cause is the
+        // reason's first word: a field or a status.
         let mut by_cause: BTreeMap<_, Vec<&Problem>> = BTreeMap::new();
         for problem in &self.problems {
             by_cause.entry((problem.record, problem.reason.split(' ').next())).or_default().push(problem);
@@ -159,25 +194,24 @@ impl Report {
         for problems in by_cause.into_values() {
             lines.extend(first_lines(problems.into_iter().map(Problem::to_string), "-o json shows all"));
         }
-        let balance = |it: &EndBalance| {
-            format!(
-                "account {}: the source records {}, but its transfers add up to {}",
-                it.key, it.recorded, it.balance
-            )
+
+        let balance = |EndBalance { key, recorded, balance, .. }: &EndBalance| {
+            format!("account {key}: the source records {recorded}, but its transfers add up to {balance}")
         };
         lines.extend(first_lines(self.differing().iter().map(balance), "-o json shows all"));
         lines.join("\n")
     }
 }
 
-pub fn dates_text(are_kept: bool, moved: u64) -> String {
-    match (are_kept, moved) {
-        (false, _) => {
+/// Says whether dates are kept, and how many rows were `moved` to a later time.
+pub fn dates_text(dates: Dates, moved: u64) -> String {
+    match dates {
+        Dates::NotKept => {
             "not kept (that needs a column `timestamp`, and no later records): new rows get the time of their creation"
                 .into()
         }
-        (true, 0) => "kept".into(),
-        (true, _) => format!("kept, but {} row(s) are dated later, to stay in order", text::grouped(moved)),
+        Dates::Kept if moved == 0 => "kept".into(),
+        Dates::Kept => format!("kept, but {} row(s) are dated later, to stay in order", text::grouped(moved)),
     }
 }
 
@@ -220,7 +254,7 @@ pub fn check(problems: &[Problem]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The balances of the accounts' file, and those after each account's last row.
+/// Returns the balances that the source records: in the accounts' file, and in each account's last row.
 fn recorded(extract: &Extract) -> impl Iterator<Item = (AccountId, i128)> {
     let listed = extract.accounts.iter().filter_map(|row| Some((row.account.id, row.balance?)));
     let mut recorded: Vec<_> =
@@ -232,7 +266,10 @@ fn recorded(extract: &Extract) -> impl Iterator<Item = (AccountId, i128)> {
 
 fn differs(extract: &Extract, id: AccountId, recorded: i128, balance: Option<i128>) -> Option<EndBalance> {
     let scale = extract.scale_of_account(id);
-    (Some(recorded) != balance).then(|| EndBalance {
+    if balance == Some(recorded) {
+        return None;
+    }
+    Some(EndBalance {
         account_id: id.to_string(),
         key: account_key(extract, id),
         recorded: money(Some(recorded), scale),

@@ -25,8 +25,8 @@ use crate::target::Target;
 
 /// What was created.
 ///
-/// A record was already there if the plan found it. Any other counts as created, also when its status is `exists`: that is the
-/// answer to this command's own retry.
+/// A record was already there if the plan found it. Any other counts as created, also when its status is `exists`: that
+/// is the answer to this command's own retry.
 #[derive(Debug, Default, Serialize)]
 pub struct Loaded {
     pub seconds: f64,
@@ -39,7 +39,7 @@ pub struct Loaded {
     pub newest: u64,
 }
 
-/// Blocks on a quorum. `batch`: events per request.
+/// Creates a plan's accounts and then its transfers, with at most `batch` events in a request. Blocks on a quorum.
 pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usize) -> Result<Loaded, Failure> {
     assert!(
         extract.problems.is_empty() && plan.problems.is_empty(),
@@ -54,9 +54,23 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
     };
     plan.controls.check_role(target.client).await?;
     let mut timestamps = plan.timestamps(extract);
+    load_accounts(extract, plan, target, batch, &mut timestamps, &mut loaded).await?;
+    load_transfers(extract, plan, target, batch, &mut timestamps, &mut loaded).await?;
+    loaded.seconds = began.elapsed().as_secs_f64();
+    Ok(loaded)
+}
 
+/// Creates the plan's accounts with the next `timestamps`, and counts them in `loaded`. Fails at the first refusal.
+async fn load_accounts(
+    extract: &Extract,
+    plan: &Plan,
+    target: Target<'_>,
+    batch: usize,
+    timestamps: impl Iterator<Item = u64>,
+    loaded: &mut Loaded,
+) -> Result<(), Failure> {
     let bar = bar_for("accounts", plan.accounts.len(), batch);
-    let accounts = plan.accounts.iter().zip(&mut timestamps).map(|(index, timestamp)| {
+    let accounts = plan.accounts.iter().zip(timestamps).map(|(index, timestamp)| {
         let account = &extract.accounts[*index].account;
         let flags = if timestamp == 0 { account.flags } else { account.flags.with(AccountFlags::IMPORTED) };
         Ok(Account { flags, timestamp, ..account.clone() })
@@ -80,7 +94,18 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
         record_progress(&bar);
     }
     bar.finish_and_clear();
+    Ok(())
+}
 
+/// Creates the plan's transfers with the next `timestamps`, and counts them in `loaded`. Fails at the first refusal.
+async fn load_transfers(
+    extract: &Extract,
+    plan: &Plan,
+    target: Target<'_>,
+    batch: usize,
+    timestamps: impl Iterator<Item = u64>,
+    loaded: &mut Loaded,
+) -> Result<(), Failure> {
     let bar = bar_for("transfers", plan.transfers.len(), batch);
     let transfers = plan.transfers.iter().zip(timestamps).map(|(index, timestamp)| {
         let transfer = extract.row(*index)?.transfer;
@@ -89,15 +114,17 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
     });
     let mut requests = Requests::new(transfers, batch);
     while let Some(transfers) = requests.next(is_linked)? {
-        // The first dated chain goes alone: records of other ledgers may be later than it, and not later than the next.
-        let first = transfers
-            .iter()
-            .position(|it| !is_linked(it))
-            .filter(|_| bar.position() == 0 && plan.dated_after.is_some());
-        let (first, rest) = transfers.split_at(first.map_or(0, |last| last + 1));
-        for transfers in
-            [first].into_iter().chain(independent(rest, |id| plan.may_expire(id))).filter(|part| !part.is_empty())
-        {
+        // The first dated chain is sent alone. A record of another ledger may be later than this chain but not than the
+        // next, and then the ledger would refuse only the first.
+        let is_first_dated_request = bar.position() == 0 && plan.dated_after.is_some();
+        let alone_count = match transfers.iter().position(|transfer| !is_linked(transfer)) {
+            Some(chain_end) if is_first_dated_request => chain_end + 1,
+            _ => 0,
+        };
+        let (alone, rest) = transfers.split_at(alone_count);
+        let parts = [alone].into_iter().chain(independent(rest, |id| plan.may_expire(id)));
+
+        for transfers in parts.filter(|part| !part.is_empty()) {
             for result in create_transfers(target, transfers).await? {
                 match result.status {
                     CreateTransferStatus::Created | CreateTransferStatus::Exists => loaded.transfers_created += 1,
@@ -115,10 +142,10 @@ pub async fn run(extract: &Extract, plan: &Plan, target: Target<'_>, batch: usiz
         }
     }
     bar.finish_and_clear();
-    loaded.seconds = began.elapsed().as_secs_f64();
-    Ok(loaded)
+    Ok(())
 }
 
+/// Returns a progress bar, which is hidden if all events fit into one request.
 fn bar_for(what: &'static str, count: usize, batch: usize) -> ProgressBar {
     let bar = progress::bar(what, count as u64);
     if count <= batch {
@@ -130,7 +157,7 @@ fn bar_for(what: &'static str, count: usize, batch: usize) -> ProgressBar {
     bar
 }
 
-/// The plan had ruled this out, so something has changed since.
+/// Returns the failure for a refusal that the plan had ruled out, so the cluster has changed since.
 fn refused(problem: Problem) -> Failure {
     Failure::new(Kind::Conflict, format!("the ledger refused {problem}"))
 }
@@ -163,13 +190,18 @@ fn is_linked(transfer: &Transfer) -> bool {
     transfer.flags.contains(TransferFlags::LINKED)
 }
 
-/// Splits a request where a row can be refused against the plan, so that the rows that depend on it don't burn their ids:
-/// * between a transfer that is dated or has a timeout, and the chain that names it. Any client's transfer can make the ledger
-///   refuse the first, and so can a quota;
+/// Splits a request where a row can be refused against the plan, so that the rows that depend on it don't burn their
+/// ids:
+/// * between a transfer that is dated or has a timeout, and the chain that names it. Any client's transfer can make the
+///   ledger refuse the first, and so can a quota;
 /// * after a chain with a timeout, as a quota refuses its other transfers too;
 /// * after a post or void of a pending transfer that `may_expire`.
 fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) -> Vec<&[Transfer]> {
-    let (mut parts, mut start, mut end, mut uncertain) = (Vec::new(), 0, 0, HashSet::new());
+    let mut parts = Vec::new();
+    let mut start = 0;
+    let mut end = 0;
+    // These are the ids in the current part, `start..end`, that the ledger may refuse.
+    let mut uncertain = HashSet::new();
     let mut follows_uncertain = false;
     for chain in transfers.split_inclusive(|transfer| !is_linked(transfer)) {
         if follows_uncertain || chain.iter().any(|transfer| uncertain.contains(&transfer.named_id())) {
@@ -177,15 +209,21 @@ fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) 
             start = end;
             uncertain.clear();
         }
-        uncertain.extend(chain.iter().filter(|it| it.timestamp != 0 || it.timeout != 0).map(|transfer| transfer.id));
-        follows_uncertain = chain.iter().any(|it| may_expire(it.pending_id) || (chain.len() > 1 && it.timeout != 0));
+        for transfer in chain {
+            if transfer.timestamp != 0 || transfer.timeout != 0 {
+                uncertain.insert(transfer.id);
+            }
+        }
+        let resolves_expiring = chain.iter().any(|transfer| may_expire(transfer.pending_id));
+        let is_linked_to_timeout = chain.len() > 1 && chain.iter().any(|transfer| transfer.timeout != 0);
+        follows_uncertain = resolves_expiring || is_linked_to_timeout;
         end += chain.len();
     }
     parts.push(&transfers[start..]);
     parts
 }
 
-/// Blocks on a quorum.
+/// Sends one request and returns its results. Fails if a transfer wasn't admitted. Blocks on a quorum.
 pub async fn create_transfers(
     target: Target<'_>,
     transfers: &[Transfer],
@@ -195,7 +233,8 @@ pub async fn create_transfers(
     Ok(results)
 }
 
-/// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be repeated.
+/// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be
+/// repeated.
 fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
     match statuses.find_map(reason::of_not_admitted) {
         Some(limit) => Err(connection::failure(ClientError::at_limit(limit))),
@@ -203,10 +242,11 @@ fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure>
     }
 }
 
-/// For the report of an interruption.
+/// Records the bar's position for the message that is printed if the command is interrupted.
 pub fn record_progress(bar: &ProgressBar) {
-    let (what, there, all) = (bar.message(), bar.position(), bar.length().unwrap_or(0));
-    let (there, all) = (text::grouped(there), text::grouped(all));
+    let what = bar.message();
+    let there = text::grouped(bar.position());
+    let all = text::grouped(bar.length().unwrap_or(0));
     interruption::progress(format!("{there} of {all} {what} are in the ledger, and perhaps those of one more request"));
 }
 
@@ -222,9 +262,9 @@ impl<E, I: Iterator<Item = Result<E, Failure>>> Requests<I, E> {
         Requests { events, buffer: Vec::new(), batch }
     }
 
-    /// `None` at the end.
+    /// Returns the events of the next request, or `None` after the last. Fails if a chain is longer than a request.
     pub fn next(&mut self, is_linked: impl Fn(&E) -> bool) -> Result<Option<Vec<E>>, Failure> {
-        // One more than a request holds tells whether this is the end.
+        // Reading one event more than a request holds shows whether this request is the last.
         while self.buffer.len() <= self.batch {
             match self.events.next() {
                 Some(event) => self.buffer.push(event?),
@@ -232,6 +272,7 @@ impl<E, I: Iterator<Item = Result<E, Failure>>> Requests<I, E> {
                 None => break,
             }
         }
+
         let mut end = self.buffer.len().min(self.batch);
         while end > 0 && end < self.buffer.len() && is_linked(&self.buffer[end - 1]) {
             end -= 1;

@@ -37,6 +37,7 @@ pub struct Arguments {
 }
 
 impl Arguments {
+    /// Plans the source's import and prints the report. Fails if a row has a problem or a balance differs.
     pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let (extract, _) = migration.read_all().await?;
@@ -51,8 +52,9 @@ impl Arguments {
             report.warnings.extend(warning_of_order(&extract)?);
             report.warnings.extend(warnings_of_database(&source).await?);
         }
-        let client = global.has_cluster()?.then(|| global.client()).transpose()?;
-        let client = client.map(|client| client.with_retry_timeout(global.timeout()));
+
+        let client =
+            if global.has_cluster()? { Some(global.client()?.with_retry_timeout(global.timeout())) } else { None };
         let target = client.as_ref().map(|client| Target { client });
         match plan.keep_dates(&extract, target).await {
             Err(failure) if failure.kind == Kind::Conflict => {
@@ -65,6 +67,7 @@ impl Arguments {
         }
         report.add_plan(&extract, &plan);
         spinner.finish_and_clear();
+
         output::show(global.output(), &report, Report::text)?;
         match (report.problems.len(), report.differing().len()) {
             (0, 0) => Ok(()),
@@ -83,7 +86,8 @@ fn in_future((key, position): (String, String)) -> Problem {
     Problem { kind: ProblemKind::Position, record: Record::Transfer, line: 0, key, reason }
 }
 
-/// Warns if the dates show that rows were added below the highest position, as with a random number or with one outlier.
+/// Warns if the dates show that rows were added below the highest position, as with a random number or with one
+/// outlier.
 fn warning_of_order(extract: &Extract) -> Result<Option<String>, Failure> {
     let Some(newest) = (0..extract.len()).max_by_key(|index| extract.date(*index)) else { return Ok(None) };
     let newest = extract.row(newest)?;
@@ -97,6 +101,7 @@ fn warning_of_order(extract: &Extract) -> Result<Option<String>, Failure> {
     )))
 }
 
+/// Returns warnings about columns that are risky to copy, or that later steps need and the source lacks.
 fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     let mut warnings = Vec::new();
     for (table, fields) in [("accounts", &extract.account_fields), ("transfers", &extract.transfer_fields)] {
@@ -123,6 +128,7 @@ fn warnings_of_columns(extract: &Extract) -> Vec<String> {
     warnings
 }
 
+/// Returns warnings about the database's indexes, types, privileges and sequences.
 async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Failure> {
     let mut warnings = Vec::new();
     if let Some(highest) = source.highest_position(None).await? {
@@ -134,6 +140,7 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
             warnings.push("transfers: `position` has no index, so each poll reads all rows: create one".into());
         }
     }
+
     let query = source.client.prepare(&source.transfers("source.id", "")).await.map_err(postgres::failure)?;
     if [Type::INT4, Type::INT8].contains(query.columns()[0].type_()) {
         let advice = "for `back`, make the id columns numeric(39), or choose ids that fit in the new application";
@@ -149,6 +156,7 @@ async fn warnings_of_database(source: &Connection<'_>) -> Result<Vec<String>, Fa
             "transfers: the `position` {outlier} is far above most others. If new rows get lower positions, `run` misses them"
         ));
     }
+
     let open = "SELECT name::text FROM unnest(current_schemas(false)) AS name \
         WHERE has_schema_privilege('public'::name, name::text, 'CREATE')";
     warnings.extend(source.column::<String>(open).await?.iter().map(|name| {

@@ -1,8 +1,8 @@
 //! `jangbu migrate back`: applies the ledger's changes to the write-blocked source, by the statements of migrate.toml.
 //!
 //! Invariants
-//! * Each change is applied once: its statement and the position commit together, and only if the position is the one read.
-//!   A transfer that `--accept` lists as extra is left out.
+//! * Each change is applied once: its statement and the position commit together, and only if the position is the one
+//!   read. A transfer that `--accept` lists as extra is left out.
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the write block was gone.
 //! * A change without a statement for its kind stops the command. Neither its chain nor anything after it is applied.
@@ -34,7 +34,7 @@ use tokio_postgres::{Statement, types::Type};
 use super::persist;
 use crate::{
     config::{Change, Migration},
-    difference::{Accepted, Difference},
+    difference::{Accepted, Difference, DifferenceKind},
     global_options::GlobalOptions,
     import::report,
     postgres::{self, Connection, Scope, within},
@@ -89,6 +89,7 @@ struct Applied {
 }
 
 impl Arguments {
+    /// Applies the ledger's changes until the write block is gone. With `--finish`, catches up and drops the block.
     pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let postgres = migration.postgres()?;
@@ -100,6 +101,7 @@ impl Arguments {
             let drop = if self.finish { format!("{}\n{check}", write_block::DROP) } else { String::new() };
             return output::line(&format!("BEGIN;\n{update}\n{}COMMIT;\n{drop}", statements.collect::<String>()));
         }
+
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let accepted = Accepted::read(self.accept.as_deref())?;
         let target = Target { client: &client };
@@ -109,9 +111,15 @@ impl Arguments {
                 return Ok(None);
             };
             has_seen_write_block = true;
-            while back.apply_page().await? || !self.finish {}
+            loop {
+                let has_more = back.apply_page().await?;
+                if self.finish && !has_more {
+                    break;
+                }
+            }
             Ok(Some(back))
         });
+
         let Some(back) = caught_up.await? else {
             output::note("there is no write block: the source takes writes");
             if !self.finish && !has_seen_write_block {
@@ -121,21 +129,38 @@ impl Arguments {
             warn_of_sequences(
                 &write_block::setval_statements(&postgres.connect().await?, &migration.write_block).await?,
             );
-            // A failover may have lost the write block, or a `--finish` was killed before its last check. The source's later rows are
-            // no error.
+            // A failover may have lost the write block, or a `--finish` was killed before its last check. The source's
+            // later rows are no error.
             let (compared, mut differences) = source_comparison::compare(&migration, target, Duration::ZERO).await?;
             warn_of_holds(compared.accounts_with_holds);
-            differences.retain(|difference| matches!(difference.kind, "extra" | "different"));
+            differences
+                .retain(|difference| matches!(difference.kind, DifferenceKind::Extra | DifferenceKind::Different));
             return accepted.require_all(differences).map_err(|failure| failure.advise(BOOK_BY_HAND));
         };
-        let (compared, mut differences) = source_comparison::compare(&migration, target, Duration::ZERO).await?;
+        Self::reconcile_and_unblock(&back, &migration, global).await
+    }
+
+    /// Drops the write block if both sides agree, and prints the result.
+    async fn reconcile_and_unblock(
+        back: &Back<'_>,
+        migration: &Migration,
+        global: &dyn GlobalOptions,
+    ) -> Result<(), Failure> {
+        let (compared, mut differences) = source_comparison::compare(migration, back.target, Duration::ZERO).await?;
         back.compare_holds(&mut differences).await?;
-        accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
+        back.accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
+
         let sequences = write_block::setval_statements(&back.writer, &migration.write_block).await?;
         back.drop_write_block().await?;
         warn_of_sequences(&sequences);
         warn_of_holds(compared.accounts_with_holds);
-        let finished = serde_json::json!({ "write_blocked": false, "ledgers": back.ledgers, "cursor": back.position.cursor.to_string(), "accounts_with_holds": compared.accounts_with_holds });
+
+        let finished = serde_json::json!({
+            "write_blocked": false,
+            "ledgers": back.ledgers,
+            "cursor": back.position.cursor.to_string(),
+            "accounts_with_holds": compared.accounts_with_holds,
+        });
         output::show(global.output(), &finished, |_| {
             let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
             let ledgers = ledgers.join(", ");
@@ -183,6 +208,13 @@ fn advise_after_hint(advice: &'static str) -> impl Fn(Failure) -> Failure {
     }
 }
 
+/// Returns whether the column `id` of one of the source's queries has the type `uuid`.
+async fn has_uuids(source: &Connection<'_>, query: &str) -> Result<bool, Failure> {
+    let ids = source.client.prepare(&format!("SELECT source.id FROM {query}")).await.map_err(postgres::failure)?;
+    Ok(*ids.columns()[0].type_() == Type::UUID)
+}
+
+/// A session that applies the ledger's changes to the source.
 struct Back<'a> {
     writer: Connection<'a>,
     target: Target<'a>,
@@ -191,19 +223,20 @@ struct Back<'a> {
     statements: BTreeMap<Change, Statement>,
     events: Follower,
     ledgers: BTreeSet<u32>,
+    /// The point in the ledger's history up to which the source has all changes.
     position: Position,
-    /// Of the source's transfers.
+    /// The highest value in the column `position` of the source's transfers.
     highest: Option<String>,
-    /// The source at the start, for the text of its ids and for which it has.
+    /// The source's rows at the start. They show which ids the source has, and how it writes them.
     extract: Extract,
-    /// Whether the ids of its accounts, and of its transfers, are UUIDs.
-    has_uuids: [bool; 2],
+    has_account_uuids: bool,
+    has_transfer_uuids: bool,
     /// Whether the database's encoding lacks characters. SQL_ASCII takes any bytes, and can't decode an escape.
     needs_escapes: bool,
 }
 
 impl<'a> Back<'a> {
-    /// `None` if there is no write block.
+    /// Reads the source, and follows the ledger from the stored position. Returns `None` if there is no write block.
     async fn start(
         migration: &'a Migration,
         target: Target<'a>,
@@ -216,17 +249,16 @@ impl<'a> Back<'a> {
         let Some(position) = write_block::existing(&reader, &migration.write_block).await? else { return Ok(None) };
         let writer = postgres.connect_to_write().await?;
         let statements = prepare(&writer, migration).await?;
-        let mut has_uuids = [false; 2];
-        for (has_uuids, query) in has_uuids.iter_mut().zip([&postgres.accounts, &postgres.transfers]) {
-            let ids =
-                reader.client.prepare(&format!("SELECT source.id FROM {query}")).await.map_err(postgres::failure)?;
-            *has_uuids = *ids.columns()[0].type_() == Type::UUID;
-        }
+        let has_account_uuids = has_uuids(&reader, &postgres.accounts).await?;
+        let has_transfer_uuids = has_uuids(&reader, &postgres.transfers).await?;
+
         let extract = reader.read(Scope::ALL).await?.extract;
         if extract.accounts.is_empty() {
             report::check(&extract.problems)?;
         }
-        let (ledgers, highest) = (records::ledgers(&extract), reader.highest_position(None).await?);
+        let ledgers = records::ledgers(&extract);
+        let highest = reader.highest_position(None).await?;
+
         // An outage is reported to the operator at once, and `persist` then starts again.
         let client = target.client.with_retry_timeout(Duration::ZERO);
         let events = client.follow(ChangeEventsFilter { limit: PAGE, ..target::events(&ledgers, position.cursor) });
@@ -241,7 +273,8 @@ impl<'a> Back<'a> {
             position,
             highest,
             extract,
-            has_uuids,
+            has_account_uuids,
+            has_transfer_uuids,
             needs_escapes: reader.value("SELECT getdatabaseencoding() NOT IN ('UTF8', 'SQL_ASCII')").await?,
         }))
     }
@@ -289,7 +322,8 @@ impl<'a> Back<'a> {
         }
     }
 
-    /// Ends a page before the first chain that needs a statement which `[back]` lacks. Returns the error for that chain.
+    /// Ends a page before the first chain that needs a statement which `[back]` lacks. Returns the error for that
+    /// chain.
     fn end_before_missing_statement(&self, page: &mut ChangeEvents) -> Option<Failure> {
         let lacks_statement = |event| self.comes_back(event) && !self.statements.contains_key(&change_of(event));
         let index = page.events.iter().position(lacks_statement)?;
@@ -312,7 +346,11 @@ impl<'a> Back<'a> {
         let mut accounts = Vec::new();
         for account in created.iter().chain(named) {
             let is_new = !self.extract.account_keys.contains_key(&account.id) && seen.insert(account.id);
-            if is_new && !self.accepted.contains(&source_comparison::of_account("extra", &self.extract, account.id)) {
+            if !is_new {
+                continue;
+            }
+            let extra = source_comparison::of_account(DifferenceKind::Extra, &self.extract, account.id);
+            if !self.accepted.contains(&extra) {
                 accounts.push(account);
             }
         }
@@ -346,22 +384,32 @@ impl<'a> Back<'a> {
             let key = self.account_key(account.id);
             self.extract.account_keys.insert(account.id, key);
         }
-        // What the source has already was missing at the cut-over, and was booked in the ledger by hand.
-        for event in
-            events.iter().filter(|it| !it.kind.records_transfer() || self.extract.find(it.transfer.id).is_none())
-        {
-            self.apply_event(event).await?;
+        for event in events {
+            // A transfer that the source has already was missing at the cut-over, and was booked in the ledger by hand.
+            let is_in_source = event.kind.records_transfer() && self.extract.find(event.transfer.id).is_some();
+            if !is_in_source {
+                self.apply_event(event).await?;
+            }
         }
         self.check_booked(events).await?;
         self.writer.execute("COMMIT").await?;
         self.position = next;
 
         let applied = Applied { accounts: accounts.len(), events: events.len(), cursor: next.cursor.to_string() };
+        self.show_progress(&applied)?;
+        match missing_statement {
+            Some(failure) => Err(failure),
+            None => Ok(page.has_more),
+        }
+    }
+
+    /// Records the cursor for the message of an interruption, and prints a line if anything was applied.
+    fn show_progress(&self, applied: &Applied) -> Result<(), Failure> {
         let has_changes = applied.accounts + applied.events > 0;
         interruption::progress(format!("the source has the ledger's events up to {}", applied.cursor));
         match self.output {
             _ if !has_changes => {}
-            Output::Json => output::json_line(&applied)?,
+            Output::Json => output::json_line(applied)?,
             Output::Table => {
                 output::line(&format!(
                     "applied {} accounts and {} events, up to {}",
@@ -369,10 +417,7 @@ impl<'a> Back<'a> {
                 ))?;
             }
         }
-        match missing_statement {
-            Some(failure) => Err(failure),
-            None => Ok(page.has_more),
-        }
+        Ok(())
     }
 
     /// Adds the differences in `debits_pending`. Blocks on the source and on a quorum.
@@ -380,8 +425,9 @@ impl<'a> Back<'a> {
         let extract = self.writer.read(Scope { from: self.highest.as_deref(), ..Scope::ALL }).await?.extract;
         let rows = source_comparison::rows_by_id(&extract);
         target::each_account(self.target, &self.ledgers, 1..=self.position.log_time, |account| {
-            differences
-                .extend(rows.get(&account.id).and_then(|row| source_comparison::of_held(&extract, row, &account)));
+            if let Some(row) = rows.get(&account.id) {
+                differences.extend(source_comparison::of_held(&extract, row, &account));
+            }
         })
         .await
     }
@@ -395,11 +441,13 @@ impl<'a> Back<'a> {
                 _ => failure,
             }
         })?;
+
         // Dropping the connection rolls its transaction back.
         if self.has_changes().await.map_err(within("the write block exists"))? {
             return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the write block exists")
                 .advise("revoke the application's credential, and run the command again"));
         }
+
         let dropped = async {
             self.writer.execute("COMMIT").await?;
             self.has_changes().await
@@ -417,9 +465,10 @@ impl<'a> Back<'a> {
         }
     }
 
-    /// Whether the ledger has a change event or an account after the position. Blocks on a quorum.
+    /// Returns whether the ledger has a change event or an account after the position. Blocks on a quorum.
     async fn has_changes(&self) -> Result<bool, Failure> {
-        let (Back { target, ledgers, position, .. }, mut count) = (self, 0);
+        let Back { target, ledgers, position, .. } = self;
+        let mut count = 0;
         let now = target::each_event(*target, ledgers, position.cursor, |_| {
             count += 1;
             Ok(())
@@ -429,8 +478,11 @@ impl<'a> Back<'a> {
         Ok(count > 0)
     }
 
-    /// Begins a transaction that moves the position. Fails, to start again, if another `back` has finished, or has
-    /// moved it and this page isn't empty: other ledgers' events move it all the time, and `--finish` would never get its turn.
+    /// Begins a transaction that moves the stored position to `next`.
+    ///
+    /// Fails with `Kind::Unavailable`, so that the command starts again, if another `back` has finished or has moved
+    /// the position. An empty page tolerates a moved position: other ledgers' events move it all the time, and
+    /// `--finish` would never get its turn.
     async fn begin(&self, next: Position, is_empty: bool) -> Result<(), Failure> {
         let Position { cursor, log_time } = self.position;
         // A suspended `back` keeps the position locked until PostgreSQL ends its session.
@@ -450,8 +502,9 @@ impl<'a> Back<'a> {
     async fn check_booked(&mut self, events: &[ChangeEvent]) -> Result<(), Failure> {
         let moved = events.iter().filter(|event| event.kind.records_transfer() && posted(&event.transfer) > 0);
         let mut unseen: Vec<&ChangeEvent> = moved.collect();
-        let movement = |it: &Transfer| (it.debit_account_id, it.credit_account_id, posted(it));
-        // The new rows are after the highest position, unless the statement chooses its own.
+        let movement = |transfer: &Transfer| (transfer.debit_account_id, transfer.credit_account_id, posted(transfer));
+        // The new rows are after the highest position, unless the statement chooses their positions. In that case a
+        // second read searches all rows.
         for from in [self.highest.as_deref(), None] {
             if !unseen.is_empty() {
                 if from.is_none() {
@@ -460,20 +513,24 @@ impl<'a> Back<'a> {
                 }
                 let rows = self.writer.read_transfers(from).await?;
                 let row = |id| rows.find(id).and_then(|index| rows.row(index).ok());
-                unseen.retain(|it| {
-                    row(it.transfer.id).is_none_or(|row| movement(&row.transfer) != movement(&it.transfer))
+                unseen.retain(|event| {
+                    row(event.transfer.id).is_none_or(|row| movement(&row.transfer) != movement(&event.transfer))
                 });
             }
         }
+
         if let Some(event) = unseen.first() {
-            let (name, id) = (change_of(event).name(), event.transfer.id);
+            let name = change_of(event).name();
+            let id = event.transfer.id;
             let message =
                 format!("back.{name}: afterwards the query doesn't return transfer {id} with its accounts and amount");
             return Err(Failure::new(Kind::Conflict, message).advise(
                 "it was rolled back; the statement must store $1 as the id, the query must return that id, and no other row may have it",
             ));
         }
-        self.highest = self.writer.highest_position(self.highest.as_deref()).await?.or(self.highest.take());
+        if let Some(highest) = self.writer.highest_position(self.highest.as_deref()).await? {
+            self.highest = Some(highest);
+        }
         Ok(())
     }
 
@@ -482,6 +539,7 @@ impl<'a> Back<'a> {
         self.execute(Change::Account, account.id.0, &[Some(self.account_key(account.id)), Some(json)]).await
     }
 
+    /// Runs the statement for an event's kind of change, with its six parameters.
     async fn apply_event(&self, event: &ChangeEvent) -> Result<(), Failure> {
         let transfer = &event.transfer;
         let amount = i128::try_from(transfer.amount.0);
@@ -489,12 +547,13 @@ impl<'a> Back<'a> {
             Failure::new(Kind::Conflict, format!("transfer {}: its amount is beyond 127 bits", transfer.id))
                 .advise("reverse it in the ledger, and pass the rows of both from `jangbu reconcile` as --accept")
         })?;
+        let named_id = transfer.named_id();
         let parameters = [
             Some(self.transfer_key(transfer.id)?),
             Some(self.account_key(transfer.debit_account_id)),
             Some(self.account_key(transfer.credit_account_id)),
             Some(text::decimal_text(amount, self.extract.scale_of_ledger(transfer.ledger))),
-            (transfer.named_id() != TransferId::ZERO).then(|| self.transfer_key(transfer.named_id())).transpose()?,
+            if named_id == TransferId::ZERO { None } else { Some(self.transfer_key(named_id)?) },
             Some(self.json(&ChangeEventView::from(event))?),
         ];
         self.execute(change_of(event), transfer.id.0, &parameters).await
@@ -511,7 +570,8 @@ impl<'a> Back<'a> {
         applied.map_err(|failure| within(&format!("back.{}, for id {id}", change.name()))(failure))
     }
 
-    /// PostgreSQL converts each parameter to the database's encoding, even one that the statement doesn't use.
+    /// Returns a record as JSON, which is pure ASCII if the database's encoding lacks characters. PostgreSQL converts
+    /// each parameter to that encoding, even one that the statement doesn't use.
     fn json(&self, view: &impl Serialize) -> Result<String, Failure> {
         let json = serde_json::to_string(view).map_err(std::io::Error::other)?;
         let escape =
@@ -520,13 +580,13 @@ impl<'a> Back<'a> {
     }
 
     fn account_key(&self, id: AccountId) -> String {
-        self.extract.account_keys.get(&id).cloned().unwrap_or_else(|| id_text(id.0, self.has_uuids[0]))
+        self.extract.account_keys.get(&id).cloned().unwrap_or_else(|| id_text(id.0, self.has_account_uuids))
     }
 
     fn transfer_key(&self, id: TransferId) -> Result<String, Failure> {
         match self.extract.find(id) {
             Some(index) => Ok(self.extract.row(index)?.key),
-            None => Ok(id_text(id.0, self.has_uuids[1])),
+            None => Ok(id_text(id.0, self.has_transfer_uuids)),
         }
     }
 }

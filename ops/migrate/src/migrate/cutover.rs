@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Invariants
-//! * The write block is committed only with equal balances, and if both sides have the same accounts, and the same transfers
-//!   since the reconciliation. After anything else it is absent, and the source takes writes.
+//! * The write block is committed only with equal balances, and if both sides have the same accounts, and the same
+//!   transfers since the reconciliation. After anything else it is absent, and the source takes writes.
 
 use std::{
     collections::HashMap,
@@ -32,7 +32,7 @@ use super::{
 use crate::{
     compare::Sums,
     config::{Change, Migration},
-    difference::Accepted,
+    difference::{Accepted, DifferenceKind},
     global_options::GlobalOptions,
     postgres::{Scope, within},
     records,
@@ -70,7 +70,8 @@ pub struct Arguments {
 
 fn pause(text: &str) -> Result<Duration, String> {
     let bounds = Duration::from_millis(100)..=Duration::from_secs(3_600);
-    Some(text::duration(text)?).filter(|pause| bounds.contains(pause)).ok_or_else(|| "must be 100ms to 1h".into())
+    let pause = text::duration(text)?;
+    if bounds.contains(&pause) { Ok(pause) } else { Err("must be 100ms to 1h".into()) }
 }
 
 #[derive(Default, Serialize)]
@@ -92,6 +93,7 @@ struct Reconciled {
 }
 
 impl Arguments {
+    /// Reconciles both sides and creates the write block, unless it exists already. Prints the result.
     pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let mut poller = SourcePoller::connect(&migration).await?;
@@ -104,21 +106,25 @@ impl Arguments {
                 ));
             }
         }
+
         if self.dry_run {
             let Creation { prepare, raise } = creation;
             let rest = "-- The last rows are copied, all balances compared, and the ledger's cursor is stored in the state.\nCOMMIT;";
             return output::line(&format!("{prepare}\n{raise}\n{rest}"));
         }
+
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let accepted = Accepted::read(self.accept.as_deref())?;
         let target = Target { client: &client };
-        // In this order: what is copied after the cursor is after the watermark.
+        // The watermark is read before the cursor, so every row that is copied after the cursor is after the watermark.
         let watermark = poller.stored_watermark(target).await?;
         let reconciled = Reconciled { watermark, cursor: target::now(target).await?.0.cursor };
         let was_write_blocked = write_block::existing(&poller.source, &migration.write_block).await?.is_some();
         if !was_write_blocked {
-            accepted.require_all(source_comparison::compare(&migration, target, source_comparison::WAIT).await?.1)?;
+            let (_, differences) = source_comparison::compare(&migration, target, source_comparison::WAIT).await?;
+            accepted.require_all(differences)?;
         }
+
         // Another cut-over holds this lock while it runs.
         poller.lock().await?;
         write_block::require_no_creation(&poller.source).await?;
@@ -132,7 +138,8 @@ impl Arguments {
                     .advise("run the command again"));
             }
             None => {
-                // No earlier: it would wait for the locks of a write block that is being created.
+                // The statements are checked only now. Earlier, the check could wait for the locks of a write block
+                // that is being created.
                 back::prepare(&poller.source, &migration).await?;
                 self.cut_over(&mut poller, &creation, target, reconciled, &accepted).await?
             }
@@ -140,6 +147,8 @@ impl Arguments {
         output::show(global.output(), &report, Report::text)
     }
 
+    /// Catches up, blocks the source's writers, copies the last rows and compares. Commits the write block only if both
+    /// sides agree within `pause_max`.
     async fn cut_over(
         &self,
         poller: &mut SourcePoller<'_>,
@@ -156,6 +165,8 @@ impl Arguments {
         loader.load(&copied, false).await?;
         let (checked, differences) = source_comparison::compare_since(&copied, target, reconciled.cursor).await?;
         accepted.require_all(differences)?;
+
+        // Forgetting the count makes the last pass read all accounts, whose balances are then compared.
         poller.accounts_count = None;
         let writer = poller.source.source.connect_to_write().await?;
         interruption::progress("there is no write block");
@@ -174,13 +185,14 @@ impl Arguments {
             accepted.require_all(differences)?;
             Ok::<_, Failure>((position, compare_accounts(&extract, target, position, accepted).await?))
         });
-        let compared = compared.await.ok().filter(|_| began.elapsed() < self.pause_max).unwrap_or_else(|| {
-            Err(Failure::new(
-                Kind::Unavailable,
-                format!("catching up and comparing took more than {:?}", self.pause_max),
-            )
-            .advise("try again when no long transaction is open, or with a longer --pause-max"))
-        });
+        let compared = match compared.await {
+            Ok(compared) if began.elapsed() < self.pause_max => compared,
+            _ => {
+                let message = format!("catching up and comparing took more than {:?}", self.pause_max);
+                Err(Failure::new(Kind::Unavailable, message)
+                    .advise("try again when no long transaction is open, or with a longer --pause-max"))
+            }
+        };
         // Dropping the connection rolls its transaction back.
         let (position, report) = compared.map_err(|failure| Failure {
             message: format!("there is no write block, and the source takes writes: {failure}"),
@@ -210,18 +222,23 @@ async fn compare_accounts(
         return Err(Failure::usage("accounts: the query has no column `balance` to compare")
             .advise("add one, if need be as the sum of the account's rows"));
     }
-    let (listed, mut found, mut differences) = (source_comparison::rows_by_id(extract), HashMap::new(), Vec::new());
+
+    let listed = source_comparison::rows_by_id(extract);
+    let mut found = HashMap::new();
+    let mut differences = Vec::new();
     target::each_account(target, &records::ledgers(extract), 1..=at.log_time, |account| {
-        match listed.contains_key(&account.id) {
-            true => drop(found.insert(account.id, account)),
-            false => differences.push(source_comparison::of_account("extra", extract, account.id)),
+        if listed.contains_key(&account.id) {
+            found.insert(account.id, account);
+        } else {
+            differences.push(source_comparison::of_account(DifferenceKind::Extra, extract, account.id));
         }
     })
     .await?;
+
     for row in &extract.accounts {
         match found.get(&row.account.id) {
             Some(account) => differences.extend(source_comparison::of_fields(extract, row, account)),
-            None => differences.push(source_comparison::of_account("missing", extract, row.account.id)),
+            None => differences.push(source_comparison::of_account(DifferenceKind::Missing, extract, row.account.id)),
         }
         let account = found.get(&row.account.id).cloned().unwrap_or_default();
         let scale = extract.scale_of_ledger(row.account.ledger);
@@ -230,8 +247,9 @@ async fn compare_accounts(
         differences.extend(source_comparison::of_held(extract, row, &account));
     }
     accepted.require_all(differences)?;
-    let has_holds = found.values().filter(|it| source_comparison::has_holds(it));
-    let (accounts_compared, accounts_with_holds) = (extract.accounts.len() as u64, has_holds.count() as u64);
+
+    let accounts_compared = extract.accounts.len() as u64;
+    let accounts_with_holds = found.values().filter(|account| source_comparison::has_holds(account)).count() as u64;
     Ok(Report { write_blocked: true, accounts_compared, accounts_with_holds, ..Report::default() })
 }
 
@@ -240,7 +258,8 @@ impl Report {
         if self.already {
             return format!("the write block exists already; the source has the ledger's events up to {}", self.cursor);
         }
-        let (accounts, pause) = (text::grouped(self.accounts_compared), self.pause_ms as f64 / 1e3);
+        let accounts = text::grouped(self.accounts_compared);
+        let pause = self.pause_ms as f64 / 1e3;
         let holds = match self.accounts_with_holds {
             0 => String::new(),
             count => format!(

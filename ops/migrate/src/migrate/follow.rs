@@ -1,16 +1,18 @@
 //! `jangbu migrate run`: copies the source, then polls it for the rows from a watermark on.
 //!
-//! A transaction draws its position before it commits, so a row can appear below the highest position that was read. The
-//! watermark therefore advances only behind a barrier:
+//! A transaction draws its position before it commits, so a row can appear below the highest position that was read.
+//! The watermark therefore advances only behind a barrier:
 //!
 //! ```text
-//!     note the highest position, then the open transactions ─► all of them have ended ─► read once more ─► advance to it
+//!     note the highest position, then the open transactions ─► all of them have ended ─► read once more
+//!         ─► advance to the noted position
 //! ```
 //!
 //! Meanwhile each pass reads from the old watermark, and leaves out the rows that the ledger has.
 //!
 //! Invariants
-//! * Every row below the watermark is in the ledger, if positions come from an uncached sequence, or are a `timestamptz` from `now()`.
+//! * Every row below the watermark is in the ledger, if positions come from an uncached sequence, or are a
+//!   `timestamptz` from `now()`.
 //! * A stored watermark counts only for the same source and query, and for a cluster whose history has its cursor.
 //! * Passes never overlap, also between processes: each holds `PASS_LOCK`.
 
@@ -54,7 +56,7 @@ use crate::{
 const POLLER_LOCK: i64 = 0x6a61_6e67_6275_0001;
 const PASS_LOCK: i64 = 0x6a61_6e67_6275_0002;
 
-/// Between the lines of progress for people.
+/// The shortest time between two lines of progress, unless the output is JSON.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the source may have no new transfer before `run` checks that it still follows the primary.
@@ -102,6 +104,7 @@ struct Status {
 }
 
 impl Arguments {
+    /// Copies files once. Follows a database until the cut-over, or for one pass with `--once`.
     pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
@@ -113,7 +116,8 @@ impl Arguments {
             different: HashSet::new(),
         };
         if let Source::Files { .. } = migration.source {
-            let (began, (extract, _)) = (Instant::now(), migration.read_all().await?);
+            let began = Instant::now();
+            let (extract, _) = migration.read_all().await?;
             let loaded = loader.load(&extract, true).await?;
             Status::of(&extract, &loaded, began, None).show(global.output())?;
         } else if self.once {
@@ -128,6 +132,7 @@ impl Arguments {
         }
     }
 
+    /// Copies new rows in passes until the source is write-blocked. Fails if another `run` follows the same database.
     async fn follow(&self, migration: &Migration, loader: &mut Loader<'_>, output: Output) -> Result<(), Failure> {
         let mut poller = SourcePoller::connect(migration).await?;
         // The session of a poller that was just killed needs a moment to end.
@@ -137,7 +142,9 @@ impl Arguments {
             return Err(Failure::new(kind, format!("another `jangbu migrate run` follows this database: {holder}"))
                 .advise("end it first; the session of one that was cut off ends within half a minute"));
         }
-        let (mut began, mut shown, mut sum) = (Instant::now(), None, Status::default());
+
+        let mut began = Instant::now();
+        let mut printer = StatusPrinter { output, shown_at: None, unshown: Status::default() };
         let mut quiet_since = Instant::now();
         loop {
             poller.lock().await?;
@@ -158,20 +165,10 @@ impl Arguments {
             let (extract, loaded) = poller.pass(loader, rescan).await?;
             poller.source.execute(&format!("SELECT pg_advisory_unlock({PASS_LOCK})")).await?;
 
-            let mut status = Status::of(&extract, &loaded, previous, poller.watermark.clone());
+            let status = Status::of(&extract, &loaded, previous, poller.watermark.clone());
             drop(extract);
-            status.accounts_created += sum.accounts_created;
-            status.transfers_created += sum.transfers_created;
-            status.lag_ms = status.lag_ms.max(sum.lag_ms);
-            let has_news = status.accounts_created + status.transfers_created > 0;
-            let is_due = |shown: Instant| has_news && (output == Output::Json || shown.elapsed() >= STATUS_INTERVAL);
-            sum = Status::default();
-            if shown.is_none_or(is_due) {
-                status.show(output)?;
-                shown = Some(Instant::now());
-            } else if has_news {
-                sum = status;
-            }
+            printer.add(status)?;
+
             if self.once {
                 return Ok(());
             }
@@ -187,10 +184,41 @@ impl Arguments {
     }
 }
 
+/// Prints the lines of progress, and adds up the passes between two lines.
+struct StatusPrinter {
+    output: Output,
+    shown_at: Option<Instant>,
+    unshown: Status,
+}
+
+impl StatusPrinter {
+    /// Adds a pass. Prints a line after the first pass, and later if records were created and a line is due.
+    fn add(&mut self, mut status: Status) -> Result<(), Failure> {
+        let unshown = std::mem::take(&mut self.unshown);
+        status.accounts_created += unshown.accounts_created;
+        status.transfers_created += unshown.transfers_created;
+        status.lag_ms = status.lag_ms.max(unshown.lag_ms);
+
+        let has_news = status.accounts_created + status.transfers_created > 0;
+        let is_due = match self.shown_at {
+            None => true,
+            Some(shown_at) => has_news && (self.output == Output::Json || shown_at.elapsed() >= STATUS_INTERVAL),
+        };
+        if is_due {
+            status.show(self.output)?;
+            self.shown_at = Some(Instant::now());
+        } else if has_news {
+            self.unshown = status;
+        }
+        Ok(())
+    }
+}
+
 impl Status {
     fn of(extract: &Extract, loaded: &Loaded, since: Instant, watermark: Option<String>) -> Status {
         let Loaded { accounts_created, transfers_created, .. } = *loaded;
-        let (rows_read, lag_ms) = (extract.len() as u64, since.elapsed().as_millis() as u64);
+        let rows_read = extract.len() as u64;
+        let lag_ms = since.elapsed().as_millis() as u64;
         Status { accounts_created, transfers_created, rows_read, lag_ms, watermark }
     }
 
@@ -198,7 +226,8 @@ impl Status {
         if output == Output::Json {
             return output::json_line(self);
         }
-        let (accounts, transfers) = (text::grouped(self.accounts_created), text::grouped(self.transfers_created));
+        let accounts = text::grouped(self.accounts_created);
+        let transfers = text::grouped(self.transfers_created);
         let watermark = self.watermark.as_ref().map(|at| format!(", watermark {at}")).unwrap_or_default();
         let lag = self.lag_ms as f64 / 1e3;
         output::line(&format!("created {accounts} accounts and {transfers} transfers; lag {lag:.1} s{watermark}"))
@@ -211,13 +240,14 @@ pub struct Loader<'a> {
     keeps_dates: bool,
     /// The caller compares the rows itself, and knows which differences are accepted.
     is_reconciled: bool,
-    /// `None` once rows were loaded or reconciled.
+    /// The checks of the first load. They are removed once rows were loaded or reconciled.
     first_load: Option<FirstLoad>,
     /// The rows that were updated after their copy. They stop nothing, as no run can change them.
     different: HashSet<String>,
 }
 
-/// What the first read of all rows tolerates in the ledger. Otherwise these are signs of another's ids, or of changed ones.
+/// The differences that the first read of all rows tolerates in the ledger. By default it tolerates none, because they
+/// suggest that another source uses the same ids, or that the ids have changed.
 #[derive(Clone, Copy)]
 struct FirstLoad {
     allows_different: bool,
@@ -225,21 +255,23 @@ struct FirstLoad {
 }
 
 impl<'a> Loader<'a> {
-    /// For a source that was just reconciled with the ledger.
+    /// Returns a loader for a source that was just reconciled with the ledger.
     pub fn reconciled(target: Target<'a>) -> Loader<'a> {
         Loader { target, keeps_dates: false, is_reconciled: true, first_load: None, different: HashSet::new() }
     }
 
-    /// `is_all`: the extract has all rows of the source. Only then are dates kept.
+    /// Creates the extract's rows that the ledger lacks. Dates are kept only with `is_all`, which says that the extract
+    /// has all rows of the source.
     pub async fn load(&mut self, extract: &Extract, is_all: bool) -> Result<Loaded, Failure> {
         stop_at(&extract.problems)?;
-        let first_load = self.first_load.filter(|_| is_all);
+        let first_load = if is_all { self.first_load } else { None };
         if first_load.is_some() {
             let unbalanced = extract.unbalanced.iter().map(Problem::to_string);
             for line in first_lines(unbalanced, "`jangbu migrate assess` names all") {
                 output::note(format!("warning: {line}"));
             }
         }
+
         let spinner = is_all.then(|| progress::spinner("trying the rows"));
         let mut plan = Plan::of(extract, Some(self.target)).await?;
         if let Some(first_load) = first_load {
@@ -252,9 +284,12 @@ impl<'a> Loader<'a> {
                 kept => kept?,
             }
         }
-        spinner.inspect(indicatif::ProgressBar::finish_and_clear);
-        let is_tolerated = |it: &mut Problem| {
-            it.kind == ProblemKind::Different || (it.kind == ProblemKind::Taken && self.is_reconciled)
+        if let Some(spinner) = spinner {
+            spinner.finish_and_clear();
+        }
+
+        let is_tolerated = |problem: &mut Problem| {
+            problem.kind == ProblemKind::Different || (problem.kind == ProblemKind::Taken && self.is_reconciled)
         };
         for problem in plan.problems.extract_if(.., is_tolerated) {
             if self.different.insert(problem.to_string()) {
@@ -263,11 +298,12 @@ impl<'a> Loader<'a> {
         }
         stop_at(&plan.problems)?;
         plan.check_chains(EVENTS_MAX)?;
+
         if first_load.is_some() && !plan.transfers.is_empty() {
             if !self.target.sees_all_ledgers().await? {
                 output::note(format!("warning: {OTHER_LEDGERS}"));
             }
-            let dates = report::dates_text(plan.dated_after.is_some(), plan.dates_moved(extract));
+            let dates = report::dates_text(report::Dates::of(&plan), plan.dates_moved(extract));
             output::note(format!("copying {} transfers; dates {dates}", text::grouped(plan.transfers.len() as u64)));
         }
         let loaded = run::run(extract, &plan, self.target, EVENTS_MAX).await?;
@@ -280,9 +316,8 @@ impl FirstLoad {
     /// Fails if the plan of all rows might book payments on another's account, or a second time under new ids. Blocks
     /// on a quorum.
     async fn check_ids(self, extract: &Extract, plan: &Plan, target: Target<'_>) -> Result<(), Failure> {
-        if !self.allows_different
-            && plan.problems.iter().any(|it| matches!(it.kind, ProblemKind::Different | ProblemKind::Taken))
-        {
+        let has_used_id = |problem: &Problem| matches!(problem.kind, ProblemKind::Different | ProblemKind::Taken);
+        if !self.allows_different && plan.problems.iter().any(has_used_id) {
             let advice = "give the rows ids that the cluster doesn't have; or, if they were copied and then updated, pass --rescan";
             stop_at(&plan.problems).map_err(|failure| failure.advise(advice))?;
         }
@@ -290,12 +325,19 @@ impl FirstLoad {
             return Ok(());
         }
         let Some(id) = target.account_with_other_transfers(extract).await? else { return Ok(()) };
-        let (key, count) = (&extract.account_keys[&id], plan.transfers.len());
-        Err(Failure::new(Kind::Conflict, format!("account {key} has transfers that the source lacks, so the {count} new row(s) may be booked already under other ids"))
-            .advise("keep the ids of the first copy. `jangbu reconcile` names these transfers as extra; if they are rightly so, pass --allow-extra"))
+        let key = &extract.account_keys[&id];
+        let count = plan.transfers.len();
+        let message = format!(
+            "account {key} has transfers that the source lacks, so the {count} new row(s) may be booked already \
+             under other ids"
+        );
+        let advice = "keep the ids of the first copy. `jangbu reconcile` names these transfers as extra; if they are \
+                      rightly so, pass --allow-extra";
+        Err(Failure::new(Kind::Conflict, message).advise(advice))
     }
 }
 
+/// Fails if there are problems, and lists the first of them in the message.
 fn stop_at(problems: &[Problem]) -> Result<(), Failure> {
     report::check(problems).map_err(|failure| {
         let lines = first_lines(problems.iter().map(Problem::to_string), "`jangbu migrate assess` names all");
@@ -310,7 +352,8 @@ pub struct SourcePoller<'a> {
     path: PathBuf,
     watermark: Option<String>,
     barrier: Option<Barrier>,
-    /// As of the last pass. Accounts have no position, so they are read again if their number changes.
+    /// The number of accounts in the last pass. Accounts have no position, so they are read again if their number
+    /// changes.
     pub accounts_count: Option<i64>,
 }
 
@@ -320,7 +363,7 @@ struct Barrier {
     open: BTreeSet<String>,
 }
 
-/// The file beside migrate.toml.
+/// The content of the state file beside migrate.toml.
 #[derive(Serialize, Deserialize)]
 struct Stored {
     source: String,
@@ -343,7 +386,7 @@ impl<'a> SourcePoller<'a> {
             .advise("wait for that copy or cut-over to end, or end its session with pg_terminate_backend"))
     }
 
-    /// Takes an advisory lock, or returns who has it.
+    /// Takes an advisory lock and returns `None`. If the lock isn't free within `wait`, describes its holder instead.
     async fn try_lock(&self, key: i64, wait: Duration) -> Result<Option<String>, Failure> {
         let wait_ms = wait.as_millis();
         match self.source.execute(&format!("SET LOCAL lock_timeout = {wait_ms}; SELECT pg_advisory_lock({key})")).await
@@ -351,7 +394,7 @@ impl<'a> SourcePoller<'a> {
             Err(failure) if failure.kind == Kind::Unavailable => {}
             locked => return locked.map(|()| None),
         }
-        // Fails in its turn if it was the connection that failed.
+        // If the cause was a lost connection and not the lock's timeout, this query fails too.
         let query = "SELECT pid, usename::text FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' \
             AND granted AND datname = current_database() AND classid = $1 AND objid = $2";
         let holder = self.source.rows(query, &[&((key >> 32) as u32), &(key as u32)]).await?.pop();
@@ -369,9 +412,11 @@ impl<'a> SourcePoller<'a> {
         }
         if self.watermark.is_some() && self.source.highest_position(self.watermark.as_deref()).await?.is_none() {
             // The source was restored, and draws these positions again.
-            (self.watermark, self.barrier) = (None, None);
+            self.watermark = None;
+            self.barrier = None;
         }
-        let from = self.watermark.clone().filter(|_| !rescan);
+
+        let from = if rescan { None } else { self.watermark.clone() };
         if self.barrier.is_none() {
             self.barrier = self.note_barrier().await?;
         }
@@ -381,44 +426,52 @@ impl<'a> SourcePoller<'a> {
             sleep(Duration::from_millis(20)).await;
         }
         let settled = self.barrier.take_if(|barrier| barrier.open.is_empty());
-        let read = loop {
-            let unless_accounts_count = self.accounts_count.filter(|_| from.is_some());
+
+        let (extract, loaded) = loop {
+            let unless_accounts_count = if from.is_some() { self.accounts_count } else { None };
             let snapshot = self.source.read(Scope { from: from.as_deref(), unless_accounts_count }).await?;
             self.accounts_count = Some(snapshot.accounts_count);
             if self.barrier.is_none() {
                 self.barrier = self.note_barrier().await?;
             }
             match loader.load(&snapshot.extract, from.is_none()).await {
-                // One account may have come, and another gone.
+                // The accounts weren't read, as their number is unchanged. But one may have been added and another
+                // deleted, so the read is repeated with them.
                 Err(failure) if failure.kind == Kind::Conflict && unless_accounts_count == self.accounts_count => {
                     self.accounts_count = None;
                 }
                 loaded => break (snapshot.extract, loaded?),
             }
         };
-        if let Some(Barrier { position, .. }) = settled.filter(|it| Some(&it.position) != self.watermark.as_ref()) {
-            self.store_watermark(position, &read.0, loader.target).await?;
+
+        if let Some(Barrier { position, .. }) = settled
+            && self.watermark.as_ref() != Some(&position)
+        {
+            self.store_watermark(position, &extract, loader.target).await?;
         }
-        Ok(read)
+        Ok((extract, loaded))
     }
 
-    /// Returns `None` while the source has no transfer whose position can be a watermark.
+    /// Notes the highest position, and then the open transactions. Returns `None` while the source has no transfer
+    /// whose position can be a watermark.
     async fn note_barrier(&self) -> Result<Option<Barrier>, Failure> {
         let Some(position) = self.source.highest_position(self.watermark.as_deref()).await? else { return Ok(None) };
         Ok(Some(Barrier { position, open: self.open_transactions().await? }))
     }
 
-    /// By their locks: a transaction that has only drawn from a sequence is in no snapshot. Without those of other databases,
-    /// and of autovacuum, which has no user.
+    /// Returns the open transactions, except those of other databases and of autovacuum, which has no user. They are
+    /// found by their locks, because a transaction that has only drawn from a sequence is in no snapshot.
     async fn open_transactions(&self) -> Result<BTreeSet<String>, Failure> {
         let query = "SELECT virtualxid FROM pg_locks WHERE locktype = 'virtualxid' AND granted AND pid <> pg_backend_pid() \
             AND pid NOT IN (SELECT pid FROM pg_stat_activity WHERE datname <> current_database() OR usesysid IS NULL)";
         Ok(self.source.column(query).await?.into_iter().collect())
     }
 
+    /// Removes the transactions that have ended from the barrier, and returns whether none is left.
     async fn has_settled(&mut self) -> Result<bool, Failure> {
         let open = self.open_transactions().await?;
-        // One of the barrier's transactions may have been prepared, which releases its lock. Asked second, so that none is missed.
+        // One of the barrier's transactions may have been prepared, which releases its lock. Prepared transactions are
+        // read after the open ones, so that none is missed.
         let prepared = "SELECT transaction::text FROM pg_prepared_xacts WHERE database = current_database()";
         let prepared: Vec<String> = self.source.column(prepared).await?;
         let Some(barrier) = &mut self.barrier else { return Ok(true) };
@@ -427,14 +480,18 @@ impl<'a> SourcePoller<'a> {
         Ok(barrier.open.is_empty())
     }
 
+    /// Returns the state file's watermark, if it is for this source and the cluster's history has its cursor.
     pub async fn stored_watermark(&self, target: Target<'_>) -> Result<Option<String>, Failure> {
         let bytes = match atomic_file::read(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             bytes => bytes.during(|| self.path.display().to_string())?,
         };
-        let stored = serde_json::from_slice::<Stored>(&bytes).ok();
-        let stored = stored.filter(|stored| stored.source == self.source.source.fingerprint());
-        let Some((Ok(cursor), watermark)) = stored.map(|it| (it.cursor.parse(), it.watermark)) else { return Ok(None) };
+        let Ok(Stored { source, watermark, cursor }) = serde_json::from_slice(&bytes) else { return Ok(None) };
+        if source != self.source.source.fingerprint() {
+            return Ok(None);
+        }
+        let Ok(cursor) = cursor.parse() else { return Ok(None) };
+
         let filter = ChangeEventsFilter { limit: 1, ..ChangeEventsFilter::after(cursor) };
         // This can be a command's first call to the cluster, which should report wrong endpoints soon.
         let client = target.client.with_retry_timeout(Duration::ZERO);
@@ -444,6 +501,7 @@ impl<'a> SourcePoller<'a> {
         }
     }
 
+    /// Writes a new watermark to the state file. Fails if the cluster has lost rows that were copied.
     async fn store_watermark(
         &mut self,
         watermark: String,
@@ -451,13 +509,15 @@ impl<'a> SourcePoller<'a> {
         target: Target<'_>,
     ) -> Result<(), Failure> {
         let cursor = target.client.latest_cursor().await?.to_string();
-        // A restored cluster may have begun to answer within the pass. Checked after the cursor, which shows any later loss.
+        // A restored cluster may have begun to answer within the pass. The rows are checked after the cursor is read,
+        // because the cursor shows any later loss.
         let lacking = Plan::of(loaded, Some(target)).await?;
         let has_older_rows = self.watermark.is_none() || self.stored_watermark(target).await?.is_some();
         if !(has_older_rows && lacking.accounts.is_empty() && lacking.transfers.is_empty()) {
             return Err(Failure::new(Kind::Unavailable, "the cluster has lost rows that were copied")
                 .advise("run the command again: it copies them"));
         }
+
         let stored = Stored { source: self.source.source.fingerprint(), watermark, cursor };
         let bytes = serde_json::to_vec(&stored).map_err(io::Error::other)?;
         atomic_file::replace(&self.path, &bytes, 0o644).during(|| self.path.display().to_string())?;

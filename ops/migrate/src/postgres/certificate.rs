@@ -1,7 +1,8 @@
 //! Verifies the source's certificate against a file of trusted certificates.
 //!
-//! The usual OpenSSL commands make certificates that the web's rules refuse: a self-signed one is marked as an authority, and has
-//! its host only in the common name. So a certificate that is itself in the file needs no chain. Any other follows the web's rules.
+//! The usual OpenSSL commands make certificates that the web's rules refuse: a self-signed one is marked as an
+//! authority, and has its host only in the common name. So a certificate that is itself in the file needs no chain. Any
+//! other follows the web's rules.
 //!
 //! Invariants
 //! * Every certificate must be valid now and name the host, and the server must prove that it has the private key.
@@ -65,6 +66,7 @@ impl ServerCertVerifier for Verifier {
             verify_server_name(&parsed, host)?;
             return Ok(ServerCertVerified::assertion());
         }
+
         let certificate = parse(certificate)?;
         let now = now.as_secs().cast_signed();
         if now < certificate.validity().not_before.timestamp() {
@@ -105,7 +107,8 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Returns whether a trusted certificate may vouch for others. An old root has no extension that says so, but is self-issued.
+/// Returns whether a trusted certificate may vouch for others. An old root has no extension that says so, but is
+/// self-issued.
 fn is_authority(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = parse(certificate) else { return false };
     match certificate.basic_constraints() {
@@ -135,7 +138,7 @@ fn host_names(certificate: &X509Certificate<'_>) -> Result<Vec<String>, Error> {
     Ok(extension.value.general_names.iter().filter_map(host_name).collect())
 }
 
-/// Returns whether a certificate's name stands for the host. A leading `*` stands for the first label of a DNS name.
+/// Returns whether a certificate's name matches the host. A leading `*` matches the first label of a DNS name.
 fn covers(name: &str, host: &ServerName<'_>) -> bool {
     match (name.strip_prefix("*."), host) {
         (Some(domain), ServerName::DnsName(host)) => {

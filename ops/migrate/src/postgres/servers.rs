@@ -1,8 +1,10 @@
 //! Parses the address of the source, and opens a session with one of its servers.
 //!
 //! Invariants
-//! * A session has all of `REQUIRED_SETTINGS`, as the server itself reports. So it doesn't pass through a connection pooler.
-//! * The server's certificate and name are verified. Plain text is used only on this machine, or with `sslmode=disable`.
+//! * A session has all of `REQUIRED_SETTINGS`, as the server itself reports. So it doesn't pass through a connection
+//!   pooler.
+//! * The server's certificate and name are verified. Plain text is used only on this machine, or with
+//!   `sslmode=disable`.
 
 use std::{env, net::IpAddr, path::Path, time::Duration};
 
@@ -25,8 +27,8 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// The settings that a migration depends on. They are sent as startup options, because a pooler would pass a `SET` on to the
-/// application's sessions.
+/// The settings that a migration depends on. They are sent as startup options, because a pooler would pass a `SET` on
+/// to the application's sessions.
 const REQUIRED_SETTINGS: [(&str, &str); 8] = [
     ("TimeZone", "UTC"),
     ("DateStyle", "ISO"),
@@ -42,7 +44,8 @@ const REQUIRED_SETTINGS: [(&str, &str); 8] = [
 
 /// The timeouts that replace those of the role or the database. The address's `options` can override them.
 ///
-/// Reading a whole history takes long. The idle limit frees the locks of a client that is suspended between two statements.
+/// Reading a whole history takes long. The idle limit frees the locks of a client that is suspended between two
+/// statements.
 const TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=10s";
 
 /// Switches off the timeouts that only newer servers have. An older server would refuse them as startup options.
@@ -91,6 +94,7 @@ impl Servers {
         if has_misplaced_password(&config) || config.get_target_session_attrs() == TargetSessionAttrs::ReadOnly {
             return Err(ADDRESS_ADVICE);
         }
+
         let count = hosts_count(&config);
         let lists_agree = [0, count].contains(&config.get_hosts().len())
             && [0, count].contains(&config.get_hostaddrs().len())
@@ -98,6 +102,7 @@ impl Servers {
         if count == 0 || !lists_agree {
             return Err("name at least one host; a list of ports or of hostaddr needs one value for each host");
         }
+
         if config.get_ssl_mode() == SslMode::Prefer {
             let is_local = config.get_hosts().iter().all(is_local) && config.get_hostaddrs().is_empty();
             config.ssl_mode(if is_local { SslMode::Disable } else { SslMode::Require });
@@ -108,8 +113,8 @@ impl Servers {
         Ok(Servers { config, asks_for_primary })
     }
 
-    /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the schema.
-    /// It lacks the user, because `run` and `cutover` share a watermark, and have their own roles.
+    /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the
+    /// schema. It lacks the user, because `run` and `cutover` share a watermark, and have their own roles.
     pub(super) fn identity(&self) -> String {
         let config = &self.config;
         let database = config.get_dbname().or(config.get_user());
@@ -120,15 +125,17 @@ impl Servers {
         hosts_count(&self.config) > 1
     }
 
-    /// Opens a session with the first server that answers and has the role. A server that takes writes is preferred, because
-    /// the former primary of a switchover may still answer, and only be read-only.
+    /// Opens a session with the first server that answers and has the role. A server that takes writes is preferred,
+    /// because the former primary of a switchover may still answer, and only be read-only.
     ///
-    /// Returns the host's index too. Fails with `Kind::Unavailable` while there is no such server, as during a failover.
+    /// Returns the host's index too. Fails with `Kind::Unavailable` while there is no such server, as during a
+    /// failover.
     pub(super) async fn connect(&self, role: Role) -> Result<(usize, Client), Failure> {
         let count = hosts_count(&self.config);
         let needs_writes = self.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
         let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
         let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_LIMIT);
+
         let mut read_only = Vec::new();
         let mut reasons = Vec::new();
         for index in 0..count {
@@ -150,6 +157,7 @@ impl Servers {
             };
             reasons.push(if count == 1 { reason } else { format!("host {}: {reason}", index + 1) });
         }
+
         if read_only.len() > 1 {
             return Err(Failure::new(
                 Kind::Unavailable,
@@ -187,6 +195,7 @@ impl Servers {
         if let Some(database) = all.get_dbname() {
             config.dbname(database);
         }
+
         // Of two values for one setting, the later one holds.
         let required = REQUIRED_SETTINGS.map(|(name, value)| format!("-c {name}={value}")).join(" ");
         config
@@ -203,6 +212,7 @@ impl Servers {
     }
 }
 
+/// Connects to one server, checks the session's settings, and finds out whether the server takes writes.
 async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
     let tls = match env::var_os("PGSSLROOTCERT").filter(|path| path != "system") {
         Some(path) => certificate::tls_trusting(Path::new(&path)).during(|| "PGSSLROOTCERT".into())?,
@@ -213,6 +223,7 @@ async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
     tokio::spawn(connection);
     check_settings(&client).await?;
     client.batch_execute(DISABLE_NEWER_TIMEOUTS).await.map_err(failure)?;
+
     let state = if first_column(&client, "SELECT pg_is_in_recovery()").await? == ["t"] {
         State::Standby
     } else if first_column(&client, "SHOW transaction_read_only").await? == ["on"] {
@@ -223,8 +234,8 @@ async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
     Ok((client, state))
 }
 
-/// Fails unless the server got each required setting at the start of this session. A pooler drops the settings, or replays them
-/// by `SET` on a session that it shares.
+/// Fails unless the server got each required setting at the start of this session. A pooler drops the settings, or
+/// replays them by `SET` on a session that it shares.
 async fn check_settings(client: &Client) -> Result<(), Failure> {
     let arrived = first_column(client, "SELECT name FROM pg_settings WHERE source = 'client'").await?;
     for (name, _) in REQUIRED_SETTINGS {
@@ -247,7 +258,8 @@ async fn first_column(client: &Client, query: &str) -> Result<Vec<String>, Failu
     Ok(values)
 }
 
-/// Converts an error at the start of a session. Poolers refuse startup options with codes that PostgreSQL has no cause for here.
+/// Converts an error at the start of a session. Poolers refuse startup options with codes that PostgreSQL has no cause
+/// for here.
 fn startup_failure(error: tokio_postgres::Error) -> Failure {
     let pooler_codes = [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
     if error.code().is_some_and(|code| pooler_codes.contains(code)) {
@@ -260,7 +272,8 @@ fn hosts_count(config: &Config) -> usize {
     config.get_hosts().len().max(config.get_hostaddrs().len())
 }
 
-/// Returns whether a name seems to hold a part of the password. The server's errors would repeat it, or the resolver would get it.
+/// Returns whether a name seems to hold a part of the password. The server's errors would repeat it, or the resolver
+/// would get it.
 fn has_misplaced_password(config: &Config) -> bool {
     let has_separator = |name: Option<&str>| name.unwrap_or_default().contains([':', '=']);
     let has_at = |host: &Host| matches!(host, Host::Tcp(name) if name.contains('@'));

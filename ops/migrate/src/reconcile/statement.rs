@@ -1,12 +1,13 @@
 //! Reconciles one account with a bank's statement, for a period of whole days.
 //!
-//! The statement's rows and the account's posted transfers become items: a key, a signed amount and a time. Both sides are read
-//! for the period and the grace around it, because a bank books earlier or later than the ledger. They are read for a second
-//! grace beyond that, where an item within the first may have its real partner.
+//! The statement's rows and the account's posted transfers become items: a key, a signed amount and a time. Both sides
+//! are read for the period and the grace around it, because a bank books earlier or later than the ledger. They are
+//! read for a second grace beyond that, where an item within the first may have its real partner.
 //!
 //! Invariants
 //! * The days of a pair are at most the grace apart.
-//! * Two items match only if neither has another candidate, except that n equal rows match n equal transfers of their day.
+//! * Two items match only if neither has another candidate, except that n equal rows match n equal transfers of their
+//!   day.
 //! * An item's age counts from the end of the period, so the result doesn't depend on when the command runs.
 
 use std::{fs::File, ops::Range, path::Path, time::Duration};
@@ -26,13 +27,13 @@ use jangbu_shared::{
 use serde::Serialize;
 
 use crate::{
-    difference::{Difference, IN_TRANSIT},
+    difference::{Difference, DifferenceKind},
     records::parse_id,
     target::RETRY_TIMEOUT,
 };
 
 const DAY_NS: u64 = 86_400 * 1_000_000_000;
-/// A wrong option makes every row invalid; a screenful shows that.
+/// The most invalid rows that an error lists. A wrong option makes every row invalid, and one screen shows that.
 const INVALID_ROWS_SHOWN_MAX: usize = 20;
 
 #[derive(Debug, Args)]
@@ -51,8 +52,9 @@ pub struct Options {
     /// The last day of that period.
     #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account")]
     pub until: Option<u64>,
-    /// How much earlier or later the bank may book, in whole days: 2d. An unmatched item that is at most this old at the end of
-    /// the period is `in_transit`, which is no error. To find an item that stays in transit, compare a period longer than the grace.
+    /// How much earlier or later the bank may book, in whole days: 2d. An unmatched item that is at most this old at
+    /// the end of the period is `in_transit`, which is no error. To find an item that stays in transit, compare a
+    /// period longer than the grace.
     #[arg(long, value_name = "DURATION", value_parser = text::duration, default_value = "0d", requires = "account")]
     pub grace: Duration,
     /// Money that the bank receives is a debit of the account in the ledger, as for an asset. Without it, a credit.
@@ -73,14 +75,14 @@ pub struct Compared {
 
 #[derive(Debug, Serialize)]
 pub struct Summary {
-    /// All rows of the statement.
+    /// The number of rows in the statement.
     pub rows: usize,
     pub rows_outside_period: usize,
-    /// The account's posted transfers in the period.
+    /// The number of the account's posted transfers in the period.
     pub transfers: usize,
-    /// Pairs of equal amounts, with a side in the period, or one before and one after it.
+    /// The number of pairs with equal amounts that have a side in the period, or one side before and one after it.
     pub matched: usize,
-    /// The statement's, at the end of the period. `None`: it has no balance column, or no rows.
+    /// The statement's balance at the end of the period, if the statement has rows and a balance column.
     pub closing_balance: Option<String>,
     pub unused_columns: Vec<String>,
 }
@@ -113,6 +115,7 @@ pub async fn compare(
     add_defaults(&mut reading, account, by_id);
     let extract = read(file, reading).await?;
     let scale = extract.scale_of_account(account);
+
     if !extract.transfer_fields.contains("timestamp") && (period.end - period.start > DAY_NS || period.grace > 0) {
         return Err(Failure::usage("a grace or several days need the rows' dates").advise("--map timestamp=COLUMN"));
     }
@@ -129,10 +132,13 @@ pub async fn compare(
         ));
     }
 
+    // A transfer of the ledger has the line 0.
     let item = |transfer: &Transfer, time, line| {
         let amount = i128::try_from(posted(transfer)).unwrap_or(i128::MAX);
-        let is_inflow = (transfer.credit_account_id == account) != (line == 0 && options.debit_normal);
-        let id = if by_id || line == 0 { transfer.id.to_string() } else { String::new() };
+        let is_of_ledger = line == 0;
+        let is_credit = transfer.credit_account_id == account;
+        let is_inflow = if is_of_ledger && options.debit_normal { !is_credit } else { is_credit };
+        let id = if by_id || is_of_ledger { transfer.id.to_string() } else { String::new() };
         let reference = if by_reference { transfer.text.reference() } else { "" };
         let key = if by_id { id.clone() } else { reference.to_owned() };
         Item { label: key.clone(), key, amount: if is_inflow { amount } else { -amount }, time, line, id }
@@ -140,30 +146,23 @@ pub async fn compare(
     let mut items = Vec::new();
     for row in extract.rows() {
         let row = row?;
-        if ![row.transfer.debit_account_id, row.transfer.credit_account_id].contains(&account) {
-            return Err(Failure::usage(format!("line {}: neither side is account {account}", row.line)));
-        }
-        if row.transfer.debit_account_id == row.transfer.credit_account_id {
-            return Err(Failure::usage(format!("line {}: both sides are account {account}", row.line)));
-        }
-        if row.transfer.flags != TransferFlags::default() {
-            return Err(Failure::usage(format!("line {}: a statement's row can't have flags", row.line))
-                .advise("ignore the column: --set flags="));
-        }
+        check_row(&row.transfer, row.line, account)?;
         let item = item(&row.transfer, if row.date == 0 { period.start } else { row.date }, row.line);
         items.push(if by_id { Item { label: row.key, ..item } } else { item });
     }
+
     if !items.is_empty() && !items.iter().any(|row| period.with_graces(1).contains(&row.time)) {
         return Err(Failure::usage("all rows of the statement lie outside the period and its grace")
             .advise("check the period, --dates and --utc-offset"));
     }
-    if has_balances && let Some(pair) = items.windows(2).find(|it| it[0].time >= period.end && it[1].time < period.end)
-    {
+    let returns_into_period = |pair: &&[Item]| pair[0].time >= period.end && pair[1].time < period.end;
+    if has_balances && let Some(pair) = items.windows(2).find(returns_into_period) {
         let message = format!("line {}: dated after the period, but the next row isn't", pair[0].line);
         return Err(Failure::usage(message).advise("check its date, --dates and --newest-first"));
     }
     let rows_outside_period = items.iter().filter(|row| !period.contains(row)).count();
-    let closing = closing.map(|last| last.wrapping_sub(sum(items.iter().filter(|row| row.time >= period.end))));
+    let after_period = sum(items.iter().filter(|row| row.time >= period.end));
+    let closing = closing.map(|last| last.wrapping_sub(after_period));
 
     let (opening, transfers) = read_ledger(client, account, &period).await?;
     items.extend(transfers.iter().map(|transfer| item(transfer, transfer.timestamp, 0)));
@@ -178,17 +177,22 @@ pub async fn compare(
         ..Difference::unbalanced(problem)
     }));
     let expected = ledger_balance.wrapping_add(in_transit);
-    differences.extend(closing.filter(|closing| *closing != expected).map(|closing| Difference {
-        kind: "balance",
-        record: "account",
-        key: account.to_string(),
-        id: account.to_string(),
-        field: "balance".into(),
-        recorded: text::decimal_text(closing, scale),
-        ledger: text::decimal_text(ledger_balance, scale),
-        difference: text::decimal_text(closing.wrapping_sub(expected), scale),
-        ..Difference::default()
-    }));
+    if let Some(closing) = closing
+        && closing != expected
+    {
+        differences.push(Difference {
+            kind: DifferenceKind::Balance,
+            record: "account",
+            key: account.to_string(),
+            id: account.to_string(),
+            field: "balance".into(),
+            recorded: text::decimal_text(closing, scale),
+            ledger: text::decimal_text(ledger_balance, scale),
+            difference: text::decimal_text(closing.wrapping_sub(expected), scale),
+            ..Difference::default()
+        });
+    }
+
     let summary = Summary {
         rows: extract.len(),
         rows_outside_period,
@@ -197,21 +201,43 @@ pub async fn compare(
         closing_balance: closing.map(|closing| text::decimal_text(closing, scale)),
         unused_columns: extract.unused_columns.clone(),
     };
-    if pairs_count == 0 {
-        items.iter_mut().filter(|item| item.is_row()).for_each(|row| row.amount = -row.amount);
-        let reversed = match_items(&items, &period, scale);
-        if reversed.pairs_count > 0 && reversed.differences.iter().all(|it| it.kind == IN_TRANSIT) {
-            let with = if options.debit_normal { "without" } else { "with" };
-            output::note(format!("the rows differ only in their sign: try {with} --debit-normal"));
-        }
+    if pairs_count == 0 && matches_with_reversed_rows(items, &period, scale) {
+        let with = if options.debit_normal { "without" } else { "with" };
+        output::note(format!("the rows differ only in their sign: try {with} --debit-normal"));
     }
     Ok(Compared { differences, summary })
 }
 
-/// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the options
-/// make it the debit account.
+/// Fails unless a statement's row has the account on exactly one side, and no flags.
+fn check_row(transfer: &Transfer, line: u64, account: AccountId) -> Result<(), Failure> {
+    if ![transfer.debit_account_id, transfer.credit_account_id].contains(&account) {
+        return Err(Failure::usage(format!("line {line}: neither side is account {account}")));
+    }
+    if transfer.debit_account_id == transfer.credit_account_id {
+        return Err(Failure::usage(format!("line {line}: both sides are account {account}")));
+    }
+    if transfer.flags != TransferFlags::default() {
+        return Err(Failure::usage(format!("line {line}: a statement's row can't have flags"))
+            .advise("ignore the column: --set flags="));
+    }
+    Ok(())
+}
+
+/// Returns whether the statement would agree with the ledger if each row had the opposite sign.
+fn matches_with_reversed_rows(mut items: Vec<Item>, period: &Period, scale: u32) -> bool {
+    for row in items.iter_mut().filter(|item| item.is_row()) {
+        row.amount = -row.amount;
+    }
+    let reversed = match_items(&items, period, scale);
+    reversed.pairs_count > 0
+        && reversed.differences.iter().all(|difference| difference.kind == DifferenceKind::InTransit)
+}
+
+/// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the
+/// options make it the debit account.
 fn add_defaults(reading: &mut csv::Reading, account: AccountId, has_ids: bool) {
-    // `--account 012` or `text:12` is 12, but a row's isn't: such a row is refused, and must not pass for the other side.
+    // `--account` reads `012` and `text:12` as 12, but the parser of rows doesn't. Such a value still counts as the
+    // account here, so that its rows are refused instead of being read with their sides swapped.
     let names_account = |id: &String| text_id(id.trim()) == account.0 || parse_id(id.trim()) == Ok(account.0);
     let is_account = |field: &str| reading.set.get(field).map(names_account);
     let (own, other) = match (is_account("debit_account_id"), is_account("credit_account_id")) {
@@ -225,8 +251,8 @@ fn add_defaults(reading: &mut csv::Reading, account: AccountId, has_ids: bool) {
         }
     }
     if !has_ids {
-        // The importer numbers rows whose cells of `id_from` are equal. These ids aren't compared. A set `id` leaves a bank's
-        // own column `ID` unused.
+        // The importer numbers rows whose cells of `id_from` are equal. These ids aren't compared. A set `id` leaves a
+        // bank's own column `ID` unused.
         reading.id_from.push("(constant)".into());
         reading.set.extend(["id", "(constant)"].map(|field| (field.to_owned(), "1".to_owned())));
     }
@@ -241,22 +267,27 @@ async fn read(path: &Path, reading: csv::Reading) -> Result<Extract, Failure> {
         return Ok(extract);
     }
     let shown: Vec<String> = extract.problems.iter().take(INVALID_ROWS_SHOWN_MAX).map(ToString::to_string).collect();
-    let (path, count) = (path.display(), extract.problems.len());
+    let path = path.display();
+    let count = extract.problems.len();
     Err(Failure::usage(format!("{path} has invalid rows ({count}); nothing was compared:\n{}", shown.join("\n"))))
 }
 
-/// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it. Fails
-/// unless every sum of these fits an `i128`.
+/// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it.
+/// Fails unless every sum of these fits an `i128`.
 async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<(i128, Vec<Transfer>), Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     if client.lookup_accounts(&[account]).await?.value.is_empty() {
         return Err(Failure::general(format!("there is no account {account}")));
     }
+
     // To a node, the timestamp 0 means "none".
     let reach = period.with_graces(2);
-    let (since, until) = (reach.start.max(2), reach.end.min(TIMESTAMP_MAX) - 1);
+    let since = reach.start.max(2);
+    let until = reach.end.min(TIMESTAMP_MAX) - 1;
     let opening = client.get_balance_at(account, since - 1).await?.value;
-    let (credits, debits) = opening.map_or((0, 0), |sums| (sums.credits_posted.0, sums.debits_posted.0));
+    let credits = opening.as_ref().map_or(0, |sums| sums.credits_posted.0);
+    let debits = opening.as_ref().map_or(0, |sums| sums.debits_posted.0);
+
     let flags = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
     let filter = AccountFilter {
         account_id: account,
@@ -271,6 +302,7 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
     while let Some(page) = pages.try_next().await? {
         transfers.extend(page.value);
     }
+
     if transfers.iter().map(posted).fold(credits.abs_diff(debits), u128::saturating_add) >= i128::MAX as u128 {
         let why =
             format!("the amounts of account {account} are too large to be compared: they add up to 2^127 or more");
@@ -297,7 +329,8 @@ impl Period {
             Failure::usage("the time zone of the statement's days is unknown").advise("name it: --utc-offset +09:00")
         })?;
         let utc_offset = i64::from(offset.seconds()) * 1_000_000_000;
-        let [start, end] = [first, last.saturating_add(DAY_NS)].map(|time| time.saturating_add_signed(-utc_offset));
+        let start = first.saturating_add_signed(-utc_offset);
+        let end = last.saturating_add(DAY_NS).saturating_add_signed(-utc_offset);
         Ok(Period { start, end, grace: u64::try_from(options.grace.as_nanos()).unwrap_or(u64::MAX), utc_offset })
     }
 
@@ -305,13 +338,13 @@ impl Period {
         (self.start..self.end).contains(&item.time)
     }
 
-    /// The period, and `count` graces before and after it.
+    /// Returns the period, extended by `count` graces at each end.
     fn with_graces(&self, count: u64) -> Range<u64> {
         let margin = self.grace.saturating_mul(count);
         self.start.saturating_sub(margin)..self.end.saturating_add(margin)
     }
 
-    /// When the item's day begins, in local time.
+    /// Returns the start of the item's day, in local time.
     fn day(&self, item: &Item) -> u64 {
         item.time.saturating_add_signed(self.utc_offset) / DAY_NS * DAY_NS
     }
@@ -322,10 +355,10 @@ impl Period {
 struct Item {
     /// The id or the reference that it is matched by; empty if it has none.
     key: String,
-    /// Positive: the bank receives it for the account.
+    /// The amount, which is positive if the bank receives it for the account.
     amount: i128,
     time: u64,
-    /// 0 for a transfer.
+    /// The row's line in the statement, or 0 if the item is a transfer.
     line: u64,
     /// The key as the statement writes it.
     label: String,
@@ -338,13 +371,13 @@ impl Item {
         self.line != 0
     }
 
-    /// What it adds to the bank's balance less the ledger's.
+    /// Returns what the item adds to the bank's balance less the ledger's.
     fn excess(&self) -> i128 {
         if self.is_row() { self.amount } else { -self.amount }
     }
 }
 
-/// Wraps, so it is exact whenever the result fits.
+/// Adds up the items' amounts. The sum wraps, so it is exact whenever the result fits.
 fn sum<'a>(items: impl Iterator<Item = &'a Item>) -> i128 {
     items.fold(0, |sum: i128, item| sum.wrapping_add(item.amount))
 }
@@ -352,36 +385,54 @@ fn sum<'a>(items: impl Iterator<Item = &'a Item>) -> i128 {
 struct Matched {
     differences: Vec<Difference>,
     pairs_count: usize,
-    /// By how much the bank's balance exceeds the ledger's at the end of the period, because one side books later.
+    /// The amount by which the bank's balance exceeds the ledger's at the end of the period, because one side books
+    /// later.
     in_transit: i128,
 }
 
-/// Matches in three passes, each over what the one before left: by key, amount and day; then, within the grace, by key and amount;
-/// by key alone.
+/// Returns the difference for a row, a transfer, or a pair of them.
+fn describe(
+    kind: DifferenceKind,
+    row: Option<&Item>,
+    transfer: Option<&Item>,
+    period: &Period,
+    scale: u32,
+) -> Difference {
+    let excess = row.map_or(0, Item::excess).saturating_add(transfer.map_or(0, Item::excess));
+    let amount = |item: Option<&Item>| item.map_or_else(String::new, |item| text::decimal_text(item.amount, scale));
+    let day =
+        |item: &Item| -> String { text::timestamp_text(period.day(item)).chars().take("2026-12-24".len()).collect() };
+    let label = |item: &Item| if item.label.is_empty() { day(item) } else { item.label.clone() };
+    Difference {
+        kind,
+        record: "transfer",
+        key: row.or(transfer).map(label).unwrap_or_default(),
+        id: transfer.or(row).map(|item| item.id.clone()).unwrap_or_default(),
+        line: row.map_or(0, |row| row.line),
+        // With the day, an accepted difference doesn't hide a later one of the same key and amount.
+        field: format!("amount on {}", row.or(transfer).map(day).unwrap_or_default()),
+        source: amount(row),
+        ledger: amount(transfer),
+        difference: text::decimal_text(excess, scale),
+        ..Difference::default()
+    }
+}
+
+/// Pairs rows with transfers, and lists the differences. Each of three passes takes the items that are left:
+/// 1. by key and amount, on the same day;
+/// 2. by key and amount, within the grace;
+/// 3. by key alone, within the grace.
 fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
-    let describe = |kind: &'static str, row: Option<&Item>, transfer: Option<&Item>| {
-        let excess = row.map_or(0, Item::excess).saturating_add(transfer.map_or(0, Item::excess));
-        let amount = |item: Option<&Item>| item.map_or_else(String::new, |item| text::decimal_text(item.amount, scale));
-        let day = |item: &Item| -> String {
-            text::timestamp_text(period.day(item)).chars().take("2026-12-24".len()).collect()
-        };
-        let label = |item: &Item| if item.label.is_empty() { day(item) } else { item.label.clone() };
-        Difference {
-            kind,
-            record: "transfer",
-            key: row.or(transfer).map(label).unwrap_or_default(),
-            id: transfer.or(row).map(|item| item.id.clone()).unwrap_or_default(),
-            line: row.map_or(0, |row| row.line),
-            // With the day, an accepted difference doesn't hide a later one of the same key and amount.
-            field: format!("amount on {}", row.or(transfer).map(day).unwrap_or_default()),
-            source: amount(row),
-            ledger: amount(transfer),
-            difference: text::decimal_text(excess, scale),
-            ..Difference::default()
+    let alone = |kind, item: &Item| {
+        if item.is_row() {
+            describe(kind, Some(item), None, period, scale)
+        } else {
+            describe(kind, None, Some(item), period, scale)
         }
     };
-    let alone = |kind, item: &Item| describe(kind, item.is_row().then_some(item), (!item.is_row()).then_some(item));
-    let (mut differences, mut pairs_count, mut in_transit) = (Vec::new(), 0, 0_i128);
+    let mut differences = Vec::new();
+    let mut pairs_count = 0;
+    let mut in_transit: i128 = 0;
 
     let mut open: Vec<&Item> = items.iter().filter(|item| period.with_graces(2).contains(&item.time)).collect();
     for (by_amount, apart_max) in [(true, 0), (true, period.grace), (false, period.grace)] {
@@ -408,12 +459,12 @@ fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
                     if row.amount == transfer.amount {
                         pairs_count += 1;
                     } else {
-                        differences.push(describe("different", Some(row), Some(transfer)));
+                        differences.push(describe(DifferenceKind::Different, Some(row), Some(transfer), period, scale));
                     }
                 }
             } else {
                 let listed = group.iter().copied().filter(|item| period.contains(item));
-                differences.extend(listed.map(|item| alone("ambiguous", item)));
+                differences.extend(listed.map(|item| alone(DifferenceKind::Ambiguous, item)));
             }
         }
         open = left;
@@ -425,9 +476,10 @@ fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
         let is_young = (period.end.saturating_sub(period.grace)..period.end).contains(&item.time);
         if is_young && (period.contains(item) || period.day(item) >= first_day) {
             in_transit = in_transit.wrapping_add(item.excess());
-            differences.push(alone(IN_TRANSIT, item));
+            differences.push(alone(DifferenceKind::InTransit, item));
         } else if period.contains(item) {
-            differences.push(alone(if item.is_row() { "missing" } else { "extra" }, item));
+            let kind = if item.is_row() { DifferenceKind::Missing } else { DifferenceKind::Extra };
+            differences.push(alone(kind, item));
         }
     }
     differences.sort_by_key(|difference| difference.line);
@@ -446,7 +498,8 @@ mod tests {
         Item { time: day * DAY_NS + DAY_NS / 2, line: 0, ..row(key, amount, day) }
     }
 
-    /// Compares days 10 to 19 with a grace of two days. Returns "KIND DIFFERENCE, …", the pairs, and the amount in transit.
+    /// Compares days 10 to 19 with a grace of two days. Returns "KIND DIFFERENCE, …", the pairs, and the amount in
+    /// transit.
     fn matched(items: &[Item]) -> (String, usize, i128) {
         let period = Period { start: 10 * DAY_NS, end: 20 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
         let matched = match_items(items, &period, 0);
@@ -504,7 +557,7 @@ mod tests {
     fn an_unequal_pair_that_spans_the_period_is_listed() {
         let period = Period { start: 10 * DAY_NS, end: 11 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
         let differences = match_items(&[row("x", -1_000, 9), transfer("x", 1, 11)], &period, 0).differences;
-        assert_eq!(differences.iter().map(|line| line.kind).collect::<Vec<_>>(), ["different"]);
+        assert_eq!(differences.iter().map(|line| line.kind).collect::<Vec<_>>(), [DifferenceKind::Different]);
     }
 
     #[test]

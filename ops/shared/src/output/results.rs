@@ -1,7 +1,8 @@
 //! Writes results as a table for people, or as JSON for scripts.
 //!
 //! Invariants
-//! * Control characters are escaped, as text from a node, a file or a backup may be hostile. A row of a table is one line.
+//! * Control characters are escaped, as text from a node, a file or a backup may be hostile. A row of a table is one
+//!   line.
 
 use std::io::{self, Write as _};
 
@@ -29,15 +30,16 @@ pub fn line(text: &str) -> Result<(), Failure> {
     stream(|out| writeln!(out, "{}", printable(text)))
 }
 
-/// Writes to standard output through a buffer, for long results. Escapes nothing: `write` passes foreign text through `printable`.
+/// Writes to standard output through a buffer, for long results. It escapes nothing, so `write` must pass untrusted
+/// text through `printable`.
 pub fn stream(write: impl FnOnce(&mut dyn io::Write) -> io::Result<()>) -> Result<(), Failure> {
     let mut stdout = io::BufWriter::new(Stdout);
     write(&mut stdout)?;
     Ok(stdout.flush()?)
 }
 
-/// Says on standard error that a list isn't complete, and with which arguments it goes on. In JSON, too, it is beside
-/// the result: scripts read that as an array.
+/// Says on standard error that a list isn't complete, and which arguments continue it. The note stays out of a JSON
+/// result too, because scripts read the result as an array.
 pub fn note_more(output: Output, what: &str, arguments: &str) {
     note(match output {
         Output::Json => serde_json::json!({ "incomplete": true, "continue_with": arguments }).to_string(),
@@ -45,17 +47,17 @@ pub fn note_more(output: Output, what: &str, arguments: &str) {
     });
 }
 
-/// Quotes a word of a printed command as a shell needs it, if it does: paths may have spaces.
+/// Quotes a word of a printed command if a shell needs that, as for a path with spaces.
 pub fn shell_word(word: impl std::fmt::Display) -> String {
     let word = word.to_string();
     let is_plain = |character: char| character.is_ascii_alphanumeric() || "_-./:,@%+=".contains(character);
-    match !word.is_empty() && word.chars().all(is_plain) {
-        true => word,
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word;
     }
+    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Columns with a heading and without borders, readable for people and `awk`.
+/// Formats rows as columns with a heading and without borders, which both people and `awk` can read.
 pub fn table<R>(heading: &[&str], rows: impl IntoIterator<Item = R>) -> String
 where
     R: IntoIterator<Item = String>,
@@ -69,7 +71,7 @@ where
     trimmed(&table)
 }
 
-/// Names on the left, values on the right.
+/// Formats a table with names on the left and values on the right.
 pub fn pairs<'a>(rows: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
@@ -83,11 +85,13 @@ fn cell(text: &str) -> String {
     printable(text).replace('\n', "\\n").replace('\t', "\\t")
 }
 
+/// Renders a table without the padding at the start and the end of its lines.
 fn trimmed(table: &Table) -> String {
-    let lines: Vec<String> = table
-        .lines()
-        .map(|line| line.trim_end().strip_prefix(' ').map_or_else(|| line.trim_end().to_string(), str::to_string))
-        .collect();
+    let mut lines = Vec::new();
+    for line in table.lines() {
+        let line = line.trim_end();
+        lines.push(line.strip_prefix(' ').unwrap_or(line).to_owned());
+    }
     lines.join("\n")
 }
 

@@ -1,11 +1,12 @@
 //! `jangbu leader balance`: transfers leadership to the preferred data centre.
 //!
-//! A cluster has one log and one leader, so there is no load to balance: what drifts is where it leads. Every failover, drain and upgrade
-//! leaves the leader wherever the last election put it, and if that is far from the clients, every payment is slower.
+//! A cluster has one log and one leader, so there is no load to balance: what drifts is where it leads. Every failover,
+//! drain and upgrade leaves the leader wherever the last election put it, and if that is far from the clients, every
+//! payment is slower.
 //!
 //! Invariants
-//! * A transfer interrupts payments for a moment, so there is none without need, nor while a voter is missing: the failure of another
-//!   one would then be an outage.
+//! * A transfer interrupts payments for a moment, so there is none without need, nor while a voter is missing: the
+//!   failure of another one would then be an outage.
 //! * Repeated, it finds nothing to do.
 //!
 //! Not here: the transfer itself (`node/src/group/membership.rs`).
@@ -25,6 +26,7 @@ use crate::common::{
 /// Entries that the target may lack; the leader has the same limit (`node/src/group/membership.rs`).
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// Shows the plan, and transfers leadership if that is needed and nothing prevents it. A dry run transfers nothing.
 pub(super) async fn run(global: &Global, prefer: &[String], dry_run: bool) -> Result<(), Failure> {
     let nodes = nodes::ask_all(global).await?;
     // Only the leader knows the lag of each voter.
@@ -63,14 +65,14 @@ struct Voter {
     id: u64,
     data_center: String,
     state: VoterState,
-    /// As the leader reports it; `None`: it hasn't answered the leader, or is the leader.
+    /// The voter's lag as the leader reports it, or `None` if the voter is the leader or hasn't answered the leader.
     lag_entries: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum VoterState {
     Ready,
-    /// By an operator, so that it doesn't lead.
+    /// An operator has drained the voter, so that it doesn't lead.
     Drained,
     Missing,
 }
@@ -97,12 +99,13 @@ struct Plan {
     leader_data_center: String,
     target_id: u64,
     target_data_center: String,
-    /// Why leadership can't be transferred now; empty: it can.
+    /// The reasons why leadership can't be transferred now, if there are any.
     #[serde(rename = "in_the_way")]
     obstacles: Vec<String>,
 }
 
 impl Plan {
+    /// Chooses the leader from the first data centre of `prefer` that has a voter that isn't drained.
     fn new(voters: &[Voter], leader_id: u64, prefer: &[String]) -> Result<Plan, Failure> {
         let known = |name: &&String| voters.iter().any(|voter| voter.data_center == **name);
         if let Some(unknown) = prefer.iter().find(|name| !known(name)) {
@@ -117,10 +120,10 @@ impl Plan {
             .find(|voter| voter.id == leader_id)
             .ok_or_else(|| Failure::new(Kind::Unavailable, "the leader has changed").advise("repeat the command"))?;
         // Drained voters shouldn't lead.
-        let of = |name: &String| -> Vec<&Voter> {
+        let candidates_in = |name: &String| -> Vec<&Voter> {
             voters.iter().filter(|voter| voter.data_center == *name && voter.state != VoterState::Drained).collect()
         };
-        let Some(candidates) = prefer.iter().map(of).find(|candidates| !candidates.is_empty()) else {
+        let Some(candidates) = prefer.iter().map(candidates_in).find(|candidates| !candidates.is_empty()) else {
             return Err(Failure::new(Kind::Conflict, format!("every voter in {} is drained", prefer.join(", ")))
                 .advise("end a drain (jangbu node undrain), or name more data centres"));
         };

@@ -1,7 +1,7 @@
 //! Writes and reads the ack log: a file with the transfers that the cluster acknowledged.
 //!
-//! A header of 128 bytes (magic, the run's id, zeros), then each transfer as a record of 128 bytes, with its timestamp. A truncated
-//! record at the end, as after a crash, is ignored.
+//! A header of 128 bytes (magic, the run's id, zeros), then each transfer as a record of 128 bytes, with its timestamp.
+//! A truncated record at the end, as after a crash, is ignored.
 
 use std::{
     fs::File,

@@ -8,7 +8,8 @@
 //!
 //! Invariants
 //! * Latency counts from when a request was due, however late it was sent (no coordinated omission).
-//! * A request that is due and can't be sent counts as offered and failed. So does one that is answered after the patience.
+//! * A request that is due and can't be sent counts as offered and failed. So does a request that is answered after the
+//!   timeout.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,8 @@ use super::tally::{Outcome, Tally};
 /// Requests that are sent later than this were delayed by more than the timer: the driver is too slow for the rate.
 const LATE: Duration = Duration::from_millis(10);
 
-/// Beyond this delay an open loop skips requests. If it tried to catch up, it would read responses late and blame the nodes.
+/// Beyond this delay an open loop skips requests. If it tried to catch up, it would read responses late and blame the
+/// nodes.
 const BEHIND: Duration = Duration::from_millis(50);
 
 /// A request that isn't sent yet.
@@ -37,22 +39,29 @@ pub struct Call<F> {
     pub outcome: F,
 }
 
-/// Sends requests until the pace ends or `next` returns `None`, then waits for those in flight. `next` gets the due time.
+/// Sends requests until the pace ends or `next` returns `None`, then waits for those in flight. `next` gets the due
+/// time.
 pub async fn drive<F: Future<Output = Outcome>>(pace: Pace, mut next: impl FnMut(Instant) -> Option<Call<F>>) -> Tally {
-    let Pace { began, mode, mut arrivals, in_flight_max, patience } = pace;
-    let (mut tally, mut calls, mut is_sending) = (Tally::new(began), FuturesUnordered::new(), true);
+    let Pace { began, mode, mut arrivals, in_flight_max, timeout } = pace;
+    let mut tally = Tally::new(began);
+    let mut calls = FuturesUnordered::new();
+    let mut is_sending = true;
     loop {
         let takes_arrival = is_sending && (mode == Mode::Open || calls.len() < in_flight_max);
         let arrival: Option<Instant> = tokio::select! {
             biased;
             Some((class, due, latency, outcome)) = calls.next() => {
-                tally.record(class, due, latency, in_time(outcome, latency, patience));
+                tally.record(class, due, latency, in_time(outcome, latency, timeout));
                 continue;
             }
             arrival = arrivals.next(), if takes_arrival => arrival,
             else => return tally,
         };
-        let Some((due, Call { class, may_skip, outcome })) = arrival.and_then(|due| Some((due, next(due)?))) else {
+        let Some(due) = arrival else {
+            is_sending = false;
+            continue;
+        };
+        let Some(Call { class, may_skip, outcome }) = next(due) else {
             is_sending = false;
             continue;
         };
@@ -70,9 +79,10 @@ pub async fn drive<F: Future<Output = Outcome>>(pace: Pace, mut next: impl FnMut
     }
 }
 
-fn in_time(outcome: Outcome, latency: Duration, patience: Duration) -> Outcome {
+/// Turns a response that came after the timeout into a failure.
+fn in_time(outcome: Outcome, latency: Duration, timeout: Duration) -> Outcome {
     match outcome {
-        Outcome::Answered if latency > patience => Outcome::failed("late"),
+        Outcome::Answered if latency > timeout => Outcome::failed("late"),
         outcome => outcome,
     }
 }
@@ -83,7 +93,7 @@ pub struct Pace {
     mode: Mode,
     arrivals: BoxStream<'static, Instant>,
     in_flight_max: usize,
-    patience: Duration,
+    timeout: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -102,12 +112,12 @@ impl Pace {
             mode: Mode::Closed,
             arrivals: Box::pin(arrivals),
             in_flight_max: in_flight,
-            patience: Duration::MAX,
+            timeout: Duration::MAX,
         }
     }
 
-    /// An open loop: requests that are due beyond `in_flight_max` aren't sent. Others are up to a millisecond late, which is the
-    /// resolution of tokio's timer.
+    /// An open loop: requests that are due beyond `in_flight_max` aren't sent. Others are up to a millisecond late,
+    /// which is the resolution of tokio's timer.
     pub fn open(began: Instant, schedule: Schedule, in_flight_max: usize) -> Pace {
         // The clock is read once per tick, so that a driver that is behind still yields to read its responses.
         let arrivals = stream::unfold((schedule, began), move |(mut schedule, mut now)| async move {
@@ -118,17 +128,17 @@ impl Pace {
             }
             Some((due, (schedule, now)))
         });
-        Pace { began, mode: Mode::Open, arrivals: Box::pin(arrivals), in_flight_max, patience: Duration::MAX }
+        Pace { began, mode: Mode::Open, arrivals: Box::pin(arrivals), in_flight_max, timeout: Duration::MAX }
     }
 
     /// An open loop with one request in flight: the others wait. `arrivals` yields each due time once it has come.
     pub fn queued(began: Instant, arrivals: BoxStream<'static, Instant>) -> Pace {
-        Pace { began, mode: Mode::Queued, arrivals, in_flight_max: 1, patience: Duration::MAX }
+        Pace { began, mode: Mode::Queued, arrivals, in_flight_max: 1, timeout: Duration::MAX }
     }
 
     /// Counts responses with a higher latency as failures.
-    pub fn with_patience(self, patience: Duration) -> Pace {
-        Pace { patience, ..self }
+    pub fn with_patience(self, timeout: Duration) -> Pace {
+        Pace { timeout, ..self }
     }
 }
 
@@ -165,16 +175,19 @@ pub struct Schedule {
 impl Schedule {
     pub fn new(steps: &[Step], thread: usize, threads_count: usize) -> Schedule {
         let mut end = Duration::ZERO;
-        let steps: Vec<_> = steps
-            .iter()
-            .map(|step| {
-                end += step.lasts;
-                (end, Duration::from_secs_f64(threads_count as f64 / step.per_second))
-            })
-            .collect();
-        let next =
-            steps.first().map_or(Duration::ZERO, |(_, interval)| *interval * thread as u32 / threads_count as u32);
-        Schedule { steps, next }
+        let mut intervals = Vec::with_capacity(steps.len());
+        for step in steps {
+            end += step.lasts;
+            let interval = Duration::from_secs_f64(threads_count as f64 / step.per_second);
+            intervals.push((end, interval));
+        }
+
+        // The threads start at even offsets within the first interval, so that they send in turn.
+        let next = match intervals.first() {
+            Some((_, interval)) => *interval * thread as u32 / threads_count as u32,
+            None => Duration::ZERO,
+        };
+        Schedule { steps: intervals, next }
     }
 }
 

@@ -31,7 +31,8 @@ pub struct OpenLoop {
     /// Open loop: send so many requests per second, over all clients, each when it is due. Default: closed loop.
     #[arg(long = "rate", value_name = "REQUESTS", required = false, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub per_second: u32,
-    /// With --rate: the most requests in flight. Those that are due beyond it aren't sent, and count as failed. Each takes some 10 KB.
+    /// With --rate: the most requests in flight. Those that are due beyond it aren't sent, and count as failed. Each
+    /// takes some 10 KB.
     #[arg(long, value_name = "REQUESTS", default_value_t = 50_000, requires = "per_second",
           value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub in_flight_max: u32,
@@ -39,7 +40,8 @@ pub struct OpenLoop {
 
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// 13 requests, and 13 MB of memory. Later ones are those that were acknowledged meanwhile.
+/// The most pending transfers that are created before the load; they take 13 requests and 13 MB of memory. Further
+/// posts and voids use pending transfers that the load itself has created.
 const HOLDS_MAX: f64 = 100_000.0;
 
 /// Connections that are opened concurrently before the load.
@@ -70,7 +72,7 @@ pub struct Load {
     pub run: Arc<Run>,
     pub steps: Vec<Step>,
     pub in_flight_max: u32,
-    /// For the preparation.
+    /// The nodes through which pending transfers are created before the load.
     pub endpoints: Vec<String>,
     pub transport: SharedTransport,
 }
@@ -86,7 +88,8 @@ impl Load {
         let threads_count = available_parallelism()?.get().min(clients_count);
         let mut threads = Vec::new();
         for number in 0..threads_count {
-            let (load, connect) = (self.clone(), connect.clone());
+            let load = self.clone();
+            let connect = connect.clone();
             threads.push(driver::on_thread(move || async move {
                 let clients = (number..clients_count).step_by(threads_count).map(connect);
                 let clients = clients.collect::<Result<Vec<S>, Failure>>()?;
@@ -125,7 +128,8 @@ impl Load {
         Ok(self.run.drive(pace.with_patience(self.run.arguments.patience), workload, || id().0, send).await)
     }
 
-    /// Creates the pending transfers that will be posted or voided, as under overload too few new ones are acknowledged.
+    /// Creates the pending transfers that will be posted or voided, as under overload too few new ones are
+    /// acknowledged.
     async fn create_holds(&self, workload: &mut Workload, threads_count: usize) -> Result<(), Failure> {
         let arguments = &self.run.arguments;
         let requests_count: f64 = self.steps.iter().map(|step| step.per_second * step.lasts.as_secs_f64()).sum();
@@ -142,7 +146,7 @@ impl Load {
     }
 }
 
-/// A connection that fails here is opened by its first request.
+/// Opens the connections by sending lookups. A connection that fails here is opened by its first request.
 async fn open_connections<S: Sender>(clients: &[S], lookup: &Request) {
     let connections = clients.iter().flat_map(|client| std::iter::repeat_n(client, client.connections_count()));
     let open = stream::iter(connections).for_each_concurrent(CONNECTING_MAX, |client| async move {

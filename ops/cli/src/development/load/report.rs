@@ -21,11 +21,11 @@ pub struct Report {
     pub rate: Option<u32>,
     pub clients: u32,
     pub batch: u32,
-    /// From the first request to the end of the last, answered or not.
+    /// The time from the first request to the end of the last, answered or not.
     pub seconds: f64,
     pub transfers_acknowledged: u64,
     pub transfers_per_second: f64,
-    /// Refused by the ledger's rules, by status. Their requests were answered.
+    /// The number of transfers that the ledger's rules refused, by status. Their requests were answered.
     pub transfers_refused: BTreeMap<&'static str, u64>,
     #[serde(flatten)]
     pub total: Summary,
@@ -39,11 +39,11 @@ pub struct Report {
     pub unknown_left: u64,
     /// Closed loop: answered requests, by the preferred node of the client.
     pub by_endpoint: BTreeMap<String, u64>,
-    /// Of writes, including retries.
+    /// The latency of writes, including retries.
     pub latency: Quantiles,
     /// The longest time without a response to a write, over all clients.
     pub longest_pause: Pause,
-    /// By the second in which requests were due.
+    /// A summary for each second, of the requests that were due in it.
     pub timeline: Vec<Summary>,
     pub ack_log: Option<String>,
 }
@@ -51,13 +51,14 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Pause {
     pub ms: f64,
-    /// Its beginning, in seconds from the start.
+    /// The beginning of the pause, in seconds from the start of the run.
     pub at_second: f64,
 }
 
 impl Report {
     pub fn of(run: &Run, tally: &Tally, by_endpoint: BTreeMap<String, u64>) -> Report {
-        let (arguments, counts) = (&run.arguments, run.counts());
+        let arguments = &run.arguments;
+        let counts = run.counts();
         let total = Summary::of(tally, 0..tally.seconds_count());
         let writes = tally.answers(|answer| answer.class != Class::Read as usize);
         let seconds = (writes.until - writes.from).as_secs_f64();
@@ -170,7 +171,8 @@ impl Summary {
     pub fn of(tally: &Tally, seconds: Range<usize>) -> Summary {
         let [finish, pay, read] =
             [Class::Finish, Class::Pay, Class::Read].map(|class| tally.summary(class as usize, seconds.clone()));
-        let (late, not_sent) = (tally.late(seconds.clone()), tally.not_sent(seconds));
+        let late = tally.late(seconds.clone());
+        let not_sent = tally.not_sent(seconds);
         Summary { classes: ByClass { finish, pay, read }, late, not_sent }
     }
 

@@ -10,16 +10,16 @@ pub enum Request {
     Create(Vec<Transfer>),
 }
 
-/// One per transfer; none for a lookup.
+/// The results of a request: one for each transfer, and none for a lookup.
 pub type Results = Vec<CreateResult<CreateTransferStatus>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// Only posts or voids pending transfers.
+    /// The request only posts or voids pending transfers.
     Finish,
-    /// Creates any other transfers.
+    /// The request has at least one transfer that is neither a post nor a void.
     Pay,
-    /// Looks up balances.
+    /// The request looks up balances.
     Read,
 }
 
@@ -51,7 +51,7 @@ pub(super) fn outcome(error: ClientError) -> Outcome {
     }
 }
 
-/// For the report.
+/// Returns the name under which the report counts an error.
 pub(super) fn error_name(error: &ClientError) -> &'static str {
     match error {
         ClientError::InvalidRequest(_) => "malformed",

@@ -17,11 +17,11 @@ use serde::{Deserialize, Serialize};
 /// What became of one request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Also if the ledger's rules said no.
+    /// The request got a response, which may be a refusal by the ledger's rules.
     Answered,
-    /// For overload. Nothing was done.
+    /// The request was refused because of overload. Nothing was done.
     Refused,
-    /// For this reason. The request may have been carried out.
+    /// The request failed for the given reason. It may have been carried out.
     Failed(Cow<'static, str>),
     /// Too many were in flight, or the driver was far behind. Counts as failed.
     NotSent,
@@ -39,7 +39,7 @@ pub struct Tally {
     ended: Instant,
     /// Failed requests, by reason.
     pub failures: BTreeMap<Cow<'static, str>, u64>,
-    /// By second and class.
+    /// The counts, by the second in which requests were due and by their class.
     buckets: BTreeMap<(usize, usize), Bucket>,
 }
 
@@ -92,7 +92,9 @@ impl Tally {
     pub fn add(&mut self, other: Tally) {
         self.began = self.began.max(other.began);
         self.ended = self.ended.max(other.ended);
-        other.failures.into_iter().for_each(|(why, count)| *self.failures.entry(why).or_default() += count);
+        for (why, count) in other.failures {
+            *self.failures.entry(why).or_default() += count;
+        }
         for (key, other) in other.buckets {
             let bucket = self.buckets.entry(key).or_default();
             bucket.offered += other.offered;
@@ -124,7 +126,9 @@ impl Tally {
 
     /// Sums up the requests of one class that were due in these seconds.
     pub fn summary(&self, class: usize, seconds: Range<usize>) -> ClassSummary {
-        let (mut offered, mut refused, mut latencies) = (0, 0, Vec::new());
+        let mut offered = 0;
+        let mut refused = 0;
+        let mut latencies = Vec::new();
         for (_, bucket) in self.during(seconds).filter(|(of, _)| *of == class) {
             offered += bucket.offered;
             refused += bucket.refused;
@@ -135,7 +139,8 @@ impl Tally {
         ClassSummary { offered, answered, refused, failed: offered - answered - refused, p50_ms, p99_ms }
     }
 
-    /// The responses that `keep` selects, from the start until the last request ended: an outage at the end is part of the period.
+    /// The responses that `keep` selects, from the start until the last request ended: an outage at the end is part of
+    /// the period.
     pub fn answers(&self, keep: impl Fn(&Answer) -> bool) -> Answers {
         let all = self.buckets.values().flat_map(|bucket| &bucket.answers);
         let mut answers: Vec<Answer> = all.copied().filter(keep).collect();
@@ -147,13 +152,13 @@ impl Tally {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClassSummary {
     pub offered: u64,
-    /// Within the time that a client waits.
+    /// The number of requests that were answered within the timeout.
     pub answered: u64,
-    /// For overload; nothing was done.
+    /// The number of requests that were refused because of overload, and had no effect.
     pub refused: u64,
-    /// Not sent, not answered in time, or answered with an error. The outcome may be unknown.
+    /// The number of requests that were not sent, timed out or got an error. Their outcome may be unknown.
     pub failed: u64,
-    /// Of answered requests.
+    /// The median latency of the answered requests.
     pub p50_ms: f64,
     pub p99_ms: f64,
 }
@@ -166,14 +171,14 @@ pub struct Answers {
 }
 
 impl Answers {
-    /// Those that arrived from `from` to `until`.
+    /// Returns the responses that arrived from `from` to `until`, inclusive.
     pub fn between(&self, from: Instant, until: Instant) -> Answers {
         let first = self.answers.partition_point(|answer| answer.at < from);
         let end = self.answers.partition_point(|answer| answer.at <= until);
         Answers { from, until, answers: self.answers[first..end.max(first)].to_vec() }
     }
 
-    /// Those of one class.
+    /// Returns the responses of one class.
     pub fn of(&self, class: usize) -> Answers {
         let of_class = self.answers.iter().filter(|answer| answer.class == class);
         Answers { from: self.from, until: self.until, answers: of_class.copied().collect() }

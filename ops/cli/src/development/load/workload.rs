@@ -67,7 +67,7 @@ impl Workload {
         }
     }
 
-    /// As many accounts as a request has transfers, at most 100.
+    /// Returns random accounts for a lookup: as many as a request has transfers, at most 100.
     pub fn accounts_to_read(&mut self) -> Vec<AccountId> {
         (0..self.shape.batch.min(100)).map(|_| self.account()).collect()
     }
@@ -81,13 +81,14 @@ impl Workload {
         (0..count).map(|_| self.payment(TransferId(next_id()), TransferFlags::PENDING)).collect()
     }
 
-    /// From now on, a pending transfer can be posted or voided.
+    /// Notes an acknowledged transfer. If it is pending, a later request may post or void it.
     pub fn acknowledged(&mut self, transfer: &Transfer) {
         if transfer.flags.contains(TransferFlags::PENDING) {
             self.holds.push(transfer.clone());
         }
     }
 
+    /// Returns a single-phase transfer, a pending transfer, or the post or void of an acknowledged one.
     fn transfer(&mut self, id: TransferId) -> Transfer {
         if !self.happens(self.shape.two_phase) {
             return self.payment(id, TransferFlags::NONE);
@@ -133,6 +134,7 @@ impl Workload {
         self.shape.account_id(number)
     }
 
+    /// Returns true with a probability of `share` millionths.
     fn happens(&mut self, share: u32) -> bool {
         share > 0 && self.random.random_range(0..1_000_000) < share
     }

@@ -6,8 +6,8 @@
 //!     change events          from the cut to the state of the last page: they rewind what was posted after the cut
 //! ```
 //!
-//! Posted sums only grow, and a change event holds them as they were right after it. So an account's sum at the cut is the
-//! minimum of the one in its page and those right before each posting after the cut.
+//! Posted sums only grow, and a change event holds them as they were right after it. So an account's sum at the cut is
+//! the minimum of the one in its page and those right before each posting after the cut.
 //!
 //! Invariants
 //! * The result is of one state of the ledger, that of the cut, also during an import.
@@ -32,11 +32,12 @@ use jangbu_shared::{
 pub struct BalancesAsOf {
     /// Transfers count up to this timestamp, inclusive.
     pub at: u64,
-    /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to `at`.
+    /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to
+    /// `at`.
     pub log_time: u64,
     /// The state had an account and a transfer after `at`: nothing can be added up to it, not even by an import.
     pub is_closed: bool,
-    /// In order of creation, which is that of their timestamps.
+    /// The accounts in order of creation, which is the order of their timestamps.
     pub accounts: Vec<PostedAccount>,
 }
 
@@ -72,13 +73,14 @@ impl BalancesAsOf {
     ) -> Result<BalancesAsOf, Failure> {
         let client = client.with_consistency(Consistency::Linearizable);
         let filter = QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
-        let latest = client.query_accounts(&filter).await?.value.first().map(|it| it.timestamp);
+        let latest = client.query_accounts(&filter).await?.value.first().map(|account| account.timestamp);
         let filter = QueryFilter { timestamp_max: at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX)), ..filter };
         let newest = client.query_accounts(&filter).await?;
         let log_time = newest.at.timestamp;
         let mut balances =
             BalancesAsOf { at: at.unwrap_or(log_time), log_time, is_closed: false, accounts: Vec::new() };
-        // An idle cluster's log time stands still, and no call of a reader returns its clock.
+        // An idle cluster's log time doesn't advance, and a reader can't ask for its clock. So the local clock counts
+        // too.
         if balances.at > log_time.max(clock::now_ns()) {
             return Err(balances.not_past());
         }
@@ -91,7 +93,8 @@ impl BalancesAsOf {
         };
         let has_later_account = latest > Some(balances.at);
 
-        let (timestamp_max, limit) = (newest.timestamp, EVENTS_MAX as u32);
+        let timestamp_max = newest.timestamp;
+        let limit = EVENTS_MAX as u32;
         let mut pages = client.account_pages(QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() });
         let mut end = log_time;
         while let Some(page) = pages.try_next().await? {
@@ -111,7 +114,9 @@ impl BalancesAsOf {
         let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(Cursor::START) };
         let mut pages = client.change_event_pages(filter);
         while let Some(Read { value: page, .. }) = pages.try_next().await? {
-            page.events.iter().try_for_each(|event| balances.rewind(event))?;
+            for event in &page.events {
+                balances.rewind(event)?;
+            }
             let is_later = |event: &ChangeEvent| event.timestamp <= log_time && event.transfer.timestamp > balances.at;
             balances.is_closed |= has_later_account && page.events.iter().any(is_later);
             if page.cursor.timestamp >= end {
@@ -141,7 +146,7 @@ impl BalancesAsOf {
         Ok(())
     }
 
-    /// `None`: the account is of another ledger, or was created after the cut.
+    /// Returns the account's sums, or `None` if it is in another ledger or was created after the cut.
     fn find(&mut self, account: &Account) -> Option<&mut PostedAccount> {
         let index = self.accounts.binary_search_by_key(&account.timestamp, |known| known.timestamp).ok()?;
         self.accounts.get_mut(index)

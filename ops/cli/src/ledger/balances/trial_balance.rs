@@ -9,7 +9,7 @@ use super::as_of::PostedAccount;
 
 #[derive(Debug, Default)]
 pub struct TrialBalance {
-    /// By ledger and code.
+    /// The totals for each pair of a ledger and an account code.
     pub codes: BTreeMap<(u32, u16), Totals>,
     pub ledgers: BTreeMap<u32, Totals>,
 }

@@ -1,7 +1,7 @@
 //! The state to export: a copy of a running node's snapshot, or restored from a backup.
 //!
-//! Either is opened by the code with which a replica installs a snapshot, so its digest was compared with the one that the replicas
-//! agreed on. The node is read as for a backup, at a limited rate.
+//! Either is opened by the code with which a replica installs a snapshot, so its digest was compared with the one that
+//! the replicas agreed on. The node is read as for a backup, at a limited rate.
 //!
 //! Not here: reading the copy (`raft-store/src/export_reader.rs`).
 
@@ -26,7 +26,7 @@ use crate::{
     },
 };
 
-/// Of the copy; above all ids that a cluster uses.
+/// The node id of the copy. It is above all ids that a cluster uses.
 const NODE_ID: u64 = u64::MAX >> 1;
 
 /// A copied state. Its directory is locked until this is dropped.

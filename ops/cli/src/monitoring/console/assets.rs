@@ -10,7 +10,7 @@ use flate2::{Compression, write::GzEncoder};
 
 pub struct Asset {
     pub content_type: &'static str,
-    /// gzip.
+    /// The file's content, compressed with gzip.
     pub compressed: Bytes,
 }
 

@@ -1,4 +1,5 @@
-//! The status screen: the cluster's state now and in the last ten minutes, and its problems, each with its runbook page.
+//! The status screen: the cluster's state now and in the last ten minutes, and its problems, each with its runbook
+//! page.
 //!
 //! Invariants
 //! * The nodes are asked when a browser asks, and not more often than every two seconds for one credential.
@@ -25,7 +26,7 @@ use crate::{
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const HISTORY: Duration = Duration::from_secs(600);
 
-/// A node that is gone without a word must not keep the page waiting.
+/// The time limit for a node's response, so that an unreachable node doesn't keep the page waiting.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Each kind of problem, and the runbook's page about it.
@@ -48,7 +49,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("backup_never", "JangbuBackupOld"),
 ];
 
-/// These stop or refuse payments; the others can wait for the morning.
+/// The kinds of problems that need action at once.
 const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "replicas_differ", "turned_away"];
 
 // As in the alerts (ops/deploy/prometheus/alerts.yaml).
@@ -83,13 +84,14 @@ pub struct Status {
     has_rates: bool,
     #[serde(flatten)]
     view: View,
-    /// Nodes through which payments get.
+    /// The number of nodes at which writes are available.
     nodes_paying: usize,
     accounts_count: u64,
     /// Transfers and expiries since the ledger began.
     events_count: u64,
     holds_open_count: u64,
-    /// Seconds since 1970; 0: never. Absent: no node's metrics can be read.
+    /// The time of the newest backup in seconds since 1970, or 0 if there is no backup. It is `None` if no node's
+    /// metrics can be read.
     backup_at: Option<f64>,
     wrong: Vec<Problem>,
 }
@@ -99,7 +101,7 @@ pub struct Problem {
     kind: &'static str,
     page: &'static str,
     critical: bool,
-    /// Which node, by number or address; empty: the cluster.
+    /// The id or the address of the affected node. It is empty for a problem of the whole cluster.
     node: String,
     /// A reason in the node's own words, or a number.
     detail: String,
@@ -121,11 +123,11 @@ pub struct Overview<'a> {
 }
 
 impl Watch {
-    /// Asks all nodes, unless that was done just now.
+    /// Returns the status and the chart's points. Takes a new sample first, unless the last one is recent.
     pub async fn look(&mut self, global: &Global) -> Result<Overview<'_>, Failure> {
         if self.last.as_ref().is_none_or(|last| last.at.elapsed() >= INTERVAL_MIN) {
             let now = Sample::take(&Global { timeout: ANSWER_MAX, ..global.clone() }).await?;
-            // After a pause, rates since then would be those of another time.
+            // A sample that is older than the chart is dropped: rates since then wouldn't describe the present.
             let last = self.last.take().filter(|last| now.at - last.at < HISTORY);
             let status = Status::between(last.as_ref().unwrap_or(&now), &now);
             if status.has_rates && status.view.quorum_margin.is_some() {
@@ -134,7 +136,8 @@ impl Watch {
             while self.points.front().is_some_and(|(at, _)| now.at - *at > HISTORY) {
                 self.points.pop_front();
             }
-            (self.last, self.status) = (Some(now), Some(status));
+            self.last = Some(now);
+            self.status = Some(status);
         }
         let status = self.status.as_ref().expect("there is a sample");
         Ok(Overview { status, points: self.points.iter().map(|(_, point)| point).collect() })
@@ -180,14 +183,15 @@ fn newest_backup(nodes: &[(Node, Option<Metrics>)]) -> Option<f64> {
     metrics.filter_map(|metrics| metrics.value("jangbu_backup_newest_timestamp_seconds")).reduce(f64::max)
 }
 
-/// The age of the oldest change that isn't archived. A node that isn't ready may have missed the backup's newest report.
+/// The age of the oldest change that isn't archived. A node that isn't ready may have missed the backup's newest
+/// report.
 fn backup_lag_s(nodes: &[(Node, Option<Metrics>)]) -> f64 {
     let ready = nodes.iter().filter(|(node, _)| node.status.as_ref().is_some_and(|status| status.ready));
     let metrics = ready.filter_map(|(_, metrics)| metrics.as_ref());
     metrics.filter_map(|metrics| metrics.value("jangbu_backup_lag_seconds")).fold(0.0, f64::max)
 }
 
-/// What is wrong, in the order of [`PAGES`].
+/// Returns the problems of the cluster and its nodes, in the order of [`PAGES`].
 fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<Problem> {
     if view.quorum_margin.is_none() {
         let errors: Vec<&str> = nodes.iter().filter_map(|(node, _)| node.error.as_deref()).collect();
@@ -198,7 +202,9 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
         wrong.push(Problem::new("no_leader", "", ""));
     }
     let ready = || nodes.iter().filter_map(|(node, _)| node.status.as_ref()).filter(|status| status.ready);
-    if let Some(stalled) = ready().find(|status| !status.pays()).filter(|_| ready().all(|status| !status.pays())) {
+    if let Some(stalled) = ready().next()
+        && ready().all(|status| !status.pays())
+    {
         wrong.push(Problem::new("payments_stalled", "", &stalled.payments_fail_because));
     }
     if view.replicas == Replicas::Differ {
@@ -222,7 +228,7 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
                 if !status.ready && view.leader_id.is_some() {
                     wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
                 }
-                // The others are of certificates, which the metrics show.
+                // All other warnings are about certificates, which `measured_problems` reports from the metrics.
                 let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
                 wrong.extend(of_disk.map(|warning| Problem::new("disk_hangs", id, warning)));
                 if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
@@ -242,7 +248,7 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
     wrong
 }
 
-/// What only a node's metrics tell.
+/// Returns the problems that only a node's metrics show: a wrong clock, a filling disk, an expiring certificate.
 fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
     let value = |name: &str| metrics.value(name);
     let mut wrong = Vec::new();

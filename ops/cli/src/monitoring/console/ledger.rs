@@ -1,11 +1,12 @@
 //! Ledger queries of the console: accounts, statements with running balances, holds, transfers and their outcomes.
 //!
 //! Invariants
-//! * All parts of a response are of one state of the ledger, which `read_at` names. Only an import that arrives in between
-//!   could show in a part of it.
+//! * All parts of a response are of one state of the ledger, which `read_at` names. Only an import that arrives in
+//!   between could show in a part of it.
 //! * The search for open holds ends after a bounded number of transfers, and says so if it has found nothing by then.
 //!
-//! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`), lists and the trial balance (`lists.rs`).
+//! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`), lists and the trial balance
+//! (`lists.rs`).
 
 use std::collections::BTreeSet;
 
@@ -18,33 +19,38 @@ use jangbu_ledger::{
 use jangbu_proto::json::{AccountView, ChangeEventView, TransferView, difference, pending_state_name};
 use serde::Serialize;
 
-/// Transfers that a search reads at a time, and in all: a second's work for a node.
+/// The number of transfers that a search reads at a time.
 const PAGE: u32 = 1_000;
+
+/// The number of transfers after which a search gives up. Reading them is a second's work for a node.
 const EXAMINED_MAX: u32 = 100_000;
 
-/// Events before and behind a transfer among which its chain is looked for.
+/// The number of timestamps before and after a transfer in which its chain is looked for.
 const CHAIN_REACH: u64 = 200;
 
 /// Change events that one request reads. A browser asks once a second, so this is also the most of the cluster's work.
 const EVENTS_READ_MAX: u32 = 2_000;
 
-/// A reader that is further behind goes on from now.
+/// The lag beyond which a reader of change events skips ahead to the newest event.
 const BEHIND_NS_MAX: u64 = 10_000_000_000;
 
 /// Which state a response shows.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct ReadAtView {
-    /// Milliseconds since 1970, by log time.
+    /// The log time of the state, in milliseconds since 1970.
     at_ms: u64,
     log_index: u64,
-    /// Upper bound; absent: not known, because there is no quorum.
+    /// An upper bound of the replica's staleness. It is absent if it is unknown, because there is no quorum.
     #[serde(skip_serializing_if = "Option::is_none")]
     staleness_ms: Option<u64>,
 }
 
 impl From<ReadAt> for ReadAtView {
     fn from(at: ReadAt) -> ReadAtView {
-        let staleness_ms = (at.staleness_ns != u64::MAX).then(|| at.staleness_ns.div_ceil(1_000_000));
+        let staleness_ms = match at.staleness_ns {
+            u64::MAX => None,
+            staleness_ns => Some(staleness_ns.div_ceil(1_000_000)),
+        };
         ReadAtView { at_ms: at.timestamp / 1_000_000, log_index: at.log_index, staleness_ms }
     }
 }
@@ -58,9 +64,10 @@ pub struct Found {
     refused: Option<&'static str>,
 }
 
-/// What has this id: an account, a transfer, both or nothing.
+/// Looks up the account and the transfer with this id. If there is no such transfer, looks for a refused one.
 pub async fn find(client: &Client, id: u128) -> Result<Found, ClientError> {
-    let (accounts, transfers) = (&[AccountId(id)], &[TransferId(id)]);
+    let accounts = &[AccountId(id)];
+    let transfers = &[TransferId(id)];
     let (accounts, transfers) = tokio::join!(client.lookup_accounts(accounts), client.lookup_transfers(transfers));
     let transfer = transfers?.value.pop();
     let refusal = match transfer {
@@ -78,9 +85,9 @@ pub async fn find(client: &Client, id: u128) -> Result<Found, ClientError> {
 /// The part of an account's history that is wanted, newest first.
 #[derive(Debug, Clone, Copy)]
 pub struct Period {
-    /// Inclusive, nanoseconds since 1970.
+    /// The start of the period, inclusive, in nanoseconds since 1970.
     pub since: u64,
-    /// Inclusive; 0: to the newest.
+    /// The end of the period, inclusive. With 0, the period ends now.
     pub until: u64,
     /// The most transfers that are read, 1 to `EVENTS_MAX`.
     pub limit: u32,
@@ -92,7 +99,7 @@ pub struct Statement {
     /// The transfer that froze the account, if it is frozen.
     #[serde(skip_serializing_if = "Option::is_none")]
     frozen_by: Option<TransferView>,
-    /// Newest first.
+    /// The transfers of this page that moved money, newest first.
     rows: Vec<StatementRow>,
     /// The balance after the newest row, or of all the period if it has none. Absent: it isn't known.
     closing: Option<String>,
@@ -126,7 +133,7 @@ impl Posted {
         difference(self.credits, self.debits)
     }
 
-    /// What it was before the transfer.
+    /// Returns the account's sums before a transfer, given that `self` holds the sums after it.
     fn before(self, account: AccountId, transfer: &Transfer) -> Posted {
         match transfer.amount.0 {
             _ if !moves_money(transfer) => self,
@@ -138,12 +145,12 @@ impl Posted {
     }
 }
 
-/// A hold and its release change no posted balance.
+/// Returns whether a transfer can change posted balances. A hold and a void can't.
 fn moves_money(transfer: &Transfer) -> bool {
     !transfer.flags.intersects(TransferFlags::PENDING.with(TransferFlags::VOID_PENDING_TRANSFER))
 }
 
-/// `None`: there is no such account.
+/// Returns the newest page of an account's statement for a period, or `None` if there is no such account.
 pub async fn statement(client: &Client, id: AccountId, period: Period) -> Result<Option<Statement>, ClientError> {
     let found = client.lookup_accounts(&[id]).await?;
     let Some(account) = found.value.first() else { return Ok(None) };
@@ -175,7 +182,7 @@ pub async fn statement(client: &Client, id: AccountId, period: Period) -> Result
     }))
 }
 
-/// The latest freeze of a frozen account. `None` also if the node's scan ended before it.
+/// Returns the transfer that froze an account, or `None` if it isn't frozen or the node's scan ended too early.
 async fn freeze(client: &Client, account: &Account, now: u64) -> Result<Option<Transfer>, ClientError> {
     if !account.flags.contains(AccountFlags::FROZEN) {
         return Ok(None);
@@ -196,7 +203,7 @@ async fn balances_at(client: &Client, id: AccountId, time: u64) -> Result<Option
 /// Reads an account's statement page by page.
 struct Scan<'a> {
     client: &'a Client,
-    /// Of the next page. `None`: the list has ended.
+    /// The filter of the next page, or `None` after the last page.
     filter: Option<AccountFilter>,
     examined: u32,
 }
@@ -215,7 +222,7 @@ impl<'a> Scan<'a> {
         Scan { client, filter: (from <= to).then_some(filter), examined: 0 }
     }
 
-    /// `None`: there are no more. A page may be empty before that.
+    /// Reads the next page, or returns `None` at the end. An empty page doesn't mean the end.
     async fn next(&mut self) -> Result<Option<Vec<(Transfer, Balances)>>, ClientError> {
         let Some(filter) = self.filter else { return Ok(None) };
         let page = self.client.get_account_statement(&filter).await?.value;
@@ -231,9 +238,9 @@ impl<'a> Scan<'a> {
 
 #[derive(Serialize)]
 pub struct Holds {
-    /// Newest first.
+    /// The open holds that were found, newest first.
     holds: Vec<Hold>,
-    /// What older holds than these reserve, which weren't looked for.
+    /// The pending debits of older holds, which the search didn't reach.
     unlisted_debits: String,
     unlisted_credits: String,
 }
@@ -241,7 +248,7 @@ pub struct Holds {
 #[derive(Serialize)]
 struct Hold {
     transfer: TransferView,
-    /// Nanoseconds since 1970. Absent: never.
+    /// The time at which the hold expires, in nanoseconds since 1970. It is absent if the hold never expires.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_at: Option<String>,
 }
@@ -293,7 +300,7 @@ impl HoldSearch {
         self.debits_left == 0 && self.credits_left == 0
     }
 
-    /// Transfers come newest first, so a post or void comes before its hold.
+    /// Records a transfer if it is an open hold. Transfers come newest first, so a post or void comes before its hold.
     fn see(&mut self, transfer: &Transfer) {
         if transfer.flags.intersects(TransferFlags::RESOLVING) {
             self.resolved.insert(transfer.pending_id);
@@ -312,7 +319,7 @@ impl HoldSearch {
 #[derive(Serialize)]
 pub struct TransferDetails {
     transfer: TransferView,
-    /// Of a hold.
+    /// The outcome of this transfer, if it is a hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     hold: Option<Fate>,
     /// The hold that this transfer posts or voids.
@@ -325,7 +332,7 @@ pub struct TransferDetails {
     refunded: String,
     /// The newest of those refunds, newest first.
     refunds: Vec<TransferView>,
-    /// Transfers that stand or fall together, this one among them; empty: it stands alone.
+    /// The linked chain that includes this transfer. It is empty if the transfer isn't in a chain.
     chain: Vec<TransferView>,
     /// Debit and credit account.
     sides: Vec<Side>,
@@ -334,7 +341,7 @@ pub struct TransferDetails {
 
 #[derive(Serialize)]
 pub struct RefusalDetails {
-    /// As it was sent. With `id_already_failed`, only its id is known.
+    /// The transfer as it was sent. With `id_already_failed`, only its id is known.
     transfer: TransferView,
     refused: &'static str,
     /// Whether the id is burnt; otherwise a corrected request may still use it.
@@ -389,6 +396,7 @@ struct Side {
     held_after: Option<String>,
 }
 
+/// Returns a transfer with its related transfers and its accounts' balances, or `None` if it doesn't exist.
 pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<TransferDetails>, ClientError> {
     let found = client.get_transfer(id).await?;
     let Some(details) = &found.value else { return Ok(None) };
@@ -426,25 +434,26 @@ pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<Transfer
     }))
 }
 
-/// The chain of a transfer; empty if it stands alone.
+/// Returns the linked chain that includes a transfer, or an empty list if the transfer isn't in a chain.
 async fn chain(client: &Client, transfer: &Transfer) -> Result<Vec<Transfer>, ClientError> {
     let query = async |ledger| {
-        let (timestamp_min, timestamp_max) =
-            (transfer.timestamp.saturating_sub(CHAIN_REACH), transfer.timestamp + CHAIN_REACH);
+        let timestamp_min = transfer.timestamp.saturating_sub(CHAIN_REACH);
+        let timestamp_max = transfer.timestamp + CHAIN_REACH;
         let limit = 2 * CHAIN_REACH as u32 + 1;
         let flags = QueryFilterFlags::NONE;
         let filter = QueryFilter { ledger, timestamp_min, timestamp_max, limit, flags, ..QueryFilter::default() };
         client.query_transfers(&filter).await
     };
     let near = match query(0).await {
-        // Of a chain over several ledgers, such a caller sees the part around this transfer.
+        // A tenant may not query all ledgers (0), so it sees only the chain's part in this transfer's ledger.
         Err(ClientError::NotAllowed { .. }) => query(transfer.ledger).await,
         other => other,
     };
     Ok(chain_of(&near?.value.items, transfer.id))
 }
 
-/// Events of one request have consecutive timestamps, and each but the last of a chain has the flag `linked`.
+/// Returns the chain among `transfers` that includes `id`, or an empty list. The transfers of a chain have consecutive
+/// timestamps, and each but the last has the flag `linked`.
 fn chain_of(transfers: &[Transfer], id: TransferId) -> Vec<Transfer> {
     let is_linked = |one: &Transfer, next: &Transfer| {
         one.flags.contains(TransferFlags::LINKED) && one.timestamp + 1 == next.timestamp
@@ -453,7 +462,8 @@ fn chain_of(transfers: &[Transfer], id: TransferId) -> Vec<Transfer> {
     chain.filter(|chain| chain.len() > 1).map(<[Transfer]>::to_vec).unwrap_or_default()
 }
 
-/// The debit and the credit account at the time of a transfer. `resolves`: the hold that it posts or voids.
+/// Returns the balances of the debit and the credit account before and after a transfer. `resolves` is the hold that
+/// the transfer posts or voids.
 async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>) -> Result<Vec<Side>, ClientError> {
     let side = |id: AccountId, code: u16, balances: Balances| {
         let posted = Posted::of(balances);
@@ -477,10 +487,14 @@ async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>
     for id in ids {
         // A refused transfer may name an account that didn't exist.
         let account = accounts.iter().find(|account| account.id == id && account.timestamp < transfer.timestamp);
-        let balances = if account.is_some() { balances_at(client, id, transfer.timestamp).await? } else { None };
-        sides.push(
-            account.zip(balances).map(|(account, balances)| side(id, account.code, balances)).unwrap_or_default(),
-        );
+        let Some(account) = account else {
+            sides.push(Side::default());
+            continue;
+        };
+        match balances_at(client, id, transfer.timestamp).await? {
+            Some(balances) => sides.push(side(id, account.code, balances)),
+            None => sides.push(Side::default()),
+        }
     }
     Ok(sides)
 }
@@ -507,7 +521,7 @@ impl EventFilter {
 
 #[derive(Serialize)]
 pub struct Events {
-    /// Oldest first.
+    /// The matching change events, oldest first.
     events: Vec<ChangeEventView>,
     /// Where the next call continues.
     cursor: String,
@@ -516,7 +530,8 @@ pub struct Events {
     read_at: ReadAtView,
 }
 
-/// The change events after a cursor. Without one, the latest few.
+/// Returns the matching change events after a cursor, or among the latest few if there is no cursor. A reader that has
+/// fallen far behind gets the newest cursor, and so skips the events in between.
 pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter) -> Result<Events, ClientError> {
     let mut filter =
         ChangeEventsFilter { limit: EVENTS_READ_MAX, ..ChangeEventsFilter::after(cursor.unwrap_or_default()) };
@@ -526,7 +541,8 @@ pub async fn events(client: &Client, cursor: Option<Cursor>, wanted: EventFilter
         filter.start = EventsStart::Number(end.saturating_sub(LATEST_COUNT));
     }
     let read = client.get_change_events(&filter).await?;
-    let (events, mut cursor) = (read.value.events, read.value.cursor);
+    let events = read.value.events;
+    let mut cursor = read.value.cursor;
     let skipped = read.value.has_more && cursor.timestamp + BEHIND_NS_MAX < read.at.timestamp;
     if skipped {
         cursor = client.latest_cursor().await?;

@@ -26,21 +26,22 @@ use crate::{
 /// The most accounts or transfers of one query: what a person looks through.
 const LISTED_MAX: u32 = 100;
 
-/// For how long a read of the trial balance is retried: enough for a failover.
+/// The time for which a read of the trial balance is retried. It is enough for a failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What has a reference, newest first in each ledger.
+/// The accounts and transfers that have a reference, newest first in each ledger.
 #[derive(Default, Serialize)]
 pub struct Referenced {
     accounts: Vec<AccountView>,
     transfers: Vec<TransferView>,
-    /// Whether there may be older ones.
+    /// Whether older matches may have been left out.
     is_cut: bool,
     /// Whether only the ledgers of the names file were searched.
     is_named_only: bool,
 }
 
-/// Searches all ledgers. A viewer of some ledgers can't, and no call lists them: it searches those of `named` that it may read.
+/// Finds the accounts and transfers with a reference, in all ledgers. A tenant may not search all ledgers, and no call
+/// lists its ledgers, so for a tenant this searches each ledger of `named` that it may read.
 pub async fn by_reference(client: &Client, reference: String, named: Vec<u32>) -> Result<Referenced, ClientError> {
     let flags = QueryFilterFlags::REVERSED;
     let mut filter = QueryFilter { reference, limit: LISTED_MAX, flags, ..QueryFilter::default() };
@@ -72,7 +73,7 @@ impl Referenced {
 
 #[derive(Serialize)]
 pub struct Accounts {
-    /// Oldest first.
+    /// The accounts of this page, oldest first.
     accounts: Vec<AccountView>,
     /// The `after` of the next page. Absent: there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -80,7 +81,7 @@ pub struct Accounts {
     read_at: ReadAtView,
 }
 
-/// The accounts that were opened after a time. A ledger or code of 0 does not filter.
+/// Returns a page of the accounts that were opened after a time. A ledger or code of 0 does not filter.
 pub async fn accounts(client: &Client, ledger: u32, code: u16, after: u64) -> Result<Accounts, ClientError> {
     let filter = QueryFilter { ledger, code, timestamp_min: after + 1, limit: LISTED_MAX, ..QueryFilter::default() };
     let page = client.query_accounts(&filter).await?;
@@ -93,11 +94,11 @@ pub async fn accounts(client: &Client, ledger: u32, code: u16, after: u64) -> Re
 
 #[derive(Serialize)]
 pub struct TrialBalanceView {
-    /// Nanoseconds since 1970, inclusive.
+    /// The time up to which transfers are included, in nanoseconds since 1970.
     at: String,
-    /// By ledger and code.
+    /// The totals of each account code in each ledger.
     codes: Vec<TotalsView>,
-    /// With code 0.
+    /// The totals of each whole ledger. Their `code` is 0.
     ledgers: Vec<TotalsView>,
 }
 
@@ -111,7 +112,8 @@ struct TotalsView {
     balance: String,
 }
 
-/// The trial balance of a ledger (0: of all) as of a time (`None`: now); blocks on a quorum. The caller limits its time.
+/// The trial balance of a ledger (0: of all) as of a time (`None`: now); blocks on a quorum. The caller limits its
+/// time.
 pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Result<TrialBalanceView, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     let balances = BalancesAsOf::read(&client, at, ledger, drop::<String>).await?;

@@ -15,16 +15,16 @@ use crate::common::connection::is_denial;
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Names {
-    /// Whose days the books have, such as `Asia/Seoul`. Empty: UTC.
+    /// The time zone in which days begin and end, such as `Asia/Seoul`. An empty string means UTC.
     pub time_zone: String,
     /// Codes of accounts whose balance is shown as debits less credits: assets and expenses.
     pub debit_side_codes: Vec<u16>,
-    /// By number.
+    /// The name and the unit of each ledger, by the ledger's number.
     pub ledgers: BTreeMap<String, Ledger>,
     /// Kinds of accounts and of transfers, by code.
     pub account_codes: BTreeMap<String, String>,
     pub transfer_codes: BTreeMap<String, String>,
-    /// By id. In a file, as a number, in hexadecimal or as a UUID; here always as a number.
+    /// The names of accounts, by decimal id. The file may also give an id in hexadecimal or as a UUID.
     pub accounts: BTreeMap<String, String>,
 }
 
@@ -33,17 +33,17 @@ pub struct Names {
 pub struct Ledger {
     #[serde(default)]
     pub name: String,
-    /// What it counts: `KRW`, `points`.
+    /// The unit that the ledger counts, such as `KRW` or `points`.
     pub currency: String,
     /// Digits after the decimal point.
     #[serde(default)]
     pub decimals: u8,
 }
 
-/// All digits of 128 bits may stand behind the point.
+/// The most digits after the decimal point. 10^38 is the largest power of ten that fits in 128 bits.
 const DECIMALS_MAX: u8 = 38;
 
-/// Where Linux has its time zones; missing in small containers, and then none is checked.
+/// The directory of Linux's time zones. Small containers lack it, and then any well-formed name is accepted.
 const ZONES: &str = "/usr/share/zoneinfo";
 
 impl Names {
@@ -55,7 +55,8 @@ impl Names {
         })
     }
 
-    /// The names of the ledgers and accounts that a client may read. Codes belong to no ledger, and are all kept.
+    /// Returns the names of the ledgers and accounts that a client may read. Codes belong to no ledger, and are all
+    /// kept.
     pub async fn readable_by(&self, client: &Client) -> Result<Names, ClientError> {
         let mut names = self.clone();
         if may_read(client, 0).await? {
@@ -72,12 +73,15 @@ impl Names {
         for ids in ids.chunks(EVENTS_MAX) {
             for account in client.lookup_accounts(ids).await?.value {
                 let id = account.id.0.to_string();
-                names.accounts.extend(self.accounts.get(&id).map(|name| (id.clone(), name.clone())));
+                if let Some(name) = self.accounts.get(&id) {
+                    names.accounts.insert(id, name.clone());
+                }
             }
         }
         Ok(names)
     }
 
+    /// Parses and validates a names file, and converts its account ids to decimal.
     fn parse(text: &str) -> Result<Names, String> {
         let mut names: Names = toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
         check_zone(&names.time_zone)?;
@@ -114,7 +118,7 @@ pub async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError>
     }
 }
 
-/// As it is printed: `007` would never be found.
+/// Checks that a key is a positive number in its printed form. Keys are compared as text: `007` would match nothing.
 fn check_number<T: std::str::FromStr + ToString>(table: &str, key: &str) -> Result<(), String> {
     match key.parse::<T>() {
         Ok(number) if number.to_string() == key && key != "0" => Ok(()),

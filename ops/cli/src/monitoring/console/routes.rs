@@ -50,7 +50,7 @@ use crate::{
 const OWN_ONLY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                         base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
-/// A recount reads the whole journal on every node.
+/// The time limit of a recount, which reads the whole journal on every node.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A trial balance reads all accounts, and all change events since its day. For longer ones there is `jangbu balances`.
@@ -134,7 +134,7 @@ struct Session {
 
 #[derive(Serialize)]
 struct Permissions {
-    /// Nodes, and whether the books balance.
+    /// Whether the viewer may see the nodes, and check that the books balance.
     see_cluster: bool,
     see_ledger: bool,
 }
@@ -144,13 +144,13 @@ impl Console {
         Console { viewers, names, summing: Mutex::default() }
     }
 
-    /// A browser says from which site a request comes, and by which name it has found this one.
+    /// Refuses a request that a page of another site has sent, judging by the headers that browsers add.
     fn check_origin(&self, head: &http::request::Parts) -> Result<(), Problem> {
         let refused = |what: &str| Err(Problem::new(StatusCode::FORBIDDEN, "error", what));
         let text = |name| head.headers.get(name).and_then(|value: &HeaderValue| value.to_str().ok());
         let authority = head.uri.authority().map(|authority| authority.as_str());
         let Some(host) = text(HOST).or(authority) else { return refused("the request names no host") };
-        // A browser that sends a token has been given it; on this machine's own credentials, any name could lead here.
+        // Without tokens, another site could point its own name at this machine (DNS rebinding) and read the data.
         if matches!(self.viewers, Viewers::Own(_)) && !is_this_machine(host) {
             return refused("this console answers at 127.0.0.1 and localhost only");
         }
@@ -164,6 +164,7 @@ impl Console {
         }
     }
 
+    /// Authenticates a request, and routes it by `call`, which is its path after `/api/`.
     async fn call(&self, head: &http::request::Parts, call: &str) -> Answer {
         let token = bearer_token(&head.headers);
         let viewer = self.viewers.find(token).await?.ok_or_else(|| {
@@ -190,17 +191,20 @@ impl Console {
                 ok(&lists::by_reference(&viewer.reader().await?, reference, named).await?)
             }
             ("GET", ["accounts"]) => {
-                let (ledger, code) = (query.number("ledger")?.unwrap_or(0), query.number("code")?.unwrap_or(0));
+                let ledger = query.number("ledger")?.unwrap_or(0);
+                let code = query.number("code")?.unwrap_or(0);
                 let after = query.time("after")?.unwrap_or(0);
                 ok(&lists::accounts(&viewer.reader().await?, ledger, code, after).await?)
             }
             ("GET", ["trial-balance"]) => {
-                let (ledger, at) = (query.number("ledger")?.unwrap_or(0), query.time("at")?);
+                let ledger = query.number("ledger")?.unwrap_or(0);
+                let at = query.time("at")?;
                 self.trial_balance(&viewer, ledger, at).await
             }
             ("GET", ["accounts", id, "statement"]) => {
                 let limit = query.number("limit")?.unwrap_or(STATEMENT_ROWS_MAX).clamp(1, STATEMENT_ROWS_MAX);
-                let (since, until) = (query.time("since")?.unwrap_or(0), query.time("until")?.unwrap_or(0));
+                let since = query.time("since")?.unwrap_or(0);
+                let until = query.time("until")?.unwrap_or(0);
                 let period = Period { since, until, limit };
                 found(ledger::statement(&viewer.reader().await?, AccountId(parse(id)?), period).await?)
             }
@@ -208,7 +212,8 @@ impl Console {
                 found(ledger::holds(&viewer.reader().await?, AccountId(parse(id)?)).await?)
             }
             ("GET", ["transfers", id]) => {
-                let (client, id) = (viewer.reader().await?, TransferId(parse(id)?));
+                let client = viewer.reader().await?;
+                let id = TransferId(parse(id)?);
                 match ledger::transfer(&client, id).await? {
                     Some(transfer) => ok(&transfer),
                     None => found(ledger::refusal(&client, id).await?),
@@ -239,7 +244,7 @@ impl Console {
         Ok(Session { version: env!("CARGO_PKG_VERSION"), names: self.names(viewer, client).await?, may })
     }
 
-    /// The names of what a viewer may see.
+    /// Returns the names of the ledgers and accounts that a viewer may see.
     async fn names(&self, viewer: &Viewer, reader: Result<Client, ClientError>) -> Result<Names, Problem> {
         match reader {
             _ if matches!(self.viewers, Viewers::Own(_)) => Ok(self.names.clone()),
@@ -275,7 +280,7 @@ impl Console {
         }
     }
 
-    /// The nodes limit and pace recounts, those of tenants apart from those of all ledgers.
+    /// Makes all replicas recount, and compares them. The console needs no limit here: the nodes limit recounts.
     async fn verify(&self, viewer: &Viewer) -> Answer {
         #[derive(Serialize)]
         struct Verified {
@@ -306,7 +311,8 @@ fn found<T: Serialize>(found: Option<T>) -> Answer {
     found.map_or_else(|| Err(Problem::absent()), |found| ok(&found))
 }
 
-/// The first node that answers decides; a cluster that doesn't answer refuses no one.
+/// Returns whether the credential may read a node's status. The first node that allows or denies the read decides. If
+/// no node does, returns true.
 async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
     let mut asking = JoinSet::new();
     for endpoint in global.endpoints()? {
@@ -355,7 +361,7 @@ impl<'a> Query<'a> {
         number.transpose().map_err(|_| Problem::malformed(format!("`{name}` is no such number")))
     }
 
-    /// Percent-encoded UTF-8; empty if it is absent.
+    /// Decodes a parameter from percent-encoded UTF-8. An absent parameter is the empty string.
     fn text(&self, name: &str) -> Result<String, Problem> {
         let malformed = || Problem::malformed(format!("`{name}` is no percent-encoded UTF-8"));
         let mut parts = self.0.get(name).copied().unwrap_or_default().split('%');
@@ -368,7 +374,7 @@ impl<'a> Query<'a> {
         String::from_utf8(bytes).map_err(|_| malformed())
     }
 
-    /// Nanoseconds since 1970.
+    /// Parses a parameter as a time in nanoseconds since 1970.
     fn time(&self, name: &str) -> Result<Option<u64>, Problem> {
         match self.number(name)? {
             Some(time) if time >= TIMESTAMP_MAX => Err(Problem::malformed(format!("`{name}` is too late"))),

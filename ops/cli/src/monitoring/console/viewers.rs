@@ -1,4 +1,5 @@
-//! Selects the credentials of a browser's request: the command's own on this machine, else the token that the browser sends.
+//! Selects the credentials of a browser's request: the command's own on this machine, else the token that the browser
+//! sends.
 //!
 //! Invariants
 //! * Samples and connections belong to one credential, so that no browser sees what another one was allowed to read.
@@ -24,7 +25,8 @@ use tokio::{sync::Semaphore, task::JoinSet};
 use super::{cluster::Watch, problem::Problem};
 use crate::common::connection::{self, Global};
 
-/// Browsers with tokens of their own, at once. A token that is no longer accepted makes room first, then the least recently used.
+/// The most tokens whose viewers are kept. A token that is no longer accepted is evicted first, then the least recently
+/// used token.
 const VIEWERS_MAX: usize = 200;
 
 /// Unknown tokens that are checked at once, each on connections of its own. The others wait in line.
@@ -41,12 +43,12 @@ pub enum Viewers {
     Tokens { global: Box<Global>, known: Mutex<HashMap<String, Arc<Viewer>>>, checks: Semaphore },
 }
 
-/// What one credential reads with, and the samples that it has taken.
+/// The clients of one credential, and the samples that were taken with it.
 pub struct Viewer {
     pub global: Global,
     pub watch: tokio::sync::Mutex<Watch>,
     client: Client,
-    /// A client of the newest replica, while no quorum is there.
+    /// The client of the newest replica, for reads without a quorum, and the time until which it is used.
     cut_off: Mutex<Option<(Client, Instant)>>,
     used_at: Mutex<Instant>,
     /// Whether the last node that answered has accepted the credential.
@@ -72,7 +74,8 @@ impl Viewers {
         })
     }
 
-    /// `None`: the browser has to send a token.
+    /// Returns the viewer for a request, or `None` if the browser has to send a well-formed token. A new token is
+    /// checked by a node before its viewer is kept.
     pub(super) async fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Problem> {
         let (global, known, checks) = match self {
             Viewers::Own(viewer) => return Ok(Some(viewer.clone())),
@@ -133,7 +136,8 @@ impl Viewer {
         checked
     }
 
-    /// A client whose reads see every acknowledged write; without a quorum, one of the newest replica that answers.
+    /// Returns a client whose reads see every acknowledged write. Without a quorum, returns a client for stale reads
+    /// from the newest replica that responds, and reuses that client for a few seconds.
     pub async fn reader(&self) -> Result<Client, ClientError> {
         let cut_off = lock(&self.cut_off).clone();
         if let Some((client, _)) = cut_off.filter(|(_, until)| Instant::now() < *until) {
@@ -168,7 +172,7 @@ impl Viewer {
     }
 }
 
-/// The log index of a small read.
+/// Makes a small read, and returns the log index at which it was served.
 async fn check(client: &Client) -> Result<u64, ClientError> {
     Ok(client.lookup_accounts(&[AccountId(1)]).await?.at.log_index)
 }

@@ -49,7 +49,7 @@ struct Series {
 }
 
 impl Metrics {
-    /// `None`: no answer in time.
+    /// Fetches a node's metrics. Returns `None` if the node sends an error, or no response within `limit`.
     async fn fetch(address: &str, limit: Duration) -> Option<Metrics> {
         let (status, body) = http::get(address, "/metrics", limit).await?;
         status.is_success().then(|| Metrics::parse(&body))
@@ -69,13 +69,13 @@ impl Metrics {
         self.0.iter().find(|series| series.name == name).map(|series| series.value)
     }
 
-    /// The least value of all series of that name that satisfy `wanted`.
+    /// Returns the least value that satisfies `wanted`, among all series of that name.
     pub fn least(&self, name: &str, wanted: impl Fn(f64) -> bool) -> Option<f64> {
         let values = self.0.iter().filter(|series| series.name == name).map(|series| series.value);
         values.filter(|value| wanted(*value)).reduce(f64::min)
     }
 
-    /// Upper bounds and cumulative counts of a histogram, over all series whose labels satisfy `wanted`.
+    /// Returns a histogram's upper bounds and cumulative counts, summed over the series whose labels satisfy `wanted`.
     pub fn buckets(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<(f64, f64)> {
         let name = format!("{name}_bucket");
         let mut buckets: Vec<(f64, f64)> = Vec::new();
@@ -99,7 +99,7 @@ impl Series {
         Some(Series { name: name.into(), labels: labels.into(), value: value.parse().ok()? })
     }
 
-    /// The values have no quotes and no commas.
+    /// Returns the value of a label. Assumes that values contain no quotes and no commas.
     fn label(&self, name: &str) -> Option<&str> {
         let labels = self.labels.split(',').filter_map(|label| label.split_once('='));
         labels.into_iter().find(|(known, _)| *known == name).map(|(_, value)| value.trim_matches('"'))

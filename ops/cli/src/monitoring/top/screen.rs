@@ -43,6 +43,7 @@ const LOAD_MAX: f64 = 0.8;
 /// Below this share of free disk space a node is highlighted, as in the alert.
 const DISK_FREE_SHARE_MIN: f64 = 0.15;
 
+/// Draws the summary, the throughput chart, the table of nodes and the problems, from top to bottom.
 pub fn draw(frame: &mut Frame<'_>, view: &View, throughput: &[u64]) {
     let problems = view.problems.iter().chain(&view.note).count() as u16;
     let [head, chart, nodes, troubles, keys] = Layout::vertical([
@@ -53,7 +54,7 @@ pub fn draw(frame: &mut Frame<'_>, view: &View, throughput: &[u64]) {
         Constraint::Length(1),
     ])
     .areas(frame.area());
-    frame.render_widget(ratatui::widgets::Paragraph::new(vec![standing(view), traffic(view)]), head);
+    frame.render_widget(ratatui::widgets::Paragraph::new(vec![cluster_summary(view), traffic(view)]), head);
     let width = usize::from(chart.width);
     let shown = &throughput[throughput.len().saturating_sub(width)..];
     let title = format!("events per second, up to {}", text::grouped(shown.iter().copied().max().unwrap_or(0)));
@@ -70,18 +71,18 @@ pub fn draw(frame: &mut Frame<'_>, view: &View, throughput: &[u64]) {
     frame.render_widget(Line::from("q: quit").dim(), keys);
 }
 
-/// The same as text.
+/// Formats a view as plain text, without the chart.
 pub fn text(view: &View) -> String {
     let plain = |line: Line<'_>| line.spans.iter().map(|span| span.content.as_ref()).collect::<String>();
     let rows = view.nodes.iter().map(|row| cells(row).map(|(text, _)| text));
-    let mut lines = vec![plain(standing(view)), plain(traffic(view)), String::new()];
+    let mut lines = vec![plain(cluster_summary(view)), plain(traffic(view)), String::new()];
     lines.push(output::table(&COLUMNS.map(|(name, _)| name), rows));
     lines.extend(view.problems.iter().chain(&view.note).map(|problem| format!("- {problem}")));
     lines.join("\n")
 }
 
-/// Leader, quorum, and whether the replicas agree.
-fn standing(view: &View) -> Line<'_> {
+/// Returns the line that shows the leader, the quorum, and whether the replicas agree.
+fn cluster_summary(view: &View) -> Line<'_> {
     let leader = match view.leader_id {
         Some(id) => Span::styled(format!("leader: node {id} in term {}", view.term), WELL),
         None if view.quorum_margin.is_none() => return Line::styled("unknown: no node is reachable", BAD),
@@ -112,7 +113,7 @@ fn standing(view: &View) -> Line<'_> {
     ])
 }
 
-/// Throughput, latency and errors.
+/// Returns the line that shows throughput, latency and errors.
 fn traffic(view: &View) -> Line<'_> {
     let troubling = |rate: Option<f64>| if rate.is_some_and(|rate| rate > 0.0) { BAD } else { Style::new() };
     Line::from(vec![
@@ -129,6 +130,7 @@ fn traffic(view: &View) -> Line<'_> {
     ])
 }
 
+/// Returns the text and the style of each cell of a node's row, in the order of [`COLUMNS`].
 fn cells(row: &Row) -> [(String, Style); 16] {
     let plain = |text: String| (text, Style::new());
     if let Some(error) = &row.error {
@@ -144,8 +146,10 @@ fn cells(row: &Row) -> [(String, Style); 16] {
         "" => ("yes".into(), WELL),
         because => (format!("no: {because}"), BAD),
     };
-    let disk = row.disk_free_share.filter(|share| *share < DISK_FREE_SHARE_MIN).map_or(Style::new(), |_| WORRYING);
-    let load = row.load.filter(|load| *load > LOAD_MAX).map_or(Style::new(), |_| WORRYING);
+    let is_disk_filling = row.disk_free_share.is_some_and(|share| share < DISK_FREE_SHARE_MIN);
+    let disk = if is_disk_filling { WORRYING } else { Style::new() };
+    let is_near_capacity = row.load.is_some_and(|load| load > LOAD_MAX);
+    let load = if is_near_capacity { WORRYING } else { Style::new() };
     let role = if row.role == "Leader" { WELL } else { Style::new() };
     [
         plain(row.node_id.map_or("?".into(), |id| id.to_string())),
@@ -175,7 +179,7 @@ fn percent(share: Option<f64>) -> String {
     share.map_or("-".into(), |share| format!("{:.0} %", share * 100.0))
 }
 
-/// In a readable unit.
+/// Formats the value in a readable unit.
 fn time(seconds: Option<f64>) -> String {
     match seconds {
         None => "-".into(),

@@ -25,10 +25,10 @@ pub struct View {
     pub term: u64,
     pub voters: usize,
     pub voters_serving: usize,
-    /// How many more voters may fail before writes stop; negative: how many are missing. `None`: no node could be
-    /// asked.
+    /// The number of voters that may still fail before writes stop. A negative number says how many are missing. It is
+    /// `None` if no node responded.
     pub quorum_margin: Option<i64>,
-    /// Of the whole cluster: transfers created and pending ones expired.
+    /// The rate at which the whole cluster creates transfers and expires pending transfers.
     pub events_per_second: f64,
     /// Transfers that the rules refused.
     pub refused_per_second: Option<f64>,
@@ -38,7 +38,7 @@ pub struct View {
     /// Calls with an unknown outcome.
     pub unknown_per_second: Option<f64>,
     pub replicas: Replicas,
-    /// What is unusual, and needs no help.
+    /// A remark about an unusual condition that needs no action.
     pub note: Option<String>,
     pub problems: Vec<String>,
     pub nodes: Vec<Row>,
@@ -48,10 +48,10 @@ pub struct View {
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Replicas {
-    /// At least two were at the same index, and none of these differed.
+    /// At least two replicas were at the same log index, and all replicas at the same index had equal digests.
     Agree,
     Differ,
-    /// All were at different indexes. `jangbu verify` compares them at one index.
+    /// All replicas were at different log indexes. `jangbu verify` compares them at one index.
     NotComparable,
 }
 
@@ -75,15 +75,16 @@ pub struct Row {
     pub load: Option<f64>,
     pub shed_per_second: Option<f64>,
     pub memory_bytes: Option<f64>,
-    /// From 0 to 1.
+    /// The share of the disk that is free, from 0 to 1.
     pub disk_free_share: Option<f64>,
-    /// Empty: it is ready.
+    /// The reason why the node isn't ready. It is empty for a ready node.
     pub not_ready_because: String,
-    /// Why it doesn't answer.
+    /// The reason why the node doesn't respond.
     pub error: Option<String>,
 }
 
 impl View {
+    /// Computes the cluster's state at `now`, and its rates and percentiles since `before`.
     pub fn between(before: &Sample, now: &Sample) -> View {
         let seconds = (now.at - before.at).as_secs_f64();
         let statuses: Vec<&NodeStatus> = now.nodes.iter().filter_map(|(node, _)| node.status.as_ref()).collect();
@@ -112,6 +113,12 @@ impl View {
                 Interval::of(earlier.and_then(|(_, metrics)| metrics.as_ref()), metrics.as_ref())
             })
             .collect();
+
+        // Every node counts all refusals. The leader's count is used, because a node that catches up also counts old
+        // ones.
+        let leader_place = nodes.iter().position(|row| row.node_id == health.leader_id);
+        let refused_per_second = leader_place
+            .and_then(|place| rate(&pairs[place..=place], "jangbu_transfers_refused_total", |_| true, seconds));
         View {
             cluster_id: statuses
                 .iter()
@@ -124,12 +131,7 @@ impl View {
             voters_serving: health.voters_serving,
             quorum_margin: health.quorum_margin,
             events_per_second: nodes.iter().filter_map(|row| row.events_per_second).fold(0.0, f64::max),
-            // Each node counts all of them; one that catches up, also those of earlier times.
-            refused_per_second: pairs
-                .chunks(1)
-                .zip(&nodes)
-                .find(|(_, row)| row.node_id == health.leader_id)
-                .and_then(|(leader, _)| rate(leader, "jangbu_transfers_refused_total", |_| true, seconds)),
+            refused_per_second,
             payment_p50_seconds: percentile(0.5, payments(&pairs)),
             payment_p99_seconds: percentile(0.99, payments(&pairs)),
             shed_per_second: rate(&pairs, "jangbu_shed_total", |_| true, seconds),
@@ -159,6 +161,7 @@ impl Row {
         }
     }
 
+    /// Returns a row in which only the endpoint is known.
     fn unknown(endpoint: &str) -> Row {
         Row {
             node_id: None,
@@ -183,6 +186,8 @@ impl Row {
         }
     }
 
+    /// Returns the row of a node that responded. `furthest` is the highest index that any node has committed, and
+    /// `seconds` is the time between the two samples.
     fn of(
         endpoint: &str,
         status: &NodeStatus,
@@ -227,7 +232,7 @@ fn same(one: &Node, other: &Node) -> bool {
     other.status.as_ref().is_some_and(|status| is_node(one, status.node_id))
 }
 
-/// A replica that was replaced may have fewer.
+/// Returns a node's rate of change events. The rate is 0 if the count fell, as it may when a replica is replaced.
 fn per_second(before: &NodeStatus, now: &NodeStatus, seconds: f64) -> f64 {
     if seconds <= 0.0 { 0.0 } else { now.events_count.saturating_sub(before.events_count) as f64 / seconds }
 }
@@ -243,18 +248,20 @@ impl<'a> Interval<'a> {
         Interval { before, now }
     }
 
-    /// The increase of a counter. After a restart, it counts from 0.
+    /// Returns the increase of a counter. A counter that fell was reset by a restart, and has counted from 0.
     fn grown(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Option<f64> {
-        let (before, now) = (self.before?.sum(name, &wanted), self.now?.sum(name, &wanted));
+        let before = self.before?.sum(name, &wanted);
+        let now = self.now?.sum(name, &wanted);
         Some(if now < before { now } else { now - before })
     }
 
+    /// Returns the share of the time in which the core threads or the client threads were busy, whichever is higher.
     fn load(&self, seconds: f64) -> Option<f64> {
         let busy = |threads: &str| self.grown("jangbu_busy_seconds_total", |labels| labels.contains(threads));
         Some(busy("\"core\"")?.max(busy("\"clients\"")?) / seconds)
     }
 
-    /// The counts of a histogram between the samples.
+    /// Returns a histogram's upper bounds, each with the increase of its cumulative count between the samples.
     fn histogram(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<(f64, f64)> {
         let Some(now) = self.now else { return Vec::new() };
         let now = now.buckets(name, &wanted);
@@ -272,7 +279,7 @@ fn is_payment(labels: &str) -> bool {
     PAYMENTS.iter().any(|method| labels.contains(method))
 }
 
-/// Latency of payments, over all nodes.
+/// Returns the histogram of payment latency, summed over all nodes.
 fn payments(nodes: &[Interval<'_>]) -> Vec<(f64, f64)> {
     let mut all: Vec<(f64, f64)> = Vec::new();
     for (bound, count) in nodes.iter().flat_map(|node| node.histogram("jangbu_call_duration_seconds", is_payment)) {
@@ -285,23 +292,29 @@ fn payments(nodes: &[Interval<'_>]) -> Vec<(f64, f64)> {
     all
 }
 
-/// `None` if no node has reported it.
+/// Returns a counter's increase per second, summed over the nodes, or `None` if no node has two samples.
 fn rate(nodes: &[Interval<'_>], name: &str, wanted: impl Fn(&str) -> bool, seconds: f64) -> Option<f64> {
     let grown: Vec<f64> = nodes.iter().filter_map(|node| node.grown(name, &wanted)).collect();
-    (!grown.is_empty() && seconds > 0.0).then(|| grown.iter().sum::<f64>() / seconds)
+    if grown.is_empty() || seconds <= 0.0 {
+        return None;
+    }
+    Some(grown.iter().sum::<f64>() / seconds)
 }
 
-/// Interpolates within a bucket, as Prometheus does; above the last finite bound, returns that bound. `None`: nothing was counted.
+/// Estimates a percentile from a histogram's upper bounds and cumulative counts, or returns `None` if it is empty.
+/// Interpolates within a bucket, as Prometheus does. The result is at most the last finite bound.
 fn percentile(share: f64, cumulative: Vec<(f64, f64)>) -> Option<f64> {
     let total = cumulative.last().map(|(_, count)| *count).filter(|count| *count > 0.0)?;
     let wanted = share * total;
-    let (mut lower, mut below) = (0.0, 0.0);
+    let mut lower = 0.0;
+    let mut below = 0.0;
     for (bound, count) in cumulative {
         if count >= wanted {
             let within = if count > below { (wanted - below) / (count - below) } else { 1.0 };
             return Some(if bound.is_finite() { lower + (bound - lower) * within } else { lower });
         }
-        (lower, below) = (bound, count);
+        lower = bound;
+        below = count;
     }
     None
 }

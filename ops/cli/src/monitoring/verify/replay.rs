@@ -1,9 +1,11 @@
 //! Replays all change events, and checks that every transfer moved money once, and as acknowledged.
 //!
-//! Pure: events in, problems out. An independent check from what any client can read: it shares no code with the ledger's rules.
+//! Pure: events in, problems out. An independent check from what any client can read: it shares no code with the
+//! ledger's rules.
 //!
-//! To detect an id that moves money twice, ids must be kept in memory: 0.5 GiB at a time. With more ids, all events are read again for each
-//! further share. Memory also holds the accounts, open pending transfers, and the acknowledged transfers.
+//! To detect an id that moves money twice, ids must be kept in memory: 0.5 GiB at a time. With more ids, all events are
+//! read again for each further share. Memory also holds the accounts, open pending transfers, and the acknowledged
+//! transfers.
 //!
 //! It checks that
 //! * events are in strictly increasing time;
@@ -21,7 +23,8 @@ use std::collections::{HashMap, HashSet, hash_map::Entry};
 use jangbu_client::ChangeEvent;
 use jangbu_ledger::{Account, AccountFlags, AccountId, EventKind, Transfer, TransferFlags, TransferId};
 
-/// An account's four sums, or changes to them. All arithmetic is modulo 2^128, as an amount may take all 128 bits.
+/// An account's pending debits, posted debits, pending credits and posted credits, or changes to these sums. Changes
+/// are added modulo 2^128, because an amount may take all 128 bits.
 type Sums = [u128; 4];
 
 #[derive(Default)]
@@ -29,8 +32,9 @@ pub struct Replay {
     acknowledged: HashMap<TransferId, Transfer>,
     /// Ids of the current share, each with the amount that can still be refunded of it.
     seen: HashMap<TransferId, u128>,
-    /// Which share of the ids is in memory, of how many.
+    /// The number of the current pass, from 0. Its share is the ids that leave this remainder when divided by `shares`.
     share: u64,
+    /// The number of passes over all events.
     shares: u64,
     balances: HashMap<AccountId, Sums>,
     /// Whether the first event is included, so that every account begins at zero.
@@ -58,11 +62,12 @@ pub struct Replay {
     pub out_of_order_count: u64,
 }
 
-/// Ids in memory at a time: about 0.5 GiB.
+/// The number of ids that are in memory at a time. They take about 0.5 GiB.
 pub const IDS_AT_ONCE: u64 = 12 << 20;
 
 impl Replay {
-    /// `from_the_start`: the first event is included. `shares`: how often all events will be passed.
+    /// Creates a replay to which the caller passes all events `shares` times. `from_the_start` says whether the events
+    /// begin with the cluster's first event.
     pub fn new(acknowledged: Vec<Transfer>, from_the_start: bool, shares: u64) -> Replay {
         assert!(shares > 0, "there is at least one pass");
         let acknowledged = acknowledged.into_iter().map(|transfer| (transfer.id, transfer)).collect();
@@ -75,6 +80,7 @@ impl Replay {
         self.seen.reserve((ids_count + ids_count / 8) as usize);
     }
 
+    /// Checks the next event. Ids and refunds are checked in the pass of their share, all else in the first pass.
     pub fn event(&mut self, event: &ChangeEvent) {
         let transfer = &event.transfer;
         if event.kind != EventKind::Expired && self.is_of_share(transfer.id) {
@@ -98,7 +104,7 @@ impl Replay {
         }
     }
 
-    /// After all events were passed. True if another pass is needed.
+    /// Ends a pass, and records the acknowledged transfers that it missed. Returns whether another pass is needed.
     pub fn finish_pass(&mut self) -> bool {
         let lost = self.acknowledged.keys().filter(|id| self.is_of_share(**id) && !self.seen.contains_key(id));
         let lost: Vec<TransferId> = lost.copied().collect();
@@ -133,7 +139,8 @@ impl Replay {
         }
     }
 
-    /// Call it before `balances`, which replaces the sums that this compares with.
+    /// Tracks freezes, and records the accounts that break one. Call it before `balances`, which replaces the earlier
+    /// sums that this check needs.
     fn freezes(&mut self, event: &ChangeEvent) {
         if event.transfer.flags.contains(TransferFlags::FREEZING) {
             self.frozen.insert(event.debit_account.id);
@@ -150,6 +157,7 @@ impl Replay {
         }
     }
 
+    /// Tracks overdraft limits, and records the accounts that exceed their limit after the event.
     fn limits(&mut self, event: &ChangeEvent) {
         if let Some(limit) = event.transfer.limit() {
             self.limits.insert(event.debit_account.id, limit.0);
@@ -168,21 +176,26 @@ impl Replay {
         }
     }
 
+    /// Records the accounts whose sums aren't their previous sums plus the event's effect.
     fn balances(&mut self, event: &ChangeEvent) {
         let Some([pending, posted]) = self.effect(event) else { return };
         let sides = [(&event.debit_account, [pending, posted, 0, 0]), (&event.credit_account, [0, 0, pending, posted])];
         for (account, change) in sides {
             let after = sums(account);
             let before = self.balances.insert(account.id, after);
-            let Some(before) = before.or(self.from_the_start.then_some([0; 4])) else { continue };
+            let before = match before {
+                Some(before) => before,
+                None if self.from_the_start => [0; 4],
+                None => continue,
+            };
             if (0..4).any(|i| before[i].wrapping_add(change[i]) != after[i]) {
                 self.unexplained.push(account.id);
             }
         }
     }
 
-    /// By how much an event changes the pending and the posted sums. `None`: it resolves a pending transfer from before the first event,
-    /// whose amount is unknown.
+    /// Tracks open holds, and returns the event's change to the pending and to the posted sums. Returns `None` if the
+    /// event resolves an unknown hold, such as one from before the first event.
     fn effect(&mut self, event: &ChangeEvent) -> Option<[u128; 2]> {
         let amount = event.transfer.amount.0;
         match event.kind {
@@ -199,6 +212,8 @@ impl Replay {
         }
     }
 
+    /// Closes a hold, and returns its amount. If the hold is unknown, adopts the event's balances, so that later events
+    /// can still be checked.
     fn release(&mut self, event: &ChangeEvent, hold: TransferId) -> Option<u128> {
         let held = self.holds.remove(&hold);
         if held.is_none() {

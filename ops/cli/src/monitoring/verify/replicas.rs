@@ -1,7 +1,7 @@
 //! Compares the replicas: every node recomputes its digest and sums at one log index.
 //!
-//! During normal operation the index moves on: a node that has passed it refuses, and a later index is tried. If the traffic
-//! pauses before that one, the current index is tried again.
+//! During normal operation the index moves on: a node that has passed it refuses, and a later index is tried. If the
+//! traffic pauses before that one, the current index is tried again.
 
 use std::collections::BTreeSet;
 
@@ -31,9 +31,9 @@ pub struct Replica {
     pub is_voter: bool,
     pub endpoint: String,
     pub log_index: u64,
-    /// Maintained while entries are applied.
+    /// The digest that the node maintains while it applies entries.
     pub digest: String,
-    /// Recomputed from the whole state.
+    /// The digest that the node recomputed from its whole state.
     pub digest_recount: String,
     pub accounts: u64,
     pub events: u64,
@@ -52,7 +52,10 @@ pub struct Ledger {
 
 const ATTEMPTS_MAX: u32 = 8;
 
+/// Asks all nodes to recount at one log index, and returns their results. If none of [`ATTEMPTS_MAX`] attempts finds an
+/// index that suits the nodes, returns the incomplete results of the last attempt.
 pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
+    // The number of entries by which the requested index is ahead of the highest applied index.
     let mut lead = 0;
     let mut last = None;
     for _ in 0..ATTEMPTS_MAX {
@@ -74,9 +77,12 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
         let mut asking = JoinSet::new();
         for (endpoint, status) in &answering {
             let operator = global.operator(endpoint)?;
-            let (endpoint, node_id) = (endpoint.clone(), status.node_id);
+            let endpoint = endpoint.clone();
+            let node_id = status.node_id;
             asking.spawn(async move { (endpoint, node_id, operator.verify(index).await) });
         }
+
+        // A node that has applied entries beyond the index responds with a conflict.
         let mut is_past = false;
         for (endpoint, node_id, answer) in asking.join_all().await {
             match answer {
@@ -99,7 +105,7 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
             lead = 0;
             continue;
         }
-        // Twice as far ahead as the log has grown since: the nodes wait until they reach it.
+        // Aim twice as far ahead as the log grew during this attempt. The nodes wait until they reach that index.
         let now = nodes::ask_all(global).await?;
         let applied_now = now.iter().filter_map(|node| Some(node.status.as_ref()?.applied_index)).max().unwrap_or(0);
         lead = (applied_now.saturating_sub(applied) * 2).min(LEAD_MAX);
@@ -107,7 +113,7 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
     last.ok_or_else(|| Failure::general("no attempt was made"))
 }
 
-/// A few seconds of wait at most, however fast the log grows.
+/// The most entries by which the requested index is ahead, which keeps the nodes' wait to a few seconds.
 const LEAD_MAX: u64 = 10_000;
 
 impl Replica {
@@ -150,6 +156,7 @@ impl Replicas {
         self.replicas.iter().flat_map(|replica| &replica.ledgers).all(Ledger::balances)
     }
 
+    /// Describes each failed check. With `allow_absent`, absent nodes are no problem if most voters responded.
     pub fn problems(&self, allow_absent: bool) -> Vec<String> {
         let mut problems = Vec::new();
         let digests: BTreeSet<&str> = self.replicas.iter().map(|replica| replica.digest.as_str()).collect();
@@ -185,6 +192,7 @@ impl Replicas {
         problems
     }
 
+    /// Formats a table of the replicas, and a table of the first replica's totals for each ledger.
     pub fn text(&self) -> String {
         let rows = self.replicas.iter().map(|replica| {
             [

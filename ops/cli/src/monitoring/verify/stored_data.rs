@@ -12,22 +12,25 @@ use crate::common::connection::Global;
 pub struct StoredData {
     pub node_id: u64,
     pub endpoint: String,
-    /// Whose checksums are right.
+    /// The number of values that the node read and found to match their checksums.
     pub values: u64,
     pub bytes: u64,
     pub problem: Option<String>,
 }
 
+/// Makes each replica in turn check its stored data. A node that fails is reported, and the others are still asked.
 pub async fn read_all(global: &Global, replicas: &Replicas) -> Result<Vec<StoredData>, Failure> {
     let bar = progress::spinner("reading all stored data");
     let mut read = Vec::new();
     for replica in &replicas.replicas {
         bar.set_message(format!("node {} is reading all its data", replica.node_id));
-        let (node_id, endpoint) = (replica.node_id, replica.endpoint.clone());
+        let node_id = replica.node_id;
+        let endpoint = replica.endpoint.clone();
         let reply = global.operator(&endpoint)?.verify_deep().await;
         read.push(match reply {
             Ok(reply) => {
-                let (values, bytes) = (reply.values_read_count, reply.values_read_bytes);
+                let values = reply.values_read_count;
+                let bytes = reply.values_read_bytes;
                 StoredData { node_id, endpoint, values, bytes, problem: None }
             }
             Err(failure) => {

@@ -29,25 +29,25 @@ pub const PIECE_BYTES: u64 = 8 << 20;
 pub struct FullBackup {
     format: u32,
     pub last: LogId,
-    /// Log time of the state.
+    /// The log time of the state.
     pub timestamp: u64,
-    /// Of the ledger's state, hexadecimal.
+    /// The digest of the ledger's state, in hexadecimal.
     pub digest: String,
     pub events_count: u64,
-    /// By the clock of the machine that made the backup.
+    /// The time of the backup, by the clock of the machine that made the backup.
     pub taken_at: u64,
     pub node_id: u64,
-    /// Total size of its files.
+    /// The total size of the snapshot's files.
     pub bytes: u64,
-    /// First and last index of the log that was archived since the previous full backup. Only this tells a deleted segment from
-    /// entries that the node had purged.
+    /// The first and last index of the log that was archived since the previous full backup. Only this tells a deleted
+    /// segment from entries that the node had purged.
     pub log_before: Option<(u64, u64)>,
     /// The snapshot's manifest, as replicas exchange it.
     manifest: String,
 }
 
 impl FullBackup {
-    /// From the manifest that the node sent.
+    /// Creates the record of a full backup from the manifest that the node sent.
     pub fn new(manifest: &[u8], timestamp: u64, node_id: u64, taken_at: u64) -> Result<FullBackup, Failure> {
         let parsed = parse(manifest)?;
         let Some(last) = parsed.last_log_id() else {
@@ -80,14 +80,16 @@ impl FullBackup {
         parse(self.manifest.as_bytes())
     }
 
-    /// The objects with its files, and their sizes.
+    /// Returns the name and size of each object that holds a piece of this backup's files.
     pub fn pieces(&self) -> Result<Vec<(String, u64)>, Failure> {
         let manifest = self.manifest()?;
-        let of_file = |file: &FileInfo| {
-            let (name, bytes) = (file.xxh3_128.clone(), file.bytes);
-            pieces(bytes).map(move |(piece, length)| (piece_name(&name, bytes, piece), length))
-        };
-        Ok(manifest.files.iter().flat_map(of_file).collect())
+        let mut objects = Vec::new();
+        for file in &manifest.files {
+            for (piece, length) in pieces(file.bytes) {
+                objects.push((piece_name(&file.xxh3_128, file.bytes, piece), length));
+            }
+        }
+        Ok(objects)
     }
 
     pub async fn put(&self, repository: &Repository) -> Result<(), Failure> {
@@ -95,7 +97,8 @@ impl FullBackup {
         repository.put(&self.name(), &json).await
     }
 
-    /// From a record that is intact. One that this binary doesn't understand is an error: `prune` would remove its pieces.
+    /// Decodes an intact record. A record that this binary doesn't understand is an error, because `prune` would remove
+    /// its pieces if it were ignored.
     fn decode(repository: &Repository, name: &str, record: &[u8]) -> Result<FullBackup, Failure> {
         let full: FullBackup =
             serde_json::from_slice(record).map_err(|error| repository.damaged(name, &error.to_string()))?;
@@ -116,7 +119,7 @@ fn record_name(index: u64, term: u64) -> String {
     format!("full/{index:020}-{term}")
 }
 
-/// Whether a backup writes a record or a piece of a file under this name.
+/// Returns whether a backup writes a record or a piece of a file under this name.
 pub fn is_record_or_piece(name: &str) -> bool {
     let record = || {
         let (index, term) = name.strip_prefix("full/")?.split_once('-')?;
@@ -131,21 +134,21 @@ pub fn is_record_or_piece(name: &str) -> bool {
     record().or_else(piece).is_some_and(|written| written == name)
 }
 
-/// The name of the object with a piece of a file.
+/// Returns the name of the object with a piece of a file.
 pub fn piece_name(xxh3_128: &str, bytes: u64, piece: u64) -> String {
     format!("files/{xxh3_128}-{bytes}/{piece:04}")
 }
 
-/// Number and size of each piece of a file; an empty file has none.
+/// Returns the number and size of each piece of a file; an empty file has none.
 pub fn pieces(bytes: u64) -> impl Iterator<Item = (u64, u64)> {
     (0..bytes.div_ceil(PIECE_BYTES)).map(move |piece| (piece, PIECE_BYTES.min(bytes - piece * PIECE_BYTES)))
 }
 
-/// Everything in a repository.
+/// The contents of a repository.
 pub struct Catalog {
-    /// Oldest first.
+    /// The full backups whose records are intact, oldest first.
     pub fulls: Vec<FullBackup>,
-    /// Archived log segments, in order.
+    /// The index ranges of the archived log segments, in order.
     pub spans: Vec<Span>,
     pub damaged: Vec<DamagedRecord>,
 }
@@ -157,15 +160,17 @@ pub struct DamagedRecord {
 }
 
 impl DamagedRecord {
-    /// The log index in its name.
+    /// Returns the log index in the record's name.
     pub fn index(&self) -> Option<u64> {
         self.name.strip_prefix("full/")?.split_once('-')?.0.parse().ok()
     }
 }
 
 impl Catalog {
+    /// Reads the records of all full backups, and lists the log segments. Damaged records are collected, not an error.
     pub async fn read(repository: &Repository) -> Result<Catalog, Failure> {
-        let (mut fulls, mut damaged) = (Vec::new(), Vec::new());
+        let mut fulls = Vec::new();
+        let mut damaged = Vec::new();
         for name in repository.list("full").await?.into_keys() {
             match repository.get(&name).await {
                 Ok(record) => fulls.push(FullBackup::decode(repository, &name, &record)?),
@@ -180,17 +185,21 @@ impl Catalog {
 
     /// Prints the damaged records, for a command that goes on without them.
     pub fn warn_of_damage(&self) {
-        self.damaged.iter().for_each(|record| output::note(format!("ignored: {}", record.message)));
+        for record in &self.damaged {
+            output::note(format!("ignored: {}", record.message));
+        }
     }
 
     pub fn newest(&self) -> Option<&FullBackup> {
         self.fulls.last()
     }
 
-    /// The segments with the entries after `index`, in order, up to the first gap.
+    /// Returns the segments with the entries after `index`, in order, up to the first gap.
     pub fn segments_after(&self, index: u64) -> Vec<Span> {
-        let (mut chain, mut end) = (Vec::new(), index);
-        // One pass: `--follow` stores a million segments a month.
+        let mut chain = Vec::new();
+        let mut end = index;
+        // Segments may overlap. Each round takes those that begin without a gap, and keeps the one that reaches
+        // furthest. The list is read only once, because `--follow` stores a million segments a month.
         let mut spans = self.spans.iter().peekable();
         loop {
             let reached = std::iter::from_fn(|| spans.next_if(|span| span.first <= end + 1));
@@ -205,22 +214,24 @@ impl Catalog {
         }
     }
 
-    /// The last entry that can be restored from a full backup of entry `index`.
+    /// Returns the last entry that can be restored from a full backup of entry `index`.
     pub fn restorable_to(&self, index: u64) -> u64 {
         self.segments_after(index).last().map_or(index, |span| span.last)
     }
 
-    /// The last entry that any object is named after, whether it can be restored or not.
+    /// Returns the last entry that any object is named after, whether it can be restored or not.
     pub fn last_archived(&self) -> u64 {
         let of_fulls = self.fulls.iter().map(|full| full.last.index);
         let of_damaged = self.damaged.iter().filter_map(DamagedRecord::index);
         self.spans.iter().map(|span| span.last).chain(of_fulls).chain(of_damaged).max().unwrap_or(0)
     }
 
-    /// First and last index of each gap after the oldest full backup. What is missing at the end can't be known.
+    /// Returns the first and last index of each gap after the oldest full backup. What is missing at the end can't be
+    /// known.
     pub fn gaps(&self) -> Vec<(u64, u64)> {
         let index = |full: Option<&FullBackup>| full.map_or(0, |full| full.last.index);
-        let (mut end, newest) = (index(self.fulls.first()), index(self.newest()));
+        let mut end = index(self.fulls.first());
+        let newest = index(self.newest());
         let mut gaps = Vec::new();
         for span in &self.spans {
             if span.first > end + 1 {
@@ -234,22 +245,28 @@ impl Catalog {
         gaps
     }
 
-    /// Damaged records, and gaps that aren't the node's doing. Where it had purged the log, `run` continues after a full backup, so
-    /// such a gap ends with one, and has no entry that was archived.
+    /// Returns a message for each damaged record, and for each gap where segments were lost. A gap is no fault if the
+    /// node had purged those entries. `backup run` then continues after a new full backup, so such a gap ends at a full
+    /// backup, and none of its entries was ever archived.
     pub fn faults(&self) -> Vec<String> {
         let ends_with_full = |last: u64| self.fulls.iter().any(|full| full.last.index == last);
         let archived = || self.fulls.iter().filter_map(|full| full.log_before);
         let was_archived = |first: u64, last: u64| archived().any(|(from, to)| from <= last && first <= to);
-        let removed =
-            self.gaps().into_iter().filter(|&(first, last)| !ends_with_full(last) || was_archived(first, last));
-        let removed = removed.map(|(first, last)| format!("log: entries {first} to {last} are missing"));
-        self.damaged.iter().map(|record| record.message.clone()).chain(removed).collect()
+
+        let mut faults: Vec<String> = self.damaged.iter().map(|record| record.message.clone()).collect();
+        for (first, last) in self.gaps() {
+            let was_purged_by_node = ends_with_full(last) && !was_archived(first, last);
+            if !was_purged_by_node {
+                faults.push(format!("log: entries {first} to {last} are missing"));
+            }
+        }
+        faults
     }
 }
 
 #[cfg(test)]
 impl FullBackup {
-    /// An empty one.
+    /// Returns a full backup without files, whose index and times are all `timestamp`.
     pub fn at(timestamp: u64) -> FullBackup {
         FullBackup {
             format: FORMAT,

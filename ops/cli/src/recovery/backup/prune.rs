@@ -1,12 +1,13 @@
-//! `jangbu backup prune`: removes old full backups, the log before the oldest that is kept, and file pieces that no backup needs.
+//! `jangbu backup prune`: removes old full backups, the log before the oldest that is kept, and file pieces that no
+//! backup needs.
 //!
 //! Invariants
 //! * Everything from one full backup on is kept: it, newer ones, and the log after it. The newest is always kept.
 //! * Nothing is removed unless every piece of the kept backups exists, and no full backup unless they are intact.
 //! * Only objects with names of the forms that a backup writes are removed.
 //! * A record is removed before its pieces: after an interruption, every listed backup is still complete.
-//! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has stored its
-//!   record, and `prune` checks them after the removal: at least one of the two notices and reports it.
+//! * A backup that runs at the same time may rely on a piece that is being removed. It checks its pieces after it has
+//!   stored its record, and `prune` checks them after the removal: at least one of the two notices and reports it.
 //!
 //! Not here: whether the kept backups can be restored (`verify.rs`, `test_restore.rs`).
 
@@ -52,7 +53,7 @@ struct Report {
     fulls_kept: usize,
     /// Everything from this entry on stays restorable.
     kept_from: u64,
-    /// Log time of it.
+    /// The log time of the entry `kept_from`.
     kept_from_time: String,
     fulls_removed: usize,
     segments_removed: usize,
@@ -70,6 +71,8 @@ impl Arguments {
         output::show(global.output, &plan.report(&repository, self.dry_run), text_of)
     }
 
+    /// Decides which objects to remove, and removes nothing. Fails if a kept backup lacks a piece. If a full backup is
+    /// really to be removed, it also verifies the files of the kept backups.
     async fn plan(&self, repository: &Repository) -> Result<Plan, Failure> {
         let catalog = Catalog::read(repository).await?;
         catalog.warn_of_damage();
@@ -78,19 +81,25 @@ impl Arguments {
             return Err(Failure::new(Kind::Unhealthy, format!("{}: there is no full backup", repository.place()))
                 .advise("nothing is removed; make one: jangbu backup run PLACE"));
         };
-        let (pieces, segments) = (repository.list("files").await?, repository.list("log").await?);
+        let pieces = repository.list("files").await?;
+        let segments = repository.list("log").await?;
         let (old, kept) = catalog.fulls.split_at(first);
         let needed = check_pieces(repository, kept, &pieces)?;
-        // Unless the intact backups meet the retention, a damaged record before them may be of one that must be kept.
+
+        // If the intact backups alone don't meet the retention, a damaged record before them may belong to a backup
+        // that must be kept. Then the log and the damaged records are kept from index 0 on.
         let is_retention_met = self.keep.is_none_or(|keep| kept.len() >= keep as usize)
             && since.is_none_or(|since| kept[0].timestamp <= since);
         let oldest = if is_retention_met { kept[0].last.index } else { 0 };
         let is_old = |name: &String| Span::parse(name).is_some_and(|span| span.last <= oldest);
         let damaged = catalog.damaged.iter().filter(|record| record.index().is_some_and(|index| index < oldest));
         let damaged = damaged.map(|record| record.name.clone()).filter(|name| is_record_or_piece(name));
-        // A damaged record that stays can be mended from a copy, and nothing tells which pieces it needs.
-        let are_all_known = catalog.damaged.iter().all(|record| record.index().is_none_or(|index| index < oldest));
-        let is_unneeded = |name: &String| are_all_known && is_record_or_piece(name) && !needed.contains(name);
+
+        // While a damaged record stays, no piece is removed: the record can be mended from a copy, and nothing tells
+        // which pieces it needs.
+        let are_needed_pieces_known =
+            catalog.damaged.iter().all(|record| record.index().is_none_or(|index| index < oldest));
+        let is_unneeded = |name: &String| are_needed_pieces_known && is_record_or_piece(name) && !needed.contains(name);
         let fulls: Vec<String> = old.iter().map(FullBackup::name).chain(damaged).collect();
         if !self.dry_run && !fulls.is_empty() {
             read_files(repository, kept).await?;
@@ -105,25 +114,26 @@ impl Arguments {
     }
 }
 
-/// The index of the oldest full backup to keep. `fulls`: oldest first; `since`: log time.
+/// Returns the position of the oldest backup to keep in `fulls`, which is sorted oldest first. At least `keep` backups
+/// are kept, and all that are needed to restore any log time from `since` on.
 fn first_kept(fulls: &[FullBackup], keep: Option<u32>, since: Option<u64>) -> Option<usize> {
     let newest = fulls.len().checked_sub(1)?;
     let by_count = keep.map(|keep| fulls.len().saturating_sub(keep as usize));
-    // The last one before that time: the log continues it.
+    // To restore the moment `since`, the last full backup before that moment is needed.
     let by_time = since.map(|since| fulls.iter().rposition(|full| full.timestamp <= since).unwrap_or(0));
     Some(by_count.into_iter().chain(by_time).min().unwrap_or(0).min(newest))
 }
 
-/// The pieces of these backups; fails if one is missing.
+/// Returns the names of the pieces that these backups need. Fails if a piece is missing, or has the wrong size.
 fn check_pieces(
     repository: &Repository,
     fulls: &[FullBackup],
-    there: &BTreeMap<String, u64>,
+    stored_pieces: &BTreeMap<String, u64>,
 ) -> Result<BTreeSet<String>, Failure> {
     let mut needed = BTreeSet::new();
     for full in fulls {
         for (name, bytes) in full.pieces()? {
-            if there.get(&name) != Some(&bytes) {
+            if stored_pieces.get(&name) != Some(&bytes) {
                 let message = format!(
                     "{} is missing, and the full backup of entry {} needs it",
                     repository.named(&name),
@@ -150,8 +160,9 @@ async fn read_files(repository: &Repository, fulls: &[FullBackup]) -> Result<(),
     Ok(())
 }
 
-/// Objects to remove, with the sizes of large ones.
+/// The names of the objects to remove. Segments and pieces come with their sizes.
 struct Plan {
+    /// The oldest full backup that is kept.
     oldest: FullBackup,
     fulls_kept: usize,
     fulls: Vec<String>,
@@ -160,6 +171,7 @@ struct Plan {
 }
 
 impl Plan {
+    /// Removes the objects, records first, and then checks that the remaining backups have all their pieces.
     async fn carry_out(&self, repository: &Repository) -> Result<(), Failure> {
         let names = || self.fulls.iter().chain(self.segments.keys()).chain(self.pieces.keys());
         let count = names().count();

@@ -1,8 +1,11 @@
 //! The last entry that `backup run` has reported to the cluster as archived in a repository.
 //!
-//! A repository whose newest objects were deleted looks complete. Only the cluster's audit trail shows that it was longer.
-//! So does a repository of a history that `jangbu recover` has abandoned: the cluster keeps its id, and uses the indexes again.
-//! Under the name of a later location, it is recognised by the time of its newest full backup.
+//! A repository whose newest objects were deleted looks complete. Only the cluster's audit trail shows that it was
+//! longer.
+//!
+//! A repository of a history that `jangbu recover` has abandoned looks valid too, because the cluster keeps its id and
+//! uses the indexes again. If such a repository appears under the name of a later location, the time of its newest full
+//! backup reveals it.
 
 use std::fmt;
 
@@ -25,7 +28,7 @@ use crate::{
     recovery::recover,
 };
 
-/// A log index. `None`: it wasn't compared.
+/// The index up to which the cluster has recorded a repository as archived, or `None` if no cluster has told it.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct RecordedEnd(Option<u64>);
 
@@ -45,7 +48,7 @@ impl RecordedEnd {
         self.0.is_some()
     }
 
-    /// Fails if the repository ends earlier.
+    /// Fails if the repository ends before the recorded index.
     pub fn check(self, restorable_to: u64) -> Result<(), Failure> {
         match self.0 {
             Some(recorded) if recorded > restorable_to => Err(Failure::new(
@@ -67,9 +70,11 @@ impl fmt::Display for RecordedEnd {
     }
 }
 
+/// Returns the index in the audit trail's newest record of a backup in this repository. Fails if there is no such
+/// record, or if the cluster was recovered since.
 async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64, Failure> {
     let (operator, status) = nodes::any(global).await?;
-    // Its audit trail may lack the newest records.
+    // Without a quorum, the node's audit trail may lack the newest records.
     if !nodes::has_quorum(&status) {
         return Err(nodes::no_leader(&operator.address));
     }
@@ -85,16 +90,22 @@ async fn recorded_index(global: &Global, repository: &Repository) -> Result<u64,
     }
 }
 
-/// Whether the cluster was recovered after the newest full backup of a location that isn't empty. Without an intact record, that
-/// backup may be of any time.
+/// Returns whether the cluster was recovered after the newest full backup of a location that isn't empty. Without an
+/// intact record, that backup may be of any time.
 pub async fn is_abandoned(operator: &Operator, catalog: &Catalog) -> Result<bool, Failure> {
     if catalog.last_archived() == 0 {
         return Ok(false);
     }
     let time = catalog.newest().map_or(0, |full| full.taken_at);
-    let decide = |record: AuditRecord| match record.timestamp < time {
-        true => Some(false),
-        false => matches!(Newest::of(record, ""), Some(Newest::Recovery(_))).then_some(true),
+    // The search goes back in time, and ends at a recovery or at the first record that is older than the backup.
+    let decide = |record: AuditRecord| {
+        if record.timestamp < time {
+            return Some(false);
+        }
+        match Newest::of(record, "") {
+            Some(Newest::Recovery(_)) => Some(true),
+            Some(Newest::Backup { .. }) | None => None,
+        }
     };
     Ok(search_audit_trail(operator, decide).await?.unwrap_or(false))
 }
@@ -136,6 +147,7 @@ impl Newest {
         search_audit_trail(operator, |record| Newest::of(record, place)).await
     }
 
+    /// Returns what a record says about `place`, or `None` if it is neither a recovery nor a backup in that place.
     fn of(record: AuditRecord, place: &str) -> Option<Newest> {
         let Command::Note(note) = AdminCommand::decode(&record.command[..]).ok()?.command? else { return None };
         if note.action == recover::ACTION {

@@ -49,7 +49,8 @@ use crate::common::{
     private_directory::{self, is_taken},
 };
 
-/// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in memory.
+/// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in
+/// memory.
 const SEGMENTS_AHEAD_MAX: usize = 16;
 
 /// The file in the work directory that names the full backup from which it is restored. Nodes ignore it.
@@ -91,7 +92,7 @@ pub enum Moment {
 }
 
 impl Moment {
-    /// At most one of the two.
+    /// Returns the moment that `--index` or `--time` names, or the end if neither is given.
     pub fn of(index: Option<u64>, time: Option<u64>) -> Moment {
         match (index, time) {
             (Some(index), _) => Moment::Index(index),
@@ -107,21 +108,23 @@ pub struct Restored {
     pub directory: PathBuf,
     pub node_id: u64,
     pub cluster_id: String,
-    /// Of the cluster that was backed up.
+    /// The id of the cluster that was backed up.
     pub source_cluster_id: String,
     /// The last restored log entry of the old cluster.
     pub log_index: u64,
-    /// Log time of its last event.
+    /// The log time of the last restored event.
     pub time: String,
     pub digest: String,
     pub events_count: u64,
-    /// Indexes at which the digest was compared with a recorded one: the last up to `log_index`, and the first after it.
+    /// The indexes at which the digest was compared with a recorded one: the last up to `log_index`, and the first
+    /// after it.
     #[serde(rename = "proven_at")]
     pub verified_at: Vec<u64>,
     pub seconds: f64,
 }
 
 impl Restored {
+    /// Returns a sentence that says at which entries the restored digest was verified.
     pub fn proof(&self) -> String {
         let Some(last) = self.verified_at.last() else {
             return "no digest was compared: none is recorded from where this attempt continued".to_owned();
@@ -137,7 +140,7 @@ impl Restored {
 
 fn address(text: &str) -> Result<String, &'static str> {
     let is_valid = |(host, port): (&str, &str)| !host.is_empty() && port.parse().is_ok_and(|port: u16| port > 0);
-    text.rsplit_once(':').is_some_and(is_valid).then(|| text.to_owned()).ok_or("it is not host:port")
+    if text.rsplit_once(':').is_some_and(is_valid) { Ok(text.to_owned()) } else { Err("it is not host:port") }
 }
 
 impl Arguments {
@@ -156,6 +159,7 @@ impl Arguments {
     }
 }
 
+/// Returns the report of a restore, followed by the operator's next steps.
 fn text_of(restored: &Restored, client_address: &str) -> String {
     let pairs = output::pairs([
         ("directory", restored.directory.display().to_string()),
@@ -175,7 +179,8 @@ fn text_of(restored: &Restored, client_address: &str) -> String {
     )
 }
 
-/// Restores into `into`, which gets its name when it is complete.
+/// Creates the data directory of a new cluster's only node, with the state at `moment`. The directory gets the name
+/// `into` only when it is complete.
 pub async fn restore(
     repository: &Repository,
     moment: Moment,
@@ -198,7 +203,8 @@ pub async fn restore(
         mark.digest
     );
     let identity = restorer.create_cluster(at, node, detail).await?;
-    let (verified_at, events_count) = (restorer.verified_at, restorer.events_count);
+    let verified_at = restorer.verified_at;
+    let events_count = restorer.events_count;
     drop(restorer.restoring);
     finish_directory(&work, into)?;
     Ok(Restored {
@@ -233,21 +239,23 @@ pub async fn restore_state(
 struct Plan {
     full: FullBackup,
     spans: Vec<Span>,
-    /// The last entry that they have.
+    /// The index of the last entry in the full backup and the segments.
     end: u64,
     moment: Moment,
 }
 
 impl Plan {
+    /// Chooses the newest full backup that isn't after `moment`, and the segments that continue it. Fails if they are
+    /// known not to reach that moment.
     async fn make(repository: &Repository, moment: Moment) -> Result<Plan, Failure> {
         let catalog = Catalog::read(repository).await?;
         catalog.warn_of_damage();
-        let is_early = |full: &&FullBackup| match moment {
+        let is_early_enough = |full: &&FullBackup| match moment {
             Moment::End => true,
             Moment::Index(index) => full.last.index <= index,
             Moment::Time(time) => full.timestamp <= time,
         };
-        let Some(full) = catalog.fulls.iter().rfind(is_early).cloned() else {
+        let Some(full) = catalog.fulls.iter().rfind(is_early_enough).cloned() else {
             return Err(too_early(repository, catalog.fulls.first()));
         };
         let spans = catalog.segments_after(full.last.index);
@@ -273,7 +281,8 @@ impl Plan {
         Ok(Plan { full, spans, end, moment })
     }
 
-    /// Against the members in the snapshot; later ones are checked at the end.
+    /// Fails unless `node_id` is above the ids of the snapshot's members. Members that joined later are checked when
+    /// the cluster is created.
     fn check_node_id(&self, node_id: u64) -> Result<(), Failure> {
         let meta = self.full.manifest()?.meta().map_err(|malformed| Failure::general(malformed.to_string()))?;
         let used = meta.last_membership.nodes().map(|(id, _)| *id).max().unwrap_or(0);
@@ -329,8 +338,8 @@ fn work_directory(into: &Path) -> Result<PathBuf, Failure> {
     private_directory::work_path(into, "restoring")
 }
 
-/// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it takes any
-/// state at a later index for a continuation of the snapshot.
+/// Creates the work directory and records its source, or accepts one with the same source. The store can't tell: it
+/// takes any state at a later index for a continuation of the snapshot.
 fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
     if let Some(parent) = work.parent() {
         create_dir_durable(&StdVfs, parent).during(|| parent.display().to_string())?;
@@ -339,7 +348,7 @@ fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup)
     let path = work.join(SOURCE_FILE);
     let source = format!("{} of cluster {} with digest {}", full.name(), repository.cluster_id(), full.digest);
     if !is_taken(work)? {
-        // Not `create`, which needs a file system with hard links.
+        // `atomic_file::create` isn't used, because it needs a file system with hard links.
         let line = format!("{source}\n");
         return atomic_file::replace(&path, line.as_bytes(), 0o600).during(|| path.display().to_string());
     }
@@ -356,7 +365,7 @@ fn claim_work_directory(work: &Path, repository: &Repository, full: &FullBackup)
 pub fn finish_directory(work: &Path, into: &Path) -> Result<(), Failure> {
     // `DIR/.` can't be removed or replaced.
     let into = into.components().as_path();
-    // It is empty or doesn't exist.
+    // The target is empty or doesn't exist.
     let _ = std::fs::remove_dir(into);
     std::fs::rename(work, into).during(|| format!("renaming {}", work.display()))?;
     let parent = into.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -370,11 +379,13 @@ struct Restorer<'a> {
     restoring: Restoring,
     work: &'a Path,
     verified_at: Vec<u64>,
-    /// Of the restored state, without the entries that are applied only to verify it.
+    /// The number of events in the restored state, without the entries that are applied only to verify it.
     events_count: u64,
 }
 
 impl Restorer<'_> {
+    /// Opens the work directory for a new restore, or to continue an earlier attempt. Fails if a node has already
+    /// started with that directory.
     async fn open<'a>(
         repository: &'a Repository,
         plan: &'a Plan,
@@ -382,12 +393,13 @@ impl Restorer<'_> {
         node_id: u64,
     ) -> Result<Restorer<'a>, Failure> {
         claim_work_directory(work, repository, &plan.full)?;
-        let drawn = (rand::random(), rand::random());
-        let opened = Restoring::open(work, node_id, drawn, plan.full.manifest_bytes()).await;
+        let random_ids = (rand::random(), rand::random());
+        let opened = Restoring::open(work, node_id, random_ids, plan.full.manifest_bytes()).await;
         let mut restoring = opened.map_err(|error| failed(work, error))?;
         match restoring.progress().await.map_err(|error| failed(work, error))? {
             RestoreProgress::Incomplete => {}
-            // Interrupted before the directory was renamed. This attempt may restore more, so the cluster is created again.
+            // An earlier attempt was interrupted before the directory was renamed. This attempt may restore more, so
+            // the cluster is created again.
             RestoreProgress::Complete => restoring.reopen().await.map_err(|error| failed(work, error))?,
             RestoreProgress::Started => {
                 let why =
@@ -425,21 +437,26 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// Applies log entries up to the wanted moment; then, in memory only, up to the next recorded digest.
+    /// Applies log entries up to the wanted moment, and returns the log id and the digest of that state. Later entries
+    /// are applied in memory only, up to the next recorded digest, which so verifies the restored state. Fails if the
+    /// log ends before the moment, or if an earlier attempt has passed the moment.
     async fn apply_entries(&mut self) -> Result<(LogId, StateMark), Failure> {
-        let (standing, standing_time) = (self.index(), self.restoring.mark().at.timestamp);
+        let resumed_index = self.index();
+        let resumed_time = self.restoring.mark().at.timestamp;
         let bar = progress::bar("applying entries", self.plan.end);
-        let (mut settled, mut ahead) = (None, 0);
-        for span in self.plan.spans.iter().filter(|span| span.last >= standing) {
+        // This is set at the first entry after the wanted moment, to the position of the state that is then on disk.
+        let mut persisted = None;
+        let mut segments_ahead = 0;
+        for span in self.plan.spans.iter().filter(|span| span.last >= resumed_index) {
             let segment = verify::segment(self.repository, *span).await?;
             for (index, entry) in &segment.entries {
                 if *index <= self.index() {
                     continue;
                 }
-                if settled.is_none() && self.is_after_moment(*index, entry)? {
-                    settled = Some(self.settle().await?);
+                if persisted.is_none() && self.is_after_moment(*index, entry)? {
+                    persisted = Some(self.persist().await?);
                 }
-                let applied = match settled {
+                let applied = match persisted {
                     None => self.restoring.apply(entry).await,
                     Some(_) => self.restoring.apply_in_memory(entry).await,
                 };
@@ -447,35 +464,37 @@ impl Restorer<'_> {
                 bar.set_position(*index);
             }
             self.compare(&segment)?;
-            ahead += usize::from(settled.is_some());
-            let is_proven = settled.is_some() && segment.mark.is_some();
-            if is_proven || ahead == SEGMENTS_AHEAD_MAX || self.plan.moment == Moment::Index(self.index()) {
+            if persisted.is_some() {
+                segments_ahead += 1;
+            }
+            let is_verified = persisted.is_some() && segment.mark.is_some();
+            if is_verified || segments_ahead == SEGMENTS_AHEAD_MAX || self.plan.moment == Moment::Index(self.index()) {
                 break;
             }
         }
         bar.finish_and_clear();
-        let has_passed_moment = settled.is_some();
-        let settled = match settled {
-            Some(settled) => settled,
-            None => self.settle().await?,
+        let has_passed_moment = persisted.is_some();
+        let (last, mark) = match persisted {
+            Some(persisted) => persisted,
+            None => self.persist().await?,
         };
         let restored_further = || {
             Failure::new(
                 Kind::Conflict,
-                format!("{} has been restored to entry {standing} already", self.work.display()),
+                format!("{} has been restored to entry {resumed_index} already", self.work.display()),
             )
             .advise("remove it to start again")
         };
         match self.plan.moment {
             // The plan knows the time of the last segment only if that has a recorded digest.
-            Moment::Time(time) if !has_passed_moment && settled.1.timestamp < time => {
-                Err(ends_before_time(settled.0.index, settled.1.timestamp))
+            Moment::Time(time) if !has_passed_moment && mark.timestamp < time => {
+                Err(ends_before_time(last.index, mark.timestamp))
             }
             // An earlier attempt has restored more.
-            _ if standing > self.plan.end => Err(restored_further()),
-            Moment::Index(index) if standing > index => Err(restored_further()),
-            Moment::Time(time) if standing_time > time => Err(restored_further()),
-            _ => Ok(settled),
+            _ if resumed_index > self.plan.end => Err(restored_further()),
+            Moment::Index(index) if resumed_index > index => Err(restored_further()),
+            Moment::Time(time) if resumed_time > time => Err(restored_further()),
+            _ => Ok((last, mark)),
         }
     }
 
@@ -484,13 +503,14 @@ impl Restorer<'_> {
             Moment::End => Ok(false),
             Moment::Index(last) => Ok(index > last),
             Moment::Time(time) => {
-                let happens = self.restoring.time_of(entry).map_err(|error| failed(self.work, error))?;
-                Ok(happens.is_some_and(|happens| happens > time))
+                let entry_time = self.restoring.time_of(entry).map_err(|error| failed(self.work, error))?;
+                Ok(entry_time.is_some_and(|entry_time| entry_time > time))
             }
         }
     }
 
-    async fn settle(&mut self) -> Result<(LogId, StateMark), Failure> {
+    /// Writes the state to disk, and returns its last log id and its digest.
+    async fn persist(&mut self) -> Result<(LogId, StateMark), Failure> {
         self.restoring.persist().await.map_err(|error| failed(self.work, error))?;
         self.events_count = self.restoring.events_count();
         let last = self.restoring.last().ok_or_else(|| Failure::general("the backup is empty"))?;
@@ -541,7 +561,7 @@ impl Restorer<'_> {
             ..node
         };
         self.restoring.complete(at, node, &record).await.map_err(|error| failed(self.work, error))?;
-        // Keep the last one up to the restored entry, and the first one after it.
+        // The report names only the last comparison up to the restored entry, and the first comparison after it.
         let before = self.verified_at.iter().rfind(|index| **index <= at.index).copied();
         let after = self.verified_at.iter().find(|index| **index > at.index).copied();
         self.verified_at = before.into_iter().chain(after).collect();
@@ -549,7 +569,7 @@ impl Restorer<'_> {
     }
 }
 
-/// In the form in which nodes' digests are archived.
+/// Returns the digest and position of the current state, in the form in which nodes' digests are archived.
 fn mark_of(restoring: &Restoring) -> StateMark {
     let mark = restoring.mark();
     StateMark {
@@ -560,7 +580,7 @@ fn mark_of(restoring: &Restoring) -> StateMark {
     }
 }
 
-/// A failed restore, with advice.
+/// Converts an error of the store's restore to a failure with advice.
 fn failed(work: &Path, error: RestoreError) -> Failure {
     match &error {
         RestoreError::Malformed(_) | RestoreError::Snapshot(_) => Failure::new(Kind::Unhealthy, error.to_string())

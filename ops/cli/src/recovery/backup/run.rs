@@ -1,16 +1,17 @@
 //! `jangbu backup run`: makes a full backup, and archives the log before and after it.
 //!
-//! 1. The log from where the archive ends, before a new snapshot lets the node purge it.
-//! 2. The newest snapshot: its missing pieces, then its record.
-//! 3. The log after that; with --follow continuously, each segment within a few seconds.
+//! 1. Archives the log from where the archive ends, before a new snapshot lets the node purge it.
+//! 2. Stores the newest snapshot: its missing pieces, then its record.
+//! 3. Archives the log after that; with --follow continuously, each segment within a few seconds.
 //!
 //! Invariants
-//! * The archived log has no gap as long as the node still has the next entries; otherwise that is reported, and the log continues
-//!   after a new full backup.
+//! * The archived log has no gap as long as the node still has the next entries; otherwise that is reported, and the
+//!   log continues after a new full backup.
 //! * A file's last piece is stored only when the file has the checksum that the node gave for it.
 //! * A piece that is stored already is read and checked before a new full backup relies on it.
 //! * A segment is stored, and progress is recorded in the cluster, only while the place has this cluster's marker.
-//! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a recovery.
+//! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a
+//!   recovery.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
 //!
 //! Not here: restoring (`restore.rs`).
@@ -54,14 +55,14 @@ use crate::common::{connection::Global, operator};
 /// A segment is stored when it has this size, before `--every` is over.
 const SEGMENT_BYTES: usize = 8 << 20;
 
-/// How often `--follow` records its progress in the cluster. The metric of the backup's lag is as coarse as this interval, and
-/// each record stays in the audit trail for ever.
+/// How often `--follow` records its progress in the cluster. The metric of the backup's lag is as coarse as this
+/// interval, and each record stays in the audit trail for ever.
 const RECORD_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How often `--follow` records its progress while the cluster is idle.
 const IDLE_RECORD_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// Between two attempts of `--follow`.
+/// The pause between two attempts of `--follow`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
@@ -74,7 +75,8 @@ pub struct Arguments {
     /// With --follow: how long entries are collected before they are stored, as 2s.
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = text::duration)]
     pub every: Duration,
-    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers. With --follow, the log is read without a limit.
+    /// Rate limit for reading from the node, in MiB per second. The default doesn't slow down transfers. With --follow,
+    /// the log is read without a limit.
     #[arg(long, value_name = "MIB", default_value_t = 16, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub rate: u32,
 }
@@ -86,13 +88,14 @@ struct Report {
     node_id: u64,
     log_index: u64,
     digest: String,
-    /// Size of the snapshot, and of what had to be copied.
+    /// The size of the snapshot.
     bytes: String,
+    /// The number of bytes that had to be copied.
     bytes_new: String,
     full_seconds: f64,
     /// The last entry that can be restored.
     restorable_to: u64,
-    /// Log time of the full backup.
+    /// The log time of the full backup.
     #[serde(skip)]
     timestamp: u64,
 }
@@ -105,42 +108,48 @@ struct Archived {
 }
 
 impl Arguments {
+    /// Makes a full backup, and archives the log to its end. With `--follow`, it archives until a signal arrives, and
+    /// retries after temporary failures.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let place = self.place.place()?;
-        let mut source = SnapshotSource::choose(global, read_before(&place).await?).await?;
+        let mut source = SnapshotSource::choose(global, previous_source_node(&place).await?).await?;
         let repository = place.claim(&source.status.cluster_id).await?;
         interruption::progress(format!("what is stored in {} stays, and isn't copied again", repository.place()));
         let mut archiver = LogArchiver {
             repository: &repository,
             place: repository.canonical_place()?,
             every: self.every,
-            pace: RateLimit::new(self.rate),
+            rate_limit: RateLimit::new(self.rate),
             is_log_paced: !self.follow,
-            after: LogId { term: 0, node_id: 0, index: 0 },
+            last_archived: LogId { term: 0, node_id: 0, index: 0 },
             output: global.output,
-            line: progress::spinner(format!("reading what is in {}", repository.place())),
+            spinner: progress::spinner(format!("reading what is in {}", repository.place())),
             follow: false,
-            full: LogId { term: 0, node_id: 0, index: 0 },
+            newest_full: LogId { term: 0, node_id: 0, index: 0 },
             recorded_at: tokio::time::Instant::now(),
             recorded_index: 0,
             began_after: None,
         };
         let mut shutdown = interruption::graceful_shutdown("storing the log entries that were read");
         archiver.resume(&source, &mut shutdown).await?;
-        let mut report = shutdown.or(self.full(&repository, &source, &mut archiver)).await?;
+        let mut report = shutdown.or(self.make_full_backup(&repository, &source, &mut archiver)).await?;
         archiver.follow = self.follow;
         archiver.show_progress(report.timestamp)?;
         if self.follow {
             let note = format!("the full backup of cluster {} is stored; following its log", repository.cluster_id());
-            archiver.line.suspend(|| output::note(note));
+            archiver.spinner.suspend(|| output::note(note));
             archiver.record_in_cluster(&source).await?;
         }
+
+        // The loop yields false if a signal arrives while it waits to retry: the archive may then lag behind.
         let is_current = loop {
             match archiver.archive_log(&source, &mut shutdown).await {
                 Ok(()) => break true,
-                Err(failure) if is_purged(&failure) && archiver.after < archiver.full => archiver.skip(),
+                Err(failure) if is_purged(&failure) && archiver.last_archived < archiver.newest_full => {
+                    archiver.skip_purged_entries()
+                }
                 Err(failure) if self.follow && is_temporary(&failure) => {
-                    archiver.line.suspend(|| output::note(format!("waiting: {failure}")));
+                    archiver.spinner.suspend(|| output::note(format!("waiting: {failure}")));
                     if shutdown.requested_within(RETRY_INTERVAL).await {
                         break false;
                     }
@@ -148,17 +157,17 @@ impl Arguments {
                     match shutdown.or(SnapshotSource::choose(global, Some(source.status.node_id))).await {
                         Ok(chosen) => source = chosen,
                         Err(failure) => {
-                            archiver.line.suspend(|| output::note(format!("no node to change to: {failure}")))
+                            archiver.spinner.suspend(|| output::note(format!("no node to change to: {failure}")))
                         }
                     }
                     if is_purged(&failure) {
-                        report = shutdown.or(self.full(&repository, &source, &mut archiver)).await?;
+                        report = shutdown.or(self.make_full_backup(&repository, &source, &mut archiver)).await?;
                     }
                 }
                 Err(failure) => return Err(failure),
             }
         };
-        archiver.line.finish_and_clear();
+        archiver.spinner.finish_and_clear();
         // The record resets the metric of the backup's lag.
         if is_current {
             archiver.record_in_cluster(&source).await?;
@@ -172,28 +181,32 @@ impl Arguments {
     }
 
     /// Makes a full backup. The log continues from it, unless the archived log already reaches further.
-    async fn full(
+    async fn make_full_backup(
         &self,
         repository: &Repository,
         source: &SnapshotSource,
         archiver: &mut LogArchiver<'_>,
     ) -> Result<Report, Failure> {
         let began = Instant::now();
-        archiver.line.set_message(format!("waiting for a snapshot of node {}", source.status.node_id));
+        archiver.spinner.set_message(format!("waiting for a snapshot of node {}", source.status.node_id));
         source.snapshot().await?;
-        // Before the snapshot is opened: a long listing would leave that call idle.
-        let there = repository.list("files").await?;
-        let mut reading = SnapshotReader::open(&source.operator).await?;
-        let first = reading.describe().await?;
+        // The pieces are listed before the snapshot is opened: a long listing would leave that call idle.
+        let stored_pieces = repository.list("files").await?;
+        let mut reader = SnapshotReader::open(&source.operator).await?;
+        let first = reader.describe().await?;
         let mut full = FullBackup::new(&first.manifest, first.timestamp, source.status.node_id, now_ns())?;
-        full.log_before = (archiver.full < archiver.after).then_some((archiver.full.index + 1, archiver.after.index));
+        if archiver.newest_full < archiver.last_archived {
+            full.log_before = Some((archiver.newest_full.index + 1, archiver.last_archived.index));
+        }
         repository.check_cluster(&full.manifest()?.cluster_id)?;
-        let bytes_new = copy_files(repository, &there, &mut reading, &full, &mut archiver.pace, &archiver.line).await?;
+        let bytes_new =
+            copy_files(repository, &stored_pieces, &mut reader, &full, &mut archiver.rate_limit, &archiver.spinner)
+                .await?;
         full.put(repository).await?;
         check_pieces(repository, &full).await?;
-        archiver.full = full.last;
-        if archiver.after.index == 0 {
-            archiver.after = full.last;
+        archiver.newest_full = full.last;
+        if archiver.last_archived.index == 0 {
+            archiver.last_archived = full.last;
         }
         Ok(Report {
             place: repository.place().to_owned(),
@@ -231,17 +244,18 @@ fn text_of(report: &Report) -> String {
     ])
 }
 
-/// The node that was read for the newest full backup.
-async fn read_before(place: &Place) -> Result<Option<u64>, Failure> {
+/// Returns the node that was read for the newest full backup.
+async fn previous_source_node(place: &Place) -> Result<Option<u64>, Failure> {
     let Some(repository) = place.open().await? else { return Ok(None) };
     Ok(Catalog::read(&repository).await?.newest().map(|full| full.node_id))
 }
 
-/// Whether a retry can succeed. What was refused is refused again.
+/// Returns whether a retry can succeed. What was refused is refused again.
 fn is_temporary(failure: &Failure) -> bool {
     is_purged(failure) || matches!(failure.kind, Kind::Unavailable | Kind::General)
 }
 
+/// The words by which a node's error says that the node has purged the requested entries.
 const PURGED: &str = "take another full backup";
 
 fn is_purged(failure: &Failure) -> bool {
@@ -250,8 +264,8 @@ fn is_purged(failure: &Failure) -> bool {
 
 /// Checks that all pieces exist. From now on the record protects them from `prune`, which may have run meanwhile.
 async fn check_pieces(repository: &Repository, full: &FullBackup) -> Result<(), Failure> {
-    let there = repository.list("files").await?;
-    match full.pieces()?.into_iter().find(|(name, bytes)| there.get(name) != Some(bytes)) {
+    let stored_pieces = repository.list("files").await?;
+    match full.pieces()?.into_iter().find(|(name, bytes)| stored_pieces.get(name) != Some(bytes)) {
         None => Ok(()),
         Some((name, _)) => {
             Err(Failure::new(Kind::Unhealthy, format!("{} was removed during the backup", repository.named(&name)))
@@ -263,34 +277,40 @@ async fn check_pieces(repository: &Repository, full: &FullBackup) -> Result<(), 
 /// Copies the pieces that are missing in the repository, and returns their size.
 async fn copy_files(
     repository: &Repository,
-    there: &BTreeMap<String, u64>,
-    reading: &mut SnapshotReader,
+    stored_pieces: &BTreeMap<String, u64>,
+    reader: &mut SnapshotReader,
     full: &FullBackup,
-    pace: &mut RateLimit,
-    line: &ProgressBar,
+    rate_limit: &mut RateLimit,
+    spinner: &ProgressBar,
 ) -> Result<u64, Failure> {
     let bar = progress::bytes("backing up", full.bytes);
-    line.set_message("");
-    let mut copying = Copying { repository, reading, pace, bar, bytes_new: 0 };
+    spinner.set_message("");
+    let mut copier = FileCopier { repository, reader, rate_limit, bar, bytes_new: 0 };
     for file in &full.manifest()?.files {
-        copying.file(file, there).await?;
+        copier.copy_file(file, stored_pieces).await?;
     }
-    copying.bar.finish_and_clear();
-    Ok(copying.bytes_new)
+    copier.bar.finish_and_clear();
+    Ok(copier.bytes_new)
 }
 
-struct Copying<'a> {
+/// Copies the files of a node's snapshot into the repository, in pieces.
+struct FileCopier<'a> {
     repository: &'a Repository,
-    reading: &'a mut SnapshotReader,
-    pace: &'a mut RateLimit,
+    reader: &'a mut SnapshotReader,
+    rate_limit: &'a mut RateLimit,
     bar: ProgressBar,
     bytes_new: u64,
 }
 
-impl Copying<'_> {
-    async fn file(&mut self, file: &FileInfo, there: &BTreeMap<String, u64>) -> Result<(), Failure> {
-        let (mut count, mut hasher) = (0, Xxh3::new());
-        for (piece, bytes) in pieces(file.bytes).take_while(|(piece, _)| there.contains_key(&name(file, *piece))) {
+impl FileCopier<'_> {
+    /// Stores one file. The intact pieces at its start that are stored already are reused, and the rest is read from
+    /// the node. Fails if the node's file doesn't match its checksum.
+    async fn copy_file(&mut self, file: &FileInfo, stored_pieces: &BTreeMap<String, u64>) -> Result<(), Failure> {
+        let mut reused_count = 0;
+        let mut hasher = Xxh3::new();
+        for (piece, bytes) in
+            pieces(file.bytes).take_while(|(piece, _)| stored_pieces.contains_key(&name(file, *piece)))
+        {
             match super::verify::piece(self.repository, &file.xxh3_128, file.bytes, piece).await {
                 Ok(stored) => hasher.update(&stored),
                 Err(damage) if damage.kind == Kind::Unhealthy => {
@@ -299,36 +319,47 @@ impl Copying<'_> {
                 }
                 Err(failure) => return Err(failure),
             }
-            self.reading.keep_alive(file).await?;
-            count += 1;
+            self.reader.keep_alive(file).await?;
+            reused_count += 1;
             self.bar.inc(bytes);
         }
-        let is_whole = count == pieces(file.bytes).count() as u64;
-        let is_intact = if is_whole { has_checksum(file, &hasher) } else { self.rest(file, count, hasher).await? };
-        // An earlier attempt may have stored pieces of a file that its node's disk had damaged: then copy the whole file again.
-        if is_intact || (count > 0 && self.rest(file, 0, Xxh3::new()).await?) {
+        let is_whole = reused_count == pieces(file.bytes).count() as u64;
+        let is_intact = if is_whole {
+            has_checksum(file, &hasher)
+        } else {
+            self.copy_from_piece(file, reused_count, hasher).await?
+        };
+        if is_intact {
+            return Ok(());
+        }
+
+        // An earlier attempt may have stored pieces that its node's disk had damaged, so the whole file is copied
+        // again.
+        if reused_count > 0 && self.copy_from_piece(file, 0, Xxh3::new()).await? {
             return Ok(());
         }
         Err(Failure::new(
             Kind::Unhealthy,
-            format!("{}: {} doesn't match its checksum in the snapshot", self.reading.address, file.name),
+            format!("{}: {} doesn't match its checksum in the snapshot", self.reader.address, file.name),
         )
         .advise(
             "the node's disk has damaged it: back up from another node (--endpoints), and run jangbu verify --deep",
         ))
     }
 
-    /// Copies a file from a piece on. False: its checksum is wrong, and the last piece wasn't stored.
-    async fn rest(&mut self, file: &FileInfo, first: u64, mut hasher: Xxh3) -> Result<bool, Failure> {
-        self.reading.ask(&file.name, first * PIECE_BYTES).await?;
-        let (mut piece, mut gathered) = (first, Vec::new());
+    /// Copies a file from piece number `first` on; `hasher` has hashed the pieces before it. Returns whether the file
+    /// matches its checksum. If it doesn't, its last piece isn't stored.
+    async fn copy_from_piece(&mut self, file: &FileInfo, first: u64, mut hasher: Xxh3) -> Result<bool, Failure> {
+        self.reader.ask(&file.name, first * PIECE_BYTES).await?;
+        let mut piece = first;
+        let mut gathered = Vec::new();
         loop {
-            let ReadSnapshotReply { data, end, .. } = self.reading.next().await?;
+            let ReadSnapshotReply { data, end, .. } = self.reader.next().await?;
             hasher.update(&data);
             gathered.extend_from_slice(&data);
             self.bar.inc(data.len() as u64);
             self.bytes_new += data.len() as u64;
-            self.pace.spend(data.len()).await;
+            self.rate_limit.spend(data.len()).await;
             if end {
                 break;
             }
@@ -336,7 +367,8 @@ impl Copying<'_> {
             while gathered.len() as u64 > PIECE_BYTES {
                 let rest = gathered.split_off(PIECE_BYTES as usize);
                 self.repository.put(&name(file, piece), &gathered).await?;
-                (piece, gathered) = (piece + 1, rest);
+                piece += 1;
+                gathered = rest;
             }
         }
         if !has_checksum(file, &hasher) {
@@ -363,24 +395,26 @@ const KEEP_ABANDONED: &str = "keep this one: it may have transfers that the reco
 /// Copies log entries into the repository, in segments.
 struct LogArchiver<'a> {
     repository: &'a Repository,
-    /// As the audit trail names it. Resolved once, as a directory may vanish.
+    /// The repository's name in the audit trail. It is resolved only once, because a directory may vanish.
     place: String,
     every: Duration,
-    pace: RateLimit,
-    /// Whether `pace` applies to the log too. With --follow it doesn't: the backup would fall behind a log that grows faster.
+    rate_limit: RateLimit,
+    /// Whether `rate_limit` applies to the log too. With --follow it doesn't: the backup would fall behind a log that
+    /// grows faster.
     is_log_paced: bool,
     /// The last entry that is archived.
-    after: LogId,
+    last_archived: LogId,
     output: Output,
-    line: ProgressBar,
+    spinner: ProgressBar,
     follow: bool,
-    /// Of the newest full backup.
-    full: LogId,
+    /// The last entry of the newest full backup.
+    newest_full: LogId,
     /// When the progress was last recorded in the cluster.
     recorded_at: tokio::time::Instant,
     /// The last entry that the cluster has recorded as archived by this run.
     recorded_index: u64,
-    /// If this run has found the location empty: what the audit trail had then.
+    /// The audit trail's newest record for this location when the run began, if the location had no full backup then. A
+    /// recovery in that record came before this backup, and so doesn't invalidate it.
     began_after: Option<Newest>,
 }
 
@@ -388,7 +422,7 @@ impl LogArchiver<'_> {
     /// Continues where the archived log ends, if the node still has the next entries.
     async fn resume(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
         let catalog = shutdown.or(Catalog::read(self.repository)).await?;
-        self.line.suspend(|| catalog.warn_of_damage());
+        self.spinner.suspend(|| catalog.warn_of_damage());
         // The audit trail knows a location by its name, which another disk may have had meanwhile.
         if shutdown.or(is_abandoned(&source.operator, &catalog)).await? {
             return Err(Failure::new(Kind::Conflict, recovered_after_full(&self.place)).advise(KEEP_ABANDONED));
@@ -397,39 +431,42 @@ impl LogArchiver<'_> {
             self.began_after = shutdown.or(Newest::find(&source.operator, &self.place)).await?;
             return Ok(());
         };
-        (self.full, self.after) = (newest.last, newest.last);
+        self.newest_full = newest.last;
+        self.last_archived = newest.last;
         if let Some(span) = catalog.segments_after(newest.last.index).last() {
             match super::verify::segment(self.repository, *span).await {
-                Ok(segment) => self.after = segment.last,
+                Ok(segment) => self.last_archived = segment.last,
                 // The log is archived again from the full backup on, or a new full backup follows the damage.
-                Err(failure) if failure.kind == Kind::Unhealthy => self.line.suspend(|| output::note(failure.message)),
+                Err(failure) if failure.kind == Kind::Unhealthy => {
+                    self.spinner.suspend(|| output::note(failure.message))
+                }
                 Err(failure) => return Err(failure),
             }
         }
         match self.archive_log(source, shutdown).await {
-            // Reported after the full backup that comes next.
+            // The gap is reported after the full backup that comes next.
             Err(failure) if is_purged(&failure) => Ok(()),
             done => done,
         }
     }
 
     /// Continues from the full backup, as the node has purged the entries before it.
-    fn skip(&mut self) {
-        self.line.suspend(|| {
+    fn skip_purged_entries(&mut self) {
+        self.spinner.suspend(|| {
             output::note(format!(
                 "the node has purged the log from entry {} on: no moment between that and entry {} can be restored",
-                self.after.index + 1,
-                self.full.index
+                self.last_archived.index + 1,
+                self.newest_full.index
             ));
         });
-        self.after = self.full;
+        self.last_archived = self.newest_full;
     }
 
     /// Archives entries to the end of the log, or until a signal arrives.
     async fn archive_log(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
         let opened = async {
-            let replies = source.operator.read_log(self.after.into(), self.follow).await?;
-            // After the call has begun: from then on it stays with its node.
+            let replies = source.operator.read_log(self.last_archived.into(), self.follow).await?;
+            // The history is checked after the stream is open, because from then on the stream stays with one node.
             self.check_history(source).await.map(|()| replies)
         };
         let mut replies = tokio::select! {
@@ -437,14 +474,14 @@ impl LogArchiver<'_> {
             () = shutdown.requested() => return Ok(()),
             replies = opened => replies?,
         };
-        let mut segment = Builder::after(self.after);
+        let mut segment = Builder::after(self.last_archived);
         let mut began = tokio::time::Instant::now();
         loop {
-            let is_due = !segment.is_empty() && segment.mark().is_some();
+            let can_be_stored = !segment.is_empty() && segment.mark().is_some();
             tokio::select! {
                 biased;
-                () = shutdown.requested() => return self.put(&mut segment).await,
-                () = sleep_until(began + self.every), if is_due => self.put(&mut segment).await?,
+                () = shutdown.requested() => return self.store_segment(&mut segment).await,
+                () = sleep_until(began + self.every), if can_be_stored => self.store_segment(&mut segment).await?,
                 () = sleep_until(self.next_record_at()), if self.follow && segment.is_empty() => {
                     self.record_in_cluster(source).await?;
                 }
@@ -453,14 +490,14 @@ impl LogArchiver<'_> {
                         if segment.is_empty() {
                             began = tokio::time::Instant::now();
                         }
-                        self.take(&mut segment, reply).await?;
+                        self.add_reply(&mut segment, reply).await?;
                     }
                     Ok(None) if self.follow => {
                         return Err(Failure::new(Kind::Unavailable, format!("{}: the log stream ended", source.operator.address)));
                     }
-                    Ok(None) => return self.put(&mut segment).await,
+                    Ok(None) => return self.store_segment(&mut segment).await,
                     Err(status) => {
-                        self.put(&mut segment).await?;
+                        self.store_segment(&mut segment).await?;
                         return Err(log_failure(&source.operator.address, &status));
                     }
                 },
@@ -468,7 +505,8 @@ impl LogArchiver<'_> {
         }
     }
 
-    async fn take(&mut self, segment: &mut Builder, reply: ReadLogReply) -> Result<(), Failure> {
+    /// Adds a reply's entries and digest to the segment, and stores the segment if it is full.
+    async fn add_reply(&mut self, segment: &mut Builder, reply: ReadLogReply) -> Result<(), Failure> {
         let mut bytes = 0;
         for entry in reply.entries {
             bytes += entry.len();
@@ -478,27 +516,26 @@ impl LogArchiver<'_> {
             segment.record(StateMark::from(mark)).map_err(invalid)?;
         }
         if self.is_log_paced {
-            self.pace.spend(bytes).await;
+            self.rate_limit.spend(bytes).await;
         }
-        if segment.bytes() >= SEGMENT_BYTES { self.put(segment).await } else { Ok(()) }
+        if segment.bytes() >= SEGMENT_BYTES { self.store_segment(segment).await } else { Ok(()) }
     }
 
-    async fn put(&mut self, segment: &mut Builder) -> Result<(), Failure> {
+    /// Stores the segment, unless it is empty, and begins the next one.
+    async fn store_segment(&mut self, segment: &mut Builder) -> Result<(), Failure> {
         if segment.is_empty() {
             return Ok(());
         }
         self.repository.check_marker().await?;
         self.repository.put(&segment.span().name(), &segment.encode()).await?;
-        self.after = segment.last();
+        self.last_archived = segment.last();
         self.show_progress(segment.mark().map_or(0, |mark| mark.timestamp))?;
-        *segment = Builder::after(self.after);
+        *segment = Builder::after(self.last_archived);
         Ok(())
     }
-}
 
-impl LogArchiver<'_> {
     fn archived_to(&self) -> u64 {
-        self.after.index.max(self.full.index)
+        self.last_archived.index.max(self.newest_full.index)
     }
 
     fn next_record_at(&self) -> tokio::time::Instant {
@@ -508,8 +545,8 @@ impl LogArchiver<'_> {
         self.recorded_at + interval
     }
 
-    /// Fails if the node that answers now has another history. A restored cluster even continues the archived log, and a recovered
-    /// one looks like a replica that is behind.
+    /// Fails if the node that answers now has another history. A restored cluster even continues the archived log, and
+    /// a recovered one looks like a replica that is behind.
     async fn check_history(&self, source: &SnapshotSource) -> Result<(), Failure> {
         self.repository.check_cluster(&text::hex(&source.operator.status().await?.cluster_id))?;
         let newest = Newest::find(&source.operator, &self.place).await?;
@@ -519,8 +556,8 @@ impl LogArchiver<'_> {
         Ok(())
     }
 
-    /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without that, so
-    /// this fails only if its marker can't be confirmed.
+    /// Records the backup in the cluster, for the metrics of all nodes and the audit trail. The backup is valid without
+    /// that, so this fails only if its marker can't be confirmed.
     async fn record_in_cluster(&mut self, source: &SnapshotSource) -> Result<(), Failure> {
         self.repository.check_marker().await?;
         self.recorded_at = tokio::time::Instant::now();
@@ -532,16 +569,16 @@ impl LogArchiver<'_> {
         match outcome {
             Ok(_) => self.recorded_index = self.archived_to(),
             Err(failure) => {
-                self.line.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
+                self.spinner.suspend(|| output::note(format!("the backup isn't recorded in the cluster: {failure}")));
             }
         }
         Ok(())
     }
 
-    /// Shows the progress. `timestamp`: log time of the last event.
+    /// Shows how far the log is archived. `timestamp` is the log time of the last archived event.
     fn show_progress(&self, timestamp: u64) -> Result<(), Failure> {
         let archived_to = self.archived_to();
-        self.line.set_message(format!("archived to entry {}", text::grouped(archived_to)));
+        self.spinner.set_message(format!("archived to entry {}", text::grouped(archived_to)));
         if self.follow && self.output == Output::Json {
             let behind_ms = now_ns().saturating_sub(timestamp) / 1_000_000;
             output::json_line(&Archived { archived_to, behind_ms })?;

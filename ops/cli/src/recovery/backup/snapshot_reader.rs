@@ -22,13 +22,13 @@ use crate::common::{
     operator::{self, Operator},
 };
 
-/// Between two parts of a file.
+/// The longest wait for the next part of a file.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// For a node to take a snapshot.
+/// The longest wait for a node to take a snapshot.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Between two checks whether the snapshot is complete.
+/// The pause between two checks whether the snapshot is complete.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The node that is read from.
@@ -38,15 +38,17 @@ pub struct SnapshotSource {
 }
 
 impl SnapshotSource {
-    /// A node that has all that was acknowledged before this call: preferably a follower, then the one that was read before
-    /// (`before`), as its files are stored already, then the one that has applied the most entries.
+    /// Chooses a ready node that has applied all that was acknowledged before this call. It prefers a follower; then
+    /// the node `before`, whose files an earlier backup has stored; then the node that has applied the most entries.
     pub async fn choose(global: &Global, before: Option<u64>) -> Result<SnapshotSource, Failure> {
         let nodes = nodes::ask_all(global).await?;
         let mut unreachable = nodes.iter().find_map(|node| node.error.clone());
         let serving = nodes.into_iter().filter_map(|node| Some((node.endpoint, node.status?)));
         let mut serving: Vec<_> = serving.filter(|(_, status)| status.ready).collect();
         serving.sort_by_key(|(_, status)| {
-            (status.leader_id != status.node_id, before == Some(status.node_id), status.applied_index)
+            let is_follower = status.leader_id != status.node_id;
+            let was_read_before = before == Some(status.node_id);
+            (is_follower, was_read_before, status.applied_index)
         });
         for (endpoint, status) in serving.into_iter().rev() {
             let operator = global.operator(&endpoint)?;
@@ -96,7 +98,7 @@ impl SnapshotReader {
         Ok(SnapshotReader { requests, replies, address: operator.address.clone() })
     }
 
-    /// The snapshot's manifest and log time.
+    /// Returns the snapshot's manifest and log time.
     pub async fn describe(&mut self) -> Result<ReadSnapshotReply, Failure> {
         self.ask("", 0).await?;
         self.next().await
@@ -105,7 +107,7 @@ impl SnapshotReader {
     /// Starts reading a file from an offset.
     pub async fn ask(&mut self, file: &str, offset: u64) -> Result<(), Failure> {
         let request = ReadSnapshotRequest { file: file.to_owned(), offset };
-        // The stream has ended: its last reply has the cause.
+        // Sending fails only if the stream has ended, and then its last reply has the cause.
         match self.requests.send(request).await {
             Ok(()) => Ok(()),
             Err(_) => self.next().await.map(drop),

@@ -1,7 +1,7 @@
 //! `jangbu backup test-restore`: tests the newest backup by restoring it and starting a node with it.
 //!
-//! The node has a temporary directory, and listens on loopback only. Other users of the machine can reach that, so it accepts only
-//! certificates that are made for this run.
+//! The node has a temporary directory, and listens on loopback only. Other users of the machine can reach that, so it
+//! accepts only certificates that are made for this run.
 
 use std::{
     path::{Path, PathBuf},
@@ -36,8 +36,9 @@ use crate::{
     development::dev::{self, NotServing},
 };
 
-/// Both are enough for 100 million accounts and a terabyte of history.
+/// The time limit for the node's start. It is enough for 100 million accounts and a terabyte of history.
 const START_TIMEOUT: Duration = Duration::from_secs(900);
+/// The time limit for the deep verification. It is enough for 100 million accounts and a terabyte of history.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -61,7 +62,7 @@ struct Report {
     restored: Restored,
     recorded_to: RecordedEnd,
     started_after_seconds: f64,
-    /// Time to read every value and recompute the digest.
+    /// The time that it took to read every value and recompute the digest.
     verified_after_seconds: f64,
     accounts_count: u64,
     events_count: u64,
@@ -71,25 +72,28 @@ struct Report {
 }
 
 impl Arguments {
+    /// Restores the whole backup into a temporary directory, starts a node with it, and has that node verify its data.
+    /// After the report, it checks that the backup reaches as far as the cluster has recorded.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let repository = self.place.existing(global).await?;
-        // Before the restore: what is recorded by then was stored by then.
+        // The cluster is asked first, so that all that it has recorded is stored when the restore begins.
         let recorded = RecordedEnd::ask(global, &repository).await;
         let jangbud = dev::jangbud(self.jangbud.as_deref())?;
         let parent = self.dir.unwrap_or_else(std::env::temp_dir);
         // The test node runs in another directory.
         let parent = std::path::absolute(&parent).during(|| parent.display().to_string())?;
-        let directory = scratch(&parent)?;
+        let directory = create_temporary_directory(&parent)?;
         let began = Instant::now();
 
         let ports = free_ports(2).during(|| "looking for free ports".into())?;
-        let [client_address, peer_address] = [ports[0], ports[1]].map(|port| format!("127.0.0.1:{port}"));
+        let client_address = format!("127.0.0.1:{}", ports[0]);
+        let peer_address = format!("127.0.0.1:{}", ports[1]);
         let node = NodeInfo {
             client_address: client_address.clone(),
             peer_address: peer_address.clone(),
             ..Default::default()
         };
-        // Above all ids that the cluster has used.
+        // This id is above all ids that the cluster has used.
         let node_id = u64::MAX >> 1;
         let data = directory.path().join("data");
         let restored = restore(&repository, Moment::End, &data, node_id, node).await?;
@@ -100,13 +104,13 @@ impl Arguments {
         );
         let transport = credentials.transport()?.expect("they name an authority");
         let started = Instant::now();
-        let running = Running::start(&jangbud, directory.path(), &config)?;
+        let test_node = TestNode::start(&jangbud, directory.path(), &config)?;
         let operator = Operator::new(&transport, &client_address, VERIFY_TIMEOUT)?;
-        running.serves(&operator).await?;
+        test_node.wait_until_ready(&operator).await?;
         let started_after_seconds = started.elapsed().as_secs_f64();
         let verified = operator.verify_deep().await?;
         let verified_after_seconds = started.elapsed().as_secs_f64() - started_after_seconds;
-        running.stop().await?;
+        test_node.stop().await?;
         compare(&restored, &verified)?;
         let report = Report {
             restored,
@@ -124,8 +128,8 @@ impl Arguments {
     }
 }
 
-/// Compares the recomputed digest with the restored one. If pending transfers have expired since, the node has new events, and
-/// its digest differs from the restored one.
+/// Compares the recomputed digest with the restored one. If pending transfers have expired since, the node has new
+/// events, and its digest differs from the restored one.
 fn compare(restored: &Restored, verified: &VerifyReply) -> Result<(), Failure> {
     let counted = text::hex(&verified.digest_recount);
     let kept = text::hex(&verified.digest);
@@ -169,13 +173,14 @@ fn text_of(report: &Report) -> String {
     ])
 }
 
-fn scratch(parent: &Path) -> Result<TemporaryDirectory, Failure> {
+fn create_temporary_directory(parent: &Path) -> Result<TemporaryDirectory, Failure> {
     let path = parent.join(format!("jangbu-test-restore-{:016x}", rand::random::<u64>()));
     private_directory::create(&path).map_err(|failure| failure.advise("name another directory with --dir"))?;
     Ok(TemporaryDirectory::new(path))
 }
 
-/// Issues certificates for the test node. Returns the `tls` section of its configuration, and the credentials of its only client.
+/// Issues certificates for the test node. Returns the `tls` section of its configuration, and the credentials of its
+/// only client.
 fn make_certificates(certs: &Path, node_id: u64) -> Result<(String, Credentials), Failure> {
     issuer::for_local_cluster(certs, CLUSTER, std::iter::once((node_id, "127.0.0.1")))?;
     let section = |port: &str, Files { certificate, key }: Files, authority: Files| {
@@ -193,24 +198,25 @@ fn make_certificates(certs: &Path, node_id: u64) -> Result<(String, Credentials)
     Ok((format!("[tls]\nmode = \"on\"\ncluster = {CLUSTER:?}\n{client}{peer}"), credentials))
 }
 
-/// The test node. Killed on drop, and by the system if this process is killed.
-struct Running {
+/// The process of the test node. It is killed on drop, and by the system if this process is killed.
+struct TestNode {
     process: process::ProcessHandle,
     log: PathBuf,
 }
 
-impl Running {
-    fn start(jangbud: &Path, directory: &Path, config: &str) -> Result<Running, Failure> {
-        let (path, log) = (directory.join("node.toml"), directory.join("node.log"));
+impl TestNode {
+    fn start(jangbud: &Path, directory: &Path, config: &str) -> Result<TestNode, Failure> {
+        let path = directory.join("node.toml");
+        let log = directory.join("node.log");
         std::fs::write(&path, config).during(|| path.display().to_string())?;
         let mut command = std::process::Command::new(jangbud);
         command.arg("--config").arg(path).current_dir(directory);
         let process =
             process::start(command, Lifetime::OfParent, &log).during(|| format!("starting {}", jangbud.display()))?;
-        Ok(Running { process, log })
+        Ok(TestNode { process, log })
     }
 
-    async fn serves(&self, operator: &Operator) -> Result<(), Failure> {
+    async fn wait_until_ready(&self, operator: &Operator) -> Result<(), Failure> {
         let served =
             dev::wait_for_status(operator, || self.process.is_running(), START_TIMEOUT, |status| status.ready).await;
         served.map(drop).map_err(|why| {
@@ -231,7 +237,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for TestNode {
     fn drop(&mut self) {
         let _ = self.process.kill(); // it usually has ended
     }

@@ -1,7 +1,7 @@
 //! `jangbu backup verify`: reads everything in a repository, and reports what is missing or damaged.
 //!
-//! Checks every object's checksum or authentication tag, every file's checksum, and that log entries are consecutive and of one history.
-//! Only a restore proves more (`test_restore.rs`).
+//! Checks every object's checksum or authentication tag, every file's checksum, and that log entries are consecutive
+//! and of one history. Only a restore proves more (`test_restore.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,9 +34,9 @@ struct Report {
     /// The last entry that can be restored from the newest full backup, if there are no faults.
     restorable_to: u64,
     recorded_to: RecordedEnd,
-    /// Missing entries between segments, as first and last index.
+    /// The first and last index of each range of entries that is missing between segments.
     gaps: Vec<(u64, u64)>,
-    /// Missing or damaged objects.
+    /// The messages about missing or damaged objects.
     faults: Vec<String>,
 }
 
@@ -48,7 +48,8 @@ pub async fn segment(repository: &Repository, span: Span) -> Result<Segment, Fai
 
 /// Reads a piece of a file of `bytes` bytes, and checks its length: without a key, its checksum can be forged.
 pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: u64) -> Result<Vec<u8>, Failure> {
-    let (name, expected) = (piece_name(xxh3_128, bytes, number), PIECE_BYTES.min(bytes - number * PIECE_BYTES));
+    let name = piece_name(xxh3_128, bytes, number);
+    let expected = PIECE_BYTES.min(bytes - number * PIECE_BYTES);
     let data = repository.get(&name).await?;
     if data.len() as u64 != expected {
         return Err(repository.damaged(&name, &format!("it has {} bytes instead of {expected}", data.len())));
@@ -56,9 +57,11 @@ pub async fn piece(repository: &Repository, xxh3_128: &str, bytes: u64, number: 
     Ok(data)
 }
 
+/// Verifies a repository and prints the report. Fails if there is a fault or no full backup, or if the cluster doesn't
+/// confirm the repository's end.
 pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Failure> {
     let repository = arguments.existing(global).await?;
-    // Before the listing: what is recorded by then was stored by then.
+    // The cluster is asked first, so that all that it has recorded is stored when the repository is listed.
     let recorded = RecordedEnd::ask(global, &repository).await;
     let report = read_all(&repository, recorded.as_ref().ok().copied().unwrap_or_default()).await?;
     output::show(global.output, &report, text_of)?;
@@ -73,6 +76,7 @@ pub async fn run(arguments: &PlaceArguments, global: &Global) -> Result<(), Fail
     }
 }
 
+/// Reads and checks every file and log segment. An object that fails becomes a fault in the report.
 async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<Report, Failure> {
     let catalog = Catalog::read(repository).await?;
     let mut report = Report {
@@ -102,9 +106,8 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
         match segment(repository, *span).await {
             Ok(segment) => {
                 bytes_read += segment.entries.iter().map(|(_, entry)| entry.len() as u64).sum::<u64>();
-                if let Some((index, _)) =
-                    ends.range(segment.after.index..=span.last).find(|(_, end)| !segment.continues(**end))
-                {
+                let mut ends_within = ends.range(segment.after.index..=span.last);
+                if let Some((index, _)) = ends_within.find(|(_, end)| !segment.continues(**end)) {
                     let why = format!("it is of another history than the object that ends at entry {index}");
                     report.faults.push(repository.damaged(&span.name(), &why).message);
                 }
@@ -119,7 +122,7 @@ async fn read_all(repository: &Repository, recorded_to: RecordedEnd) -> Result<R
     Ok(report)
 }
 
-/// The files of all full backups, each once.
+/// Returns the checksum and size of each distinct file in these full backups.
 pub fn files_of(fulls: &[FullBackup]) -> Result<BTreeSet<(String, u64)>, Failure> {
     let mut files = BTreeSet::new();
     for full in fulls {
