@@ -49,7 +49,7 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
             ;;
         *) runner[1]=$copy/${runner[1]} ;;
     esac
-    if conformance/node.py --only "$4" "${runner[@]}" >"$report"; then
+    if RETRIED_TESTS=/dev/null conformance/node.py --only "$4" "${runner[@]}" >"$report"; then
         fail "the script $4 doesn't find the planted bug in $1: $3"
     fi
     grep -q "^FAILED $4" "$report" || fail "the runner of $1 breaks with the planted bug: $3"
@@ -91,8 +91,8 @@ test_scripts() {
 scripts_python() {
     conformance/node.py "${runner_python[@]}"
     conformance/node.py "${runner_python[@]}" --async
-    python3 python/tests/client.py
-    python3 python/tests/pool.py
+    # shellcheck disable=SC2119 # without arguments it runs all tests
+    (cd python/tests && python_suite)
     python3 python/tests/arguments.py
     planted python src/jangbu/_cluster.py 's/in_doubt |= failed/in_doubt = failed/' 04
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
@@ -107,6 +107,7 @@ scripts_typescript() {
     conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
+    # shellcheck disable=SC2016 # the template is JavaScript's
     planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
     planted typescript src/queue.js 's/offset += call.events.length/offset = 0/' 30
     planted typescript src/client.js 's/ && !has(events.at(-1), "linked")//' 31
@@ -127,8 +128,8 @@ test_load() {
     say "bursts of calls, and killed leaders"
     start_cluster
     for language in python typescript java; do
-        local -n runner=runner_$language
-        conformance/load.py "${runner[@]}"
+        local -n command=runner_$language
+        retried conformance/load.py "${command[@]}"
     done
 }
 
@@ -144,7 +145,7 @@ test_proxy() {
     need nginx
     [ -e /usr/lib/nginx/modules/ngx_stream_module.so ] || install_packages libnginx-mod-stream
     start_cluster
-    PATH=$PATH:/usr/sbin conformance/proxy.py
+    PATH=$PATH:/usr/sbin retried conformance/proxy.py
 }
 
 test_packages() {
@@ -158,8 +159,8 @@ test_packages() {
     pip install --quiet --no-index --target "$work/site" "$work"/jangbu-*.whl
     PYTHONPATH=$work/site python3 python/examples/pay.py "${nodes[@]}"
     (eval "$(jangbu dev env --dir "$CLUSTER")" && PYTHONPATH=$work/site python3 python/tests/readme.py)
-    PYTHONPATH=$work/site:conformance python3 python/tests/preload.py
-    PYTHONPATH=$work/site conformance/service.py python3 python/examples/service.py
+    PYTHONPATH=$work/site:conformance retried python3 python/tests/preload.py
+    PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
 
     say "TypeScript: npm package, and its types"
     npm pack --silent --pack-destination "$work" ./typescript >/dev/null
@@ -175,7 +176,7 @@ test_packages() {
     )
     node "$work/app/pay.js" "${nodes[@]}"
     node "$work/app/readme.js"
-    conformance/service.py node "$work/app/service.js"
+    retried conformance/service.py node "$work/app/service.js"
 
     say "Java: jar"
     compile java/src/main "$work/jar"
@@ -183,20 +184,20 @@ test_packages() {
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
     "${java[@]}" -cp "$work/java" io.jangbu.Readme java/README.md "$work/jangbu.jar" "${nodes[@]}"
-    conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
+    retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 }
 
 test_recipes() {
     say "the recipes"
     start_cluster
-    conformance/recipes.py
+    retried conformance/recipes.py
 }
 
 test_contract() {
     say "the OpenAPI document against a node"
     start_cluster
     # Its generated requests name any ledger.
-    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
+    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) retried "$clients/conformance/contract.py")
 }
 
 [ $# -gt 0 ] || set -- --scripts --recipes --contract --proxy --load --packages

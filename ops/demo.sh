@@ -19,7 +19,7 @@ say "building (the first time: 350 packages and RocksDB, 13 to 25 minutes on two
 # The bank's file becomes CSV, which the demo imports.
 arguments=("$@")
 for ((i = 0; i < $#; i++)); do
-    [ "${arguments[i]}" = --data ] && [ $((i + 1)) -lt $# ] || continue
+    [[ ${arguments[i]} = --data && $((i + 1)) -lt $# ]] || continue
     say "converting ${arguments[i + 1]}"
     (cd "$root" && build --example berka)
     "$CARGO_TARGET_DIR/release/examples/berka" "${arguments[i + 1]}" "$CARGO_TARGET_DIR/demo-data"

@@ -44,7 +44,7 @@ install_promtool() {
     local download
     download=$(mktemp -d)
     (
-        cd "$download"
+        cd "$download" || exit
         apt-get download -q prometheus || { as_root apt-get update -q && apt-get download -q prometheus; }
         dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x ./usr/bin/promtool
         mkdir -p "$cache/promtool"
@@ -59,7 +59,7 @@ install_postgresql() {
     local directory
     for directory in "$(dirname "$(realpath -m "$(command -v postgres || echo /postgres)")")" \
         /usr/lib/postgresql/*/bin "$cache"/postgresql/usr/lib/postgresql/*/bin; do
-        [ -x "$directory/postgres" ] && [ -x "$directory/psql" ] && [ -x "$directory/pgbench" ] || continue
+        [[ -x $directory/postgres && -x $directory/psql && -x $directory/pgbench ]] || continue
         PATH=$directory:$PATH
         return
     done
@@ -69,7 +69,7 @@ install_postgresql() {
     mkdir -p "$cache"
     download=$(mktemp -d -p "$cache")
     (
-        cd "$download"
+        cd "$download" || exit
         download_postgresql || { as_root apt-get update -q && download_postgresql; }
         for package in *.deb; do dpkg-deb --extract "$package" tree; done
         if [ ! -d /usr/share/zoneinfo ] || [[ $(ldd tree/usr/lib/postgresql/*/bin/*) == *"not found"* ]]; then
@@ -97,7 +97,7 @@ install_pgbouncer() {
     local download
     download=$(mktemp -d)
     (
-        cd "$download"
+        cd "$download" || exit
         apt-get download -q pgbouncer || { as_root apt-get update -q && apt-get download -q pgbouncer; }
         dpkg-deb --fsys-tarfile pgbouncer_*.deb | tar -x ./usr/sbin/pgbouncer
         if [[ $(ldd usr/sbin/pgbouncer) == *"not found"* ]]; then
@@ -122,6 +122,24 @@ install_cargo_deny() {
     fi
 }
 
+# Builds cargo-hakari without optimization, which takes about a minute.
+install_cargo_hakari() {
+    PATH="$cache/cargo-hakari/bin:$PATH"
+    [ ! -x "$cache/cargo-hakari/bin/cargo-hakari" ] || return 0
+    say "installing cargo-hakari"
+    (cd / && env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=0 \
+        cargo install --locked --debug --root "$cache/cargo-hakari" cargo-hakari@0.9.39)
+}
+
+# Uses rustup's default toolchain if the toolchain of rust-toolchain.toml is missing, and rustup can't install it.
+choose_toolchain() {
+    command -v rustup >/dev/null || return 0
+    if (cd "$(dirname "${BASH_SOURCE[0]}")" && cargo --version >/dev/null); then return 0; fi
+    RUSTUP_TOOLCHAIN=$(rustup default | cut -d ' ' -f 1)
+    export RUSTUP_TOOLCHAIN
+    say "the toolchain of rust-toolchain.toml isn't available: using $(rustc --version)"
+}
+
 # Where bindgen looks for it.
 has_libclang() {
     local directory
@@ -140,6 +158,7 @@ prepare_build() {
     fi
     command -v cargo >/dev/null || fail "there is no cargo" \
         "get Rust from https://rustup.rs (curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh), open a new shell, and run this again"
+    choose_toolchain
     export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
 }
 
@@ -157,6 +176,7 @@ report_progress() {
     local started=$SECONDS rocksdb
     while sleep 30 && kill -0 $$ 2>/dev/null; do
         printf '   … %d min %02d s' $(((SECONDS - started) / 60)) $(((SECONDS - started) % 60))
+        # shellcheck disable=SC2012 # ls sorts by time, and cargo's names are plain
         rocksdb=$(ls -td "$CARGO_TARGET_DIR"/release/build/rust-librocksdb-sys-*/out 2>/dev/null | head -n 1)
         if [ -n "$rocksdb" ] && [ ! -e "$rocksdb/librocksdb.a" ]; then
             printf ', RocksDB: %d of 349 C++ sources' "$(find "$rocksdb" -name '*.o' | wc -l)"

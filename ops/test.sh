@@ -4,7 +4,7 @@
 #   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes, and ten
 #                          simulated seeds. No root, no browser; 2 minutes
 #   ops/test.sh SUITE…     slower suites:
-#       lint       clippy, rustdoc and its examples, licences and duplicates of dependencies, alert rules
+#       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
@@ -15,32 +15,36 @@
 #   ops/test.sh all        the default and all of these, as CI runs them
 #   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions; hours, as root
 #
+# A failed test with real processes runs again, and the summary names it.
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
+# shellcheck disable=SC2317,SC2329 # suites and stages are called by name
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 cd "$root"
-# shellcheck source=ops/prepare.sh
-. "$root/ops/prepare.sh"
+# shellcheck source=tests/prepare.sh
+. "$root/tests/prepare.sh"
 
-FAILOVER=failover::payments_go_on_when_the_leader_is_killed_under_load
+# The default tier leaves out these packages, which take minutes to build. The suite that uses each runs its unit tests.
+DEFAULT_TIER=(--exclude=jangbu-{cluster-tests,lab,budget,publish,tlog,fraud} --bins --tests)
 
 suite_default() {
     stage "format" check_format
     stage "planted bugs fit the sources" simulation/bugs.sh --check
-    build_for --bins --tests
-    stage "unit, golden and property tests" rust_tests --exclude jangbu-tests --lib --bins --tests
-    stage "failover" rust_tests --test cluster "$FAILOVER"
+    build_for "the default tier" "${DEFAULT_TIER[@]}"
+    stage "unit, golden and property tests, and a failover" rust_tests "${DEFAULT_TIER[@]}"
     stage "ten seeds" "$binaries/jangbu-sim" run --seeds 0..10
 }
 
 suite_lint() {
+    stage "Python: ruff and mypy" lint_python
+    stage "shell scripts" lint_shell
     stage "clippy" clippy
     # The fuzz targets are a workspace of their own, for other compiler flags.
     stage "fuzz targets compile" cargo check --release --locked --manifest-path tests/fuzz/Cargo.toml
     stage "the client library by itself" check_client
     stage "documentation" cargo doc --release --locked --workspace --lib --no-deps --config 'build.rustdocflags=["-Dwarnings"]'
     stage "licences, duplicate and banned crates" deny licenses bans sources
-    build_for --bins --tests
+    build_for "all tests" --bins --tests
     stage "shared features" check_features
     stage "the node's dependencies" check_node
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
@@ -53,42 +57,43 @@ suite_cluster() {
     else
         say "SKIPPED: partitions, and full and hanging disks, are NOT tested: only root may make them"
     fi
-    build_for --bins --tests
-    stage "end-to-end tests" rust_tests --test cluster
+    build_for "all tests" --bins --tests
+    stage "end-to-end tests, and the lab's unit tests" rust_tests --test cluster --bin jangbu-lab
 }
 
 suite_clients() {
-    build_for --bins
-    stage "libraries" retried clients/test.sh
+    build_for "all programs" --bins
+    stage "libraries" clients/test.sh
 }
 
 suite_events() {
-    build_for --bins
-    stage "publisher" retried services/publish/tests/run.sh
-    stage "transparency log" retried services/tlog/tests/run.sh
-    stage "fraud detection" retried services/fraud/tests/run.sh
+    build_for "all programs" --bins
+    stage "unit tests of these programs" rust_tests --bin=jangbu-{publish,tlog,fraud}
+    stage "publisher" services/publish/tests/run.sh
+    stage "transparency log" services/tlog/tests/run.sh
+    stage "fraud detection" services/fraud/tests/run.sh
 }
 
 suite_migration() {
-    build_for --bins
-    stage "migration" retried ops/migrate/tests/run.sh
+    build_for "all programs" --bins
+    stage "migration" ops/migrate/tests/run.sh
 }
 
 suite_web() {
-    build_for --bins
-    stage "console" retried ops/cli/tests/console/run.sh
-    stage "voucher page" retried services/vouchers/tests/page/run.sh
-    stage "paper vouchers and settlement" retried services/vouchers/tests/acceptance/run.sh
+    build_for "all programs" --bins
+    stage "console" ops/cli/tests/console/run.sh
+    stage "voucher page" services/vouchers/tests/page/run.sh
+    stage "paper vouchers and settlement" services/vouchers/tests/acceptance/run.sh
 }
 
 suite_budget() {
     need valgrind
-    build_for --bins
+    build_for "all programs" --bins
     stage "budgets" "$binaries/jangbu-budget"
 }
 
 suite_sim() {
-    build_for --bins
+    build_for "all programs" --bins
     stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
     stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 4
 }
@@ -104,7 +109,7 @@ suite_nightly() {
     stage "all faults" tests/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
     stage "planted bugs" simulation/bugs.sh
-    build_for --bin jangbu-sim --config simulation/gate.toml
+    build_for "the simulator with assertions" --bin jangbu-sim --config simulation/gate.toml
     stage "seeds from $first, with assertions" "$binaries/jangbu-sim" run --seeds "$first..$((first + 100000))" --minutes 60
 }
 
@@ -118,13 +123,29 @@ clippy() {
     cargo clippy --release --locked --workspace --all-targets -- -D warnings
 }
 
+lint_python() {
+    cd .config/lint
+    use_venv lint
+    cd "$root"
+    ruff check --no-cache
+    ruff format --no-cache --check
+    mypy --cache-dir /dev/null --config-file clients/python/pyproject.toml clients/python/src clients/generate
+}
+
+lint_shell() {
+    need shellcheck
+    git ls-files -z '*.sh' .ci/run | xargs -0 shellcheck --external-sources --shell bash
+}
+
 # A crate by itself must be made of the packages of the whole, or half of the tree is built again for it.
 check_features() {
     local package anew
+    install_cargo_hakari
+    cargo hakari generate --diff || fail ".config/workspace-hack/Cargo.toml is stale" "run cargo hakari generate"
     for package in jangbu-client jangbu-node jangbu-ops; do
         anew=$(cargo test --no-run --release --locked -p "$package" --lib 2>&1 | grep -E 'Compiling|^error' || true)
         [ -z "$anew" ] || fail "cargo test -p $package builds again what the whole workspace has built: $anew" \
-            "give .config/workspace-hack/Cargo.toml the features that these packages lack there"
+            "see whether .config/hakari.toml excludes one of these packages"
     done
 }
 
@@ -163,18 +184,13 @@ rust_tests() {
     cargo "${runner[@]}" --release --locked --workspace --no-fail-fast "$@" 2>&1 | tee -a "$report"
 }
 
-# Like the tests in Rust (.config/nextest.toml), those with real processes are retried, and say so.
-retried() {
-    "$@" && return
-    say "FAILED, so it runs once more; if it passes, it is flaky: $1"
-    "$@"
-}
-
-# Builds these targets, unless this run has. Nothing can be tested without them.
+# Builds cargo's targets under a name, unless this run has built them. Nothing can be tested without them.
 build_for() {
-    [[ $built != *" $* "* ]] || return 0
-    built+=" $* "
-    stage "build $*" build "$@"
+    local name=$1
+    shift
+    [[ $built != *"[$name]"* ]] || return 0
+    built+="[$name]"
+    stage "build $name" build "$@"
     [ "$outcome" = passed ] || exit 1
 }
 
@@ -200,13 +216,22 @@ print_summary() {
     # From `Summary [ 1.2s] 10 tests run: 10 passed, 1 skipped` and `test result: ok. 10 passed; 0 failed; …`.
     awk '/^ *Summary \[|^test result:/ { for (i = 1; i < NF; i++) count[substr($(i + 1), 1, 6)] += $i }
         END { if (NR) printf "\n%d passed, %d failed\n", count["passed"], count["failed"] }' "$report"
-    rm "$report"
+    print_retried_tests
+    rm "$report" "$RETRIED_TESTS"
+}
+
+# The runners of Python and JavaScript tests write to RETRIED_TESTS. nextest prints `TRY 2 PASS [ 1.2s] … NAME`.
+print_retried_tests() {
+    awk '$1 == "TRY" && $2 == 2 { print $NF }' "$report" >>"$RETRIED_TESTS"
+    [ -s "$RETRIED_TESTS" ] || return 0
+    printf '\nThese tests failed at first, and were retried. One that then passed is flaky:\n'
+    sort -u "$RETRIED_TESTS" | sed 's/^/  /'
 }
 
 [ $# -gt 0 ] || set -- default
 for suite in "$@"; do
     declare -F "suite_$suite" >/dev/null && continue
-    sed -n '2,/^set /s/^# \?//p' "$root/ops/test.sh"
+    sed -n '/^# shellcheck/q; 2,$s/^# \?//p' "$root/ops/test.sh"
     [ "$suite" != --help ] && [ "$suite" != -h ] || exit 0
     printf '\nerror: there is no suite %s\n' "$suite" >&2
     exit 2
@@ -214,6 +239,8 @@ done
 
 prepare_build
 binaries=$CARGO_TARGET_DIR/release report=$(mktemp) built='' status=0 summary=()
+RETRIED_TESTS=$(mktemp)
+export RETRIED_TESTS
 trap print_summary EXIT
 for suite in "$@"; do "suite_$suite"; done
 exit "$status"

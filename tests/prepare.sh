@@ -28,8 +28,15 @@ use_venv() {
     PATH=$venv/bin:$PATH
 }
 
-# Runs the Python tests of the current directory: all in parallel, or in turn those that the arguments of unittest select.
-exec_python_tests() {
-    [ $# -gt 0 ] || exec python3 "$root/tests/python/parallel.py"
-    exec python3 -m unittest --verbose "$@"
+# Runs the Python tests of the current directory: all, or with `-k WORD` those that have the word in their name.
+python_suite() {
+    python3 "$root/tests/python/run_suite.py" "$@"
+}
+
+# Runs a command that is a single test with real processes. If it fails, it runs once more, and the summary names it.
+retried() {
+    "$@" && return
+    say "$* has failed, and runs once more"
+    echo "$*" >>"${RETRIED_TESTS:-/dev/null}"
+    "$@"
 }

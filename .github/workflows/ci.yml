@@ -1,23 +1,55 @@
+# Runs the suites of ops/test.sh as parallel jobs. Each night it runs the nightly suite instead.
 name: CI
 
 on:
   push:
     branches: [main]
   pull_request:
+  schedule:
+    - cron: "17 18 * * *"
 
 permissions:
   contents: read
 
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: true
 
+env:
+  # The cache looks for the build inside the clone.
+  CARGO_TARGET_DIR: target
+
 jobs:
-  test:
+  # Fills the cache, so that the suites don't each compile RocksDB and the other dependencies.
+  dependencies:
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 90
+    container: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: Swatinem/rust-cache@v2
+        id: cache
+        with:
+          shared-key: release
+      - if: steps.cache.outputs.cache-hit != 'true'
+        shell: bash
+        run: . ops/prepare.sh && prepare_build && build --bins --tests
+
+  suite:
+    needs: dependencies
+    runs-on: ubuntu-24.04
+    timeout-minutes: ${{ matrix.suite == 'nightly' && 360 || 90 }}
+    strategy:
+      fail-fast: false
+      matrix:
+        suite: >-
+          ${{ fromJSON(github.event_name == 'schedule'
+            && '["nightly"]'
+            || '["default", "lint", "cluster", "clients", "events", "migration", "web", "budget", "sim"]') }}
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.95.0-bookworm
       # The end-to-end tests create network namespaces and mount file systems.
       options: --privileged --init
     steps:
@@ -25,5 +57,12 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - uses: Swatinem/rust-cache@v2
+        with:
+          shared-key: release
+          save-if: false
+      # Only nextest retries single tests.
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      - run: CARGO_TARGET_DIR="$PWD/target" ops/test.sh ${{ matrix.suite }}

@@ -118,7 +118,9 @@ def check_failover(runner, callers, count, batching, prefers_leader):
         true = ("created", "exists") if id in stand else ("Unavailable", "Overloaded", *["Refused"] * (index % 10 >= 8))
         assert outcome in (*true, "OutcomeUnknown"), f"payment {index} is {outcome}; in the ledger: {id in stand}"
     assert len(stand) > count / 2, Counter(outcomes.values())
-    print(f"{count} payments of {callers} callers, batching {batching}, leader killed: {dict(Counter(outcomes.values()))}")
+    print(
+        f"{count} payments of {callers} callers, batching {batching}, leader killed: {dict(Counter(outcomes.values()))}"
+    )
     with checking_client() as client:
         return any(client.account_transfers(one, since=killed_at, limit=1))
 
@@ -199,7 +201,13 @@ def benchmark(commands):
     print("| per second: batching on / off |", " | ".join(headings), "|\n|---|" + "---|" * len(columns))
     for name, row in rates.items():
         cells = [[median(row[column, on]) for on in (True, False) if row[column, on]] for column in columns]
-        print("|", name, "|", " | ".join(" / ".join(f"{float(f'{rate:.3g}'):,.0f}" for rate in cell) for cell in cells), "|")
+        print(
+            "|",
+            name,
+            "|",
+            " | ".join(" / ".join(f"{float(f'{rate:.3g}'):,.0f}" for rate in cell) for cell in cells),
+            "|",
+        )
 
 
 if __name__ == "__main__":

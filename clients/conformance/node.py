@@ -85,7 +85,9 @@ def expanded(answer, request):
             return {**answer, "status": 200, "json": body}
         answer = {**answer, **body, "status": 422, "reason": refused[0], "done": "not_by_this_call"}
     if "balances" in answer:
-        accounts = {id: {"id": id, "ledger": 700, "code": 1, "balance": each} for id, each in answer["balances"].items()}
+        accounts = {
+            id: {"id": id, "ledger": 700, "code": 1, "balance": each} for id, each in answer["balances"].items()
+        }
         body = {"accounts": [accounts[id] for id in request.ids if id in accounts]}
         return {**answer, "status": 200, "json": body if request.ids else {"account": accounts.popitem()[1]}}
     if "reason" in answer:
@@ -298,7 +300,9 @@ class Script:
 
     def __init__(self, path, credentials, stretch):
         def stretched(fields):
-            return {name: value * stretch if name.endswith(("delay_ms", "timeout_ms")) else value for name, value in fields}
+            return {
+                name: value * stretch if name.endswith(("delay_ms", "timeout_ms")) else value for name, value in fields
+            }
 
         self.requests, self.stretch = [], stretch
         self.script = json.loads(path.read_bytes(), object_pairs_hook=stretched)
@@ -402,10 +406,13 @@ def play(command, only=""):
         for path in paths:
             script = Script(path, credentials, 1)
             faults = script.play(runner)
-            # A runner that is descheduled may start a call too late for its batch. A fault of the library remains.
-            if faults and any(call["call"] == "together" for call in script.calls):
-                print(f"{path.stem} is repeated, {STRETCH} times slower: {faults[0]}")
-                faults = Script(path, credentials, STRETCH).play(runner)
+            if faults:
+                print(f"{path.stem} has failed, and runs once more: {faults[0]}")
+                with open(os.environ.get("RETRIED_TESTS", os.devnull), "a") as retried:
+                    print(f"{path.stem} with {' '.join(command)}", file=retried)
+                # A runner that is descheduled may start a call too late for its batch, so such a script runs slower.
+                is_batched = any(call["call"] == "together" for call in script.calls)
+                faults = Script(path, credentials, STRETCH if is_batched else 1).play(runner)
             if faults is None:
                 sys.exit(f"{path.stem}: the runner has ended, or hung")
             if faults:

@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
 """Pays through nginx with ops/deploy/nginx/jangbu.conf, in front of the real cluster, also with a node down."""
 
-import os
 import contextlib
 import http.client
 import json
+import os
 import resource
 import socket
 import ssl

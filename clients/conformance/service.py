@@ -23,6 +23,7 @@ from urllib.parse import urlencode, urlsplit
 
 import cluster
 import jangbu
+
 from node import Node
 
 ORDER = {"from": "1", "to": "2", "amount": "50000"}

@@ -14,7 +14,11 @@ BUNDLED = {
     "rust-librocksdb-sys": [
         ("RocksDB, by Meta Platforms", "Apache-2.0", ["rocksdb/LICENSE.Apache"]),
         ("LevelDB, in RocksDB", "BSD-3-Clause", ["rocksdb/LICENSE.leveldb"]),
-        ("PerconaFT, in RocksDB", "Apache-2.0", ["rocksdb/utilities/transactions/lock/range/range_tree/lib/COPYING.APACHEv2"]),
+        (
+            "PerconaFT, in RocksDB",
+            "Apache-2.0",
+            ["rocksdb/utilities/transactions/lock/range/range_tree/lib/COPYING.APACHEv2"],
+        ),
     ],
     "lz4-sys": [("LZ4, and xxHash in it and in RocksDB", "BSD-2-Clause", ["liblz4/lib/LICENSE"])],
     "zstd-sys": [("Zstandard", "BSD-3-Clause", ["zstd/LICENSE"])],
@@ -55,7 +59,9 @@ def linked_crates(programs):
 def texts_of(crate, directory):
     """Returns the crate's licence files, or the standard text if it was published without any."""
     files = directory.glob("*") if crate["name"] in BUNDLED else directory.rglob("*")
-    files = sorted(it for it in files if it.is_file() and re.match(r"(?i)(un)?licen[cs]e|copying|copyright|notice", it.name))
+    files = sorted(
+        it for it in files if it.is_file() and re.match(r"(?i)(un)?licen[cs]e|copying|copyright|notice", it.name)
+    )
     if files:
         return [file.read_text() for file in files]
     if crate["license"] == "MIT":

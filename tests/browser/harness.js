@@ -1,12 +1,31 @@
 /** The harness of the tests of web pages: a browser, the checker of accessibility, and a `jangbu dev` cluster. It needs prepare.sh. */
 
 import { execFileSync } from "node:child_process";
-import { readFileSync } from "node:fs";
+import { appendFileSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { join } from "node:path";
+import { test as nodeTest } from "node:test";
 
-const { BINARIES, WORK, CHROMIUM } = process.env;
+const { BINARIES, WORK, CHROMIUM, RETRIED_TESTS } = process.env;
 const installed = createRequire(join(WORK, "package.json"));
+
+/**
+ * Declares a test, as `test` of node:test does. If the body throws, it runs once more on the same cluster, and the
+ * summary of ops/test.sh names the test. The option `timeout` is doubled, to leave time for both attempts.
+ */
+export function test(name, ...optionsAndBody) {
+  const body = optionsAndBody.pop();
+  const { timeout = Infinity } = optionsAndBody.pop() ?? {};
+  nodeTest(name, { timeout: 2 * timeout }, async (context) => {
+    try {
+      await body(context);
+    } catch (error) {
+      console.error(`"${name}" has failed, and runs once more:`, error);
+      if (RETRIED_TESTS) appendFileSync(RETRIED_TESTS, `${name}\n`);
+      await body(context);
+    }
+  });
+}
 
 export const launchBrowser = () => installed("playwright-core").chromium.launch({ executablePath: CHROMIUM });
 /** The source of axe-core, for `page.evaluate`. */

@@ -61,7 +61,7 @@ fn measure_all() -> Result<BTreeMap<String, Cost>> {
 }
 
 fn budgets_path() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("budget/budgets.toml")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("budgets.toml")
 }
 
 fn record() -> Result<()> {

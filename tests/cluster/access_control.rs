@@ -619,7 +619,7 @@ async fn a_client_granted_one_ledger_neither_changes_nor_sees_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn encrypted_payments_go_on_when_the_leader_is_killed_under_load() {
-    crate::failover::kill_the_leader_under_load(Cluster::start_with(SECURED).await).await;
+    jangbu_tests::kill_the_leader_under_load(Cluster::start_with(SECURED).await).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -11,7 +11,7 @@ use crate::cli::{UNHEALTHY, WELL};
 
 /// Half a minute in which everything happens that a plan can have.
 pub(crate) fn plan() -> String {
-    let terms = concat!(env!("CARGO_MANIFEST_DIR"), "/../services/vouchers/terms.toml");
+    let terms = concat!(env!("CARGO_MANIFEST_DIR"), "/../../services/vouchers/terms.toml");
     format!(
         r#"
 title = "A short drill"

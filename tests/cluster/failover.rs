@@ -1,29 +1,11 @@
 //! Failover: crashed and paused leaders and followers, and the loss of a quorum.
+//!
+//! Not here: the leader that is killed under load, which the default tier tests (`tests/leader_crash.rs`).
 
 use std::time::Duration;
 
 use jangbu_tests::{ACCOUNTS, Cluster, Consistency, Signal, Workload, check_history, payment, until};
 use tonic::Code;
-
-#[tokio::test(flavor = "multi_thread")]
-async fn payments_go_on_when_the_leader_is_killed_under_load() {
-    kill_the_leader_under_load(Cluster::start().await).await;
-}
-
-pub(crate) async fn kill_the_leader_under_load(mut cluster: Cluster) {
-    let workload = Workload::start(&cluster).await;
-    workload.until_progress(100, "before anything happens").await;
-
-    let leader = cluster.leader().await;
-    cluster.node_mut(leader).kill();
-    workload.until_progress(200, "without the dead leader").await;
-    assert_ne!(cluster.leader().await, leader);
-
-    cluster.node_mut(leader).start();
-    cluster.until_serving().await;
-    workload.until_progress(100, "with all three again").await;
-    check_history(&mut cluster, &workload.stop().await).await;
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_follower_causes_no_errors_and_catches_up() {

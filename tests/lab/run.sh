@@ -15,7 +15,7 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 . "$root/ops/prepare.sh"
 
 prepare_build
-launcher=exec
+launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) need pg_lsclusters:postgresql ;; # the cluster that the package starts is not touched

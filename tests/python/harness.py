@@ -33,7 +33,9 @@ def run(*command, code=0, **options):
     command = [str(word) for word in command]
     done = subprocess.run(command, capture_output=True, text=True, timeout=5 * PATIENCE_S, **options)
     is_expected = done.returncode != 0 if code is None else done.returncode == code
-    assert is_expected, f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr[-4000:]}"
+    assert is_expected, (
+        f"{command} ended with {done.returncode}, not {code}: {done.stdout[-2000:]}{done.stderr[-4000:]}"
+    )
     return done
 
 
@@ -160,7 +162,9 @@ class World(contextlib.ExitStack):
         peer = re.search(r'^peer = "(.*)"', config, re.M)[1]
         addresses = ["--peer-address", peer, "--client-address", self.endpoints[0]]
         (self.directory / f"jangbu-dev/node-{node}").mkdir()
-        self.jangbu("backup", "restore", backup, "--into", f"jangbu-dev/node-{node}/data", "--node-id", node, *addresses)
+        self.jangbu(
+            "backup", "restore", backup, "--into", f"jangbu-dev/node-{node}/data", "--node-id", node, *addresses
+        )
         self.jangbu("cert", "node", node, "--host", "127.0.0.1", "--dir", "jangbu-dev/certs")
         config = re.sub(r"/node-1\b", f"/node-{node}", config).replace("node_id = 1", f"node_id = {node}")
         (self.directory / f"node-{node}.toml").write_text(config)

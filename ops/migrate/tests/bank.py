@@ -151,7 +151,10 @@ class Bank(World):
     def configure(self, role="reader", port=None, parameters="", back=BACK, **settings):
         """Writes migrate.toml. A setting of `None` is left out."""
         source = f"postgres://{role}@127.0.0.1:{port or postgres().port}/{self.name}{parameters}"
-        settings = dict(source=source, accounts=ACCOUNTS, transfers=TRANSFERS, scale=2, write_block=["wallets", "payments"]) | settings
+        settings = (
+            dict(source=source, accounts=ACCOUNTS, transfers=TRANSFERS, scale=2, write_block=["wallets", "payments"])
+            | settings
+        )
 
         def lines(table):
             return "".join(f"{name} = {json.dumps(value)}\n" for name, value in table.items() if value is not None)
@@ -186,7 +189,10 @@ class Bank(World):
         return int(self.sql(f"SELECT count(*) FROM {rows}")[0])
 
     def has_write_block(self):
-        triggers, schemas = self.count("pg_trigger WHERE tgname ~ '^jangbu'"), self.count("pg_namespace WHERE nspname ~ '^jangbu'")
+        triggers, schemas = (
+            self.count("pg_trigger WHERE tgname ~ '^jangbu'"),
+            self.count("pg_namespace WHERE nspname ~ '^jangbu'"),
+        )
         assert bool(triggers) == bool(schemas), f"a partial write block: {triggers} triggers, {schemas} schemas"
         return bool(triggers)
 
@@ -198,7 +204,10 @@ class Bank(World):
         return [line for line in run("pg_dump", self.address).stdout.splitlines() if "restrict " not in line]
 
     def has_transfer(self, id):
-        return subprocess.run(["jangbu", "transfer", "show", str(id)], cwd=self.directory, capture_output=True).returncode == 0
+        return (
+            subprocess.run(["jangbu", "transfer", "show", str(id)], cwd=self.directory, capture_output=True).returncode
+            == 0
+        )
 
     def transfer(self, id, payer, payee, cents, *options):
         fields = ["--id", id, "--from", payer, "--to", payee, "--amount", cents, "--ledger", LEDGER, "--code", 1]
@@ -207,7 +216,9 @@ class Bank(World):
     def create(self, rows, columns=""):
         """Creates transfers in Jangbu alone. A row is `id,payer,payee,cents`, and then has `columns`, such as `,flags`."""
         lines = "".join(f"{row},{LEDGER},1\n" for row in rows)
-        (self.directory / "new.csv").write_text(f"id,debit_account_id,credit_account_id,amount{columns},ledger,code\n{lines}")
+        (self.directory / "new.csv").write_text(
+            f"id,debit_account_id,credit_account_id,amount{columns},ledger,code\n{lines}"
+        )
         self.jangbu("import", "new.csv", "--format", "csv")
 
     def export(self):

@@ -39,7 +39,10 @@ def lag(bank):
 
     threading.Thread(target=consume, daemon=True).start()
     time.sleep(SECONDS)  # the duration of the measurement
-    rows = [row.split(",") for row in bank.sql(f"SELECT id, extract(epoch FROM created_at) FROM payments WHERE seq > {position}")]
+    rows = [
+        row.split(",")
+        for row in bank.sql(f"SELECT id, extract(epoch FROM created_at) FROM payments WHERE seq > {position}")
+    ]
     wait_for("all events", lambda: all(id in arrivals for id, _ in rows))
     consumer.kill()
     delays = sorted(1000 * (arrivals[id] - float(started)) for id, started in rows)
@@ -84,7 +87,10 @@ with Bank(**SIZES) as bank:
 
 with Bank(**SIZES) as bank:
     copy_under_faults(bank, kills=5, open_s=SECONDS)
-    report("faults", f"poller and leader killed 5 times, a transaction open for {SECONDS} s: all {bank.count():,} rows are equal")
+    report(
+        "faults",
+        f"poller and leader killed 5 times, a transaction open for {SECONDS} s: all {bank.count():,} rows are equal",
+    )
     planted = plant_errors(bank)
     assert named(bank.reconcile(code=3)) == planted
     report("errors", f"100 planted: exactly their {len(planted)} lines are named")

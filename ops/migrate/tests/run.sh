@@ -18,4 +18,4 @@ if [ "${1:-}" = --benchmark ]; then
     need /usr/bin/time:time
     exec python3 benchmark.py
 fi
-exec_python_tests "$@"
+python_suite "$@"

@@ -81,7 +81,9 @@ def plant_errors(bank):
     def among(ids):
         return f"id IN ({', '.join(map(str, ids))})"
 
-    bank.create(bank.sql(f"SELECT id + {2**100}, payer, payee, (amount * 100)::int FROM payments WHERE {among(doubled)}"))
+    bank.create(
+        bank.sql(f"SELECT id + {2**100}, payer, payee, (amount * 100)::int FROM payments WHERE {among(doubled)}")
+    )
     for id in dropped:
         bank.sql(f"SELECT apply_payment({id}, 2, 3, 1)")
     bank.sql(f"UPDATE payments SET amount = amount + 0.01 WHERE {among([*off_by_one, *raised])}")
@@ -92,7 +94,9 @@ def plant_errors(bank):
     lines += [("different", id, "amount") for id in [*off_by_one, *raised, *lowered]]
     lines += [("different", id, field) for id in swapped for field in ("debit_account_id", "credit_account_id")]
     ledger = {row["id"]: str(balance(row)) for row in bank.export()("accounts")}
-    for row in bank.sql("SELECT id, (wallets.balance * 100)::bigint, (sums.balance * 100)::bigint FROM wallets JOIN sums USING (id)"):
+    for row in bank.sql(
+        "SELECT id, (wallets.balance * 100)::bigint, (sums.balance * 100)::bigint FROM wallets JOIN sums USING (id)"
+    ):
         id, recorded, summed = row.split(",")
         if not recorded == summed == ledger[id]:
             lines.append(("balance", int(id), ""))
@@ -101,7 +105,8 @@ def plant_errors(bank):
 
 def named(report):
     return sorted(
-        (line["kind"], int(line["id"]), line["field"] if line["kind"] == "different" else "") for line in report["differences"]
+        (line["kind"], int(line["id"]), line["field"] if line["kind"] == "different" else "")
+        for line in report["differences"]
     )
 
 
@@ -179,7 +184,10 @@ class Case(unittest.TestCase):
         """A copied bank whose wallets record what is `held`, and whose payments have `flags`."""
         bank = self.bank()
         bank.sql("ALTER TABLE wallets ADD held numeric(20, 2) DEFAULT 0; ALTER TABLE payments ADD flags text")
-        accounts, transfers = ACCOUNTS.replace(" FROM", ", held AS debits_pending FROM"), TRANSFERS.replace(" FROM", ", flags FROM")
+        accounts, transfers = (
+            ACCOUNTS.replace(" FROM", ", held AS debits_pending FROM"),
+            TRANSFERS.replace(" FROM", ", flags FROM"),
+        )
         bank.configure("owner", accounts=accounts, transfers=transfers, **settings)
         bank.copy()
         return bank
@@ -278,10 +286,15 @@ class Assess(Case):
 
     def test_the_accounts_that_a_bad_account_has_funded_are_not_named(self):
         bank = self.bank()
-        for accounts in (ACCOUNTS.replace("''", "'closed'"), ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + may_overdraw::int AS")):
+        for accounts in (
+            ACCOUNTS.replace("''", "'closed'"),
+            ACCOUNTS.replace(f"{LEDGER} AS", f"{LEDGER} + may_overdraw::int AS"),
+        ):
             bank.configure(accounts=accounts)
             report = bank.assess(code=3)
-            self.assertEqual((self.problems(report), report["end_balances_that_differ"]), ([("refused", "transfer", "1")], []))
+            self.assertEqual(
+                (self.problems(report), report["end_balances_that_differ"]), ([("refused", "transfer", "1")], [])
+            )
 
     def test_a_position_in_the_future_is_named_and_hides_no_later_row(self):
         bank = self.bank()
@@ -321,7 +334,9 @@ class Assess(Case):
         bank.sql("SELECT apply_payment(101, 2, 3, 1); SELECT apply_payment(102, 3, 2, 1)")
         self.assertIn(NO_REFUNDS, bank.migrate("assess").stdout)
         original = ", CASE id WHEN 102 THEN 101 END AS original_id"
-        bank.configure(transfers=TRANSFERS.replace(" FROM", f"{original}, CASE id WHEN 102 THEN 'refund' END AS flags FROM"))
+        bank.configure(
+            transfers=TRANSFERS.replace(" FROM", f"{original}, CASE id WHEN 102 THEN 'refund' END AS flags FROM")
+        )
         self.assertNotIn(NO_REFUNDS, bank.migrate("assess").stdout)
         bank.copy()
         bank.configure(transfers=TRANSFERS.replace(" FROM", ", NULL::text AS original_id FROM"))
@@ -330,7 +345,10 @@ class Assess(Case):
     def test_a_mapping_that_cannot_be_read_gets_advice_for_a_query(self):
         bank = self.bank()
         for settings, advice in [
-            (dict(transfers=TRANSFERS.replace("created_at AS", "'infinity'::timestamptz AS")), "give the row a timestamptz"),
+            (
+                dict(transfers=TRANSFERS.replace("created_at AS", "'infinity'::timestamptz AS")),
+                "give the row a timestamptz",
+            ),
             (dict(transfers=TRANSFERS.replace(" amount,", " amount::money,")), "`::numeric`"),
             (dict(transfers=TRANSFERS.replace(" amount,", " 1234567.89::real AS amount,")), "a cast would lose more"),
             (dict(transfers=TRANSFERS.replace(" FROM", ", id AS journal FROM")), "`journal` needs `signed_amount`"),
@@ -347,7 +365,9 @@ class Assess(Case):
         bank.sql("UPDATE payments SET note = chr((ARRAY[8232, 8235, 8296, 10, 133])[id::int]) WHERE id <= 5")
         bank.sql("UPDATE payments SET note = repeat(chr(128512), 100) WHERE id = 6")
         bank.configure(transfers=TRANSFERS.replace(" FROM", ", note AS memo FROM"))
-        named = [problem["reason"].split()[-1] for problem in bank.assess(code=3)["problems"] if problem["kind"] == "invalid"]
+        named = [
+            problem["reason"].split()[-1] for problem in bank.assess(code=3)["problems"] if problem["kind"] == "invalid"
+        ]
         self.assertEqual(named, ["U+2028", "U+202B", "U+2068", "U+000A", "U+0085", "400"])
         cure = re.search(r"```sql\n([^`]* AS memo)\n```", (ROOT / "docs/reference/migration.md").read_text("utf-8"))[1]
         bank.configure(transfers=TRANSFERS.replace(" FROM", f", {cure} FROM"))
@@ -394,7 +414,9 @@ class Assess(Case):
 class Source(Case):
     def test_a_query_cannot_write_even_with_a_role_that_may(self):
         bank = self.bank()
-        bank.sql("CREATE FUNCTION writes() RETURNS bool LANGUAGE sql AS 'UPDATE wallets SET balance = 0 RETURNING true'")
+        bank.sql(
+            "CREATE FUNCTION writes() RETURNS bool LANGUAGE sql AS 'UPDATE wallets SET balance = 0 RETURNING true'"
+        )
         before = bank.dump()
         bank.configure("owner", transfers=f"{TRANSFERS} WHERE (SELECT writes())")
         for command in ("migrate assess", "migrate run --once", "reconcile", "migrate cutover"):
@@ -482,9 +504,13 @@ class Import(Case):
     def test_its_own_retries_count_as_created(self):
         bank = self.bank()
         rows = "".join(f"{id},1,2,1,{LEDGER},1,{'m' * 255}\n" for id in range(1, 101))
-        (bank.directory / "rows.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code,memo\n{rows}")
+        (bank.directory / "rows.csv").write_text(
+            f"id,debit_account_id,credit_account_id,amount,ledger,code,memo\n{rows}"
+        )
         (bank.directory / "accounts.csv").write_text(f"id,ledger,code\n1,{LEDGER},1\n2,{LEDGER},1\n")
-        of_csv = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")["loaded"]
+        of_csv = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")[
+            "loaded"
+        ]
         bank.export()
         of_export = self.import_losing_a_response(self.bank(), bank.directory / "export", "--format", "export")
         counts = [(report["transfers_created"], report["transfers_already_there"]) for report in (of_csv, of_export)]
@@ -497,7 +523,9 @@ class Run(Case):
 
     def test_a_row_is_held_back_until_its_credit_has_come(self):
         bank = self.bank()
-        spend_then_earn = "INSERT INTO wallets VALUES ({0}); INSERT INTO payments VALUES ({0}1, {0}, 2, 5), ({0}2, 2, {0}, 5)"
+        spend_then_earn = (
+            "INSERT INTO wallets VALUES ({0}); INSERT INTO payments VALUES ({0}1, {0}, 2, 5), ({0}2, 2, {0}, 5)"
+        )
         bank.sql(spend_then_earn.format(50))
         self.assertEqual(bank.assess()["held_back"], 1)
         bank.copy()
@@ -551,7 +579,9 @@ class Run(Case):
         bank = self.copied_bank()
         for id in 900, 901:
             bank.jangbu("account", "create", "--id", id, "--ledger", 7, "--code", 1)
-        bank.jangbu("transfer", "create", "--id", 101, "--from", 900, "--to", 901, "--amount", 1, "--ledger", 7, "--code", 1)
+        bank.jangbu(
+            "transfer", "create", "--id", 101, "--from", 900, "--to", 901, "--amount", 1, "--ledger", 7, "--code", 1
+        )
         bank.sql("SELECT apply_payment(101, 2, 3, 1); SELECT apply_payment(102, 2, 3, 1)")
         for _ in range(2):
             self.assertIn("another ledger has this id", bank.copy(code=7).stderr)
@@ -650,7 +680,9 @@ class Run(Case):
     def test_positions_that_a_restored_source_draws_again_are_read(self):
         bank = self.copied_bank()
         self.assertEqual(json.loads((bank.directory / "migrate.toml.state").read_text())["watermark"], "100")
-        bank.sql("DELETE FROM payments WHERE seq > 90; SELECT setval('positions', 90); SELECT apply_payment(101, 2, 3, 1)")
+        bank.sql(
+            "DELETE FROM payments WHERE seq > 90; SELECT setval('positions', 90); SELECT apply_payment(101, 2, 3, 1)"
+        )
         bank.copy()
         self.assertTrue(bank.has_transfer(101))
 
@@ -671,7 +703,9 @@ class Run(Case):
         bank = self.copied_bank()
         bank.sql("INSERT INTO wallets VALUES (50)")
         bank.copy()
-        bank.sql("SELECT apply_payment(101, 2, 3, 1); UPDATE payments SET created_at = now() - interval '1 minute' WHERE id = 101")
+        bank.sql(
+            "SELECT apply_payment(101, 2, 3, 1); UPDATE payments SET created_at = now() - interval '1 minute' WHERE id = 101"
+        )
         (bank.directory / "migrate.toml.state").unlink()
         bank.copy()
         bank.assert_equal(dated=100)
@@ -702,7 +736,9 @@ class Reconcile(Case):
 
         def accept(rows, code, reason="known"):
             file = write_accepted(bank, rows, reason)
-            return bank.command("jangbu", "reconcile", "migrate.toml", "--wait", "100ms", "--accept", file, code=code).stdout
+            return bank.command(
+                "jangbu", "reconcile", "migrate.toml", "--wait", "100ms", "--accept", file, code=code
+            ).stdout
 
         self.assertEqual(json.loads(accept(rows, code=0))["accepted"], len(planted))
         accept(rows, code=None, reason="")
@@ -750,12 +786,17 @@ class Reconcile(Case):
 
     def test_a_statement_that_differs_only_in_sign_gets_a_hint(self):
         bank = self.bank(payments=0)
-        bank.sql("INSERT INTO wallets VALUES (1, true, -5), (2, false, 5); INSERT INTO payments VALUES (1, 1, 2, 5, '2020-01-02 12:00Z')")
+        bank.sql(
+            "INSERT INTO wallets VALUES (1, true, -5), (2, false, 5); INSERT INTO payments VALUES (1, 1, 2, 5, '2020-01-02 12:00Z')"
+        )
         bank.copy()
         for amount, is_hinted in [(500, True), (499, False)]:
             (bank.directory / "bank.csv").write_text(f"Amount\n{amount}\n")
             options = "--account 1 --day 2020-01-02 --utc-offset +00:00 --map signed_amount=Amount".split()
-            self.assertEqual("with --debit-normal" in bank.command("jangbu", "reconcile", "bank.csv", *options, code=3).stderr, is_hinted)
+            self.assertEqual(
+                "with --debit-normal" in bank.command("jangbu", "reconcile", "bank.csv", *options, code=3).stderr,
+                is_hinted,
+            )
 
     def test_a_clean_run_empties_the_differences_of_an_earlier_one(self):
         bank = self.copied_bank()
@@ -810,7 +851,9 @@ class Cutover(Case):
         )
         bank.sql("UPDATE wallets SET held = 900 WHERE id = 2")
         self.assertIn("held account 2", bank.migrate("cutover", "--accept", file, code=3).stderr)
-        bank.sql("UPDATE wallets SET held = 5.01 WHERE id = 2; INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')")
+        bank.sql(
+            "UPDATE wallets SET held = 5.01 WHERE id = 2; INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')"
+        )
         bank.copy()
         bank.migrate("cutover", "--accept", file)
 
@@ -830,7 +873,12 @@ class Cutover(Case):
     def test_an_account_that_is_paid_and_deleted_just_before_the_locks_prevents_the_write_block(self):
         bank = self.copied_bank()
         # So late that the payment is among the last rows, which then name the account.
-        intercept(bank, "request", LOCKS, lambda: bank.sql("SELECT apply_payment(101, 2, 5, 1); DELETE FROM wallets WHERE id = 5"))
+        intercept(
+            bank,
+            "request",
+            LOCKS,
+            lambda: bank.sql("SELECT apply_payment(101, 2, 5, 1); DELETE FROM wallets WHERE id = 5"),
+        )
         self.assertIn("extra account 5", bank.migrate("cutover", "--pause-max", "1m", code=3).stderr)
         self.assertFalse(bank.has_write_block())
 
@@ -840,7 +888,9 @@ class Cutover(Case):
         bank.configure("owner", transfers=TRANSFERS.replace(" FROM", ", flags FROM"))
         bank.copy()
         pay_in_another_ledger(bank, 101)
-        cutover = cut_over_after(bank, lambda: bank.sql("INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')"))
+        cutover = cut_over_after(
+            bank, lambda: bank.sql("INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')")
+        )
         self.assertIn("missing transfer 101", cutover.finish(3))
         self.assertFalse(bank.has_write_block())
 
@@ -889,14 +939,18 @@ class Cutover(Case):
 
     def test_an_account_of_another_client_after_the_reconciliation_prevents_the_write_block(self):
         bank = self.copied_bank()
-        cutover = cut_over_after(bank, lambda: bank.jangbu("account", "create", "--id", 777001, "--ledger", LEDGER, "--code", 1))
+        cutover = cut_over_after(
+            bank, lambda: bank.jangbu("account", "create", "--id", 777001, "--ledger", LEDGER, "--code", 1)
+        )
         self.assertIn("account 777001", cutover.finish(3))
         self.assertFalse(bank.has_write_block())
 
     def test_offsetting_payments_of_another_client_just_before_the_locks_prevent_the_write_block(self):
         bank = self.copied_bank()
         intercept(bank, "request", LOCKS, lambda: bank.create(["777001,2,3,100", "777002,3,2,100"]))
-        self.assertRegex(bank.migrate("cutover", "--pause-max", "1m", code=3).stderr, "(?s)transfer 777001.*transfer 777002")
+        self.assertRegex(
+            bank.migrate("cutover", "--pause-max", "1m", code=3).stderr, "(?s)transfer 777001.*transfer 777002"
+        )
         self.assertFalse(bank.has_write_block())
 
     def test_it_outlasts_an_autovacuum_of_a_write_blocked_table(self):
@@ -904,10 +958,19 @@ class Cutover(Case):
         bank.configure("owner", write_block=["wallets", "payments", "journal"])
         throttled = "fillfactor = 10, autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1"
         # A session that ends reports its rows to autovacuum at once.
-        run("psql", "-X", "-c", f"CREATE TABLE journal WITH ({throttled}) AS SELECT generate_series(1, 50000)", bank.address)
+        run(
+            "psql",
+            "-X",
+            "-c",
+            f"CREATE TABLE journal WITH ({throttled}) AS SELECT generate_series(1, 50000)",
+            bank.address,
+        )
         self.addCleanup(postgres().administer, "ALTER SYSTEM RESET autovacuum_naptime", "SELECT pg_reload_conf()")
         postgres().administer("ALTER SYSTEM SET autovacuum_naptime = 1", "SELECT pg_reload_conf()")
-        wait_for("autovacuum", lambda: bank.count("pg_locks WHERE relation = 'journal'::regclass AND mode ~ 'UpdateExclusive'"))
+        wait_for(
+            "autovacuum",
+            lambda: bank.count("pg_locks WHERE relation = 'journal'::regclass AND mode ~ 'UpdateExclusive'"),
+        )
         bank.migrate("cutover")
         self.assertTrue(bank.has_write_block())
 
@@ -929,7 +992,9 @@ class Cutover(Case):
     def test_a_table_that_a_function_reads_after_the_first_row_is_refused(self):
         bank = self.bank()
         bank.sql("CREATE TABLE fees (LIKE payments)")
-        bank.sql("CREATE FUNCTION all_fees() RETURNS SETOF fees LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE fees; END'")
+        bank.sql(
+            "CREATE FUNCTION all_fees() RETURNS SETOF fees LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE fees; END'"
+        )
         bank.configure("owner", transfers=f"{TRANSFERS} UNION ALL {TRANSFERS.replace('payments', 'all_fees()')}")
         self.assertIn("reads fees", bank.migrate("cutover", "--dry-run", code=2).stderr)
 
@@ -980,7 +1045,9 @@ class Cutover(Case):
 
     def test_a_query_may_read_the_write_blocked_table_through_a_function(self):
         bank = self.bank()
-        bank.sql("CREATE FUNCTION history() RETURNS SETOF payments LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE payments; END'")
+        bank.sql(
+            "CREATE FUNCTION history() RETURNS SETOF payments LANGUAGE plpgsql AS 'BEGIN RETURN QUERY TABLE payments; END'"
+        )
         bank.configure("owner", transfers=TRANSFERS.replace("FROM payments", "FROM history()"))
         bank.copy()
         bank.migrate("cutover")
@@ -1038,7 +1105,9 @@ class Stranger(Case):
             self.assertIn("belongs to reader", cut_over_after(bank, lambda: self.sql(schema)).finish(7))
         for command in ("reconcile --wait 1s", "migrate cutover"):
             with self.subTest(command):
-                self.assertIn("belongs to reader", bank.command("jangbu", *command.split(), "migrate.toml", code=7).stderr)
+                self.assertIn(
+                    "belongs to reader", bank.command("jangbu", *command.split(), "migrate.toml", code=7).stderr
+                )
         self.assertEqual(bank.count("pg_trigger WHERE tgname ~ '^jangbu'"), 0)
         bank.assert_equal()
 
@@ -1162,14 +1231,18 @@ class Back(Case):
         holder = Session(bank)
         holder("BEGIN; SELECT FROM wallets WHERE id = 19 FOR UPDATE")
         back = bank.start("back")
-        wait_for("the wait for wallet 19", lambda: back.check_running() or bank.has_waiter("locktype = 'transactionid'"))
+        wait_for(
+            "the wait for wallet 19", lambda: back.check_running() or bank.has_waiter("locktype = 'transactionid'")
+        )
         back.stop()
         holder("COMMIT")
         back.start()
         wait_for_count(bank, back, 400)
         back.crash_and_restart()
 
-        bank.jangbu("account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.jangbu(
+            "account", "create", "--id", LARGE_ID, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
+        )
         bank.transfer(LARGE_ID - 1, 2, LARGE_ID, 1234)
         wait_for_count(bank, back, 401)
         self.assertEqual(bank.reconcile()["differences"], [])
@@ -1197,7 +1270,9 @@ class Back(Case):
         text = f"{'r' * 64},{'m' * 255}"
         middle = [f"{2 + n % 19},{2 + (n + 1) % 19},1,linked,{text}" for n in range(8_187)]
         long_chain = [f"2,1,100,linked,{text}", *middle, f"1,3,100,,{text}"]
-        bank.create((f"{id},{row}" for id, row in enumerate(short_chains + long_chain, start=101)), ",flags,reference,memo")
+        bank.create(
+            (f"{id},{row}" for id, row in enumerate(short_chains + long_chain, start=101)), ",flags,reference,memo"
+        )
         bank.migrate("back", "--finish")
         transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
         self.assertEqual(transactions, ["498", "498", "204", "8189"])
@@ -1213,17 +1288,24 @@ class Back(Case):
         for id in (50, 51):
             bank.jangbu("account", "create", "--id", id, "--ledger", 840, "--code", 1)
         rows = f"101,2,3,100,{LEDGER},1,linked\n102,50,51,1,840,1,\n"
-        (bank.directory / "rows.csv").write_text(f"id,debit_account_id,credit_account_id,amount,ledger,code,flags\n{rows}")
+        (bank.directory / "rows.csv").write_text(
+            f"id,debit_account_id,credit_account_id,amount,ledger,code,flags\n{rows}"
+        )
         bank.jangbu("import", "rows.csv", "--format", "csv")
         self.assertIn("only a part of the chain of transfer 101", bank.migrate("back", "--finish").stderr)
 
     def test_a_new_child_table_is_write_blocked_by_the_statements_in_the_error(self):
         bank = self.write_blocked_bank()
-        bank.sql("CREATE TABLE payments_b () INHERITS (payments); ALTER TABLE wallets DISABLE TRIGGER jangbu_write_block")
+        bank.sql(
+            "CREATE TABLE payments_b () INHERITS (payments); ALTER TABLE wallets DISABLE TRIGGER jangbu_write_block"
+        )
         bank.transfer(101, 2, 3, 100)
         error = bank.migrate("back", code=7).stderr
         bank.sql("".join(re.findall(r"(?:DROP|CREATE|ALTER) .*?;", error)))
-        self.assertIn("is write-blocked", run("psql", "-Xc", "INSERT INTO payments_b VALUES (0, 2, 3, 1)", bank.address, code=1).stderr)
+        self.assertIn(
+            "is write-blocked",
+            run("psql", "-Xc", "INSERT INTO payments_b VALUES (0, 2, 3, 1)", bank.address, code=1).stderr,
+        )
         bank.migrate("back", "--finish")
         bank.assert_equal()
 
@@ -1232,7 +1314,9 @@ class Back(Case):
         bank.sql("CREATE TABLE received (account json)")
         account = f"WITH noted AS (INSERT INTO received VALUES ($2::json)) {BACK['account']}"
         bank.configure("owner", back=BACK | dict(account=account))
-        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.jangbu(
+            "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
+        )
         bank.jangbu("account", "set-limit", 50, "--limit", 900, "--against", 1)
         bank.transfer(101, 50, 1, 0, "--pending", "--closing-debit")
         bank.jangbu("account", "freeze", 50, "--against", 1)
@@ -1265,8 +1349,12 @@ class Back(Case):
     def test_a_new_account_comes_back_without_the_balances_of_its_later_payments(self):
         bank = self.write_blocked_bank()
         opening = "($2::json->>'credits_posted')::numeric / 100 - ($2::json->>'debits_posted')::numeric / 100"
-        bank.configure("owner", back=BACK | dict(account=f"INSERT INTO wallets (id, balance) VALUES ($1::key, {opening})"))
-        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.configure(
+            "owner", back=BACK | dict(account=f"INSERT INTO wallets (id, balance) VALUES ($1::key, {opening})")
+        )
+        bank.jangbu(
+            "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
+        )
         bank.create(["101,2,50,300", "102,50,3,100"])
         bank.migrate("back", "--finish")
         self.assertEqual(bank.sql("SELECT balance FROM wallets WHERE id = 50"), ["2.00"])
@@ -1284,7 +1372,9 @@ class Back(Case):
     def test_a_balance_that_the_source_lacks_keeps_the_write_block(self):
         bank = self.write_blocked_bank()
         bank.sql("ALTER TABLE wallets ALTER balance DROP NOT NULL, ALTER balance DROP DEFAULT")
-        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits")
+        bank.jangbu(
+            "account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits"
+        )
         bank.transfer(101, 2, 50, 300)
         bank.migrate("back", "--finish", code=3)
         self.assertTrue(bank.has_write_block())
@@ -1340,7 +1430,9 @@ class Back(Case):
 
     def test_finish_warns_of_open_holds(self):
         bank = self.bank_with_holds()
-        bank.sql("UPDATE wallets SET held = 5 WHERE id = 2; INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')")
+        bank.sql(
+            "UPDATE wallets SET held = 5 WHERE id = 2; INSERT INTO payments VALUES (101, 2, 3, 5, now(), 101, 'pending')"
+        )
         bank.copy()
         bank.migrate("cutover")
         finished = bank.migrate("back", "--finish")
@@ -1349,7 +1441,11 @@ class Back(Case):
         self.assertIn("2 account(s) have pending transfers", bank.migrate("back", "--finish").stderr)
 
     def test_pending_debits_that_differ_keep_the_write_block_until_they_are_repaired(self):
-        bank = self.bank_with_holds(back=dict(pending="INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"))
+        bank = self.bank_with_holds(
+            back=dict(
+                pending="INSERT INTO payments VALUES ($1::key, $2::key, $3::key, $4::numeric, DEFAULT, DEFAULT, 'pending')"
+            )
+        )
         bank.migrate("cutover")
         bank.transfer(101, 2, 3, 500, "--pending")
         failure = json.loads(bank.migrate("back", "--finish", code=3).stderr.splitlines()[-1])
@@ -1393,7 +1489,9 @@ class Back(Case):
         for id, cents in [(101, 10**30), (103, 2**127)]:
             bank.transfer(id, 1, 3, cents)
             bank.transfer(id + 1, 3, 1, cents)
-        self.assertRegex(bank.migrate("back", "--finish", code=2).stderr, "(?s)(?=.*for id 101)(?=.*run the command again.*--accept)")
+        self.assertRegex(
+            bank.migrate("back", "--finish", code=2).stderr, "(?s)(?=.*for id 101)(?=.*run the command again.*--accept)"
+        )
         bank.reconcile("--wait", "100ms", code=3)
         file = write_accepted(bank, listed(bank))
         bank.transfer(105, 2, 3, 100)
@@ -1548,7 +1646,9 @@ class Back(Case):
         bank.configure("owner", **settings)
         bank.sql(f"INSERT INTO wallets VALUES ('{wallets[0]}', true)")
         for n, wallet in enumerate(wallets[1:], 1):
-            bank.sql(f"INSERT INTO wallets VALUES ('{wallet}'); SELECT apply_payment('{wallet}', '{wallets[0]}', '{wallet}', {n})")
+            bank.sql(
+                f"INSERT INTO wallets VALUES ('{wallet}'); SELECT apply_payment('{wallet}', '{wallets[0]}', '{wallet}', {n})"
+            )
         bank.copy()
         bank.migrate("cutover")
         ids = {balance(row): int(row["id"]) for row in bank.export()("accounts")}
@@ -1572,13 +1672,28 @@ class Back(Case):
 
         bank = self.bank(payments=0, key="text")
         bank.sql("INSERT INTO wallets VALUES ('bank', true), ('al', false); SELECT apply_payment('1', 'bank', 'al', 1)")
-        accounts, transfers = (query.replace("SELECT id", "SELECT 'p:' || id AS id, id AS reference") for query in (ACCOUNTS, TRANSFERS))
-        keys = ", ".join(f"$6::json->'{name}'->>'reference'" for name in ("transfer", "debit_account", "credit_account"))
-        back = dict(transfer=f"SELECT apply_payment({keys}, $4::numeric)", account="INSERT INTO wallets VALUES ($2::json->>'reference', true)")
-        bank.configure("owner", text_ids=True, accounts=accounts, transfers=re.sub("(paye[re]) AS", r"'p:' || \1 AS", transfers), back=back)
+        accounts, transfers = (
+            query.replace("SELECT id", "SELECT 'p:' || id AS id, id AS reference") for query in (ACCOUNTS, TRANSFERS)
+        )
+        keys = ", ".join(
+            f"$6::json->'{name}'->>'reference'" for name in ("transfer", "debit_account", "credit_account")
+        )
+        back = dict(
+            transfer=f"SELECT apply_payment({keys}, $4::numeric)",
+            account="INSERT INTO wallets VALUES ($2::json->>'reference', true)",
+        )
+        bank.configure(
+            "owner",
+            text_ids=True,
+            accounts=accounts,
+            transfers=re.sub("(paye[re]) AS", r"'p:' || \1 AS", transfers),
+            back=back,
+        )
         bank.copy()
         bank.migrate("cutover")
-        bank.jangbu("account", "create", "--id", ledger_id("alice"), "--ledger", LEDGER, "--code", 1, "--reference", "alice")
+        bank.jangbu(
+            "account", "create", "--id", ledger_id("alice"), "--ledger", LEDGER, "--code", 1, "--reference", "alice"
+        )
         bank.transfer(ledger_id("order-77"), ledger_id("al"), ledger_id("alice"), 25, "--reference", "order-77")
         bank.migrate("back", "--finish")
         self.assertEqual(bank.sql("SELECT id, payer, payee FROM payments WHERE amount < 1"), ["order-77,al,alice"])
@@ -1594,13 +1709,27 @@ class Back(Case):
 
     def test_text_that_the_encoding_lacks_stops_no_statement_that_ignores_it(self):
         bank = self.write_blocked_bank(encoding="EUC_KR")
-        bank.jangbu("account", "create", "--id", 50, "--ledger", LEDGER, "--code", 1, "--debits-must-not-exceed-credits", "--memo", "😀")
+        bank.jangbu(
+            "account",
+            "create",
+            "--id",
+            50,
+            "--ledger",
+            LEDGER,
+            "--code",
+            1,
+            "--debits-must-not-exceed-credits",
+            "--memo",
+            "😀",
+        )
         bank.transfer(101, 2, 50, 100, "--memo", "😀")
         bank.migrate("back", "--finish")
         bank.assert_equal()
 
     def test_a_statement_reads_text_that_the_encoding_has(self):
-        back = dict(transfer=rf"{BACK['transfer']} WHERE convert_to($6::json->'transfer'->>'memo', 'UTF8') = '\xeab080'")
+        back = dict(
+            transfer=rf"{BACK['transfer']} WHERE convert_to($6::json->'transfer'->>'memo', 'UTF8') = '\xeab080'"
+        )
         for encoding in ("EUC_KR", "SQL_ASCII"):
             bank = self.write_blocked_bank(encoding=encoding)
             bank.configure("owner", back=back)
@@ -1609,11 +1738,15 @@ class Back(Case):
 
     def test_finish_prints_the_statements_that_advance_the_sequences(self):
         bank = self.copied_bank()
-        bank.sql('ALTER TABLE wallets ADD "No" serial, ADD gone serial; ALTER TABLE wallets DROP gone; UPDATE wallets SET "No" = 500')
+        bank.sql(
+            'ALTER TABLE wallets ADD "No" serial, ADD gone serial; ALTER TABLE wallets DROP gone; UPDATE wallets SET "No" = 500'
+        )
         bank.sql("CREATE SEQUENCE numbers OWNED BY payments.id")
         bank.migrate("cutover")
         bank.transfer(LARGE_ID, 2, 3, 100)
-        first, repeated = (re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M) for _ in range(2))
+        first, repeated = (
+            re.findall("^SELECT setval.*", bank.migrate("back", "--finish").stderr, re.M) for _ in range(2)
+        )
         self.assertEqual((bank.sql("".join(first)), repeated), (["500", "100"], first))
 
     def test_uuids_go_there_and_back(self):

@@ -11,8 +11,22 @@ from pathlib import Path
 
 from harness import wait_for
 from scheme import in_parallel
-from watched import FILES, LEDGER, OWN, PAYER, PAYMENT, PURCHASE, SHIPPED, SHOP, TRUST, WALLET
-from watched import Ledger, freezing, korean_day, rule
+from watched import (
+    FILES,
+    LEDGER,
+    OWN,
+    PAYER,
+    PAYMENT,
+    PURCHASE,
+    SHIPPED,
+    SHOP,
+    TRUST,
+    WALLET,
+    Ledger,
+    freezing,
+    korean_day,
+    rule,
+)
 
 HEADER = "id,debit_account_id,credit_account_id,amount,ledger,code,timestamp"
 #: The shipped rules judge a payment of `SMALL`, and a payment of `LARGE` is enough for a freeze.
@@ -33,14 +47,38 @@ class Benchmark(unittest.TestCase):
         with Ledger(SHIPPED) as ledger:
             planted = ledger.traffic("--end", korean_day(1))
             ledger.load()
-            transfers, began = ledger.rows("transfers.csv"), {str(id): case["began"] for case in planted for id in case["accounts"]}
-            frauds = [[row["id"]] for row in transfers if int(row["timestamp"]) >= began.get(row["credit_account_id"], math.inf)]
+            transfers, began = (
+                ledger.rows("transfers.csv"),
+                {str(id): case["began"] for case in planted for id in case["accounts"]},
+            )
+            frauds = [
+                [row["id"]]
+                for row in transfers
+                if int(row["timestamp"]) >= began.get(row["credit_account_id"], math.inf)
+            ]
             ledger.put_rows("frauds.csv", "id", frauds)
-            ledger.fraud("train", *FILES, "--labels", "frauds.csv", "--since", "20d", "--until", "3d", "--out", "model.json")
+            ledger.fraud(
+                "train", *FILES, "--labels", "frauds.csv", "--since", "20d", "--until", "3d", "--out", "model.json"
+            )
             for name, options in (("rules", []), ("rules and a model", ["--model", "model.json"])):
-                command = ["taskset", "-c", str(max(os.sched_getaffinity(0))), "jangbu-fraud", "watch", "--once", "--since", "70d"]
+                command = [
+                    "taskset",
+                    "-c",
+                    str(max(os.sched_getaffinity(0))),
+                    "jangbu-fraud",
+                    "watch",
+                    "--once",
+                    "--since",
+                    "70d",
+                ]
                 started, cpu_s = time.monotonic(), children_cpu_s()
-                subprocess.run(command + options, cwd=ledger.directory, env=os.environ | ledger.environment, check=True, capture_output=True)
+                subprocess.run(
+                    command + options,
+                    cwd=ledger.directory,
+                    env=os.environ | ledger.environment,
+                    check=True,
+                    capture_output=True,
+                )
                 rate, cpu_s = len(transfers) / (time.monotonic() - started), children_cpu_s() - cpu_s
                 report(f"replay of {len(transfers):,} events with {name}: {rate:,.0f} a second; {cpu_s:.1f} s of CPU")
                 self.assertGreater(rate, 10_000)
@@ -67,12 +105,16 @@ class Benchmark(unittest.TestCase):
 
             times = sorted(map(latency_ms, suspects))
             p50, p99 = (times[math.ceil(share * len(times)) - 1] for share in (0.5, 0.99))
-            report(f"latency of {len(times)} freezes at {reached:.0f} payments a second: p50 {p50:.0f} ms, p99 {p99:.0f} ms, max {times[-1]:.0f} ms")
+            report(
+                f"latency of {len(times)} freezes at {reached:.0f} payments a second: p50 {p50:.0f} ms, p99 {p99:.0f} ms, max {times[-1]:.0f} ms"
+            )
             self.assertGreater(reached, 0.95 * rate)
             self.assertLess(p99, 1_000)
 
     def test_memory_of_typical_accounts(self):
-        self.memory("a purchase and 8 payments in 30 days", 100_000, [day * 86_400 for day in range(25, 0, -3)], is_typical=True)
+        self.memory(
+            "a purchase and 8 payments in 30 days", 100_000, [day * 86_400 for day in range(25, 0, -3)], is_typical=True
+        )
 
     def test_memory_of_accounts_with_full_windows(self):
         ages_s = [*range(29 * 86_400, 86_400, -86_400), *range(86_400, 3_600, -3_600), *range(3_600, 0, -300)]
@@ -86,8 +128,13 @@ class Benchmark(unittest.TestCase):
             for age_s in ages_s:
                 for number in range(count):
                     account, payee = ids[number], PAYER if is_typical else ids[(number + 1) % len(ids)]
-                    purchase, payment = (TRUST, account, 100, LEDGER, PURCHASE), (account, payee, SMALL, LEDGER, PAYMENT)
-                    for transfer in [purchase, payment] if not is_typical else [purchase if age_s == ages_s[0] else payment]:
+                    purchase, payment = (
+                        (TRUST, account, 100, LEDGER, PURCHASE),
+                        (account, payee, SMALL, LEDGER, PAYMENT),
+                    )
+                    for transfer in (
+                        [purchase, payment] if not is_typical else [purchase if age_s == ages_s[0] else payment]
+                    ):
                         rows.append((len(rows) + 1, *transfer, now - age_s * 10**9 + len(rows)))
             accounts = [(TRUST, OWN, 0), (PAYER, SHOP, 0)] + [(id, WALLET, 0) for id in ids]
             ledger.put_rows("accounts.csv", "id,code,user_data_32", accounts)
@@ -102,4 +149,6 @@ class Benchmark(unittest.TestCase):
             ledger.put("rules.toml", signals.replace(f"customers = [{WALLET}, ", "customers = ["))
             few = resident_bytes()
         each = (many - few) / count
-        report(f"resident memory of {count:,} accounts with {what}: {many / 1e6:.0f} MB, {each:,.0f} bytes an account above {few / 1e6:.0f} MB")
+        report(
+            f"resident memory of {count:,} accounts with {what}: {many / 1e6:.0f} MB, {each:,.0f} bytes an account above {few / 1e6:.0f} MB"
+        )

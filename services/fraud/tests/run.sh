@@ -13,4 +13,4 @@ use_binaries jangbu jangbud jangbu-vouchers jangbu-fraud
 
 PYTHONPATH+=:$root/services/vouchers/tests/acceptance
 [ "${1:-}" != --benchmark ] || { shift && exec python3 -m unittest benchmark "$@"; }
-exec_python_tests "$@"
+python_suite "$@"

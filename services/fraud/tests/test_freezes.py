@@ -43,7 +43,9 @@ class Bounds(unittest.TestCase):
             ledger.pay_each([shop])
             ledger.pay_each([shop], 1)
             alerts = [(alert["rule"], int(alert["account"]), alert["action"]) for alert in ledger.once("--enforce")]
-            self.assertEqual(alerts, [("large", shop, "freeze"), ("spender", PAYER, "alert"), ("regular", shop, "freeze")])
+            self.assertEqual(
+                alerts, [("large", shop, "freeze"), ("spender", PAYER, "alert"), ("regular", shop, "freeze")]
+            )
             self.assertEqual(ledger.frozen([TRUST, PAYER, own, shop, of_trust]), [shop])
 
     def test_a_hold_counts_when_it_is_posted_and_a_refund_is_subtracted(self):
@@ -88,8 +90,13 @@ class Bounds(unittest.TestCase):
                 return sum(ledger.metrics(instance).get(name, 0) for instance in instances)
 
             wait_for("the alerts in the metrics", lambda: total('alerts_total{rule="large"}') >= len(shops))
-            wait_for("the refused freezes in the metrics", lambda: total("over_budget_total") >= len(shops) - len(ordered))
-            wait_for("the payments and freezes in the metrics", lambda: total("events_total") == 2 * (len(shops) + len(ordered)))
+            wait_for(
+                "the refused freezes in the metrics", lambda: total("over_budget_total") >= len(shops) - len(ordered)
+            )
+            wait_for(
+                "the payments and freezes in the metrics",
+                lambda: total("events_total") == 2 * (len(shops) + len(ordered)),
+            )
             self.assertEqual((total("accounts"), total("overdue_freezes")), (2 * (len(shops) + 1), 0))
 
 
@@ -131,7 +138,9 @@ class Ends(unittest.TestCase):
             ledger.pay_each(shops, 2)
             first, later = ledger.once("--enforce")
             self.assertIn(f"alert {first['id']} asks for the freeze", ledger.resolve(later, "clear").stderr)
-            self.assertIn(f"alert {unenforced['id']} of this account has no verdict", ledger.resolve(first, "clear").stderr)
+            self.assertIn(
+                f"alert {unenforced['id']} of this account has no verdict", ledger.resolve(first, "clear").stderr
+            )
             self.assertEqual(ledger.frozen(shops), [])
 
     def test_of_two_alerts_with_an_order_each_a_verdict_on_the_later_lifts_nothing(self):
@@ -163,14 +172,22 @@ class Ends(unittest.TestCase):
             wait_for("its end is due", lambda: is_past(first))
             ledger.once("--enforce")
             lifts = [control for control in ledger.controls(shops[0]) if "unfreezing" in control["flags"]]
-            last_alert = ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&code=1", token="alerts")["transfers"][-1]
+            last_alert = ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&code=1", token="alerts")["transfers"][
+                -1
+            ]
             self.assertEqual([lift for lift in lifts if int(lift["timestamp"]) < int(last_alert["timestamp"])], [])
 
     def test_an_alert_that_comes_while_a_freeze_is_being_lifted_gets_its_own(self):
         with Ledger(rules(rule(), rule("larger", f"amount > {LARGE}"), per_hour=1)) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
             (first,), delay = ledger.once("--enforce"), Delay(ledger, LIFT)
-            clear = ledger.spawn("jangbu-fraud", "resolve", first["id"], "--clear", **ledger.environment | dict(JANGBU_ENDPOINTS=delay.address))
+            clear = ledger.spawn(
+                "jangbu-fraud",
+                "resolve",
+                first["id"],
+                "--clear",
+                **ledger.environment | dict(JANGBU_ENDPOINTS=delay.address),
+            )
             wait_for("the lift is on its way", lambda: clear.check_running() or delay.is_holding)
             ledger.pay_each(shops, LARGE + 1)
             self.assertEqual([alert["freeze"] for alert in ledger.once("--enforce")], [None])
@@ -195,7 +212,9 @@ class Ends(unittest.TestCase):
         with Ledger(rules()) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
             ledger.once("--enforce")
-            ahead = ledger.spawn("faketime", "-f", "+8d", "jangbu-fraud", "watch", "--enforce", "--once", **ledger.environment)
+            ahead = ledger.spawn(
+                "faketime", "-f", "+8d", "jangbu-fraud", "watch", "--enforce", "--once", **ledger.environment
+            )
             self.assertIn("clock", ahead.finish(1))
             self.assertEqual(ledger.frozen(shops), shops)
 
@@ -223,7 +242,9 @@ class Ends(unittest.TestCase):
             ledger.resolve(cleared, "clear", "--note", "a wedding")
             ledger.resolve(cleared, "fraud", code=7)
             self.assertEqual([int(alert["account"]) for alert in ledger.alerts()], shops[1:])
-            self.assertIn(("clear", "a wedding"), [(alert["verdict"], alert["note"]) for alert in ledger.alerts("--all")])
+            self.assertIn(
+                ("clear", "a wedding"), [(alert["verdict"], alert["note"]) for alert in ledger.alerts("--all")]
+            )
 
             # A rule alerts once a day. In this time zone it is another one.
             text = (ledger.directory / "rules.toml").read_text()
@@ -322,7 +343,10 @@ class Access(unittest.TestCase):
         with Ledger(rules()) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
             ledger.jangbu("token", "create", "both", "--role", "writer", "--ledgers", "all", "--out", "both.token")
-            for credential in (dict(JANGBU_TOKEN_FILE="service.token"), dict(JANGBU_FRAUD_ALERTS_TOKEN_FILE="both.token")):
+            for credential in (
+                dict(JANGBU_TOKEN_FILE="service.token"),
+                dict(JANGBU_FRAUD_ALERTS_TOKEN_FILE="both.token"),
+            ):
                 self.assertIn("can move money", ledger.fraud("watch", "--once", code=2, **credential).stderr)
             ledger.once("--enforce", code=5, JANGBU_TOKEN_FILE="all.token")
             (alert,) = ledger.once("--enforce")
@@ -339,10 +363,16 @@ class Access(unittest.TestCase):
             records = ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}", token="alerts")["transfers"]
 
             def forge(record, **changes):
-                fields = {field: record[field] for field in ("ledger", "code", "user_data_128", "user_data_64", "user_data_32", "memo")}
+                fields = {
+                    field: record[field]
+                    for field in ("ledger", "code", "user_data_128", "user_data_64", "user_data_32", "memo")
+                }
                 return ledger.transfer(record["debit_account_id"], record["credit_account_id"], **fields | changes)
 
-            copies = [forge(record, user_data_128="7", memo=record["memo"].replace(str(frozen), str(victim))) for record in records]
+            copies = [
+                forge(record, user_data_128="7", memo=record["memo"].replace(str(frozen), str(victim)))
+                for record in records
+            ]
             clear, end, unknown = (forge(records[0], code=code, memo="lifted") for code in (4, 5, 99))
             ledger.create(*copies, clear, end, unknown, token="alerts")
             self.assertEqual(ledger.once("--enforce"), [])
@@ -351,11 +381,18 @@ class Access(unittest.TestCase):
     def test_a_writer_of_the_alerts_cannot_burn_a_records_id_by_closing_an_account(self):
         with Ledger(rules()) as ledger:
             ledger.pay_each(shops := ledger.shops(1))
-            (alert,), accounts = ledger.once("--enforce"), ledger.http(f"GET /v1/accounts?ledger={ALERTS_LEDGER}", token="alerts")["accounts"]
-            closing = ledger.transfer(*(account["id"] for account in accounts), ledger=ALERTS_LEDGER, flags=["pending", "closing_debit"])
+            (alert,), accounts = (
+                ledger.once("--enforce"),
+                ledger.http(f"GET /v1/accounts?ledger={ALERTS_LEDGER}", token="alerts")["accounts"],
+            )
+            closing = ledger.transfer(
+                *(account["id"] for account in accounts), ledger=ALERTS_LEDGER, flags=["pending", "closing_debit"]
+            )
             ledger.create(closing, token="alerts")
             self.assertIn("closed", ledger.resolve(alert, "clear", code=7).stderr)
-            ledger.create(closing | dict(id="7", pending_id=closing["id"], flags=["void_pending_transfer"]), token="alerts")
+            ledger.create(
+                closing | dict(id="7", pending_id=closing["id"], flags=["void_pending_transfer"]), token="alerts"
+            )
             ledger.resolve(alert, "clear")
             self.assertEqual(ledger.frozen(shops), [])
 
@@ -368,7 +405,10 @@ class Access(unittest.TestCase):
             restored.once()
             for record in ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}", token="alerts")["transfers"]:
                 copy = {field: value for field, value in record.items() if field not in ("timestamp", "flags")}
-                restored.create(copy | dict(memo=record["memo"].replace(f'"account":"{shops[0]}"', f'"account":"{PAYER}"')), token="alerts")
+                restored.create(
+                    copy | dict(memo=record["memo"].replace(f'"account":"{shops[0]}"', f'"account":"{PAYER}"')),
+                    token="alerts",
+                )
             restored.once("--enforce")
             self.assertEqual((restored.alerts("--all"), restored.frozen([PAYER])), ([], []))
 

@@ -16,7 +16,10 @@ class Guide(unittest.TestCase):
         watch = f"exec jangbu-fraud watch --token-file freezer.token --since 30d --model model.json --metrics-listen 127.0.0.1:{port}"
         self.assertTrue(script.endswith(stop))
         with running(script.removesuffix(stop) + watch, f"cd jangbu-fraud && {stop}") as shell:
-            wait_for("the last instance to catch up", lambda: shell.check_running() or "caught up" in shell.output().partition("serving metrics")[2])
+            wait_for(
+                "the last instance to catch up",
+                lambda: shell.check_running() or "caught up" in shell.output().partition("serving metrics")[2],
+            )
             output, samples = shell.output(), metrics(port)
 
         assert_printed(self, GUIDE, output, varying=r"\S*\d\S{3,}")  # ids, times and sums

@@ -28,10 +28,22 @@ def write_payments(files):
         id, shop = len(payments) + 1, rng.choice(SHOPS)
         is_large = shop == SHOPS[day] and rng.random() < 0.8
         amount = rng.randrange(50_000, 90_000) if is_large else rng.randrange(1_000, 20_000)
-        payments.append((id, rng.choice(WALLETS), shop, amount, LEDGER, PAYMENT, first + day * DAY_NS + (number + 20) * DAY_NS // 200))
+        payments.append(
+            (
+                id,
+                rng.choice(WALLETS),
+                shop,
+                amount,
+                LEDGER,
+                PAYMENT,
+                first + day * DAY_NS + (number + 20) * DAY_NS // 200,
+            )
+        )
         if shop == SHOPS[day]:
             frauds.add(id)
-    files.put_rows("accounts.csv", "id,code,user_data_32", [(id, SHOP, 0) for id in SHOPS] + [(id, WALLET, 0) for id in WALLETS])
+    files.put_rows(
+        "accounts.csv", "id,code,user_data_32", [(id, SHOP, 0) for id in SHOPS] + [(id, WALLET, 0) for id in WALLETS]
+    )
     files.put_rows("transfers.csv", HEADER, payments)
     files.put_rows("frauds.csv", "id", [[id] for id in frauds])
     return payments, frauds
@@ -98,7 +110,9 @@ class Models(unittest.TestCase):
                 self.assertGreaterEqual(alert["reasons"].pop("score"), 0.5)
                 self.assertIn(len(alert["reasons"]), (1, 2, 3))
             # Frauds are large. Several features show that, such as the payee's sum of the hour.
-            self.assertTrue(any(payments[int(alert["transfer"]) - 1][3] in alert["reasons"].values() for alert in alerts), alerts)
+            self.assertTrue(
+                any(payments[int(alert["transfer"]) - 1][3] in alert["reasons"].values() for alert in alerts), alerts
+            )
             self.assertEqual(ledger.frozen(SHOPS), [])
 
 
@@ -140,13 +154,20 @@ class BadInput(unittest.TestCase):
                 ("timestamp", first[-1] - 1),
             ]:
                 with self.subTest(field=field, cell=cell):
-                    files.put_rows("transfers.csv", HEADER, [first, (dict(zip(HEADER.split(","), second)) | {field: cell}).values()])
+                    files.put_rows(
+                        "transfers.csv",
+                        HEADER,
+                        [first, (dict(zip(HEADER.split(","), second)) | {field: cell}).values()],
+                    )
                     self.assertIn(f"transfers.csv, line 3, {field}: ", files.fraud("backtest", *FILES, code=2).stderr)
 
     def test_what_would_judge_nothing_or_the_wrong_days_is_refused(self):
         with Files(rules()) as files:
             first = write_payments(files)[0][0]
-            self.assertIn("--since: is in the future", files.fraud("watch", "--since", "2200-01-01", "--endpoints", "127.0.0.1:1", code=2).stderr)
+            self.assertIn(
+                "--since: is in the future",
+                files.fraud("watch", "--since", "2200-01-01", "--endpoints", "127.0.0.1:1", code=2).stderr,
+            )
             files.put("rules.toml", rules(codes=[9]).replace("customers = [1, 2]", "customers = [9]"))
             self.assertIn("`customers`", files.fraud("backtest", *FILES, code=2).stderr)
             files.put_rows("transfers.csv", HEADER, [(*first[:-1], first[-1] // 10**9)])

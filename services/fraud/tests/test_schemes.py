@@ -61,14 +61,22 @@ class Traffic(unittest.TestCase):
             self.assertEqual(ledger.backtest("--since", day), later)
 
             def records():
-                return ledger.http(f"GET /v1/transfers?ledger={ALERTS_LEDGER}&limit=8000&reversed=true", token="alerts")["transfers"]
+                return ledger.http(
+                    f"GET /v1/transfers?ledger={ALERTS_LEDGER}&limit=8000&reversed=true", token="alerts"
+                )["transfers"]
 
             def recorded():
-                return [record["user_data_128"] for record in records() if (record["code"], record["user_data_32"]) == (1, 0)]
+                return [
+                    record["user_data_128"]
+                    for record in records()
+                    if (record["code"], record["user_data_32"]) == (1, 0)
+                ]
 
             instances = [ledger.watch(*since), ledger.watch(*since)]
             for kill in range(5):
-                wait_for("more alerts", lambda: instances[0].check_running() or len(recorded()) > kill * len(expected) // 6)
+                wait_for(
+                    "more alerts", lambda: instances[0].check_running() or len(recorded()) > kill * len(expected) // 6
+                )
                 instances[kill % 2].crash_and_restart()
             for instance in instances:
                 wait_for("the restarts", lambda: instance.output().count("serving metrics") == len(instance.groups))
@@ -89,13 +97,17 @@ class Vouchers(unittest.TestCase):
             scheme.put("trades", f"{cafe}/5,Cafe\n{cheat}/5,Cheat\n{furniture}/10,Furniture\n{paper_cheat}/5,Paper\n")
             scheme.vouchers("setup", "--merchants", "trades")
             scheme.put("wallets", "1\n")
-            trust = next(csv.DictReader(scheme.vouchers("ids", "--wallets", "wallets").stdout.splitlines()))["trust_account_id"]
+            trust = next(csv.DictReader(scheme.vouchers("ids", "--wallets", "wallets").stdout.splitlines()))[
+                "trust_account_id"
+            ]
             scheme.put("rules.toml", freezing(trust) + rule("much-paper", "code == 15 && payee.count_1d >= 5"))
             scheme.caught_up(watch := scheme.watch("--enforce"))
 
             def pay(id, merchant, amount, **method):
                 body = dict(wallet=str(wallets[id % len(wallets)]), merchant=str(merchant))
-                scheme.succeed(f"person:{body['wallet']}", f"PUT /v1/payments/{id}", **body, amount=str(amount), **method)
+                scheme.succeed(
+                    f"person:{body['wallet']}", f"PUT /v1/payments/{id}", **body, amount=str(amount), **method
+                )
                 if method:
                     scheme.succeed(f"merchant:{merchant}", f"POST /v1/payments/{id}/capture", **body)
 
@@ -119,8 +131,14 @@ class Vouchers(unittest.TestCase):
 
             wait_for("both freezes", lambda: scheme.metrics(watch)["freezes"] == 2)
             digital, paper = scheme.alerts()
-            self.assertEqual((digital["rule"], digital["account"]), ("large-sums-in-a-small-trade", scheme.accounts(cheat)[0]))
-            self.assertEqual((digital["reasons"]["payee.payers_7d"], digital["at_risk"]), (4, "1000000"), "a card payment counts once")
+            self.assertEqual(
+                (digital["rule"], digital["account"]), ("large-sums-in-a-small-trade", scheme.accounts(cheat)[0])
+            )
+            self.assertEqual(
+                (digital["reasons"]["payee.payers_7d"], digital["at_risk"]),
+                (4, "1000000"),
+                "a card payment counts once",
+            )
             self.assertEqual((digital["user_data_128"], paper["user_data_128"]), (str(cheat), str(paper_cheat)))
             self.assertEqual((paper["rule"], paper["account"]), ("much-paper", scheme.accounts(paper_cheat)[1]))
 

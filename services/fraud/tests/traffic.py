@@ -4,6 +4,7 @@
 Writes accounts.csv, transfers.csv and truth.json. People first make plans; the plans are
 then carried out in order of time, as far as balances and limits allow.
 """
+
 import argparse
 import csv
 import json
@@ -23,16 +24,16 @@ FLOOR = 1_000  # The shipped rules ignore smaller payments.
 NOTES = (5_000, 10_000, 30_000)
 Trade = namedtuple("Trade", "code share ticket spread custom paper weekend peaks")
 TRADES = [
-    Trade(1, 11, 6_000, .5, 1.5, .5, 1.2, (12, 16, 18)),  # street food
-    Trade(2, 9, 8_000, .5, 1.4, .2, 1.1, (9, 13, 15)),  # cafe, bakery
-    Trade(3, 15, 15_000, .7, 1.2, 1.6, 1.3, (11, 16, 17)),  # fruit, vegetables
-    Trade(4, 12, 22_000, .8, 1.5, .8, 1.2, (11, 17, 19)),  # grocer
-    Trade(5, 18, 28_000, .7, 1.0, .5, 1.2, (12.5, 18.5, 20)),  # restaurant
-    Trade(6, 9, 42_000, .7, 1.1, 1.2, 1.4, (11, 17, 18)),  # butcher
-    Trade(7, 8, 48_000, .8, .8, 1.8, 1.6, (10, 15, 18)),  # fish
-    Trade(8, 8, 60_000, .8, .4, 1.0, 1.3, (13, 15, 17)),  # clothes, bedding
-    Trade(9, 6, 110_000, .9, .3, .6, .6, (11, 14, 17)),  # optician, ginseng
-    Trade(10, 4, 320_000, .9, .15, .4, 1.3, (13, 15, 17)),  # furniture, bicycles
+    Trade(1, 11, 6_000, 0.5, 1.5, 0.5, 1.2, (12, 16, 18)),  # street food
+    Trade(2, 9, 8_000, 0.5, 1.4, 0.2, 1.1, (9, 13, 15)),  # cafe, bakery
+    Trade(3, 15, 15_000, 0.7, 1.2, 1.6, 1.3, (11, 16, 17)),  # fruit, vegetables
+    Trade(4, 12, 22_000, 0.8, 1.5, 0.8, 1.2, (11, 17, 19)),  # grocer
+    Trade(5, 18, 28_000, 0.7, 1.0, 0.5, 1.2, (12.5, 18.5, 20)),  # restaurant
+    Trade(6, 9, 42_000, 0.7, 1.1, 1.2, 1.4, (11, 17, 18)),  # butcher
+    Trade(7, 8, 48_000, 0.8, 0.8, 1.8, 1.6, (10, 15, 18)),  # fish
+    Trade(8, 8, 60_000, 0.8, 0.4, 1.0, 1.3, (13, 15, 17)),  # clothes, bedding
+    Trade(9, 6, 110_000, 0.9, 0.3, 0.6, 0.6, (11, 14, 17)),  # optician, ginseng
+    Trade(10, 4, 320_000, 0.9, 0.15, 0.4, 1.3, (13, 15, 17)),  # furniture, bicycles
 ]
 Shop = namedtuple("Shop", "digital paper trade opened market size ticket notes closed banks")
 
@@ -54,11 +55,11 @@ class World:
         self.ids = iter(rng.sample(range(1000, 1_000_000), 20_000))
         self.plans, self.schemes = [], []
         trades = rng.choices(TRADES, [t.share for t in TRADES], k=SHOPS)
-        self.shops = [self.shop(trade, self.opening(.06)) for trade in trades]
+        self.shops = [self.shop(trade, self.opening(0.06)) for trade in trades]
         self.wallets = {}
         for _ in range(WALLETS):
-            opened = self.opening(.07)
-            if rng.random() < .05:  # The sale draws new users.
+            opened = self.opening(0.07)
+            if rng.random() < 0.05:  # The sale draws new users.
                 opened = (wednesday + rng.uniform(-2, 2.5)) * DAY
             self.wallets[self.account(opened, 1)] = opened
 
@@ -76,11 +77,20 @@ class World:
 
     def shop(self, trade, opened):
         rng, vary = self.rng, self.rng.lognormvariate
-        size = min(12, vary(.4 if opened > 0 else 0, .9))
-        notes = size * trade.paper * vary(0, .7) * rng.choices((0, .7, 4), (20, 72, 8))[0]
-        return Shop(self.account(opened, 2, trade.code), self.account(opened, 5, trade.code),
-                    trade, opened, rng.randrange(MARKETS), size, trade.ticket * vary(0, .3),
-                    notes, rng.choice((6, 6, 0, None, None)), rng.uniform(.2, .95))
+        size = min(12, vary(0.4 if opened > 0 else 0, 0.9))
+        notes = size * trade.paper * vary(0, 0.7) * rng.choices((0, 0.7, 4), (20, 72, 8))[0]
+        return Shop(
+            self.account(opened, 2, trade.code),
+            self.account(opened, 5, trade.code),
+            trade,
+            opened,
+            rng.randrange(MARKETS),
+            size,
+            trade.ticket * vary(0, 0.3),
+            notes,
+            rng.choice((6, 6, 0, None, None)),
+            rng.uniform(0.2, 0.95),
+        )
 
     def plan(self, time, code, debit, credit, amount, scheme=None):
         self.plans.append((time, code, debit, credit, amount, scheme))
@@ -89,31 +99,30 @@ class World:
         """A bundle of notes goes through the bank's counting machine."""
         time = day * DAY + self.rng.uniform(9, 15.7) * HOUR
         for note in self.rng.choices(NOTES, mix, k=count):
-            time += self.rng.uniform(.2, 1.5)
+            time += self.rng.uniform(0.2, 1.5)
             self.plan(time, REDEMPTION, PAPER, shop.paper, note, scheme)
 
     def demand(self, shop, day):
         if day * DAY < shop.opened or (self.weekday(day) == shop.closed and day not in self.sale):
             return 0
-        known = min(1, .3 + (day - shop.opened / DAY) / 10)
+        known = min(1, 0.3 + (day - shop.opened / DAY) / 10)
         weekend = shop.trade.weekend if self.weekday(day) > 4 else 1
-        return known * weekend * self.rng.lognormvariate(0, .25)
+        return known * weekend * self.rng.lognormvariate(0, 0.25)
 
     def visit(self, day, wallet, shop, top_up):
         rng = self.rng
         time = day * DAY + min(23, max(6, rng.gauss(rng.choice(shop.trade.peaks), 1.2))) * HOUR
         time += rng.uniform(0, 900)
         amount = shop.ticket * rng.lognormvariate(0, shop.trade.spread)
-        if rng.random() < .006:  # A feast, a group order, gift sets.
+        if rng.random() < 0.006:  # A feast, a group order, gift sets.
             amount *= rng.uniform(5, 20)
         amount = min(LIMIT, rounded(amount, rng.choice((100, 500, 1000, 1000))))
         parts, chance = [amount], rng.random()
-        if chance < .012:  # A split bill.
-            part = rounded(amount * rng.uniform(.3, .7), 100)
+        if chance < 0.012:  # A split bill.
+            part = rounded(amount * rng.uniform(0.3, 0.7), 100)
             parts = [part, amount - part]
-        elif chance < .035:  # One more thing, or another round.
-            parts += [rounded(amount * rng.choice((.2, .5, 1)), 100)
-                      for _ in range(rng.choice((1, 1, 1, 2)))]
+        elif chance < 0.035:  # One more thing, or another round.
+            parts += [rounded(amount * rng.choice((0.2, 0.5, 1)), 100) for _ in range(rng.choice((1, 1, 1, 2)))]
         ahead = rng.uniform(15, 400) if top_up < 100_000 else rng.uniform(60, 5 * HOUR)
         self.plan(time - ahead, TOP_UP, TRUST, wallet, (sum(parts), top_up))
         for part in parts:
@@ -122,22 +131,21 @@ class World:
 
     def honest(self):
         rng, wallets = self.rng, list(self.wallets)
-        activity = list(accumulate(rng.lognormvariate(0, .9) for _ in wallets))
+        activity = list(accumulate(rng.lognormvariate(0, 0.9) for _ in wallets))
         homes = [wallets[m::MARKETS] for m in range(MARKETS)]
         regulars = {s: rng.sample(homes[s.market], int(5 + 12 * s.size)) for s in self.shops}
-        habit = {w: rng.choice((10_000, 50_000, 100_000, 100_000, 200_000, 300_000, 500_000))
-                 for w in wallets}
+        habit = {w: rng.choice((10_000, 50_000, 100_000, 100_000, 200_000, 300_000, 500_000)) for w in wallets}
         savers = [w for w in wallets if habit[w] >= 100_000]
         scale = PAYMENTS_A_DAY / sum(s.size * s.trade.custom for s in self.shops)
         paper_scale = 600 / sum(s.notes for s in self.shops)
         till = Counter()
         for wallet in savers:  # Many people stock up in the first days.
-            if self.wallets[wallet] < 0 and rng.random() < .25:
+            if self.wallets[wallet] < 0 and rng.random() < 0.25:
                 time = rng.randrange(6) * DAY + rng.uniform(7, 23) * HOUR
                 self.plan(time, PURCHASE, TRUST, wallet, habit[wallet])
         for day in range(DAYS):
             sale = day in self.sale
-            level = (10 if sale else 1) * rng.lognormvariate(0, .07)
+            level = (10 if sale else 1) * rng.lognormvariate(0, 0.07)
             new_month = (self.first + timedelta(day)).day <= 2
             for wallet in rng.choices(savers, k=3000 if sale else 200 if new_month else 50):
                 amount = rng.choice([habit[wallet]] * (6 if sale else 40) + [1_000_000, LIMIT])
@@ -149,12 +157,16 @@ class World:
                 while due < demand * scale * shop.size * shop.trade.custom:
                     due += rng.expovariate(1)
                     who = rng.random()
-                    wallet = (rng.choice(regulars[shop]) if who < (.1 if sale else .35)
-                              else rng.choice(homes[shop.market]) if who < .65
-                              else rng.choices(wallets, cum_weights=activity)[0])
+                    wallet = (
+                        rng.choice(regulars[shop])
+                        if who < (0.1 if sale else 0.35)
+                        else rng.choice(homes[shop.market])
+                        if who < 0.65
+                        else rng.choices(wallets, cum_weights=activity)[0]
+                    )
                     self.visit(day, wallet, shop, habit[wallet])
                 till[shop] += demand * paper_scale * shop.notes
-                if self.weekday(day) < 5 and rng.random() < shop.banks + .5 * sale:
+                if self.weekday(day) < 5 and rng.random() < shop.banks + 0.5 * sale:
                     self.redeem(day, shop, int(till[shop]), (18, 70, 12))
                     till[shop] %= 1
 
@@ -162,9 +174,12 @@ class World:
         """A broker's people: some are ordinary users, some have idle or fresh wallets."""
         rng = self.rng
         users = rng.sample([w for w, opened in self.wallets.items() if opened < 0], count)
-        return [user if rng.random() < .5 else self.account(
-            (day - rng.choice((rng.uniform(.1, 6), rng.uniform(60, 1500)))) * DAY, 1)
-            for user in users]
+        return [
+            user
+            if rng.random() < 0.5
+            else self.account((day - rng.choice((rng.uniform(0.1, 6), rng.uniform(60, 1500)))) * DAY, 1)
+            for user in users
+        ]
 
     def cash_out(self, name, shop, day, scheme):
         """One day of a scheme."""
@@ -183,8 +198,7 @@ class World:
                 parts, gap, ahead = [LIMIT], (0, 0), rng.uniform(40, 900)
             elif name == "repeated_payments":
                 usual, gap = rng.uniform(90_000, 240_000), (20, 180)
-                parts = [rounded(usual * rng.uniform(.85, 1.15), 5000)
-                         for _ in range(rng.randint(5, 8))]
+                parts = [rounded(usual * rng.uniform(0.85, 1.15), 5000) for _ in range(rng.randint(5, 8))]
             else:
                 parts, gap = [rounded(rng.uniform(500_000, 1_800_000), 10_000)], (0, 0)
             bought = min(LIMIT, math.ceil(sum(parts) / 100_000) * 100_000)
@@ -201,7 +215,7 @@ class World:
             "buy_and_spend": lambda s: s.trade.ticket > 20_000,
             "repeated_payments": lambda s: s.trade.ticket > 10_000,
             "large_at_small_ticket": lambda s: s.trade.ticket < 10_000,
-            "paper_jump": lambda s: .5 < s.notes < 3,
+            "paper_jump": lambda s: 0.5 < s.notes < 3,
         }
         quiet = [d for d in range(41, DAYS - 4) if d not in self.sale]
         for name, suitable in suits.items():
@@ -217,7 +231,7 @@ class World:
                 self.schemes.append((name, shop))
                 for day in range(start, min(DAYS, start + rng.randint(3, 7))):
                     works = not banking or self.weekday(day) < 5
-                    if day == start or (works and rng.random() < .85):
+                    if day == start or (works and rng.random() < 0.85):
                         self.cash_out(name, shop, day, len(self.schemes) - 1)
 
     def attacker(self, day):
@@ -372,8 +386,13 @@ def main():
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--end", type=date.fromisoformat, default=date(2025, 9, 30))
     parser.add_argument("--no-fraud", action="store_true")
-    parser.add_argument("--attack", choices=ATTACKS, action="append", default=[],
-                        help="adds customers who try to steer the rules; may be repeated")
+    parser.add_argument(
+        "--attack",
+        choices=ATTACKS,
+        action="append",
+        default=[],
+        help="adds customers who try to steer the rules; may be repeated",
+    )
     args = parser.parse_args()
     world = World(args.seed, args.end)
     world.honest()
@@ -382,13 +401,21 @@ def main():
     for attack in args.attack:
         ATTACKS[attack](world)
     accounts, transfers, began = world.carry_out()
-    truth = [{"scheme": name, "accounts": [shop.digital, shop.paper],
-              "began": began[i], "deadline": world.deadline(began[i])}
-             for i, (name, shop) in enumerate(world.schemes) if i in began]
+    truth = [
+        {
+            "scheme": name,
+            "accounts": [shop.digital, shop.paper],
+            "began": began[i],
+            "deadline": world.deadline(began[i]),
+        }
+        for i, (name, shop) in enumerate(world.schemes)
+        if i in began
+    ]
     args.out.mkdir(parents=True, exist_ok=True)
     write_csv(args.out / "accounts.csv", "id,ledger,code,user_data_32,timestamp", accounts)
-    write_csv(args.out / "transfers.csv",
-              "id,debit_account_id,credit_account_id,amount,ledger,code,timestamp", transfers)
+    write_csv(
+        args.out / "transfers.csv", "id,debit_account_id,credit_account_id,amount,ledger,code,timestamp", transfers
+    )
     (args.out / "truth.json").write_text(json.dumps(truth, indent=1) + "\n")
     print(f"{len(accounts)} accounts, {len(transfers)} transfers, {len(truth)} planted cases")
 

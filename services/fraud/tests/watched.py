@@ -74,14 +74,20 @@ class Commands:
         self.put(name, "".join(",".join(map(str, row)) + "\n" for row in [[header], *rows]))
 
     def fraud(self, *words, code=0, **environment):
-        return run("jangbu-fraud", *words, code=code, cwd=self.directory, env=os.environ | self.environment | environment)
+        return run(
+            "jangbu-fraud", *words, code=code, cwd=self.directory, env=os.environ | self.environment | environment
+        )
 
     def backtest(self, *words):
         return json_lines(self.fraud("backtest", *words).stdout)
 
     def traffic(self, *options):
         """Writes the files of traffic.py, and returns the planted cases."""
-        subprocess.run([sys.executable, Path(__file__).with_name("traffic.py"), self.directory, *map(str, options)], check=True, capture_output=True)
+        subprocess.run(
+            [sys.executable, Path(__file__).with_name("traffic.py"), self.directory, *map(str, options)],
+            check=True,
+            capture_output=True,
+        )
         return json.loads((self.directory / "truth.json").read_text())
 
 
@@ -112,7 +118,9 @@ class Watched(Commands):
         return self
 
     def watch(self, *words, **environment):
-        return self.spawn("jangbu-fraud", "watch", "--metrics-listen", "127.0.0.1:0", *words, **self.environment | environment)
+        return self.spawn(
+            "jangbu-fraud", "watch", "--metrics-listen", "127.0.0.1:0", *words, **self.environment | environment
+        )
 
     def metrics(self, watch):
         def port():
@@ -155,7 +163,10 @@ class Ledger(Watched, World):
     def http(self, route, body=None, token="service"):
         """Repeats a request, on each node in turn, until its outcome is known. Returns the body of a success."""
         secret = (self.directory / f"{token}.token").read_text().strip()
-        headers, addresses = {"authorization": f"Bearer {secret}", "content-type": "application/json"}, itertools.cycle(self.api_addresses)
+        headers, addresses = (
+            {"authorization": f"Bearer {secret}", "content-type": "application/json"},
+            itertools.cycle(self.api_addresses),
+        )
 
         def attempt():
             if not getattr(self.local, "link", None):
@@ -218,7 +229,11 @@ class Ledger(Watched, World):
     def load(self):
         """Imports `FILES`. An import dates the accounts itself, so their file gets the ledger's timestamps."""
         accounts = self.rows("accounts.csv")
-        self.put_rows("import.csv", "id,ledger,code,user_data_32", [(it["id"], LEDGER, it["code"], it["user_data_32"]) for it in accounts])
+        self.put_rows(
+            "import.csv",
+            "id,ledger,code,user_data_32",
+            [(it["id"], LEDGER, it["code"], it["user_data_32"]) for it in accounts],
+        )
         self.jangbu("import", "transfers.csv", "--format", "csv", "--accounts", "import.csv")
         ids, columns = [account["id"] for account in accounts], ("id", "code", "user_data_32", "timestamp")
         found = [account for first in range(0, len(ids), 8_000) for account in self.lookup(ids[first : first + 8_000])]

@@ -64,7 +64,9 @@ def latency(world, make_sink):
     count = load(world, SECONDS)["transfers_acknowledged"]
 
     def delays():
-        stamps = ((at, int(stamp)) for at, body in list(arrivals) for stamp in re.findall(rb'"cursor":"\d+-(\d+)"', body))
+        stamps = (
+            (at, int(stamp)) for at, body in list(arrivals) for stamp in re.findall(rb'"cursor":"\d+-(\d+)"', body)
+        )
         found = sorted((at - stamp) / 1e6 for at, stamp in stamps if stamp > started)
         return len(found) >= count and found
 

@@ -18,4 +18,4 @@ case ${1:-} in
     --benchmark) exec python3 benchmark.py ;;
     --full) export PAYMENTS=100000 KILLS=20 && shift ;;
 esac
-exec python3 -m unittest --verbose "$@"
+python_suite "$@"

@@ -139,7 +139,16 @@ class Publishing(World):
 
 
 def webhook(url, *options, cursor_file="webhook.cursor"):
-    return ["webhook", url, "--allow-plain-text", "--secret-file", "webhook.secret", "--cursor-file", cursor_file, *options]
+    return [
+        "webhook",
+        url,
+        "--allow-plain-text",
+        "--secret-file",
+        "webhook.secret",
+        "--cursor-file",
+        cursor_file,
+        *options,
+    ]
 
 
 def execute(*options, cursor_file="exec.cursor", command=("python3", "consumer.py")):

@@ -89,13 +89,17 @@ class Kills(Case):
         world, port = self.world, free_port()
         receiver = world.spawn("python3", "receiver.py", port)
         url = f"http://127.0.0.1:{port}/events"
-        publishers = [world.publisher(*webhook(url, "--from", "start", cursor_file=f"{n}.cursor"), preferred=n) for n in (0, 1)]
+        publishers = [
+            world.publisher(*webhook(url, "--from", "start", cursor_file=f"{n}.cursor"), preferred=n) for n in (0, 1)
+        ]
         events = self.deliver(publishers, receiver.crash_and_restart, world.applied_count)
         self.assert_consumer_has(events, [receiver])
 
     def test_a_command_gets_each_event_once_in_order(self):
         world = self.world
-        publishers = [world.publisher(*execute("--from", "start", cursor_file=f"{n}.cursor"), preferred=n) for n in (0, 1)]
+        publishers = [
+            world.publisher(*execute("--from", "start", cursor_file=f"{n}.cursor"), preferred=n) for n in (0, 1)
+        ]
 
         def kill_command():
             for children in Path(f"/proc/{publishers[0].child.pid}/task").glob("*/children"):
@@ -176,7 +180,9 @@ class Sinks(Case):
             for _ in range(2):  # the second run continues behind events of the other ledger
                 world.pay(3, ledger=410)
                 world.pay(3, ledger=840)
-                world.publisher(*sink("--from", "start", "--once", "--ledger", 410), token="won.token", LEDGER="410").finish()
+                world.publisher(
+                    *sink("--from", "start", "--once", "--ledger", 410), token="won.token", LEDGER="410"
+                ).finish()
             for other in (["--ledger", 840], []):
                 self.assertIn("--ledger", world.publisher(*sink("--once", *other)).finish(2))
             self.assert_chain(messages(), world.events(410), ledger=410)
@@ -201,7 +207,20 @@ class Sinks(Case):
             nats.server.crash_and_restart()
 
         plain, files = nats.server.command, "jangbu-dev/certs/node-1-client-port"
-        restart([*plain, "--tls", "--tlscert", f"{files}.crt", "--tlskey", f"{files}.key", "--user", "publisher", "--pass", "secret"])
+        restart(
+            [
+                *plain,
+                "--tls",
+                "--tlscert",
+                f"{files}.crt",
+                "--tlskey",
+                f"{files}.key",
+                "--user",
+                "publisher",
+                "--pass",
+                "secret",
+            ]
+        )
         publisher.finish()
         restart(plain)
         self.assert_chain(nats.messages(), world.events())
@@ -211,7 +230,9 @@ class Sinks(Case):
         nats.server.command += ["--user", "publisher", "--pass", "secret"]
         nats.server.crash_and_restart()
         (world.directory / "auth").write_text("publisher:wrong\n")
-        self.assertIn("--nats-auth-file", world.publisher(*nats.sink("--nats-auth-file", "auth", "--from", "start")).finish(5))
+        self.assertIn(
+            "--nats-auth-file", world.publisher(*nats.sink("--nats-auth-file", "auth", "--from", "start")).finish(5)
+        )
 
     def test_the_guides_nats_permissions_are_enough_and_a_missing_one_is_named(self):
         world = self.world
@@ -294,7 +315,9 @@ class Sinks(Case):
         world = self.world
         world.pay(1)
         publisher = world.publisher(*execute("--from", "start", command=["sh", "-c", "echo pid $$; exec sleep 1000"]))
-        command = os.pidfd_open(int(wait_for("the command", lambda: re.search(r"^pid (\d+)\n", publisher.output(), re.M))[1]))
+        command = os.pidfd_open(
+            int(wait_for("the command", lambda: re.search(r"^pid (\d+)\n", publisher.output(), re.M))[1])
+        )
         self.addCleanup(os.close, command)
         publisher.child.kill()
         if not select.select([command], [], [], PATIENCE_S)[0]:
@@ -306,7 +329,10 @@ class Sinks(Case):
         nats.server.child.send_signal(signal.SIGSTOP)
         publisher = self.world.publisher(*nats.sink("--from", "start"))
         status = Path(f"/proc/{publisher.child.pid}/status")
-        wait_for("its signal handler", lambda: int(re.search(r"SigCgt:\s*(\w+)", status.read_text())[1], 16) & 1 << signal.SIGTERM - 1)
+        wait_for(
+            "its signal handler",
+            lambda: int(re.search(r"SigCgt:\s*(\w+)", status.read_text())[1], 16) & 1 << signal.SIGTERM - 1,
+        )
         publisher.child.terminate()
         nats.server.child.send_signal(signal.SIGCONT)
         self.assertNotIn("publishing", publisher.finish())
@@ -352,7 +378,9 @@ class Sinks(Case):
         wait_for("the failing publisher's lag", lambda: metrics(failing)[lag] > 0 and metrics(failing)[failures] > 0)
         wait_for("the idle publisher to have no lag", lambda: metrics(port)[lag] == 0 and metrics(port)[events] == 3)
         self.assertEqual((metrics(failing)[events], metrics(port)[failures]), (0, 0))
-        assert_metrics_documented(self, metrics(port), "jangbu_publish_", [ROOT / "docs/operating/runbook/JangbuPublisherBehind.md"])
+        assert_metrics_documented(
+            self, metrics(port), "jangbu_publish_", [ROOT / "docs/operating/runbook/JangbuPublisherBehind.md"]
+        )
 
     def test_idle_connections_to_the_metrics_port_do_not_use_up_the_file_descriptors(self):
         world, port, count = self.world, free_port(), 300
@@ -451,7 +479,10 @@ class Restores(Case):
 
         world.pay(6)  # reuses the lost numbers
         for sink in sinks:
-            for rewind in ([], *(["--rewind-to", cursor] for cursor in ("2-1", lost[5]["cursor"], world.events()[5]["cursor"]))):
+            for rewind in (
+                [],
+                *(["--rewind-to", cursor] for cursor in ("2-1", lost[5]["cursor"], world.events()[5]["cursor"])),
+            ):
                 self.assertIn(common, world.publisher(*sink("--once", *rewind)).finish(7))
         self.assert_chain(world.applied(), lost)
 
@@ -504,7 +535,9 @@ class Restores(Case):
         self.assert_chain(world.applied(), events)
         self.assert_chain(nats.messages(), events[5:], first=common)
 
-        earlier = execute("--once", "--rewind-to", common, cursor_file="short.cursor", command=["sh", "-c", "cat >lines"])
+        earlier = execute(
+            "--once", "--rewind-to", common, cursor_file="short.cursor", command=["sh", "-c", "cat >lines"]
+        )
         world.publisher(*earlier).finish()
         lines = (world.directory / "lines").read_text().splitlines()
         self.assert_chain([json.loads(line) for line in lines], events[5:], first=common)
@@ -550,7 +583,9 @@ class Guide(Case):
         world = self.world
 
         def consume(*links, code=0):
-            lines = [json.dumps(dict(previous=previous, cursor=cursor, ledger_filter=0)) + "\n" for previous, cursor in links]
+            lines = [
+                json.dumps(dict(previous=previous, cursor=cursor, ledger_filter=0)) + "\n" for previous, cursor in links
+            ]
             (world.directory / "batch").write_text("".join(lines))
             output = world.spawn("sh", "-c", "python3 consumer.py <batch").finish(code)
             return [message["cursor"] for message in world.applied()], output
@@ -571,7 +606,10 @@ class Guide(Case):
         world.pay(3)
         receiver = world.spawn("python3", "receiver.py", port)
         wait_for("the receiver", lambda: is_listening(port))
-        cases = {"gap before": ["--from", world.events()[0]["cursor"]], "another filter": ["--from", "start", "--ledger", 700]}
+        cases = {
+            "gap before": ["--from", world.events()[0]["cursor"]],
+            "another filter": ["--from", "start", "--ledger", 700],
+        }
         for refusal, options in cases.items():
             publisher = world.publisher(*webhook(f"http://127.0.0.1:{port}/events", *options, cursor_file=refusal))
             wait_for("a refusal", lambda: "sink failed" in publisher.output() or world.applied())

@@ -7,13 +7,34 @@ import json
 
 TYPES = ["single_phase", "two_phase_pending", "two_phase_posted", "two_phase_voided", "two_phase_expired"]
 FLAG_BITS = {
-    "linked": 0, "pending": 1, "post_pending_transfer": 2, "void_pending_transfer": 3, "balancing_debit": 4,
-    "balancing_credit": 5, "closing_debit": 6, "closing_credit": 7, "imported": 8, "unfreezing": 11, "freezing": 12,
-    "setting_limit": 13, "refund": 14,
+    "linked": 0,
+    "pending": 1,
+    "post_pending_transfer": 2,
+    "void_pending_transfer": 3,
+    "balancing_debit": 4,
+    "balancing_credit": 5,
+    "closing_debit": 6,
+    "closing_credit": 7,
+    "imported": 8,
+    "unfreezing": 11,
+    "freezing": 12,
+    "setting_limit": 13,
+    "refund": 14,
 }
 FIELD_BYTES = {
-    "id": 16, "debit_account_id": 16, "credit_account_id": 16, "amount": 16, "pending_id": 16, "user_data_128": 16,
-    "user_data_64": 8, "user_data_32": 4, "timeout": 4, "ledger": 4, "code": 2, "flags": 2, "timestamp": 8,
+    "id": 16,
+    "debit_account_id": 16,
+    "credit_account_id": 16,
+    "amount": 16,
+    "pending_id": 16,
+    "user_data_128": 16,
+    "user_data_64": 8,
+    "user_data_32": 4,
+    "timeout": 4,
+    "ledger": 4,
+    "code": 2,
+    "flags": 2,
+    "timestamp": 8,
 }
 
 
@@ -43,16 +64,36 @@ def record(secret, number, event):
     """`event`: its JSON, with `timestamp`, `type` and `transfer`."""
     timestamp, transfer = little_endian(event["timestamp"], 8), event["transfer"]
     salt = hmac.digest(secret, little_endian(number, 8) + timestamp, "sha256")[:16]
-    return bytes([1, TYPES.index(event["type"])]) + salt + timestamp + transfer_record(transfer) + sha256(text(transfer))
+    return (
+        bytes([1, TYPES.index(event["type"])]) + salt + timestamp + transfer_record(transfer) + sha256(text(transfer))
+    )
 
 
 def vectors():
     plain = {
-        "id": "77", "debit_account_id": "1001", "credit_account_id": "1002", "amount": "50000", "pending_id": "0",
-        "user_data_128": "0", "user_data_64": "0", "user_data_32": 0, "timeout": 0, "ledger": 700, "code": 1, "flags": [],
-        "timestamp": "1800000000000000001", "reference": "", "memo": "", "original_id": "0",
+        "id": "77",
+        "debit_account_id": "1001",
+        "credit_account_id": "1002",
+        "amount": "50000",
+        "pending_id": "0",
+        "user_data_128": "0",
+        "user_data_64": "0",
+        "user_data_32": 0,
+        "timeout": 0,
+        "ledger": 700,
+        "code": 1,
+        "flags": [],
+        "timestamp": "1800000000000000001",
+        "reference": "",
+        "memo": "",
+        "original_id": "0",
     }
-    korean = plain | {"id": "78", "timestamp": "1800000000000000002", "reference": "주문-17", "memo": "사과 3kg, 배 2개"}
+    korean = plain | {
+        "id": "78",
+        "timestamp": "1800000000000000002",
+        "reference": "주문-17",
+        "memo": "사과 3kg, 배 2개",
+    }
     hold = plain | {"id": "79", "timestamp": "1800000000000000003", "timeout": 60, "flags": ["pending"]}
     resolution = plain | {"id": "80", "timestamp": "1800000000000000004", "pending_id": "79"}
     refund = plain | {"id": "81", "timestamp": "1800000060000000004", "original_id": "77", "flags": ["refund"]}
@@ -81,8 +122,12 @@ def vectors():
         event = {"timestamp": timestamp, "type": kind, "transfer": transfer}
         encoded = record(key, number, event)
         yield {
-            "secret": base64.b64encode(key).decode(), "number": str(number), **event,
-            "transfer_record": transfer_record(transfer).hex(), "record": encoded.hex(), "entry": sha256(encoded).hex(),
+            "secret": base64.b64encode(key).decode(),
+            "number": str(number),
+            **event,
+            "transfer_record": transfer_record(transfer).hex(),
+            "record": encoded.hex(),
+            "entry": sha256(encoded).hex(),
         }
 
 

@@ -28,4 +28,4 @@ need go:golang-go
 gopath=/usr/share/gocode
 [ -d "$gopath/src/golang.org/x/mod/sumdb" ] || install_packages golang-golang-x-mod-dev
 GO111MODULE=off GOPATH=$gopath GOCACHE=$cache/go GOFLAGS='' CGO_ENABLED=0 go build -o "$work/judge" judge.go
-python3 tests.py --verbose "$@"
+python_suite "$@"

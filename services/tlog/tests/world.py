@@ -84,7 +84,9 @@ class Cluster:
     def post(self, kind, items):
         url, body = f"https://{self.dev.api_addresses[0]}/v1/{kind}?timeout=30s", json.dumps({kind: items}).encode()
         request = urllib.request.Request(url, body, {"content-type": "application/json"})
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls))
+        opener = urllib.request.build_opener(
+            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls)
+        )
         with opener.open(request, timeout=PATIENCE_S) as response:
             results = json.load(response)
         assert results["refused_count"] == 0, results
@@ -108,15 +110,28 @@ class Cluster:
         """Makes 8 events of account 3: with text and user data, holds, a post, a void, an expiry, a refund."""
         own = {"debit_account_id": "3"}
         expiring = self.pay(**own, flags=["pending"], timeout=1, memo="expires")
-        paid = self.pay(**own, reference="주문-17", memo="사과 3kg", user_data_128=str(2**127 + 5), user_data_64="6", user_data_32=7)
-        self.pay(**own, pending_id=self.pay(**own, flags=["pending"]), flags=["post_pending_transfer"], amount="60", memo="part")
-        self.pay(**own, pending_id=self.pay(**own, flags=["pending"], reference="A-18"), flags=["void_pending_transfer"])
+        paid = self.pay(
+            **own, reference="주문-17", memo="사과 3kg", user_data_128=str(2**127 + 5), user_data_64="6", user_data_32=7
+        )
+        self.pay(
+            **own,
+            pending_id=self.pay(**own, flags=["pending"]),
+            flags=["post_pending_transfer"],
+            amount="60",
+            memo="part",
+        )
+        self.pay(
+            **own, pending_id=self.pay(**own, flags=["pending"], reference="A-18"), flags=["void_pending_transfer"]
+        )
         self.pay(debit_account_id="2", credit_account_id="3", original_id=paid, flags=["refund"], amount="30")
         wait_for("the expiry of the hold", lambda: '"expired"' in self.jangbu("reader", "transfer", "show", expiring))
 
     def events(self):
         """Without their accounts, which are most of the JSON and no part of a record."""
-        return [json.loads(line.partition(',"debit_account":')[0] + "}") for line in self.jangbu("reader", "events").splitlines()]
+        return [
+            json.loads(line.partition(',"debit_account":')[0] + "}")
+            for line in self.jangbu("reader", "events").splitlines()
+        ]
 
     def records(self):
         secret = base64.b64decode((self.world.path / "salt").read_text())
@@ -138,7 +153,16 @@ class Log:
         self.commands = {
             "write": ["write", *common, "--signing-key", key],
             "audit": ["audit", *common, "--policy", "policy", "--signing-key", "auditor.key", "--out", cosigned],
-            "receipt": ["receipt", *common, "--policy", "policy", "--checkpoint", cosigned, "--out", f"{place}-receipts"],
+            "receipt": [
+                "receipt",
+                *common,
+                "--policy",
+                "policy",
+                "--checkpoint",
+                cosigned,
+                "--out",
+                f"{place}-receipts",
+            ],
         }
 
     def run(self, command, *words, code=0):

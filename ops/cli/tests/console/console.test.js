@@ -9,9 +9,9 @@ import { once } from "node:events";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
-import { after, before, test } from "node:test";
+import { after, before } from "node:test";
 
-import { axe, CLUSTER, dev, launchBrowser } from "../../../../tests/browser/harness.js";
+import { axe, CLUSTER, dev, launchBrowser, test } from "../../../../tests/browser/harness.js";
 import {
   api,
   balanceOf,

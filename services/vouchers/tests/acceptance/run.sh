@@ -13,4 +13,4 @@ use_binaries jangbu jangbud jangbu-vouchers
 
 unset BENCHMARK
 [ "${1:-}" != --benchmark ] || { export BENCHMARK=1 && shift && exec python3 -m unittest --verbose "$@"; }
-exec_python_tests "$@"
+python_suite "$@"

@@ -43,7 +43,9 @@ class Scheme(World):
         if self.day:
             # The wrapper owns the library's shared memory, which a killed process would otherwise leave behind.
             command = ["faketime", "-m", "-f", "+0", "sh", "-c", "printenv LD_PRELOAD FAKETIME_SHARED; cat"]
-            wrapper = self.enter_context(subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True))
+            wrapper = self.enter_context(
+                subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            )
             os.environ.update({name: wrapper.stdout.readline().strip() for name in ("LD_PRELOAD", "FAKETIME_SHARED")})
             self.set_clock(self.day)
         super().__enter__()
@@ -53,7 +55,9 @@ class Scheme(World):
             self.run("new-secret", name)
         self.tokens = {name: (self.directory / name).read_text().strip() for name in ("gateway", "operator")}
         terms = (ROOT / "services/vouchers/terms.toml").read_text()
-        for name, value in (self.terms | dict(paper_keys=self.run("paper", "new-key", "sign.key").stdout.split())).items():
+        for name, value in (
+            self.terms | dict(paper_keys=self.run("paper", "new-key", "sign.key").stdout.split())
+        ).items():
             terms = re.sub(f"^{name} = .*", f"{name} = {json.dumps(value)}", terms, flags=re.M)
         self.write("terms.toml", terms)
         self.write("merchants", "".join(f"{number},가게 {number}\n" for number in range(1, self.merchants + 1)))
@@ -167,7 +171,16 @@ class Scheme(World):
         self.succeed(f"person:{wallet}", "PUT /v1/purchases/1", wallet=str(wallet), amount=str(amount))
 
     def print_notes(self, count, amount):
-        files = ["--terms", "terms.toml", "--secret-file", "secret", "--signing-key", "sign.key", "--url", "https://vouchers.example"]
+        files = [
+            "--terms",
+            "terms.toml",
+            "--secret-file",
+            "secret",
+            "--signing-key",
+            "sign.key",
+            "--url",
+            "https://vouchers.example",
+        ]
         printed = self.run("paper", "print", *files, "--series", "A", "--amount", amount, "--count", count)
         return list(csv.DictReader(printed.stdout.splitlines()))
 
@@ -181,7 +194,9 @@ class Scheme(World):
         in_parallel(sell, range(0, len(notes), each))
 
     def redeem(self, merchant, code, id=1, instance=0):
-        return self.call(f"merchant:{merchant}", f"PUT /v1/redemptions/{id}", instance, merchant=str(merchant), code=code)
+        return self.call(
+            f"merchant:{merchant}", f"PUT /v1/redemptions/{id}", instance, merchant=str(merchant), code=code
+        )
 
     def answer(self, payouts, refuse_percent=0):
         """Sends a payout file to the bank, and returns its answer."""

@@ -41,7 +41,10 @@ def timed(what, work, seconds_max=float("inf")):
 
 def rows(file):
     """The record, merchant and amount of each row of a payout file or an answer, without the total."""
-    return [(row["record"], int(row["merchant"]), int(row["amount"])) for row in list(csv.DictReader(file.splitlines()))[:-1]]
+    return [
+        (row["record"], int(row["merchant"]), int(row["amount"]))
+        for row in list(csv.DictReader(file.splitlines()))[:-1]
+    ]
 
 
 class Paper(unittest.TestCase):
@@ -62,13 +65,20 @@ class Paper(unittest.TestCase):
                 return scheme.redeem(shop, note["short_code"] if shop == 3 else signed(note), number // 3 + 1, number)
 
             scheme.retries = 0
-            responses = timed(f"{3 * count:,} offers of {count:,} notes", lambda: in_parallel(offer, range(3 * count), 48))
+            responses = timed(
+                f"{3 * count:,} offers of {count:,} notes", lambda: in_parallel(offer, range(3 * count), 48)
+            )
             self.assertGreater(scheme.retries, 0)
             outcomes = [response.get("reason", response["status"]) for response in responses]
             for first in range(0, 3 * count, 3):
-                self.assertCountEqual(outcomes[first : first + 3], ["paid", "note_redeemed", "note_redeemed"], notes[first // 3])
+                self.assertCountEqual(
+                    outcomes[first : first + 3], ["paid", "note_redeemed", "note_redeemed"], notes[first // 3]
+                )
             told = [10_000 * outcomes[index::3].count("paid") for index in range(3)]
-            wait_for("each shop has what it was told", lambda: [int(scheme.balance(shop)["paper_unpaid"]) for shop in shops] == told)
+            wait_for(
+                "each shop has what it was told",
+                lambda: [int(scheme.balance(shop)["paper_unpaid"]) for shop in shops] == told,
+            )
             report = scheme.audit()
             self.assertEqual((report["owed_by_notes"], report["owed_to_merchants"]), ("0", str(10_000 * count)))
 
@@ -101,9 +111,16 @@ class Paper(unittest.TestCase):
 
 class Requests(unittest.TestCase):
     def test_a_body_that_is_cut_off_is_to_be_sent_again_and_one_that_is_too_large_is_not(self):
-        with Scheme(nodes=1) as scheme, socket.create_connection(scheme.instances[0].addresses[0].split(":"), PATIENCE_S) as caller:
-            self.assertEqual(scheme.attempt("merchant:1", "PUT /v1/redemptions/1", merchant="1", code="A" * 2_000)["http"], 400)
-            headers = f"host: localhost\r\nvoucher-actor: merchant:1\r\nauthorization: Bearer {scheme.tokens['gateway']}"
+        with (
+            Scheme(nodes=1) as scheme,
+            socket.create_connection(scheme.instances[0].addresses[0].split(":"), PATIENCE_S) as caller,
+        ):
+            self.assertEqual(
+                scheme.attempt("merchant:1", "PUT /v1/redemptions/1", merchant="1", code="A" * 2_000)["http"], 400
+            )
+            headers = (
+                f"host: localhost\r\nvoucher-actor: merchant:1\r\nauthorization: Bearer {scheme.tokens['gateway']}"
+            )
             caller.sendall(f"PUT /v1/redemptions/1 HTTP/1.1\r\n{headers}\r\ncontent-length: 99\r\n\r\n{{".encode())
             caller.shutdown(socket.SHUT_WR)
             self.assertEqual(caller.recv(12, socket.MSG_WAITALL), b"HTTP/1.1 408")
@@ -204,16 +221,24 @@ class Settlement(unittest.TestCase):
             self.assertEqual(scheme.vouchers("settle").stdout, file)
 
             cancel = f"POST /v1/payments/{indebted}/cancel"
-            self.assertEqual(scheme.call(f"merchant:{indebted}", cancel, **parties(indebted))["reason"], "merchant_balance")
+            self.assertEqual(
+                scheme.call(f"merchant:{indebted}", cancel, **parties(indebted))["reason"], "merchant_balance"
+            )
             scheme.succeed("operator", cancel, **parties(indebted))
 
             before = scheme.audit()
             scheme.write("answer.csv", answer := scheme.answer(file, refuse_percent=10))
             rejected = [amount for record, _, amount in rows(answer) if record == "rejected"]
             self.assertTrue(rejected)
-            booked = timed(f"booking {len(due):,} answers", lambda: scheme.vouchers("settle", "--result", "answer.csv").stdout)
-            self.assertEqual(json.loads(booked), dict(paid=len(due) - len(rejected), rejected=len(rejected), booked_before=0))
-            self.assertEqual(json.loads(scheme.vouchers("settle", "--result", "answer.csv").stdout)["booked_before"], len(due))
+            booked = timed(
+                f"booking {len(due):,} answers", lambda: scheme.vouchers("settle", "--result", "answer.csv").stdout
+            )
+            self.assertEqual(
+                json.loads(booked), dict(paid=len(due) - len(rejected), rejected=len(rejected), booked_before=0)
+            )
+            self.assertEqual(
+                json.loads(scheme.vouchers("settle", "--result", "answer.csv").stdout)["booked_before"], len(due)
+            )
             report = scheme.audit()
             self.assertEqual((report["owed_by_payouts"], report["debts_of_merchants"]), ("0", "1003"))
             self.assertEqual(int(report["owed_to_merchants"]), int(before["owed_to_merchants"]) + sum(rejected))
@@ -221,10 +246,15 @@ class Settlement(unittest.TestCase):
             # Monday's sales. The cap is used up, the debt takes all, and what was rejected is due on Thursday.
             scheme.advance_to(WEDNESDAY)
             next_file = timed(f"settling {count:,} merchants", lambda: scheme.vouchers("settle").stdout, 30)
-            self.assertEqual(rows(next_file), [("payout", merchant, 500) for merchant in merchants if merchant not in (frozen, indebted)])
+            self.assertEqual(
+                rows(next_file),
+                [("payout", merchant, 500) for merchant in merchants if merchant not in (frozen, indebted)],
+            )
             self.assertEqual(scheme.vouchers("settle", "--day", TUESDAY).stdout, file)
             # A rejected payout repays the debt before it is due.
-            self.assertEqual(scheme.audit()["debts_of_merchants"], "0" if ("rejected", indebted, 1003) in rows(answer) else "503")
+            self.assertEqual(
+                scheme.audit()["debts_of_merchants"], "0" if ("rejected", indebted, 1003) in rows(answer) else "503"
+            )
 
     def test_a_debt_is_repaid_although_cancels_keep_the_sales_from_being_due(self):
         with Scheme(nodes=1, day=FRIDAY) as scheme:
@@ -243,7 +273,9 @@ class Settlement(unittest.TestCase):
             scheme.vouchers("settle")
             self.assertEqual(act("operator", 1, "cancel"), "cancelled")
             with self.subTest("a card payment counts from its capture"):
-                self.assertEqual([act("merchant:1", 2, action) for action in ("capture", "cancel")], ["paid", "cancelled"])
+                self.assertEqual(
+                    [act("merchant:1", 2, action) for action in ("capture", "cancel")], ["paid", "cancelled"]
+                )
             pay(3, 15_000)
             scheme.advance_to(THURSDAY)
             pay(4, 40_000)
@@ -269,7 +301,9 @@ class Settlement(unittest.TestCase):
             closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-credit"]
             closed = json.loads(scheme.jangbu("transfer", "create", "--from", debt, "--to", sales, *closing))
             scheme.write("answer.csv", scheme.answer(first.stdout, refuse_percent=100))
-            self.assertIn("merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr)
+            self.assertIn(
+                "merchants {1} aren't booked", scheme.vouchers("settle", "--result", "answer.csv", code=7).stderr
+            )
             self.assertEqual([scheme.balance(merchant)["unpaid"] for merchant in (1, 2)], ["0", "1000"])
             scheme.jangbu("transfer", "void", closed["id"])
             scheme.vouchers("settle", "--result", "answer.csv")
@@ -283,7 +317,9 @@ class Settlement(unittest.TestCase):
             scheme.vouchers("settle")
             sales, _, debt = scheme.accounts(1)
             scheme.jangbu("account", "set-limit", sales, "--limit", 5_000, "--against", debt)
-            self.assertEqual(scheme.call("merchant:1", "POST /v1/payments/1/cancel", **payment).get("reason"), "merchant_balance")
+            self.assertEqual(
+                scheme.call("merchant:1", "POST /v1/payments/1/cancel", **payment).get("reason"), "merchant_balance"
+            )
             scheme.succeed("operator", "POST /v1/payments/1/cancel", **payment)
             self.assertEqual((scheme.balance(1)["debt"], scheme.balance(1)["frozen"]), ("1000", False))
             closing = ["--amount", 0, "--ledger", 410, "--code", 99, "--pending", "--closing-debit"]
@@ -294,7 +330,9 @@ class Settlement(unittest.TestCase):
         """On a terminal whose output is suspended, the run blocks at its first line of progress."""
         controller, terminal = pty.openpty()
         termios.tcflow(terminal, termios.TCOOFF)
-        with subprocess.Popen(["jangbu-vouchers", "settle", *scheme.options()], cwd=scheme.directory, stderr=terminal) as run:
+        with subprocess.Popen(
+            ["jangbu-vouchers", "settle", *scheme.options()], cwd=scheme.directory, stderr=terminal
+        ) as run:
             try:
                 wait_for("the first batch is paid", is_paid)
             finally:
@@ -317,7 +355,17 @@ class Commands(unittest.TestCase):
                     self.assertRegex(run(*words, code=code, **credentials).stderr, cause)
 
             def refused_print(cause, **changes):
-                options = dict(terms="terms.toml", signing_key="sign.key", url="https://a.example", series="A", amount=1, count=2) | changes
+                options = (
+                    dict(
+                        terms="terms.toml",
+                        signing_key="sign.key",
+                        url="https://a.example",
+                        series="A",
+                        amount=1,
+                        count=2,
+                    )
+                    | changes
+                )
                 words = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
                 refused(2, cause, "paper", "print", "--secret-file", "secret", *words, run=scheme.run)
 
@@ -347,7 +395,9 @@ class Commands(unittest.TestCase):
             scheme.redeem(1, signed(notes[0]))
             refused(2, "a serial looks like", "paper", "cancel", "A-17")
             cancelled = scheme.vouchers("paper", "cancel", *(note["serial"] for note in notes), code=7).stdout
-            self.assertEqual(cancelled, "serial,status,was_sold\nA-10000-0000001,redeemed,true\nA-10000-0000002,cancelled,true\n")
+            self.assertEqual(
+                cancelled, "serial,status,was_sold\nA-10000-0000001,redeemed,true\nA-10000-0000002,cancelled,true\n"
+            )
 
             refused(2, "must be a date", "settle", "--day", "2025-02-30")
             refused(7, "hasn't begun", "settle", "--day", SATURDAY)
@@ -380,10 +430,14 @@ class Commands(unittest.TestCase):
             refused = scheme.vouchers(*cancel, code=7)
             self.assertEqual(refused.stdout, "")
             self.assertIn(f"{unsold['serial']} was never sold", refused.stderr)
-            checked = [scheme.succeed("operator", "POST /v1/notes/check", code=signed(note))["status"] for note in notes]
+            checked = [
+                scheme.succeed("operator", "POST /v1/notes/check", code=signed(note))["status"] for note in notes
+            ]
             self.assertEqual(checked, ["valid", "unsold"])
             cancelled = scheme.vouchers(*cancel, "--unsold").stdout
-            self.assertEqual(cancelled, "serial,status,was_sold\nA-10000-0000001,cancelled,true\nA-10000-0000002,cancelled,false\n")
+            self.assertEqual(
+                cancelled, "serial,status,was_sold\nA-10000-0000001,cancelled,true\nA-10000-0000002,cancelled,false\n"
+            )
 
     def test_a_merchants_trade_is_in_its_accounts_and_cannot_be_changed(self):
         with Scheme(nodes=1) as scheme:
@@ -393,7 +447,10 @@ class Commands(unittest.TestCase):
             self.assertEqual(scheme.balance(12)["name"], "Fruit/vegetables, fresh")
             accounts = json.loads(scheme.jangbu("account", "show", *scheme.accounts(12)))
             self.assertEqual([account["user_data_32"] for account in accounts], [5] * 3)
-            for line, code, cause in [("12/6,Fruit/vegetables, fresh", 7, "another name or trade"), ("13/fruit", 2, "the trade must be")]:
+            for line, code, cause in [
+                ("12/6,Fruit/vegetables, fresh", 7, "another name or trade"),
+                ("13/fruit", 2, "the trade must be"),
+            ]:
                 scheme.write("shops", line)
                 self.assertIn(cause, scheme.vouchers("setup", "--merchants", "shops", code=code).stderr)
 
@@ -409,7 +466,9 @@ class Commands(unittest.TestCase):
         (data := directory / "data").mkdir()
         environment = os.environ | dict(TMPDIR=str(data))
         # A shell can't trap a signal that it inherits as ignored, as from a background job.
-        demo = Process(directory, ["env", "--default-signal=INT", ROOT / "services/vouchers/demo.sh", "--built"], environment)
+        demo = Process(
+            directory, ["env", "--default-signal=INT", ROOT / "services/vouchers/demo.sh", "--built"], environment
+        )
         self.addCleanup(lambda: (demo.child.terminate(), demo.child.wait(PATIENCE_S)))
         wait_for("the demo has started", lambda: demo.check_running() or "Ctrl-C stops" in demo.output())
         text, direct = demo.output(), urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -421,7 +480,9 @@ class Commands(unittest.TestCase):
         for status, *codes in notes:
             for code in codes:
                 headers = {"voucher-actor": "merchant:12", "content-type": "application/json"}
-                check = urllib.request.Request(f"{pages[0]}v1/notes/check", json.dumps(dict(code=code)).encode(), headers)
+                check = urllib.request.Request(
+                    f"{pages[0]}v1/notes/check", json.dumps(dict(code=code)).encode(), headers
+                )
                 self.assertEqual(json.load(direct.open(check))["status"], status)
 
         suggestions = re.search(r"another bash:\n(.*?)\n\n", text, re.S)[1]

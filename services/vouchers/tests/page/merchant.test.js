@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
-import { test } from "node:test";
 
+import { test } from "../../../../tests/browser/harness.js";
 import { DEADLINE_MS, SHOPS, admin, bank, dev, expect, file, inspect, jangbu, ledger, service, signedIn, succeed, withoutService } from "./service.js";
 
 /** The time within which the status must show an outage. */

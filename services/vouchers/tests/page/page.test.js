@@ -5,8 +5,8 @@
 
 import assert from "node:assert/strict";
 import { statSync, writeFileSync } from "node:fs";
-import { test } from "node:test";
 
+import { test } from "../../../../tests/browser/harness.js";
 import {
   DEADLINE_MS, SHOPS, bank, bearer, call, credential, dev, expect, file, inspect, jangbu, ledger, serve, service, signedIn, start, succeed,
   telephone, vouchers, withoutService,

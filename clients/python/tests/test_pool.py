@@ -1,7 +1,4 @@
-"""How the clients open connections to a node that is slow to accept them, or refuses them.
-
-python3 tests/pool.py
-"""
+"""How the clients open connections to a node that is slow to accept them, or refuses them."""
 
 import asyncio
 import queue
@@ -15,8 +12,8 @@ from unittest.mock import patch
 
 clients = Path(__file__).parent.parent.parent
 sys.path[:0] = [str(clients / "python/src"), str(clients / "conformance")]
-from client import payment, until
 from node import Credentials, Node
+from test_client import payment, until
 
 import jangbu
 
@@ -148,7 +145,3 @@ class Pool(unittest.IsolatedAsyncioTestCase):
         with patch("jangbu._pool.threading") as without_threads:
             without_threads.Thread.side_effect = RuntimeError
             self.assertEqual(client.create_transfer(payment(1)).status, "created")
-
-
-if __name__ == "__main__":
-    unittest.main()

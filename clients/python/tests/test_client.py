@@ -1,7 +1,4 @@
-"""What the shared scripts can't express: forks, threads, signals, cancellation and closing.
-
-python3 tests/client.py
-"""
+"""What the shared scripts can't express: forks, threads, signals, cancellation and closing."""
 
 import asyncio
 import os
@@ -150,7 +147,9 @@ class Client(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(self.requests, ["PUT /v1/transfers/2"])
 
     async def test_the_calls_of_a_refused_batch_are_sent_concurrently(self):
-        client = self.start(jangbu.AsyncClient, ["created", {"status": 403, "reason": "X", "done": "no"}, "hang", "hang"])
+        client = self.start(
+            jangbu.AsyncClient, ["created", {"status": 403, "reason": "X", "done": "no"}, "hang", "hang"]
+        )
         calls = asyncio.gather(*(client.create_transfer(payment(id)) for id in (1, 2, 3)), return_exceptions=True)
         await until(lambda: self.requests)
         self.gate.set()
@@ -206,7 +205,3 @@ class Client(unittest.IsolatedAsyncioTestCase):
         await client.create_transfer(payment(1))
         poll.cancel()
         await until(lambda: self.node.connections[0].fileno() == -1)
-
-
-if __name__ == "__main__":
-    unittest.main()

@@ -97,7 +97,12 @@ class Formats(WithCluster):
             tile.write_bytes(original)
 
     def test_the_files_of_the_log_hold_no_id_amount_or_text(self):
-        id, amount, reference, memo = 0x0123456789ABCDEF0123456789ABCDEF, 0x1122334455667788, "order-4711", "사과 세 상자"
+        id, amount, reference, memo = (
+            0x0123456789ABCDEF0123456789ABCDEF,
+            0x1122334455667788,
+            "order-4711",
+            "사과 세 상자",
+        )
         self.cluster.pay(id=str(id), amount=str(amount), reference=reference, memo=memo)
         self.log.publish()
         [receipt] = self.log.receipts("--transfer", id)
@@ -137,7 +142,9 @@ class Receipts(WithCluster):
         period = ["--since", rows[1]["timestamp"], "--until", rows[3]["timestamp"]]
         self.assertEqual(self.log.receipts("--account", 3, *period), receipts[1:4])
         for account, count in [(3, 7), (11, 0)]:
-            self.assertIn(f"receipts of account {account}: {count}\n", self.log.run("receipt", "--account", account).stderr)
+            self.assertIn(
+                f"receipts of account {account}: {count}\n", self.log.run("receipt", "--account", account).stderr
+            )
         self.log.run("receipt", "--account", 99, code=NOT_FOUND)
         self.log.run("receipt", "--transfer", 9999, code=NOT_FOUND)
 
@@ -178,7 +185,9 @@ class Receipts(WithCluster):
         self.log.publish()
         [receipt] = self.log.receipts("--transfer", id)
         with self.subTest("type"):
-            self.assertRegex(self.world.tlog("verify", "--policy", "policy", receipt).stdout, "two_phase_pending: .*NOT paid")
+            self.assertRegex(
+                self.world.tlog("verify", "--policy", "policy", receipt).stdout, "two_phase_pending: .*NOT paid"
+            )
         proven = self.world.verify(receipt)
         with self.subTest("unreadable"):
             self.assertEqual(self.world.verify("missing", receipt, code=TAMPERED), proven)
@@ -235,7 +244,9 @@ class Receipts(WithCluster):
         [receipt] = self.log.receipts("--transfer", id)
         for memo in [b"gift", b"a longer one"]:
             forged = base64.b64encode(extra(receipt).removesuffix(b"rent") + memo)
-            (self.world.path / "forged").write_bytes(receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged))
+            (self.world.path / "forged").write_bytes(
+                receipt.read_bytes().replace(base64.b64encode(extra(receipt)), forged)
+            )
             refused = self.world.tlog("verify", "--policy", "policy", "forged", code=TAMPERED)
             self.assertIn("INVALID: it was altered", refused.stderr)
             self.assertEqual(refused.stdout, "")
@@ -296,7 +307,10 @@ class Tampering(WithCluster):
             for log in logs:
                 self.assert_refuses(log, "write")
                 self.assertIn("no event is proven unchanged without --full", self.assert_refuses(log, "audit"))
-                self.assertRegex(self.assert_refuses(log, "audit", "--full"), "the first 250 of the (256|263) cosigned events are proven")
+                self.assertRegex(
+                    self.assert_refuses(log, "audit", "--full"),
+                    "the first 250 of the (256|263) cosigned events are proven",
+                )
             self.assert_refuses(Log(self.cluster, cosigned="new-auditor"), "audit")
         self.assertIn("at event 250\n", self.assert_refuses(self.log, "audit", "--full"))
         self.assertEqual([proven["transfer"]["id"] for proven in self.world.verify(receipt)], [lost])
@@ -321,7 +335,9 @@ class Tampering(WithCluster):
         errors = self.assert_refuses(rewritten, "audit", "--full")
         self.assertIn("the cluster has 297 events", errors)
         self.assertIn("no event is proven unchanged: the log's files were rewritten", errors)
-        self.assertIn("the first 5 of the 300 cosigned events are proven", self.assert_refuses(self.log, "audit", "--full"))
+        self.assertIn(
+            "the first 5 of the 300 cosigned events are proven", self.assert_refuses(self.log, "audit", "--full")
+        )
 
     def test_an_alarm_is_printed_before_its_proof_and_survives_a_signal(self):
         self.cluster.pay()
@@ -331,7 +347,9 @@ class Tampering(WithCluster):
         silent = self.world.enter_context(socket.create_server(("127.0.0.1", 0)))
         env = self.log.env | {"JANGBU_ENDPOINTS": f"127.0.0.1:{silent.getsockname()[1]}"}
         for words in [[], ["--every", "1s"]]:
-            auditor = Process(self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--timeout", "60s", *words], env)
+            auditor = Process(
+                self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--timeout", "60s", *words], env
+            )
             self.addCleanup(auditor.stop)
             wait_for("the alarm", lambda: "alarm: log: the checkpoint is missing" in auditor.output())
             auditor.child.terminate()
@@ -342,7 +360,9 @@ class Tampering(WithCluster):
         self.log.publish()
         self.cluster.pay()
         written = self.log.run("write").stdout.splitlines()[-1]
-        auditor = Process(self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--every", "100ms"], self.log.env)
+        auditor = Process(
+            self.world.path, ["jangbu-tlog", *self.log.commands["audit"], "--full", "--every", "100ms"], self.log.env
+        )
         self.addCleanup(auditor.stop)
         wait_for("the first round", lambda: written in auditor.output())
         bundle = self.world.path / "log/tile/entries/000"
@@ -398,7 +418,11 @@ class Tampering(WithCluster):
         self.cluster.pay()
         self.log.publish()
         tile = self.world.path / "log/tile/0/000.p/1"
-        makers = {"device": lambda: tile.symlink_to("/dev/null"), "loop": lambda: tile.symlink_to(tile), "pipe": lambda: os.mkfifo(tile)}
+        makers = {
+            "device": lambda: tile.symlink_to("/dev/null"),
+            "loop": lambda: tile.symlink_to(tile),
+            "pipe": lambda: os.mkfifo(tile),
+        }
         for name, make in makers.items():
             with self.subTest(name):
                 tile.unlink()
@@ -595,9 +619,7 @@ class Documents(unittest.TestCase):
             world.callback(subprocess.run, ["jangbu", "dev", "stop"], cwd=directory, capture_output=True)
             output = run("bash", "-euo", "pipefail", "-c", script, cwd=directory).stdout
         proven = [json.loads(line)["transfer"] for line in output.splitlines() if '"tree_size"' in line]
-        self.assertEqual([(transfer["id"], transfer["amount"]) for transfer in proven], [("77", "50000"), ("78", "12000")])
+        self.assertEqual(
+            [(transfer["id"], transfer["amount"]) for transfer in proven], [("77", "50000"), ("78", "12000")]
+        )
         self.assertIn("exit code 3", output.splitlines())
-
-
-if __name__ == "__main__":
-    unittest.main()
