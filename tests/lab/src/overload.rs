@@ -7,9 +7,9 @@
 //!                    new clients, beside a loop of connections                  newcomers
 //! ```
 //!
-//! Each kind of client gets fresh nodes. Their capacity is the most that these clients are answered with a fixed number of requests in
-//! flight. Then follow the steps, from half of it to many times as much, on the same connections, and at last the recovery. The result
-//! is a table or JSON, and a chart.
+//! Each kind of client gets fresh nodes. Their capacity is the highest rate at which they answer 99 % of these clients'
+//! requests, with a p99 latency of at most 500 ms. Then follow the steps, from half of the capacity to many times as
+//! much, on the same connections, and at last the recovery. The result is a table or JSON, and a chart.
 //!
 //! Invariants
 //! * An interrupted run stops its nodes, removes their control group, and reports what it has measured.
@@ -54,7 +54,7 @@ use crate::{
         client::{Kind, LoadClient},
         newcomers::Newcomers,
         observer::Observer,
-        report::{Cost, Curve, Report, StepResult},
+        report::{Cost, Curve, P99_MS_MAX, Report, StepResult},
         transport::CountingTransport,
     },
 };
@@ -112,11 +112,9 @@ const BYSTANDER: f64 = 0.01;
 /// Of all transfers, those in two phases: half of them are new, and half post or void earlier ones.
 const TWO_PHASE: u32 = 120_000;
 
-/// Numbers of requests in flight with which the capacity is looked for. With more the nodes have larger batches, until answers come too
-/// late.
-const IN_FLIGHT: [u32; 4] = [16, 64, 256, 1_024];
-/// The part by which more requests in flight must raise the rate, or it is the capacity.
-const GAIN_MIN: f64 = 0.1;
+/// The numbers of requests in flight with which the capacity is looked for. More requests give larger batches and a
+/// higher rate, until responses come too late. The list is long enough for the latency bound to end the search.
+const IN_FLIGHT: [u32; 11] = [16, 32, 64, 128, 256, 512, 1_024, 2_048, 4_096, 8_192, 16_384];
 const SATURATED_SECONDS: u32 = 4;
 /// More requests per second than any cluster on one CPU answers.
 const ALWAYS_DUE: f64 = 100_000.0;
@@ -307,20 +305,23 @@ impl Experiment<'_> {
         }
     }
 
-    /// The highest rate of answers, and with how many requests in flight it was reached.
+    /// Returns the highest rate that keeps the latency bound, and the number of requests in flight that reached it.
     async fn capacity(&self) -> Result<(f64, u32), Failure> {
-        let mut best = (0.0, IN_FLIGHT[0]);
+        let mut best = None;
         for in_flight in IN_FLIGHT {
-            let per_second = self.saturate(in_flight, READ, TWO_PHASE).await?.per_second;
-            if per_second < best.0 * (1.0 + GAIN_MIN) {
+            let measured = self.saturate(in_flight, READ, TWO_PHASE).await?;
+            if measured.keeps_latency_bound {
+                if best.is_none_or(|(per_second, _)| measured.per_second > per_second) {
+                    best = Some((measured.per_second, in_flight));
+                }
+            } else if best.is_some() {
                 break;
             }
-            best = (per_second, in_flight);
         }
-        match best.0 > 0.0 {
-            true => Ok(best),
-            false => Err(Failure::general(format!("{}: no request was answered", self.kind))),
-        }
+        best.ok_or_else(|| {
+            Failure::general(format!("{}: no load was served with a p99 of {P99_MS_MAX} ms", self.kind))
+                .advise("give the nodes more --cpu, or use fewer --connections")
+        })
     }
 
     /// The rate and the cost of requests, if so many are always in flight.
@@ -336,7 +337,11 @@ impl Experiment<'_> {
         let answered = summary.all(|class| class.answered);
         let seconds = f64::from(SATURATED_SECONDS - 1);
         let used = (cpu_seconds - self.observer.idle_cpu * seconds).max(0.0);
-        Ok(Cost { per_second: answered as f64 / seconds, cpu_us: used * 1e6 / answered.max(1) as f64 })
+        Ok(Cost {
+            per_second: answered as f64 / seconds,
+            cpu_us: used * 1e6 / answered.max(1) as f64,
+            keeps_latency_bound: report::keeps_latency_bound(&summary),
+        })
     }
 
     fn offer(&self, run: &Arc<Run>, steps: &[Step]) -> Load {

@@ -41,6 +41,8 @@ pub struct Outcome {
     pub row: &'static str,
     pub system: &'static str,
     pub per_second: f64,
+    /// The CPU time of all replicas together for each call, in microseconds.
+    pub cpu_us_per_call: f64,
     /// Latency in the closed loop.
     pub closed: Quantiles,
     /// Latency in an open loop at 80 % of that rate. `None`, like the next: not measured.
@@ -64,8 +66,11 @@ pub struct Place {
 
 impl Outcome {
     pub fn text(&self) -> String {
-        let Outcome { row, system, per_second, closed: Quantiles { p50_ms, p99_ms, .. }, .. } = self;
-        format!("{system:<11} {row:<47} {per_second:>10.0} a second, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms")
+        let Outcome { row, system, per_second, cpu_us_per_call, closed: Quantiles { p50_ms, p99_ms, .. }, .. } = self;
+        format!(
+            "{system:<11} {row:<47} {per_second:>10.0} a second, {cpu_us_per_call:.0} µs of CPU a call, \
+             p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms"
+        )
     }
 }
 
@@ -103,6 +108,7 @@ pub async fn highest_rate(system: &dyn System, row: &'static Row, seed: u64, tim
         row: row.name,
         system: system.name(),
         per_second: answers.per_second() * per_request,
+        cpu_us_per_call: used.cpu_seconds * 1e6 / answers.answers.len().max(1) as f64,
         closed: answers.quantiles(),
         open: None,
         per_second_while_killed: None,

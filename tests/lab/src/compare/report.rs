@@ -105,7 +105,10 @@ impl Report {
         }
         parts.extend(self.failed_rounds.iter().map(FailedRound::text));
         if !self.outcomes.is_empty() {
-            parts.push(format!("Throughput, in transfers or reads per second\n{}", self.rates_text()));
+            parts.push(format!(
+                "Throughput, in transfers or reads per second; the servers' CPU time per call\n{}",
+                self.rates_text()
+            ));
             if self.outcomes.iter().all(|outcome| outcome.open.is_some()) {
                 parts.push(format!("Latency in ms at 80 % of that rate, p50 / p99 / p99.9\n{}", self.latency_text()));
                 parts.push(format!("Throughput after a follower is killed\n{}", self.killed_text()));
@@ -127,7 +130,10 @@ impl Report {
     fn rates_text(&self) -> String {
         self.table(
             &["to the best other"],
-            |row, system| Some(self.rate(row, system)?.text()),
+            |row, system| {
+                let cpu_us = self.figure(row, system, |outcome| outcome.cpu_us_per_call)?;
+                Some(format!("{}; {} µs", self.rate(row, system)?.text(), short(cpu_us.median)))
+            },
             |row| vec![self.ratio(row).map_or("-".into(), |ratio| format!("{ratio:.2} x"))],
         )
     }
@@ -242,6 +248,7 @@ mod tests {
                 row,
                 system,
                 per_second: *per_second,
+                cpu_us_per_call: 0.0,
                 closed: Quantiles::default(),
                 open: None,
                 per_second_while_killed: None,

@@ -10,6 +10,9 @@ use crate::results::{self, machine};
 /// If more requests than this aren't sent, a step shows the limits of this program, not those of the nodes.
 const NOT_SENT_MAX: f64 = 0.05;
 
+/// The p99 latency up to which a rate counts as capacity. It is half of the clients' timeout.
+pub const P99_MS_MAX: f64 = 500.0;
+
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub machine: String,
@@ -58,6 +61,8 @@ pub struct Cost {
     pub per_second: f64,
     /// CPU time of all nodes together for each request, beyond what they use anyway.
     pub cpu_us: f64,
+    /// Whether the rate can count as capacity, by [`keeps_latency_bound`].
+    pub keeps_latency_bound: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -73,6 +78,15 @@ pub struct StepResult {
     pub sent: u64,
     #[serde(flatten)]
     pub summary: Summary,
+}
+
+/// Returns whether 99 % of the requests that were sent were answered, and each class has a p99 within [`P99_MS_MAX`].
+pub fn keeps_latency_bound(summary: &Summary) -> bool {
+    let sent = summary.all(|class| class.offered) - summary.not_sent;
+    let answered = summary.all(|class| class.answered);
+    let classes = &summary.classes;
+    let p99_ms = classes.pay.p99_ms.max(classes.finish.p99_ms).max(classes.read.p99_ms);
+    answered > 0 && answered * 100 >= sent * 99 && p99_ms <= P99_MS_MAX
 }
 
 /// After how many seconds enough payments are answered, and remain so.
@@ -120,6 +134,12 @@ impl StepResult {
         count as f64 / f64::from(self.seconds)
     }
 
+    /// Returns the CPU time of all nodes for each answered call, in microseconds. It includes the cost of refusals.
+    fn cpu_us_per_call(&self) -> Option<f64> {
+        let answered = self.summary.all(|class| class.answered);
+        (answered > 0).then(|| self.cpu_seconds * 1e6 / answered as f64)
+    }
+
     /// Whether this program was too slow for the step.
     pub fn is_beyond_this_program(&self) -> bool {
         let offered = self.summary.all(|class| class.offered) as f64;
@@ -151,6 +171,7 @@ impl Curve {
                 format!("{:.0}", classes.pay.p99_ms),
                 format!("{:.2}", step.sent as f64 / step.summary.all(|class| class.offered).max(1) as f64),
                 format!("{:.0} %", 100.0 * step.cpu_seconds / f64::from(step.seconds)),
+                step.cpu_us_per_call().map_or("-".into(), |us| format!("{us:.0}")),
             ]
         });
         let heading = [
@@ -166,6 +187,7 @@ impl Curve {
             "p99 ms",
             "sent",
             "cpu",
+            "cpu µs/call",
         ];
         let mut pairs = vec![
             ("back to 95 %", self.recovered_after_s.map_or("no".into(), |after| format!("after {after} s"))),
@@ -185,7 +207,7 @@ impl Curve {
             false => pairs.extend(self.problems.iter().map(|problem| ("PROBLEM", problem.clone()))),
         }
         let mut text = format!(
-            "{}: capacity {} requests per second\n{}\n{}",
+            "{}: capacity {} requests per second, with a p99 of at most {P99_MS_MAX} ms\n{}\n{}",
             self.client,
             text::grouped(self.capacity.round() as u128),
             output::table(&heading, rows),
@@ -249,6 +271,17 @@ pub mod tests {
         assert_eq!(recovered(&[100, 20, 96, 100]), Some(2));
         assert_eq!(recovered(&[100, 94]), None);
         assert_eq!(recovered(&[]), None);
+    }
+
+    #[test]
+    fn a_rate_with_late_or_missing_responses_is_not_the_capacity() {
+        assert!(keeps_latency_bound(&second(100, 99)));
+        assert!(!keeps_latency_bound(&second(100, 98)));
+        assert!(!keeps_latency_bound(&second(0, 0)));
+
+        let mut late = second(100, 100);
+        late.classes.read.p99_ms = P99_MS_MAX + 1.0;
+        assert!(!keeps_latency_bound(&late));
     }
 
     #[test]
