@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Tests the client libraries and the HTTP API, on scripted nodes and on a real cluster with TLS. The binaries must be built.
+# Tests the client libraries and the HTTP API, on scripted nodes and on a real cluster with TLS. The binaries must be
+# built.
 #
 #   clients/test.sh           all parts
 #   clients/test.sh --PART…   only these:
@@ -103,7 +104,8 @@ scripts_python() {
 
 scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
-    # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have certificates and connections of their own.
+    # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have
+    # certificates and connections of their own.
     conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04

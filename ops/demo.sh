@@ -2,11 +2,12 @@
 # Three data centres on this machine: pay, kill the one that leads, go on paying, prove that nothing was lost.
 #
 #   ops/demo.sh                 builds what is missing, tells the story, cleans up
-#   ops/demo.sh --data FILE     imports a real bank's transactions first (PKDD'99 Discovery Challenge, trans.asc), and lists the
-#                               rows whose recorded balance doesn't agree
+#   ops/demo.sh --data FILE     imports a real bank's transactions first (PKDD'99 Discovery Challenge, trans.asc),
+#                               and lists the rows whose recorded balance doesn't agree
 #   ops/demo.sh --keep          leaves the cluster running and says what to type next
 #
-# Ends with 0 only if all of it was checked and is true. The story itself is `jangbu demo` (ops/cli/src/development/demo.rs).
+# Ends with 0 only if all of it was checked and is true. The story itself is `jangbu demo`
+# (ops/cli/src/development/demo.rs).
 set -euo pipefail
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=ops/prepare.sh

@@ -162,8 +162,8 @@ prepare_build() {
     export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$cache/target}"
 }
 
-# `cargo build` with the features of the whole workspace, so that each build finds what another one has built; and with a
-# sign of life every half minute, as RocksDB alone keeps cargo silent for minutes.
+# `cargo build` with the features of the whole workspace, so that each build finds what another one has built; and with
+# a sign of life every half minute, as RocksDB alone keeps cargo silent for minutes.
 build() {
     report_progress &
     local reporter=$! status=0

@@ -1,8 +1,9 @@
-# Compiles RocksDB's 347 C++ sources in a few large pieces, in a quarter of the CPU time: they share most of their headers.
+# Compiles RocksDB's 347 C++ sources in a few large pieces, in a quarter of the CPU time: they share most of their
+# headers.
 #
-# `[env]` in .cargo/config.toml puts it between cargo and the C++ compiler: `bash c++ ARGUMENT…` sources it (BASH_ENV), in the
-# directory of the crate that holds RocksDB. Compiling the first source of a piece compiles the whole piece, with the very same
-# flags; the piece's other sources become empty objects. Any other call goes to the compiler as it is.
+# `[env]` in .cargo/config.toml puts it between cargo and the C++ compiler: `bash c++ ARGUMENT…` sources it (BASH_ENV),
+# in the directory of the crate that holds RocksDB. Compiling the first source of a piece compiles the whole piece, with
+# the very same flags; the piece's other sources become empty objects. Any other call goes to the compiler as it is.
 #
 #   ROCKSDB_PIECES=0 cargo build …     compiles each source by itself
 

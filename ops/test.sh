@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the tests, in tiers. Times are for two cores, when everything is built.
 #
-#   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes, and ten
-#                          simulated seeds. No root, no browser; 2 minutes
+#   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes,
+#                          and ten simulated seeds. No root, no browser; 2 minutes
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
@@ -13,7 +13,8 @@
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
 #   ops/test.sh all        the default and all of these, as CI runs them
-#   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions; hours, as root
+#   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions;
+#                          hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.

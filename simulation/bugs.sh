@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
-# Measures what the simulation finds: switches on one known bug after the other, and counts the seeds until an invariant breaks.
+# Measures what the simulation finds: switches on one known bug after the other, and counts the seeds until an invariant
+# breaks.
 #
 #   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each, then the scenarios
 #   simulation/bugs.sh NAME…      only these
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
 #
-# The patches are applied to a copy of the tree, so the product holds no trace of them. One build holds all bugs; JANGBU_BUG
-# names the one that is on, for every command:
+# The patches are applied to a copy of the tree, so the product holds no trace of them. One build holds all bugs;
+# JANGBU_BUG names the one that is on, for every command:
 #
 #   JANGBU_BUG=AckBeforeSync ~/.cache/jangbu/target/release/jangbu-sim-bugs replay 7
 set -euo pipefail

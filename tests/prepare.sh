@@ -4,7 +4,8 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 
-# Puts the named binaries, which must be built, on the PATH, and tests/python on the PYTHONPATH. Sets BINARIES to their directory.
+# Puts the named binaries, which must be built, on the PATH, and tests/python on the PYTHONPATH. Sets BINARIES to their
+# directory.
 use_binaries() {
     local binary
     BINARIES=$(cd "$root" && realpath -m "${CARGO_TARGET_DIR:-$cache/target}/release")
@@ -15,7 +16,8 @@ use_binaries() {
     export BINARIES PATH="$BINARIES:$PATH" PYTHONPATH=$root/tests/python PYTHONDONTWRITEBYTECODE=1
 }
 
-# Puts a virtual environment with the packages of ./requirements.txt first on the PATH. It is cached under the given name.
+# Puts a virtual environment with the packages of ./requirements.txt first on the PATH. It is cached under the given
+# name.
 use_venv() {
     local venv=$cache/$1-venv
     python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv

@@ -39,8 +39,9 @@ class Request:
         rest = urlencode([(name, canonical(value)) for name, value in query if name != "timeout"], safe=":")
         self.path = url.path + (f"?{rest}" if rest else "")
         self.timeout = dict(query).get("timeout")
+        id_in_path = re.match(r"/v1/\w+/(\d+)", url.path)
         #: The fields with which a node's response names the id in the path.
-        self.named = {"id": id for id in re.findall(r"^/v1/\w+/(\d+)", url.path)}
+        self.named = {"id": id_in_path[1]} if id_in_path else {}
         content = json.loads(body or "{}")
         self.ids, self.transfers = content.get("ids", []), content.get("transfers", [])
         #: What scripts call it: the method, the path, and the ids in the body, with `+` after those that are linked.

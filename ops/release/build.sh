@@ -42,7 +42,8 @@ copy_sources() { # DIRECTORY PATTERN…
     done
 }
 
-# Runs without our environment: --help shows the values of variables, which may be secret. Each example keeps its own line.
+# Runs without our environment: --help shows the values of variables, which may be secret. Each example keeps its own
+# line.
 manual_page() { # PROGRAM
     env -i PATH="$tree/bin:$PATH" COLUMNS=1000 help2man --no-info --locale C.UTF-8 \
         --name "$(COLUMNS=1000 "$tree/bin/$1" -h | sed -n 1p)" "$1" |

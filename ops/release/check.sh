@@ -3,8 +3,8 @@
 #
 #   ops/release/check.sh OUT
 #
-# Also checks that purging the package keeps data and keys, and builds and runs the container image. The roots are of this
-# machine's Debian release and from its mirror; ~/.cache/jangbu/roots keeps them for the next run.
+# Also checks that purging the package keeps data and keys, and builds and runs the container image. The roots are of
+# this machine's Debian release and from its mirror; ~/.cache/jangbu/roots keeps them for the next run.
 set -euo pipefail
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
 [ "${1:-}" != --help ] || usage 0

@@ -1,5 +1,6 @@
 #!/usr/bin/env python3
-"""Prints the licences of the third-party code in the given programs, with their texts. Run it in the repository's root."""
+"""Prints the licences of the third-party code in the given programs, with their texts. Run it in the repository's root.
+"""
 
 import argparse
 import json
@@ -8,8 +9,8 @@ import subprocess
 from collections import defaultdict
 from pathlib import Path
 
-# The C and C++ libraries that crates bundle: name, licence, files. Their other directories (tools, tests) aren't compiled.
-# Where a library also offers the GPL, the other licence is chosen.
+# The C and C++ libraries that crates bundle: name, licence, files. Their other directories (tools, tests) aren't
+# compiled. Where a library also offers the GPL, the other licence is chosen.
 BUNDLED = {
     "rust-librocksdb-sys": [
         ("RocksDB, by Meta Platforms", "Apache-2.0", ["rocksdb/LICENSE.Apache"]),

@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Starts the voucher service with sample data on this machine: three nodes, the simulated bank, shops, wallets and paper notes.
+# Starts the voucher service with sample data on this machine: three nodes, the simulated bank, shops, wallets and paper
+# notes.
 #
 #   services/vouchers/demo.sh            builds what is missing, then prints the pages' addresses and what to try
 #   services/vouchers/demo.sh --built    uses the binaries in $CARGO_TARGET_DIR/release as they are

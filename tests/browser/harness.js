@@ -1,4 +1,7 @@
-/** The harness of the tests of web pages: a browser, the checker of accessibility, and a `jangbu dev` cluster. It needs prepare.sh. */
+/**
+ * The harness of the tests of web pages: a browser, the checker of accessibility, and a `jangbu dev` cluster. It needs
+ * prepare.sh.
+ */
 
 import { execFileSync } from "node:child_process";
 import { appendFileSync, readFileSync } from "node:fs";

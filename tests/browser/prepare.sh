@@ -3,8 +3,8 @@
 # shellcheck source=tests/prepare.sh
 . "$(dirname "${BASH_SOURCE[0]}")/../prepare.sh"
 
-# Sets BINARIES (a directory that has the named binaries), CHROMIUM and WORK. At the end the cluster in $WORK/cluster is stopped, and the
-# directory removed.
+# Sets BINARIES (a directory that has the named binaries), CHROMIUM and WORK. At the end the cluster in $WORK/cluster is
+# stopped, and the directory removed.
 prepare_browser_test() {
     need node:nodejs npm chromium fc-list:fontconfig
     [ -n "$(fc-list :lang=ko)" ] || install_packages fonts-noto-cjk # without it, Hangul is empty boxes

@@ -1,5 +1,5 @@
-//! Measures what a transfer costs in instructions, allocations and bytes written, and compares each stage of the payment path
-//! with its recorded budget (`budgets.toml`). Needs no clock, so a busy machine gives the same result.
+//! Measures what a transfer costs in instructions, allocations and bytes written, and compares each stage of the
+//! payment path with its recorded budget (`budgets.toml`). Needs no clock, so a busy machine gives the same result.
 //!
 //! ```text
 //!     jangbu-budget              measures every stage and compares it with its budget
@@ -7,8 +7,8 @@
 //!     jangbu-budget STAGE        runs one stage, for a profiler
 //! ```
 //!
-//! A stage is run twice, the second time with twice as many transfers; the difference is what transfers cost without the start.
-//! Instructions are counted by valgrind, of all threads together.
+//! A stage is run twice, the second time with twice as many transfers; the difference is what transfers cost without
+//! the start. Instructions are counted by valgrind, of all threads together.
 //!
 //! Not here: time (`jangbu-lab`).
 
@@ -26,7 +26,8 @@ use stages::Stage;
 
 /// How far a stage may exceed its budget: CPUs choose among a library's variants, mistakes move more.
 const TOLERANCE: f64 = 0.10;
-/// Smaller differences are noise: how often a thread finds work waiting varies, and shows in hundredths of an allocation.
+/// Smaller differences are noise: how often a thread finds work waiting varies, and shows in hundredths of an
+/// allocation.
 const SLACK: f64 = 0.05;
 
 fn main() -> Result<ExitCode> {

@@ -1,5 +1,5 @@
-//! The stages of the payment path, each on the same transfers: single-phase, between ten thousand accounts, with ascending ids
-//! unless a stage says otherwise.
+//! The stages of the payment path, each on the same transfers: single-phase, between ten thousand accounts, with
+//! ascending ids unless a stage says otherwise.
 //!
 //! ```text
 //!     decode        a typed request, from the bytes of its message to packed records
@@ -12,8 +12,8 @@
 //!     text_…        four of these stages, on transfers with a reference of 20 bytes and a memo of 40
 //! ```
 //!
-//! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network, and RocksDB's own compactions: how far
-//! they get before a stage ends is chance.
+//! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network, and RocksDB's own compactions: how
+//! far they get before a stage ends is chance.
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
@@ -238,8 +238,8 @@ async fn repeated_ids(rounds: u64) {
     }
 }
 
-/// Runs each flush in the calling thread. In the background it would end at another entry in each run, and the last one perhaps
-/// not before the process does.
+/// Runs each flush in the calling thread. In the background it would end at another entry in each run, and the last one
+/// perhaps not before the process does.
 struct SynchronousFlush(Lanes);
 
 impl Blocking for SynchronousFlush {

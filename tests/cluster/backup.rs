@@ -1,4 +1,5 @@
-//! Backup and restore: to the newest entry or to a point in time, with the same digest; damaged backups are refused by name.
+//! Backup and restore: to the newest entry or to a point in time, with the same digest; damaged backups are refused by
+//! name.
 
 use std::{
     fs,
@@ -93,8 +94,8 @@ fn ask(environment: &[(&str, String)], expected: i32, more: &[(&str, &str)], arg
     (serde_json::from_str(&said).unwrap_or_default(), complained.into_owned())
 }
 
-/// A complete S3 server (`s3s-fs`) over a directory, and the environment of a command that uses its bucket `money`. It ends with the
-/// runtime.
+/// A complete S3 server (`s3s-fs`) over a directory, and the environment of a command that uses its bucket `money`. It
+/// ends with the runtime.
 pub(crate) async fn signing_storage(directory: &Path) -> [(&'static str, String); 5] {
     fs::create_dir_all(directory.join("money")).expect("the test's directory takes directories");
     let mut service = S3ServiceBuilder::new(FileSystem::new(directory).expect("it is there"));

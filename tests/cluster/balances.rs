@@ -72,7 +72,8 @@ fn transfer(debit: u128, credit: u128, amount: u128, flags: TransferFlags) -> Tr
     Transfer { id: id(), debit_account_id, credit_account_id, amount, ledger: 1, code: 1, flags, ..Transfer::default() }
 }
 
-/// Opens accounts, and pays, holds, posts and voids between the pages, until the receiver of the last post's timestamp is dropped.
+/// Opens accounts, and pays, holds, posts and voids between the pages, until the receiver of the last post's timestamp
+/// is dropped.
 async fn write(client: Client, mut model: Model, posted_at: watch::Sender<u64>) -> Model {
     for new in IMPORTED + 1.. {
         model.open(&client, &[account(new)]).await;

@@ -1,4 +1,5 @@
-//! All programs keep the conventions of docs/reference/programs.md: exit codes, errors as JSON, secret files and signals.
+//! All programs keep the conventions of docs/reference/programs.md: exit codes, errors as JSON, secret files and
+//! signals.
 
 use std::{
     net::Shutdown,
@@ -93,7 +94,8 @@ fn a_closed_standard_output_ends_a_program_silently_with_141() {
         ("jangbu-tlog", "keygen a --out log.key"),
         ("jangbu-vouchers", "paper new-key paper.key"),
     ] {
-        // A write fails as on a pipe without a reader. A pipe's reader could live on in a process that another test is starting.
+        // A write fails as on a pipe without a reader. A pipe's reader could live on in a process that another test is
+        // starting.
         let (closed, _reader) = UnixStream::pair().expect("there are sockets");
         closed.shutdown(Shutdown::Write).expect("it is connected");
         let mut command = Command::new(jangbu().with_file_name(program));

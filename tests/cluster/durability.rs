@@ -1,7 +1,7 @@
 //! Disk faults of one node: detected, reported by file, and contained.
 //!
-//! A replica that can't trust its disk says which file and where, stops, and never votes or answers with it. The cluster
-//! goes on without it, and a fresh node takes its place.
+//! A replica that can't trust its disk says which file and where, stops, and never votes or answers with it. The
+//! cluster goes on without it, and a fresh node takes its place.
 
 use std::{
     path::{Path, PathBuf},
@@ -157,8 +157,8 @@ fn flip_each_table(cluster: &Cluster, id: u64) {
     tables.iter().for_each(|table| damage::flip(table, damage::written_bytes(table) / 2));
 }
 
-/// A damaged file is detected when it is opened or read: at the latest when everything is read. `None`: on a busy machine the log
-/// that the node lacked was purged, and a snapshot has replaced the damaged state.
+/// A damaged file is detected when it is opened or read: at the latest when everything is read. `None`: on a busy
+/// machine the log that the node lacked was purged, and a snapshot has replaced the damaged state.
 async fn ended_when_recounted(cluster: &mut Cluster, id: u64) -> Option<Ended> {
     let client = cluster.client(id).clone();
     let recounts = tokio::spawn(async move {

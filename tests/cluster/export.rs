@@ -168,8 +168,8 @@ async fn text_limits_freezes_and_refunds_are_imported_exactly_and_only_by_a_cont
     assert_wallet_rules_hold(&copy, 100).await;
 }
 
-/// Creates accounts and transfers with ids from `base` on, all with text that contains `HUSH`. The first account ends overdrawn,
-/// partly refunded and frozen.
+/// Creates accounts and transfers with ids from `base` on, all with text that contains `HUSH`. The first account ends
+/// overdrawn, partly refunded and frozen.
 pub(crate) async fn write_wallet(cluster: &Cluster, base: u128) {
     let text = |id: u128| Text::new(&format!("-HUSH-{id}"), r#"=HUSH("사과"); @a,b "#).expect("it is valid");
     let (buyer, shop) = (base, base + 1);
@@ -261,7 +261,8 @@ async fn statuses(cluster: &Cluster, transfers: &[Transfer]) -> Vec<u32> {
     reply.results.iter().map(|result| result.status).collect()
 }
 
-/// Imported, limited, linked, balancing; pending that are open, posted in part, voided, expired; closed by a transfer, opened again, born closed.
+/// Imported, limited, linked, balancing; pending that are open, posted in part, voided, expired; closed by a transfer,
+/// opened again, born closed.
 async fn write_all_kinds_of_books(bank: &Cluster) {
     use TransferFlags as Is;
     let imported =

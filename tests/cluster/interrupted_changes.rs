@@ -1,5 +1,5 @@
-//! Commands that are interrupted while a change to the cluster is in progress: they report what was done, what may have been
-//! done, and what to type next.
+//! Commands that are interrupted while a change to the cluster is in progress: they report what was done, what may have
+//! been done, and what to type next.
 //!
 //! ```text
 //!     jangbu ──► three fake nodes that report a healthy cluster

@@ -1,5 +1,5 @@
-//! Interrupted commands: each ends at once, reports truthfully what was done, leaves nothing half-made under its final name, and
-//! continues when it is repeated.
+//! Interrupted commands: each ends at once, reports truthfully what was done, leaves nothing half-made under its final
+//! name, and continues when it is repeated.
 //!
 //! The commands are those that `--help` shows, so that a new one can't be forgotten: each has a row in [`COMMANDS`].
 //!
@@ -35,8 +35,8 @@ const AT_ONCE: Duration = Duration::from_secs(5);
 
 /// How the interruption of a command is tested.
 enum Tried {
-    /// Run like this against a server that accepts connections and never answers; it stands for S3 and PostgreSQL as well. The
-    /// second is part of its last message.
+    /// Run like this against a server that accepts connections and never answers; it stands for S3 and PostgreSQL as
+    /// well. The second is part of its last message.
     Waiting(&'static str, &'static str),
     /// It ends before it could be interrupted, for this reason.
     Instant(&'static str),
@@ -295,8 +295,8 @@ async fn an_interrupted_request_reports_an_unknown_outcome_and_how_to_resolve_it
     let followers = |cluster: &Cluster, signal| [2, 3].into_iter().for_each(|id| cluster.node(id).signal(signal));
     let create = ["token", "create", "--role", "reader", "--ledgers", "all", "--out"];
 
-    // The request waits only until the leader notices that it has no quorum, and the signal may come later. Such an attempt
-    // may still create its token, so each has its own name.
+    // The request waits only until the leader notices that it has no quorum, and the signal may come later. Such an
+    // attempt may still create its token, so each has its own name.
     let mut attempts_count = 0;
     let (name, out, ended) = until("the request for a token is interrupted", async || {
         attempts_count += 1;

@@ -43,8 +43,8 @@
 //!
 //! Nearly every test ends with `check_history`: no acknowledged transfer lost, none applied twice, all replicas equal.
 //!
-//! Real processes, disks and connections cost seconds, so there are few tests here. What one crate can show by itself is
-//! tested in that crate, and what depends on rare timing in the simulation.
+//! Real processes, disks and connections cost seconds, so there are few tests here. What one crate can show by itself
+//! is tested in that crate, and what depends on rare timing in the simulation.
 
 mod access_control;
 mod backup;

@@ -1,4 +1,5 @@
-//! The peer port: a certificate alone opens nothing, and a node that was away catches up from a leader that it doesn't know.
+//! The peer port: a certificate alone opens nothing, and a node that was away catches up from a leader that it doesn't
+//! know.
 
 use std::{collections::VecDeque, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -50,7 +51,8 @@ async fn connect_silently(address: SocketAddr) {
     }
 }
 
-/// The nodes' connections all come from one address, so it is the one with the most anonymous connections whenever they reconnect.
+/// The nodes' connections all come from one address, so it is the one with the most anonymous connections whenever they
+/// reconnect.
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_connections_from_many_addresses_do_not_keep_the_nodes_apart() {
     let mut cluster = Cluster::start().await;
@@ -269,7 +271,8 @@ impl KeyHolder {
     /// Makes a call whose message has at most an envelope.
     async fn call(&self, service: &str, method: &str) -> Result<(), Status> {
         let envelope = ForwardRequest { envelope: Some(self.envelope.clone()), ..ForwardRequest::default() };
-        // The envelope is field 1 of each message between nodes, and of the offer that is field 1 of a snapshot's first message.
+        // The envelope is field 1 of each message between nodes, and of the offer that is field 1 of a snapshot's first
+        // message.
         let field_1: Vec<u8> = match (service, method) {
             ("Operator", _) => Vec::new(),
             (_, "InstallSnapshot") => envelope.encode_to_vec(),

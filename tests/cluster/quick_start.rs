@@ -1,5 +1,5 @@
-//! The first commands of a new user, as they are typed: a cluster made and grown by hand, a pending transfer, an interrupted
-//! demo.
+//! The first commands of a new user, as they are typed: a cluster made and grown by hand, a pending transfer, an
+//! interrupted demo.
 
 use std::{
     fs,

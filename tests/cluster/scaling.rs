@@ -14,7 +14,8 @@ use crate::cli::{CONFLICT, UNAVAILABLE, WELL, ask_at, exits};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_to_five_shrinks_back_and_moves_to_other_machines_without_a_clients_error() {
-    // With the smallest sizes five nodes do little else than take snapshots of hundreds of files, and a busy machine takes minutes.
+    // With the smallest sizes five nodes do little else than take snapshots of hundreds of files, and a busy machine
+    // takes minutes.
     let mut cluster = Cluster::start_with(Settings { sizes: Sizes::Shipped, ..Settings::default() }).await;
     let (first, more, elsewhere) = ([1, 2, 3], [4, 5], [6, 7, 8]);
     for id in more.into_iter().chain(elsewhere) {
@@ -123,7 +124,8 @@ async fn enters(cluster: &mut Cluster, id: u64) {
     until(format!("the fresh node {id} answers"), async || cluster.client(id).status().await.ok()).await;
 }
 
-/// A command refuses what isn't safe at the moment, such as while a node on a busy machine doesn't serve; then it is repeated.
+/// A command refuses what isn't safe at the moment, such as while a node on a busy machine doesn't serve; then it is
+/// repeated.
 async fn typed_until_done(cluster: &Cluster, nodes: &[u64], command: &[&str]) {
     let ask = async || {
         let output = ask_at(cluster, nodes, command);

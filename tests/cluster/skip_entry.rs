@@ -1,4 +1,5 @@
-//! Requests that stop every node at each start: an operator skips them on all nodes, and the cluster serves again without having executed them.
+//! Requests that stop every node at each start: an operator skips them on all nodes, and the cluster serves again
+//! without having executed them.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 

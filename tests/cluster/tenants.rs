@@ -279,7 +279,8 @@ async fn a_burst_of_slow_queries_does_not_block_the_reads_of_another_ledger() {
     assert!(answered_count > 0, "no slow query was answered");
 }
 
-/// Sends the headers of a call, revokes its token, sends its body, and returns the response's status and its gRPC status.
+/// Sends the headers of a call, revokes its token, sends its body, and returns the response's status and its gRPC
+/// status.
 async fn held_back(bank: &Bank, role: &str, address: &str, path: &str, body: Bytes) -> (u16, Option<Code>) {
     let name = path.rsplit('/').next().unwrap();
     let transport = bank.token(name, role, &[]).await;

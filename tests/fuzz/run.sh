@@ -27,7 +27,8 @@ for target in "${targets[@]}"; do
     mkdir -p "corpus/$target" "artifacts/$target"
     log=$(mktemp)
     findings=0
-    # Slow inputs and much memory are findings, too: a decoder is bounded by its input. The time is the wall's, so a busy machine needs room.
+    # Slow inputs and much memory are findings, too: a decoder is bounded by its input. The time is the wall's, so a
+    # busy machine needs room.
     seeds=(); [ ! -d "seeds/$target" ] || seeds=("seeds/$target")
     "$CARGO_TARGET_DIR/$host/release/$target" "corpus/$target" "${seeds[@]}" -max_total_time="$seconds" -max_len=65536 -timeout=60 \
         -rss_limit_mb=1024 -malloc_limit_mb=256 -print_final_stats=1 -artifact_prefix="artifacts/$target/" >"$log" 2>&1 || {

@@ -1,7 +1,7 @@
 //! Finds the shipped binaries beside the test binary, and a directory for the nodes' data.
 //!
-//! Cargo builds a package's own binaries before its tests, but not those of another package, and the tests must not depend on
-//! `node`. So `ops/test.sh` builds the workspace first, and this says so when it didn't.
+//! Cargo builds a package's own binaries before its tests, but not those of another package, and the tests must not
+//! depend on `node`. So `ops/test.sh` builds the workspace first, and this says so when it didn't.
 
 use std::{env, fs, path::PathBuf};
 
@@ -25,8 +25,8 @@ pub fn jangbu_tlog() -> PathBuf {
     binary("jangbu-tlog")
 }
 
-/// The directory for the nodes' data: beside the build, on a real disk. The system's directory for temporary files is memory on many
-/// machines, and what is "synced" there proves nothing.
+/// The directory for the nodes' data: beside the build, on a real disk. The system's directory for temporary files is
+/// memory on many machines, and what is "synced" there proves nothing.
 pub fn scratch_dir() -> PathBuf {
     let directory = jangbud().with_file_name("../tmp");
     fs::create_dir_all(&directory).expect("the build's directory takes more");

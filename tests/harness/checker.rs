@@ -1,11 +1,12 @@
 //! Checks a history against every replica, one by one.
 //!
 //! 1. Each unknown outcome is resolved as a client would: by sending the transfer again with the same id.
-//! 2. On each replica, what was acknowledged exists, with the body that was sent and the timestamp that was returned; what was
-//!    refused or not done doesn't.
-//! 3. On each replica, every balance is the sum of the acknowledged transfers, counted independently, and there is no other
-//!    event. This detects transfers that were applied twice.
-//! 4. All replicas at one log index: equal digests, kept and recounted; debits equal credits; no account over its limit.
+//! 2. On each replica, what was acknowledged exists, with the body that was sent and the timestamp that was returned;
+//!    what was refused or not done doesn't.
+//! 3. On each replica, every balance is the sum of the acknowledged transfers, counted independently, and there is no
+//!    other event. This detects transfers that were applied twice.
+//! 4. All replicas at one log index: equal digests, kept and recounted; debits equal credits; no account over its
+//!    limit.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -60,7 +60,8 @@ impl Cluster {
         Cluster::not_started(settings).started().await
     }
 
-    /// Starts another cluster of one node, whose certificates are those of this cluster: only its cluster id tells it apart.
+    /// Starts another cluster of one node, whose certificates are those of this cluster: only its cluster id tells it
+    /// apart.
     pub async fn start_foreign(&self) -> Cluster {
         let mut foreign = Cluster::not_started(Settings { nodes_count: 0, sizes: self.sizes, tls: false });
         foreign.certs = self.certs.clone();
@@ -75,8 +76,8 @@ impl Cluster {
         self
     }
 
-    /// Starts three nodes that replace a silent leader only after seconds: for tests in which the leader must stay the same, also
-    /// on a machine that stalls.
+    /// Starts three nodes that replace a silent leader only after seconds: for tests in which the leader must stay the
+    /// same, also on a machine that stalls.
     pub async fn start_patient() -> Cluster {
         let mut cluster = Cluster::not_started(Settings::default());
         let patient = [("JANGBU__NETWORK", "continent".to_owned())];
@@ -116,8 +117,8 @@ impl Cluster {
         NodeClient::of_principals(self.certs.as_ref(), address)
     }
 
-    /// The environment variables of `jangbu` with these arguments: the endpoints of `nodes`, and a certificate with the least
-    /// privilege for the command, unless the arguments name credentials.
+    /// The environment variables of `jangbu` with these arguments: the endpoints of `nodes`, and a certificate with the
+    /// least privilege for the command, unless the arguments name credentials.
     pub fn environment(&self, nodes: &[u64], arguments: &[&str]) -> Vec<(&'static str, String)> {
         let endpoints: Vec<&str> = nodes.iter().map(|id| self.node(*id).addresses.client.as_str()).collect();
         let has_credentials = arguments.iter().any(|argument| ["--ca", "--token-file"].contains(argument));
@@ -259,7 +260,8 @@ impl Cluster {
         .await
     }
 
-    /// Waits until every running node is ready, and has applied all that any of them knew as committed at the beginning.
+    /// Waits until every running node is ready, and has applied all that any of them knew as committed at the
+    /// beginning.
     pub async fn until_serving(&mut self) {
         let running = self.running();
         let mut level = 0;
@@ -275,7 +277,8 @@ impl Cluster {
         }
     }
 
-    /// Waits until the log that a stopped node lacks is purged, so that only a snapshot can help it. Needs a running workload.
+    /// Waits until the log that a stopped node lacks is purged, so that only a snapshot can help it. Needs a running
+    /// workload.
     pub async fn purges_what_is_needed_by(&mut self, away: u64) {
         let leader = self.leader().await;
         let needed = self.status(leader).await.last_log_index + 1;

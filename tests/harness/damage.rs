@@ -39,8 +39,8 @@ pub fn written_bytes(file: &Path) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last as u64 + 1)
 }
 
-/// The offset of the first log record of this kind. Records begin at multiples of 32 bytes, with these four bytes, and have their
-/// kind in byte 36 (raft-store/log/src/log/record.rs; the format changes only with a new version).
+/// The offset of the first log record of this kind. Records begin at multiples of 32 bytes, with these four bytes, and
+/// have their kind in byte 36 (raft-store/log/src/log/record.rs; the format changes only with a new version).
 pub fn first_log_record(segment: &Path, kind: u8) -> Option<u64> {
     let bytes = fs::read(segment).expect("the segment is there");
     let is_such = |start: &usize| bytes[*start..].starts_with(b"JBLR") && bytes.get(start + 36) == Some(&kind);

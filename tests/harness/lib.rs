@@ -17,7 +17,8 @@
 //!
 //! Invariants
 //! * Nothing here knows the inside of a node: only its configuration, its directory and its ports.
-//! * A cluster has TLS, and each of its clients the least privilege for its job, unless a test says otherwise (`certs`).
+//! * A cluster has TLS, and each of its clients the least privilege for its job, unless a test says otherwise
+//!   (`certs`).
 //! * A test waits for a named condition, never for time to pass (`wait`).
 //! * A process is ended by the test that started it, by its own pid, and doesn't outlive the test binary (`process`).
 //! * When a test fails, the end of each node's log is printed (`cluster`).

@@ -197,8 +197,8 @@ api = "{api}"
     }
 }
 
-/// A port that stays free while its node is away: it is below those of the system and of `jangbu dev`, and other tests skip its block for
-/// as long as this binary holds the block's first UDP port.
+/// A port that stays free while its node is away: it is below those of the system and of `jangbu dev`, and other tests
+/// skip its block for as long as this binary holds the block's first UDP port.
 fn free_port() -> u16 {
     const BLOCK: u16 = 25;
     static CLAIMED: Mutex<Range<u16>> = Mutex::new(0..0);

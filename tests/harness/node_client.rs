@@ -1,7 +1,7 @@
 //! A gRPC client of one node, without retries.
 //!
-//! Tests that want a response use the client library (`workload`). This is for questions to one replica, and for requests that
-//! the library would never send.
+//! Tests that want a response use the client library (`workload`). This is for questions to one replica, and for
+//! requests that the library would never send.
 
 use std::{sync::Arc, time::Duration};
 
@@ -136,8 +136,8 @@ fn with_deadline<T>(message: T, deadline: Duration) -> Request<T> {
     request
 }
 
-/// The node should keep the deadline by itself, but a paused one can't. Such a call fails here as `Cancelled`, which no node
-/// answers, so that the two are never confused.
+/// The node should keep the deadline by itself, but a paused one can't. Such a call fails here as `Cancelled`, which no
+/// node answers, so that the two are never confused.
 async fn answered<T>(deadline: Duration, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
     let grace = Duration::from_secs(2);
     match tokio::time::timeout(deadline + grace, call).await {

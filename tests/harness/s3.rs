@@ -1,7 +1,7 @@
 //! A minimal S3 server on loopback: one bucket, in memory, with the faults that a test orders.
 //!
-//! It implements what backups use: put, get, head, delete and list. It knows one access key and doesn't check signatures;
-//! `cluster/backup.rs` has a complete server for that.
+//! It implements what backups use: put, get, head, delete and list. It knows one access key and doesn't check
+//! signatures; `cluster/backup.rs` has a complete server for that.
 
 use std::{
     collections::{BTreeMap, VecDeque},

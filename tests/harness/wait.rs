@@ -25,8 +25,8 @@ pub async fn until_ok<T, E: Display>(what: impl Display, ask: impl AsyncFnMut() 
     until_ok_nearer(what, ask, async || ()).await
 }
 
-/// The same for conditions that take as long as a busy machine makes them: the deadline begins anew whenever the value of `near`
-/// changes, up to `STRETCH_MAX` deadlines in all.
+/// The same for conditions that take as long as a busy machine makes them: the deadline begins anew whenever the value
+/// of `near` changes, up to `STRETCH_MAX` deadlines in all.
 pub async fn until_ok_nearer<T, E: Display, N: PartialEq>(
     what: impl Display,
     mut ask: impl AsyncFnMut() -> Result<T, E>,

@@ -1,7 +1,7 @@
 //! Clients that send transfers through the client library, and record their outcomes.
 //!
-//! Each client is sequential: it sends a request, waits for the response, records it, and sends the next. It uses only the nodes
-//! that it was given.
+//! Each client is sequential: it sends a request, waits for the response, records it, and sends the next. It uses only
+//! the nodes that it was given.
 
 use std::{
     sync::{
@@ -27,8 +27,8 @@ use crate::{
 /// The ledger of all test accounts.
 pub const LEDGER: u32 = 1;
 
-/// The test accounts. None has a limit, so every transfer between two of them is valid; the first keeps a history of its
-/// balances.
+/// The test accounts. None has a limit, so every transfer between two of them is valid; the first keeps a history of
+/// its balances.
 pub const ACCOUNTS: [AccountId; 8] = {
     let mut ids = [AccountId(0); 8];
     let mut i = 0;
@@ -75,7 +75,8 @@ struct Pace {
 /// The pause between two requests after [`Workload::slow_down`]: many times what a request takes.
 const EASE: Duration = Duration::from_millis(100);
 
-/// When a client sent each request that was acknowledged, and when it received the response, in the order of the responses.
+/// When a client sent each request that was acknowledged, and when it received the response, in the order of the
+/// responses.
 #[derive(Default)]
 pub struct AnswerTimes(Mutex<Vec<(Instant, Instant)>>);
 

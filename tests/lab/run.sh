@@ -2,11 +2,12 @@
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
 #   tests/lab/run.sh compare [--quick]   beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
-#   tests/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root to limit the nodes' share
+#   tests/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
 #   tests/lab/run.sh overload-python     a rush through the Python library, with TLS and without; two CPUs, and root
 #   tests/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   tests/lab/run.sh drill PLAN          an outage scenario of tests/drills; as root with packet loss
-#   tests/lab/run.sh figures             a reconnection storm; cost, restart, replacement and restore with a long history; 30 GB of disk
+#   tests/lab/run.sh figures             a reconnection storm; cost, restart, replacement and restore
+#                                        with a long history; 30 GB of disk
 #
 # Each has --help.
 set -euo pipefail

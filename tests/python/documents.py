@@ -1,4 +1,6 @@
-"""Runs the commands of a guide, and compares the documents with what the binaries print and export. `test` is a `TestCase`."""
+"""Runs the commands of a guide, and compares the documents with what the binaries print and export. `test` is a
+`TestCase`.
+"""
 
 import contextlib
 import os
@@ -21,7 +23,9 @@ def commands(guide):
 
 @contextlib.contextmanager
 def running(script, stop, **environment):
-    """Yields the `Process` of a script in a temporary home directory. At the end, the script `stop` ends what it has detached."""
+    """Yields the `Process` of a script in a temporary home directory. At the end, the script `stop` ends what it has
+    detached.
+    """
     with contextlib.ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         stack.callback(subprocess.run, ["bash", "-c", stop], cwd=home, capture_output=True)
@@ -31,7 +35,9 @@ def running(script, stop, **environment):
 
 
 def assert_printed(test, guide, output, varying):
-    """Asserts that the output has the guide's indented lines, in order. The pattern `varying` matches what differs between runs."""
+    """Asserts that the output has the guide's indented lines, in order. The pattern `varying` matches what differs
+    between runs.
+    """
 
     def shape(line):
         return re.sub(varying, "#", line).split()
@@ -42,7 +48,9 @@ def assert_printed(test, guide, output, varying):
 
 
 def assert_metrics_documented(test, samples, prefix, runbooks):
-    """Asserts that the reference lists exactly the metrics of these samples, and that alerts and runbooks name some and no others."""
+    """Asserts that the reference lists exactly the metrics of these samples, and that alerts and runbooks name some and
+    no others.
+    """
     exported = {sample.split("{")[0] for sample in samples}
 
     def names_in(path):

@@ -1,4 +1,5 @@
-//! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup is purged in time.
+//! The use of a disk that fills: space is reserved for open holds, and the log that is kept for a backup is purged in
+//! time.
 
 use std::{
     io,

@@ -3,7 +3,8 @@ use tokio::time::timeout;
 
 use crate::harness::Cluster;
 
-/// A dead process is told from a silent one. Waiting for this lease and the election timeout after it takes 4.5 s or more.
+/// A dead process is told from a silent one. Waiting for this lease and the election timeout after it takes 4.5 s or
+/// more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_crashed_leader_is_replaced_before_its_lease_expires() {
     let mut cluster = Cluster::adjusted(3, |config| config.network = Network::Continent).await;

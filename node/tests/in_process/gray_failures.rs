@@ -279,7 +279,8 @@ async fn a_leader_with_a_stalled_disk_reports_it_and_steps_down() {
     cluster.until_equal().await;
 }
 
-/// What is forwarded to the old leader during the election must go back to its node, which waits for that leader only briefly.
+/// What is forwarded to the old leader during the election must go back to its node, which waits for that leader only
+/// briefly.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_is_moved_without_an_unknown_outcome_although_the_disks_are_slow() {
     let (cluster, faults) = adjusted(long_leases).await;
@@ -430,7 +431,8 @@ async fn a_change_of_the_voters_is_completed_after_its_caller_has_given_up() {
 
     cluster.until(1, "the second entry is applied", |status| status.applied_index > first_entry_index).await;
     cluster.until(1, "all vote", |status| status.members.iter().all(|member| member.voter)).await;
-    // In the middle of a change, node 1 would be the only one of the old voters, and nothing could be committed without it.
+    // In the middle of a change, node 1 would be the only one of the old voters, and nothing could be committed without
+    // it.
     cluster.until_equal().await;
     cluster.kill(1).await;
     cluster.until(2, "another node leads", |status| status.leader_id > 1 && status.ready).await;

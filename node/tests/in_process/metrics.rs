@@ -35,8 +35,8 @@ async fn exported(cluster: &Cluster) -> BTreeMap<String, String> {
     families
 }
 
-/// What a cluster tells once it has been at work for a moment: some metrics begin with the first call or the first response of a
-/// peer.
+/// What a cluster tells once it has been at work for a moment: some metrics begin with the first call or the first
+/// response of a peer.
 async fn exported_under_load() -> BTreeMap<String, String> {
     let cluster = Cluster::with_accounts(3).await;
     cluster.pay(1, 1, 10).await;

@@ -214,7 +214,8 @@ class Bank(World):
         self.jangbu("transfer", "create", *fields, *options)
 
     def create(self, rows, columns=""):
-        """Creates transfers in Jangbu alone. A row is `id,payer,payee,cents`, and then has `columns`, such as `,flags`."""
+        """Creates transfers in Jangbu alone. A row is `id,payer,payee,cents`, and then has `columns`, such as `,flags`.
+        """
         lines = "".join(f"{row},{LEDGER},1\n" for row in rows)
         (self.directory / "new.csv").write_text(
             f"id,debit_account_id,credit_account_id,amount{columns},ledger,code\n{lines}"
@@ -285,7 +286,8 @@ class Load:
 
 
 class Proxy(contextlib.ExitStack):
-    """Forwards TCP, by default to PostgreSQL. Once it is cut, it drops all bytes and closes nothing, like a dead link."""
+    """Forwards TCP, by default to PostgreSQL. Once it is cut, it drops all bytes and closes nothing, like a dead link.
+    """
 
     def __init__(self, server_port=None):
         super().__init__()
@@ -299,7 +301,8 @@ class Proxy(contextlib.ExitStack):
         self.is_cut = True
 
     def before(self, message, pattern, action):
-        """Calls `action` once, before it forwards the "request" that completes the pattern, or the "response" to that."""
+        """Calls `action` once, before it forwards the "request" that completes the pattern, or the "response" to that.
+        """
         self.trap = message, re.compile(pattern, re.S), action
 
     def keep(self, link):

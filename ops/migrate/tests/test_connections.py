@@ -1,4 +1,6 @@
-"""Tests the ways to reach the source of a migration: poolers, several hosts, certificates and timeouts. run.sh runs them."""
+"""Tests the ways to reach the source of a migration: poolers, several hosts, certificates and timeouts. run.sh runs
+them.
+"""
 
 import os
 import shutil

@@ -1641,7 +1641,9 @@ class Back(Case):
         bank.assert_equal()
 
     def there_and_back(self, key, wallets, **settings):
-        """The first wallet pays n to the nth other one. In Jangbu each returns 0.25. Returns the bank, and their ids in Jangbu."""
+        """The first wallet pays n to the nth other one. In Jangbu each returns 0.25. Returns the bank, and their ids in
+        Jangbu.
+        """
         bank = self.bank(payments=0, key=key)
         bank.configure("owner", **settings)
         bank.sql(f"INSERT INTO wallets VALUES ('{wallets[0]}', true)")

@@ -264,6 +264,26 @@ fn a_mismatch_is_refused_and_costs_one_file() {
 }
 
 #[test]
+fn a_damaged_part_of_full_length_is_wanted_from_its_start() {
+    let mut leader = Replica::new(Kind::Memory, tiny());
+    let mut fresh = Replica::new(Kind::Memory, tiny());
+    work(&mut leader, 1, 20);
+    let snapshot = leader.snapshot();
+    let wanted_at_first = begin(fresh.store(), snapshot.snapshot.manifest()).unwrap().wants();
+
+    // A crash has kept the length of a part, and lost its content.
+    let manifest = snapshot.snapshot.description();
+    let file = manifest.file(&wanted_at_first[0].0).unwrap();
+    let directory = fresh.dir.path().join("group-0/incoming").join(manifest.directory_name());
+    std::fs::write(directory.join(format!("{}.part", file.name)), vec![0; file.bytes as usize]).unwrap();
+
+    let mut incoming = begin(fresh.store(), snapshot.snapshot.manifest()).unwrap();
+    assert_eq!(incoming.wants(), wanted_at_first);
+    assert!(send(&snapshot, &mut incoming, usize::MAX).unwrap());
+    now(incoming.finish()).unwrap();
+}
+
+#[test]
 fn an_incomplete_snapshot_is_not_finished() {
     let (mut leader, mut fresh) = (Replica::new(Kind::Memory, tiny()), Replica::new(Kind::Memory, tiny()));
     work(&mut leader, 1, 20);

@@ -1,4 +1,6 @@
-"""Runs the commands of docs/guides/fraud.md, and compares the documents with what the program prints and exports. run.sh runs it."""
+"""Runs the commands of docs/guides/fraud.md, and compares the documents with what the program prints and exports.
+run.sh runs it.
+"""
 
 import unittest
 

@@ -18,7 +18,8 @@ class Traffic(unittest.TestCase):
     maxDiff = 4_000
 
     def test_each_planted_merchant_is_frozen_before_its_payout_and_no_other_account_is(self):
-        # In the second, an honest shop sells furniture in the sale to people who have just bought vouchers up to their limit.
+        # In the second, an honest shop sells furniture in the sale to people who have just bought vouchers up to their
+        # limit.
         self.check_planted(1, END)
         self.check_planted(20, "2026-12-20")
 

@@ -241,7 +241,9 @@ class Ledger(Watched, World):
 
 
 class Delay:
-    """A proxy to the first node that holds back the requests with a text until `release`. It ends TLS with that node's certificate."""
+    """A proxy to the first node that holds back the requests with a text until `release`. It ends TLS with that node's
+    certificate.
+    """
 
     def __init__(self, ledger, text):
         self.text, self.is_holding, self.released = text.encode(), False, asyncio.Event()

@@ -3,7 +3,7 @@
 #
 #   services/tlog/tests/run.sh                all tests; the binaries must be built
 #   services/tlog/tests/run.sh -k WORD        only those with the word in their name
-#   services/tlog/tests/run.sh --benchmark    throughput over 1,000,000 events, and the time from a payment to its receipt
+#   services/tlog/tests/run.sh --benchmark    throughput over 1,000,000 events, and the time until a receipt
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")"
 # shellcheck source=tests/prepare.sh

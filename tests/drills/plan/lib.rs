@@ -1,8 +1,8 @@
 //! The plan of a drill: a TOML file that an operator can write for their own system.
 //!
 //! Invariants
-//! * A plan that was read can be carried out: whatever is wrong in the file is reported before anything starts, with the name of the
-//!   field.
+//! * A plan that was read can be carried out: whatever is wrong in the file is reported before anything starts, with
+//!   the name of the field.
 
 use std::{
     fs,

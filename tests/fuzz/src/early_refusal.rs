@@ -22,8 +22,8 @@ const PATHS: [&str; 2] = ["/jangbu.v1.Ledger/CreateTransfers", "/jangbu.v1.Ledge
 
 /// A call is refused or reaches the server, never both, and the server gets the headers that the client has sent.
 ///
-/// The first byte chooses where the byte stream is cut. Each further pair is a step of the client or of the overload, and its
-/// argument.
+/// The first byte chooses where the byte stream is cut. Each further pair is a step of the client or of the overload,
+/// and its argument.
 pub fn early_refusal(bytes: &[u8]) {
     let Some((cut, steps)) = bytes.split_first() else { return };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();

@@ -1,4 +1,5 @@
-//! Fuzz targets, one function for each decoder of untrusted bytes: no input may make it panic, or break the decoder's invariants.
+//! Fuzz targets, one function for each decoder of untrusted bytes: no input may make it panic, or break the decoder's
+//! invariants.
 //!
 //! ```text
 //! identity            identities in certificates, bearer tokens
@@ -15,7 +16,8 @@
 //! exported            tables of an export, taken back
 //! ```
 //!
-//! Not here: what is only reached through a running node (`node/src/peers/envelope.rs`, HTTP/2 itself): `tests/cluster/malformed_requests.rs`.
+//! Not here: what is only reached through a running node (`node/src/peers/envelope.rs`, HTTP/2 itself):
+//! `tests/cluster/malformed_requests.rs`.
 
 mod early_refusal;
 mod export;

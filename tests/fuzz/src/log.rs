@@ -60,7 +60,8 @@ pub fn log_record(bytes: &[u8]) {
     check(&bytes);
 }
 
-/// Recovers a log of reused segments after a crash; the bytes choose the crash and the bodies, forged headers among them.
+/// Recovers a log of reused segments after a crash; the bytes choose the crash and the bodies, forged headers among
+/// them.
 pub fn log_recovery(bytes: &[u8]) {
     assert_eq!(recover_hostile_bodies(KEY, bytes), Ok(()));
 }

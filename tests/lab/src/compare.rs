@@ -8,8 +8,8 @@
 //!     report     medians, spreads, ratios: tables or JSON
 //! ```
 //!
-//! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge. Compare ratios within one
-//! run, never figures of different runs or machines.
+//! Runs of the systems are interleaved, round by round, each with three fresh replicas that sync what they acknowledge.
+//! Compare ratios within one run, never figures of different runs or machines.
 //!
 //! Invariants
 //! * An interrupted or failed run still reports what it has measured.
@@ -57,7 +57,8 @@ const WARM_UP: Duration = Duration::from_millis(500);
 /// `--quick` begins no round that would end later at the pace so far: five minutes, less a margin for a slower round.
 const QUICK_TIME: Duration = Duration::from_secs(270);
 
-/// A phase hangs if it takes this long, beyond a multiple of the measured time. Above the systems' own timeouts, which say more.
+/// A phase hangs if it takes this long, beyond a multiple of the measured time. Above the systems' own timeouts, which
+/// say more.
 const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 
 #[derive(Debug, Args)]
@@ -69,7 +70,8 @@ const PHASE_PATIENCE: Duration = Duration::from_secs(180);
 
 TigerBeetle must be 0.17.9 or later, and needs 10 GiB of memory.")]
 pub struct Arguments {
-    /// Only the main workloads, only their highest rate, for a second each, and only as many rounds as fit into five minutes.
+    /// Only the main workloads, only their highest rate, for a second each, and only as many rounds as fit into five
+    /// minutes.
     #[arg(long)]
     quick: bool,
     /// What to compare. By default TigerBeetle is included if `tigerbeetle` is on the PATH.
@@ -182,7 +184,8 @@ impl Arguments {
         Ok(())
     }
 
-    /// Measures the first row of each group, for all of it. Replicas are killed last: one that has rejoined may still repair itself.
+    /// Measures the first row of each group, for all of it. Replicas are killed last: one that has rejoined may still
+    /// repair itself.
     async fn measure_rows(
         &self,
         system: &mut dyn System,

@@ -1,7 +1,8 @@
 //! Keeps the nodes on one CPU and this program on another, so that neither takes time from the other.
 //!
-//! The nodes may have a part of their CPU only: then the other one can send many times what they can answer. A script that
-//! confines itself and then executes the node program stands in for it, so that no thread of it ever runs elsewhere.
+//! The nodes may have a part of their CPU only: then the other one can send many times what they can answer. A script
+//! that confines itself and then executes the node program stands in for it, so that no thread of it ever runs
+//! elsewhere.
 
 use std::{
     fs, io,
@@ -63,8 +64,8 @@ impl Confinement {
         Ok(confinement)
     }
 
-    /// Gives the nodes that start from now on a share of their own, so many times the first nodes'. In one share with those,
-    /// catching up would take the leader's CPU, which a new machine can't.
+    /// Gives the nodes that start from now on a share of their own, so many times the first nodes'. In one share with
+    /// those, catching up would take the leader's CPU, which a new machine can't.
     pub fn separate_newcomers(&self, factor: f64) -> io::Result<()> {
         if self.quota.is_none() || self.newcomers.get().is_some() {
             return Ok(());

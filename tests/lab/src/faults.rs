@@ -8,9 +8,9 @@
 //! ```
 //!
 //! For each fault: the time until a payment that was sent after it is acknowledged, to a plain client at each healthy
-//! node, and to three clients with the client library, each of which began with another node. Then the fault is repaired,
-//! and the next begins. At the end every transfer is checked on every replica (`check_history`). A linearizable read
-//! that misses an acknowledged transfer ends the run.
+//! node, and to three clients with the client library, each of which began with another node. Then the fault is
+//! repaired, and the next begins. At the end every transfer is checked on every replica (`check_history`). A
+//! linearizable read that misses an acknowledged transfer ends the run.
 //!
 //! Exit status: 1 if a wait is above its bound, 2 for wrong arguments, 77 if this user may not make networks, 101 if an
 //! answer or a replica was wrong.

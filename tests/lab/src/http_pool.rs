@@ -39,8 +39,8 @@ impl Pool {
         Pool { address, transport, free: RefCell::default() }
     }
 
-    /// Returns the status and the body of the response. The request must be safe to repeat: a free connection may have been closed meanwhile, and
-    /// then it is sent again.
+    /// Returns the status and the body of the response. The request must be safe to repeat: a free connection may have
+    /// been closed meanwhile, and then it is sent again.
     pub async fn send(&self, request: &str) -> io::Result<(u16, Vec<u8>)> {
         let free = self.free.borrow_mut().pop();
         if let Some(connection) = free

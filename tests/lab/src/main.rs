@@ -16,7 +16,8 @@
 //!
 //! `tests/lab/run.sh` builds and runs it.
 //!
-//! Not here: the operator's load test (`jangbu load`), instruction counts (`tests/budget`), flame graphs (`profile.sh`).
+//! Not here: the operator's load test (`jangbu load`), instruction counts (`tests/budget`), flame graphs
+//! (`profile.sh`).
 
 #![allow(unreachable_pub, reason = "a binary has no public interface")]
 

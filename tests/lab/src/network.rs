@@ -9,8 +9,8 @@
 //!                 bridge `far`, to which a node can be moved
 //! ```
 //!
-//! Each node (in a drill, each data centre) has a network namespace, and this program has another one. None of them leads
-//! anywhere else, and the kernel removes them with their last process.
+//! Each node (in a drill, each data centre) has a network namespace, and this program has another one. None of them
+//! leads anywhere else, and the kernel removes them with their last process.
 
 use std::{
     env,
@@ -40,7 +40,8 @@ pub(crate) fn address(id: u64) -> String {
 /// Holds the id of the process that has left the host's namespaces. A process that inherits it has another id.
 const ENTERED: &str = "JANGBU_LAB_NAMESPACES";
 
-/// Restarts this program in new network and mount namespaces, unless it is in them. Fails if this user may not make them.
+/// Restarts this program in new network and mount namespaces, unless it is in them. Fails if this user may not make
+/// them.
 ///
 /// `unshare` moves only the calling thread, and `exec` ends the others.
 pub(crate) fn leave_the_host() -> io::Result<()> {

@@ -82,8 +82,8 @@ pub struct Arguments {
     /// The share of a CPU that all nodes have together. Below 100%, this needs root and control groups.
     #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
-    /// During the steps, connect to one node in a loop, and measure how soon new clients from other addresses pay at the
-    /// same port. The loop's handshakes lower the goodput.
+    /// During the steps, connect to one node in a loop, and measure how soon new clients from other addresses pay at
+    /// the same port. The loop's handshakes lower the goodput.
     #[arg(long)]
     newcomers: bool,
     /// Path of the node binary. Default: `jangbud` beside this binary.

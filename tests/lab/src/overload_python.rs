@@ -1,7 +1,8 @@
 //! `jangbu-lab overload-python`: a rush of calls through the Python library, with TLS and without.
 //!
-//! The library uses HTTP/1.1, where each request in flight needs a connection of its own. Slow responses make it open connections,
-//! and their TLS handshakes make responses slower. The run without TLS shows what the same nodes serve when connections are cheap.
+//! The library uses HTTP/1.1, where each request in flight needs a connection of its own. Slow responses make it open
+//! connections, and their TLS handshakes make responses slower. The run without TLS shows what the same nodes serve
+//! when connections are cheap.
 //!
 //! ```text
 //!     CPU 0          three nodes, with a part of it only            confinement
@@ -83,7 +84,8 @@ const LIBRARY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../clients/python
 /// The time in which the nodes must start, with their small share of a CPU.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How much longer than its steps the load generator may run. It has a minute to prepare, and a minute for its last calls.
+/// How much longer than its steps the load generator may run. It has a minute to prepare, and a minute for its last
+/// calls.
 const GENERATOR_MARGIN: Duration = Duration::from_secs(150);
 
 /// The value of `--cpu` that doesn't limit the nodes, in millionths.

@@ -23,7 +23,8 @@ pub fn machine() -> String {
 
 /// Returns after how many seconds a cluster has recovered for good, or `None` if it hasn't by the last second.
 ///
-/// `seconds` has two counts for each second after the overload: the requests that were served in time, and those that were offered.
+/// `seconds` has two counts for each second after the overload: the requests that were served in time, and those that
+/// were offered.
 pub fn recovered_after(seconds: impl Iterator<Item = (u64, u64)>) -> Option<usize> {
     let enough: Vec<bool> = seconds.map(|(served, offered)| served as f64 >= RECOVERED * offered as f64).collect();
     let last_bad = enough.iter().rposition(|is_enough| !is_enough);

@@ -47,7 +47,8 @@ pub fn tree(root: u32) -> Vec<u32> {
     pids
 }
 
-/// Of a process and its descendants; shared memory is counted once. Walks their page tables, so not while they are measured.
+/// Of a process and its descendants; shared memory is counted once. Walks their page tables, so not while they are
+/// measured.
 pub fn memory_bytes(root: u32) -> u64 {
     tree(root).iter().filter_map(|pid| field(&format!("/proc/{pid}/smaps_rollup"), "Pss:")).sum::<u64>() * 1_024
 }

@@ -1,5 +1,5 @@
-//! Every command, with invalid arguments and without a reachable node: it names the cause, and its exit code is the one that
-//! `--help` promises.
+//! Every command, with invalid arguments and without a reachable node: it names the cause, and its exit code is the one
+//! that `--help` promises.
 //!
 //! The commands are those that `--help` shows, so that a new one can't be forgotten.
 //!
@@ -72,7 +72,8 @@ const ASK_A_CLUSTER: &[&str] = &[
     "verify --audit",
 ];
 
-/// How each command that needs a file, a directory or a word is typed where that is missing, and the word that must be named.
+/// How each command that needs a file, a directory or a word is typed where that is missing, and the word that must be
+/// named.
 const ASK_A_FILE: &[(&str, &str)] = &[
     ("dev start --dir NOWHERE --jangbud NOWHERE", "NOWHERE"),
     ("dev stop --dir NOWHERE", "NOWHERE"),
@@ -157,7 +158,8 @@ fn every_command_fails_fast_and_names_the_unreachable_address() {
         let began = Instant::now();
         let output = run(&format!("{line} --endpoints {UNREACHABLE} --timeout 1s"));
         let said = complaint(&output) + &String::from_utf8_lossy(&output.stdout);
-        // Of a write whose time is up while a connection is tried, the client library doesn't claim that nothing was done.
+        // Of a write whose time is up while a connection is tried, the client library doesn't claim that nothing was
+        // done.
         let writes = ["transfer", "account create", "load"].iter().any(|write| line.starts_with(write));
         let codes = if writes { &[UNAVAILABLE, OUTCOME_UNKNOWN][..] } else { &[UNAVAILABLE] };
         let code = output.status.code().expect("it ends by itself");

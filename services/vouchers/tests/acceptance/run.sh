@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Tests paper notes, settlement, the status and the demo on real processes, with TLS and tokens. The binaries must be built.
+# Tests paper notes, settlement, the status and the demo on real processes, with TLS and tokens. The binaries must be
+# built.
 #
 #   services/vouchers/tests/acceptance/run.sh                with small sizes, in parallel
 #   services/vouchers/tests/acceptance/run.sh -k X           only the tests with X in their name

@@ -1,4 +1,6 @@
-"""A running voucher scheme: a cluster, the bank and instances of the service, with the least privilege that the guide recommends."""
+"""A running voucher scheme: a cluster, the bank and instances of the service, with the least privilege that the guide
+recommends.
+"""
 
 import csv
 import http.client
@@ -31,7 +33,9 @@ def signed(note):
 
 
 class Scheme(World):
-    """`day`: all its processes believe that it is noon of that day in Korea. `terms` replace values of the published terms."""
+    """`day`: all its processes believe that it is noon of that day in Korea. `terms` replace values of the published
+    terms.
+    """
 
     def __init__(self, nodes=3, merchants=3, day=None, **terms):
         super().__init__(nodes)
@@ -113,14 +117,14 @@ class Scheme(World):
         words = ["serve", *self.options(), *public, *operator, "--bank", self.bank, "--notice-file", "notice.toml"]
         return self.start(words, 2, **environment)
 
-    def request(self, address, route, body=None, headers={}):
+    def request(self, address, route, body=None, headers=None):
         """Makes one attempt, on this thread's connection. Returns the HTTP status and the body."""
         connections = vars(self.local)
         if address not in connections:
             connections[address] = http.client.HTTPConnection(address, timeout=PATIENCE_S)
             self.callback(connections[address].close)
         try:
-            connections[address].request(*route.split(), body and body.encode(), headers)
+            connections[address].request(*route.split(), body and body.encode(), headers or {})
             response = connections[address].getresponse()
             return response.status, response.read().decode()
         except (OSError, http.client.HTTPException):

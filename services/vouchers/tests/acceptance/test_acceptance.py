@@ -1,4 +1,6 @@
-"""The shops' side of the voucher service, on real processes. run.sh runs it; with --benchmark at full size, and with its time limits."""
+"""The shops' side of the voucher service, on real processes. run.sh runs it; with --benchmark at full size, and with
+its time limits.
+"""
 
 import csv
 import json

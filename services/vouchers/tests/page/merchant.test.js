@@ -1,4 +1,7 @@
-/** The page of a shop: paper notes with the service, without it and without a quorum; sales, holds and cancels. Started by run.sh. */
+/**
+ * The page of a shop: paper notes with the service, without it and without a quorum; sales, holds and cancels. Started
+ * by run.sh.
+ */
 
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";

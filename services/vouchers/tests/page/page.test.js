@@ -1,6 +1,7 @@
 /**
- * The service and its page as a person uses them: on a phone, in both languages, while the service dies and while a quorum is
- * missing. Then the HTTP API and the commands, as a hostile caller and an operator use them. Started by run.sh.
+ * The service and its page as a person uses them: on a phone, in both languages, while the service dies and while a
+ * quorum is missing. Then the HTTP API and the commands, as a hostile caller and an operator use them. Started by
+ * run.sh.
  */
 
 import assert from "node:assert/strict";

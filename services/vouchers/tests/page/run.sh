@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Tests the voucher service, its commands and its pages in a browser, on a cluster of three nodes with TLS on this machine.
+# Tests the voucher service, its commands and its pages in a browser, on a cluster of three nodes with TLS on this
+# machine.
 #
 #   services/vouchers/tests/page/run.sh            the binaries must be built
 #   services/vouchers/tests/page/run.sh DIRECTORY     also leaves pictures there

@@ -1,6 +1,7 @@
 /**
- * Starts a cluster, the bank, the service and a browser for the test file that imports it. The cluster has TLS, and the service a
- * token for its ledger alone. The terms are the published ones, with a key for paper, a small `offline_cap`, and a payout every day.
+ * Starts a cluster, the bank, the service and a browser for the test file that imports it. The cluster has TLS, and the
+ * service a token for its ledger alone. The terms are the published ones, with a key for paper, a small `offline_cap`,
+ * and a payout every day.
  */
 
 import assert from "node:assert/strict";

@@ -1,7 +1,9 @@
-//! Runs the load driver (`jangbu_ops::development::load::driver`) once per caller of a system, with a warm-up and sub-millisecond pacing.
+//! Runs the load driver (`jangbu_ops::development::load::driver`) once per caller of a system, with a warm-up and
+//! sub-millisecond pacing.
 //!
-//! In a closed loop, each caller sends its next request after the answer, which finds the highest rate. In an open loop, every request has a
-//! time at which it should be sent, and latency counts from then, even if a slow answer delayed it.
+//! In a closed loop, each caller sends its next request after the answer, which finds the highest rate. In an open
+//! loop, every request has a time at which it should be sent, and latency counts from then, even if a slow answer
+//! delayed it.
 //!
 //! ```text
 //!     pacer (a thread) ── a permit per request that is due ──► callers ── the next slot's time ──► request

@@ -1,4 +1,5 @@
-//! Measures one workload on one system: the highest rate, the latency at 80 % of it, and the rate after a follower was killed.
+//! Measures one workload on one system: the highest rate, the latency at 80 % of it, and the rate after a follower was
+//! killed.
 
 use std::time::{Duration, Instant};
 

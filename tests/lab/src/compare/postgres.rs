@@ -214,7 +214,8 @@ impl System for Postgres {
         self.processes.iter().flatten().map(|process| process.pid).collect()
     }
 
-    /// Chains within one transaction would each need a savepoint, and the other workloads have fewer accounts than the large one.
+    /// Chains within one transaction would each need a savepoint, and the other workloads have fewer accounts than the
+    /// large one.
     fn can(&self, row: &Row) -> bool {
         !matches!(row.work, Work::Pay { mix: Mix::Chains, .. })
             && row.accounts_count == crate::compare::workload::ACCOUNTS_COUNT
@@ -256,8 +257,8 @@ impl System for Postgres {
         .boxed()
     }
 
-    /// A checkpoint on all replicas, so that the killed one has less to replay. Not before other measurements: after a checkpoint
-    /// PostgreSQL logs whole pages.
+    /// A checkpoint on all replicas, so that the killed one has less to replay. Not before other measurements: after a
+    /// checkpoint PostgreSQL logs whole pages.
     fn make_ready_for_a_kill(&self) -> BoxFuture<'_, Result<()>> {
         async move {
             for replica in 0..self.ports.len() {

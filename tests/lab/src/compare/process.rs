@@ -63,8 +63,8 @@ pub async fn end(process: ProcessHandle, signal: libc::c_int, patience: Duration
     Ok(())
 }
 
-/// Ends a process and all its descendants by SIGKILL, like a power failure. All have ended when it returns: a new process might
-/// otherwise find their shared memory in use, and refuse to start.
+/// Ends a process and all its descendants by SIGKILL, like a power failure. All have ended when it returns: a new
+/// process might otherwise find their shared memory in use, and refuse to start.
 pub async fn kill_tree(process: ProcessHandle, patience: Duration) -> Result<()> {
     let descendants: Vec<u32> = crate::usage::tree(process.pid).into_iter().skip(1).collect();
     end(process, libc::SIGKILL, patience).await?;

@@ -87,8 +87,8 @@ const fn pay(name: &'static str, callers_count: u32, per_request: u32, mix: Mix)
 const LINEARIZABLE: Work = Work::Lookup(Freshness::Linearizable);
 const LOCAL: Work = Work::Lookup(Freshness::Local);
 
-/// Payments come first, so that accounts have a history. Random ids come late, as they remain in the indexes, and PostgreSQL orders a
-/// history by id. The large workload is last, as its accounts remain.
+/// Payments come first, so that accounts have a history. Random ids come late, as they remain in the indexes, and
+/// PostgreSQL orders a history by id. The large workload is last, as its accounts remain.
 pub const ROWS: &[Row] = &[
     pay("1 caller", 1, 1, Mix::Uniform).quick(),
     pay("16 callers", 16, 1, Mix::Uniform).quick(),

@@ -57,7 +57,8 @@ pub struct Planted {
     pub balance: Option<AccountId>,
 }
 
-/// Writes the files for these wallets, and returns the import of them. `has_errors`: as they come from a hurried operator.
+/// Writes the files for these wallets, and returns the import of them. `has_errors`: as they come from a hurried
+/// operator.
 pub fn write(
     directory: &Path,
     name: &str,

@@ -1,7 +1,7 @@
 //! Compares what people were told about their payments, and shops about their notes, with what the ledger has.
 //!
-//! The service derives the ledger's ids with its secret. The id that a person chose, and the numbers of wallets and merchants, are in
-//! `user_data_128`.
+//! The service derives the ledger's ids with its secret. The id that a person chose, and the numbers of wallets and
+//! merchants, are in `user_data_128`.
 
 use std::collections::HashMap;
 

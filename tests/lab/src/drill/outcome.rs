@@ -104,7 +104,8 @@ impl Outcome {
         self.longest_pause(ask, happened.from, happened.until + AFTERMATH)
     }
 
-    /// Of the phase with the highest load: how many people paid in a second, and which part that is of what is possible.
+    /// Of the phase with the highest load: how many people paid in a second, and which part that is of what is
+    /// possible.
     pub fn peak(&self) -> (f64, f64) {
         let (phase, seconds) = self.highest_phase();
         let paid = self.summary(Ask::Payment, seconds.clone()).answered as f64 / seconds.len() as f64;

@@ -1,8 +1,9 @@
 //! The people of a drill: what they ask of the voucher service, and what becomes of it.
 //!
-//! An open loop: each request is sent when it is due, however late earlier ones are answered. A phone turns to the other instance of the
-//! service if one can't be reached, with the same id. A request that is answered with "retry later" counts as refused.
-//! This module also stands for the gateway in front of the service: it has the gateway's token, and names each request's actor.
+//! An open loop: each request is sent when it is due, however late earlier ones are answered. A phone turns to the
+//! other instance of the service if one can't be reached, with the same id. A request that is answered with "retry
+//! later" counts as refused. This module also stands for the gateway in front of the service: it has the gateway's
+//! token, and names each request's actor.
 //!
 //! Invariants
 //! * Every payment that the service confirmed is recorded, also one that was confirmed too late for its person.
@@ -170,7 +171,8 @@ pub fn fields(token: &str, actor: impl Display) -> String {
     format!("host: localhost\r\nauthorization: Bearer {token}\r\nvoucher-actor: {actor}\r\n")
 }
 
-/// Sends the request of the wallet or merchant with this number. Returns the response's status, if one came in time, and its meaning.
+/// Sends the request of the wallet or merchant with this number. Returns the response's status, if one came in time,
+/// and its meaning.
 pub async fn send(instances: &[Pool], number: u64, request: &str, due: Instant) -> (Option<u16>, Outcome) {
     match timeout_at((due + PATIENCE).into(), exchange(instances, number, request)).await {
         // A refusal by the rules of the service or of the ledger is an answer, too.

@@ -1,4 +1,5 @@
-//! The report of a drill: one HTML file without scripts that needs no network. The first part is for everybody, the second for engineers.
+//! The report of a drill: one HTML file without scripts that needs no network. The first part is for everybody, the
+//! second for engineers.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The shops of a drill: they check and redeem paper notes beside the people's load, at a constant rate.
 //!
-//! A shop checks a note once, and redeems it whatever the check said. It repeats the redemption with the same id until it has a
-//! result, as the merchant's page does.
+//! A shop checks a note once, and redeems it whatever the check said. It repeats the redemption with the same id until
+//! it has a result, as the merchant's page does.
 
 use std::{
     cell::RefCell,
@@ -53,7 +53,8 @@ struct Shops<'a> {
     deadline: Instant,
 }
 
-/// Offers the notes with these codes. Returns the tally of all requests, with repetitions, and the offers in the notes' order.
+/// Offers the notes with these codes. Returns the tally of all requests, with repetitions, and the offers in the notes'
+/// order.
 pub async fn trade(addresses: &[String], token: &str, codes: &[String], began: Instant) -> (Tally, Vec<Offer>) {
     let due = |note: u64| began + Duration::from_millis(1_000 * note / NOTES_PER_SECOND);
     let (tally, deadline) = (RefCell::new(Tally::new(began)), due(codes.len() as u64) + DRAIN_TIMEOUT);

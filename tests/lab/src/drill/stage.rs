@@ -260,7 +260,8 @@ impl Stage<'_> {
         wallets.ok_or_else(|| Failure::general("jangbu-vouchers ids: the output isn't one row for each wallet"))
     }
 
-    /// Prints notes, and sells them to the first of the wallets from 1 to `buyers_count`. Returns their codes: signed and short in turn.
+    /// Prints notes, and sells them to the first of the wallets from 1 to `buyers_count`. Returns their codes: signed
+    /// and short in turn.
     pub async fn sell_notes(&self, count: u64, buyers_count: u64) -> Result<Vec<String>, Failure> {
         let files = [("terms", TERMS), ("secret-file", SECRET), ("signing-key", SIGNING_KEY)];
         let mut options = Vec::from(files.map(|(option, name)| format!("--{option}={}", self.path(name))));
@@ -402,8 +403,8 @@ impl Stage<'_> {
         Ok("one of the two instances that people's phones talk to was killed".into())
     }
 
-    /// The rules that were broken, as the voucher service's own audit of the whole ledger finds. Waits until the service has finished or
-    /// reversed the purchases that were interrupted.
+    /// The rules that were broken, as the voucher service's own audit of the whole ledger finds. Waits until the
+    /// service has finished or reversed the purchases that were interrupted.
     pub async fn breaches(&self) -> Result<Vec<String>, Failure> {
         #[derive(Deserialize)]
         struct Audit {

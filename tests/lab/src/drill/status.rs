@@ -93,7 +93,8 @@ pub fn text(changes: &[Change]) -> String {
 
 /// Returns a sentence for each outage, and whether the status showed it in time.
 ///
-/// An outage is [`OUTAGE_MIN`] or more seconds in a row in each of which less than half of a function's requests were answered.
+/// An outage is [`OUTAGE_MIN`] or more seconds in a row in each of which less than half of a function's requests were
+/// answered.
 pub fn outages(outcome: &Outcome) -> Vec<(String, bool)> {
     let (people, mut outages) = (&outcome.experience.tally, Vec::new());
     let [payment, purchase, inquiry] = [Ask::Payment, Ask::Purchase, Ask::Balance].map(|ask| (people, ask as usize));

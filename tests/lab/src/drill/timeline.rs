@@ -1,7 +1,8 @@
-//! Shows, for each second of a drill, where requests waited: in the load generator, in the service's queue, or for the ledger.
+//! Shows, for each second of a drill, where requests waited: in the load generator, in the service's queue, or for the
+//! ledger.
 //!
-//! Probes measure the first two, at no cost per request. The rest of a request's latency is the ledger's. The probe of the queue
-//! also records the service's status.
+//! Probes measure the first two, at no cost per request. The rest of a request's latency is the ledger's. The probe of
+//! the queue also records the service's status.
 
 use std::{
     fmt::Write as _,

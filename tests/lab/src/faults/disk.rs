@@ -1,4 +1,5 @@
-//! A file system for each node, which can hang like a network disk whose other end is gone; and a log thread that hangs.
+//! A file system for each node, which can hang like a network disk whose other end is gone; and a log thread that
+//! hangs.
 
 use std::{
     fs::{self, DirEntry, File},

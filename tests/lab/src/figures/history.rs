@@ -1,4 +1,5 @@
-//! Measures whether a long history of random ids makes transfers dearer, and what restart, replacement and restore take with it.
+//! Measures whether a long history of random ids makes transfers dearer, and what restart, replacement and restore take
+//! with it.
 //!
 //! ```text
 //!     fill, in ten tenths -> restart node 1 -> replace a follower under load -> back up -> delete the cluster -> restore
@@ -29,7 +30,8 @@ use crate::{results::short, usage};
 pub const TRANSFERS_COUNT: u64 = 60_000_000;
 const ACCOUNTS_COUNT: u64 = 1_000_000;
 const BATCH_COUNT: u64 = 8_000;
-/// Transfers per request during the replacement: a load that leaves the new node CPU time to catch up, and doesn't fill the disk.
+/// Transfers per request during the replacement: a load that leaves the new node CPU time to catch up, and doesn't fill
+/// the disk.
 const REPLACEMENT_BATCH_COUNT: u64 = 10;
 const CLIENTS_COUNT: u32 = 4;
 
@@ -91,7 +93,8 @@ pub(super) async fn measure(transfers_count: u64, report: &mut Report) -> Result
     Ok(())
 }
 
-/// Creates the accounts and the transfers in one load, and records its tenths. Returns the number of acknowledged transfers.
+/// Creates the accounts and the transfers in one load, and records its tenths. Returns the number of acknowledged
+/// transfers.
 async fn fill(cluster: &mut Cluster, accounts_count: u64, count: u64, report: &mut Report) -> Result<u64, Failure> {
     output::note(format!("creating {} accounts and {} transfers", text::grouped(accounts_count), text::grouped(count)));
     // In a short run, a tenth still has many requests.
@@ -124,7 +127,8 @@ async fn fill(cluster: &mut Cluster, accounts_count: u64, count: u64, report: &m
     Ok(acknowledged)
 }
 
-/// Kills a follower under load, deletes its directory, and replaces it. Returns the number of transfers acknowledged meanwhile.
+/// Kills a follower under load, deletes its directory, and replaces it. Returns the number of transfers acknowledged
+/// meanwhile.
 async fn replace(cluster: &mut Cluster, accounts_count: u64, report: &mut Report) -> Result<u64, Failure> {
     let leader = cluster.leader().await;
     let lost = cluster.other_than(&[leader]);
@@ -186,7 +190,8 @@ async fn back_up_and_restore(cluster: Cluster, report: &mut Report) -> Result<Cl
     Ok(restored)
 }
 
-/// Has every replica recompute its state, and checks the number of transfers. Returns the digest and the totals that they agree on.
+/// Has every replica recompute its state, and checks the number of transfers. Returns the digest and the totals that
+/// they agree on.
 async fn verified(cluster: &Cluster, acknowledged: u64) -> Result<Value, Failure> {
     output::note("verifying");
     let json = command(cluster, &cluster.ids(), &["verify", "--timeout", "1h", "-o", "json"]).await?;
@@ -212,7 +217,8 @@ async fn command(cluster: &Cluster, nodes: &[u64], arguments: &[&str]) -> Result
     Ok(ended.stdout)
 }
 
-/// Creates the accounts and starts a closed loop with random ids, which ends after `count` transfers or when it is stopped.
+/// Creates the accounts and starts a closed loop with random ids, which ends after `count` transfers or when it is
+/// stopped.
 async fn begin_load(
     cluster: &Cluster,
     accounts: u64,
@@ -241,7 +247,8 @@ async fn begin_load(
     load.begin(&endpoints, TIMEOUT, &cluster.transport()).await
 }
 
-/// Waits until so many transfers are acknowledged. If none is for twice the clients' patience, it stops the load, which then reports why.
+/// Waits until so many transfers are acknowledged. If none is for twice the clients' patience, it stops the load, which
+/// then reports why.
 async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
     let (mut last, mut moved) = (run.acknowledged(), Instant::now());
     while last < count && !workers.iter().all(|(_, worker)| worker.is_finished()) {

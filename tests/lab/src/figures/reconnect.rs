@@ -1,4 +1,5 @@
-//! Measures how soon thousands of clients are served again when their node dies: each needs a new TLS connection at once.
+//! Measures how soon thousands of clients are served again when their node dies: each needs a new TLS connection at
+//! once.
 
 use std::time::{Duration, Instant};
 

@@ -71,7 +71,8 @@ impl Panel<'_> {
         self.left + self.width * (multiple.ln() - lowest) / (highest - lowest).max(f64::EPSILON)
     }
 
-    /// `highest`: of the scale; by default that of the values. `is_filled`: each series has the area down to the one before it.
+    /// `highest`: of the scale; by default that of the values. `is_filled`: each series has the area down to the one
+    /// before it.
     fn draw(&self, svg: &mut String, title: &str, series: &[Series], highest: Option<f64>, is_filled: bool) {
         let bottom = self.top + PANEL_HEIGHT;
         let values = self.curve.steps.iter().flat_map(|step| series.iter().map(|(_, _, value)| value(step)));

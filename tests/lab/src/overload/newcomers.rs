@@ -1,7 +1,9 @@
-//! Measures how soon a new client pays at an overloaded node, while another address connects to the same port in a loop.
+//! Measures how soon a new client pays at an overloaded node, while another address connects to the same port in a
+//! loop.
 //!
-//! An overloaded node limits TLS handshakes, and keeps a reserve for addresses that connect rarely. The loop comes from the address
-//! of the other clients, and takes every handshake that it can get. Each newcomer comes from a loopback address of its own.
+//! An overloaded node limits TLS handshakes, and keeps a reserve for addresses that connect rarely. The loop comes from
+//! the address of the other clients, and takes every handshake that it can get. Each newcomer comes from a loopback
+//! address of its own.
 
 use std::{
     cell::Cell,
@@ -76,11 +78,13 @@ pub struct Attempts {
 pub struct NewcomersResult {
     pub count: usize,
     pub paid_count: usize,
-    /// The time from a newcomer's first connection until its payment was acknowledged. Newcomers that gave up aren't included.
+    /// The time from a newcomer's first connection until its payment was acknowledged. Newcomers that gave up aren't
+    /// included.
     pub wait_median_ms: Option<f64>,
     pub wait_worst_ms: Option<f64>,
     pub loop_connections_count: usize,
-    /// If the loop completed a handshake on every connection, the node never limited handshakes, and the waits prove nothing.
+    /// If the loop completed a handshake on every connection, the node never limited handshakes, and the waits prove
+    /// nothing.
     pub loop_handshakes_count: usize,
 }
 
@@ -180,7 +184,8 @@ fn tls_credentials(cluster: &LocalCluster) -> Result<Arc<TlsCredentials>, Failur
 }
 
 impl Attempts {
-    /// Summarizes the attempts that began at or after `from`. Earlier attempts met the preparation of the load, not the load.
+    /// Summarizes the attempts that began at or after `from`. Earlier attempts met the preparation of the load, not the
+    /// load.
     pub fn since(mut self, from: Instant) -> NewcomersResult {
         self.waits.retain(|(began, _)| *began >= from);
         self.connections.retain(|(began, _)| *began >= from);

@@ -74,7 +74,8 @@ pub struct StepResult {
     pub cpu_seconds: f64,
     /// The payments of a modest client in another ledger.
     pub bystander: ClassSummary,
-    /// Requests on the connections, with retries. Fewer than were offered if the library holds some back or batches them.
+    /// Requests on the connections, with retries. Fewer than were offered if the library holds some back or batches
+    /// them.
     pub sent: u64,
     #[serde(flatten)]
     pub summary: Summary,

@@ -14,7 +14,8 @@ const TLS_RATIO_MIN: f64 = 0.9;
 /// The cluster must recover within so many seconds after the load has fallen.
 const RECOVERY_SECONDS_MAX: usize = 5;
 
-/// If a larger part of a step's calls starts late, the step shows the limit of the load generator, not that of the nodes.
+/// If a larger part of a step's calls starts late, the step shows the limit of the load generator, not that of the
+/// nodes.
 const STARTED_LATE_MAX: f64 = 0.05;
 
 /// How the clients and the nodes of a run connect.
@@ -80,7 +81,8 @@ struct Step {
 struct Recovery {
     /// How many seconds the load went on after it had fallen.
     observed_s: usize,
-    /// After how many seconds enough calls were served in time again. It is absent if that didn't happen while the load went on.
+    /// After how many seconds enough calls were served in time again. It is absent if that didn't happen while the load
+    /// went on.
     recovered_after_s: Option<usize>,
 }
 

@@ -1,0 +1,68 @@
+//! Checks that comments in the repository's sources keep to the line width, which no formatter enforces for them.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+/// The line width in characters, as in `rustfmt.toml`.
+const COLUMNS_MAX: usize = 120;
+
+/// The directories and files that aren't our sources.
+const SKIPPED: [&str; 5] = [".git", ".venv", "target", "node_modules", "lit-html.js"];
+
+#[test]
+fn comments_keep_to_the_line_width() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").canonicalize().expect("the repository exists");
+    let mut too_wide = Vec::new();
+    for file in files_in(&root) {
+        let Some(markers) = comment_markers(&file) else { continue };
+        let source = fs::read_to_string(&file).expect("a source is text");
+        for (index, line) in source.lines().enumerate() {
+            if is_too_wide_comment(line, markers) {
+                too_wide.push(format!("{}:{}", file.display(), index + 1));
+            }
+        }
+    }
+    assert!(too_wide.is_empty(), "these comments exceed {COLUMNS_MAX} columns:\n{}", too_wide.join("\n"));
+}
+
+/// Returns the words that begin a line of a comment in this file, or `None` if the file isn't source code.
+/// The first of them can also begin a comment after code.
+fn comment_markers(file: &Path) -> Option<&'static [&'static str]> {
+    match file.extension()?.to_str()? {
+        "rs" | "proto" => Some(&["//", "///", "//!"]),
+        "js" | "ts" | "java" => Some(&["//", "/**", "*"]),
+        "py" | "sh" => Some(&["#", "#:"]),
+        _ => None,
+    }
+}
+
+/// Returns whether a line that is too wide is a comment, or ends in one. The rows of a table can't be wrapped, so they
+/// may be wider.
+fn is_too_wide_comment(line: &str, markers: &[&str]) -> bool {
+    if line.chars().count() <= COLUMNS_MAX {
+        return false;
+    }
+    let words: Vec<&str> = line.split_whitespace().collect();
+    match words.as_slice() {
+        [first, "|", ..] if markers.contains(first) => false,
+        [first, ..] if markers.contains(first) => true,
+        _ => words.contains(&markers[0]),
+    }
+}
+
+fn files_in(directory: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if SKIPPED.iter().any(|name| entry.file_name() == *name) {
+            continue;
+        }
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            files.extend(files_in(&entry.path()));
+        } else {
+            files.push(entry.path());
+        }
+    }
+    files
+}
