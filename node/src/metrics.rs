@@ -68,7 +68,7 @@ pub struct Metrics {
     /// Snapshots that other nodes sent and that couldn't be opened here. Must be 0.
     pub snapshots_refused: Counter,
     /// The number of expiry entries that this node has proposed.
-    pub pulses: Counter,
+    pub expiry_entries: Counter,
     /// The number of leader changes that this node has seen, including the first election.
     pub leader_changes: Counter,
     certificate_expiry: Family<CertificateLabels, Gauge>,
@@ -273,7 +273,7 @@ impl Metrics {
             digest_mismatches: Counter::default(),
             clock_wrong: Gauge::default(),
             snapshots_refused: Counter::default(),
-            pulses: Counter::default(),
+            expiry_entries: Counter::default(),
             leader_changes: Counter::default(),
             certificate_expiry: Family::default(),
             raft: RaftGauges::default(),
@@ -341,7 +341,11 @@ impl Metrics {
             "Snapshots from other nodes that can't be opened; must be 0",
             self.snapshots_refused.clone(),
         );
-        registry.register("pulses", "Entries proposed to expire pending transfers", self.pulses.clone());
+        registry.register(
+            "expiry_entries",
+            "Entries proposed to expire pending transfers",
+            self.expiry_entries.clone(),
+        );
         registry.register(
             "raft_leader_changes",
             "Leader changes seen by this node, including the first election",

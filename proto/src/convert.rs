@@ -34,6 +34,4 @@ pub use reply::{
     transfer_details_reply, transfers, view_of_applied,
 };
 pub(crate) use request::check_amount_set;
-pub use request::{
-    accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire,
-};
+pub use request::{accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire};

@@ -19,7 +19,7 @@ use jangbu_ledger::{Account, AccountRecord, EventNumber};
 use jangbu_raft_log::error::StoreError;
 
 use crate::{
-    codec::{self, SEAL_BYTES},
+    codec::{self, TRAILER_BYTES},
     engine::Engine,
     schema::{self, ACCOUNTS_PER_PAGE, Family},
     state_header::StateHeader,
@@ -85,7 +85,7 @@ fn slots_of_stripe(stripe: usize, count: usize, per_stripe: usize) -> Range<usiz
 pub fn pages(first: usize, accounts: &[AccountRecord]) -> impl Iterator<Item = (u32, Vec<u8>)> {
     assert_eq!(first % ACCOUNTS_PER_PAGE, 0, "what is written begins with a page");
     accounts.chunks(ACCOUNTS_PER_PAGE).zip(first / ACCOUNTS_PER_PAGE..).map(|(accounts, number)| {
-        let mut payload = Vec::with_capacity(accounts.len() * Account::BYTES + SEAL_BYTES);
+        let mut payload = Vec::with_capacity(accounts.len() * Account::BYTES + TRAILER_BYTES);
         for account in accounts {
             let mut record = [0; Account::BYTES];
             account.encode(&mut record);
@@ -110,7 +110,7 @@ pub fn read(
 
     let mut seen = slots.start;
     engine.scan(Family::Accounts, &from, &to, &mut |key, value| {
-        let payload = codec::unseal(Family::Accounts, key, value)?;
+        let payload = codec::verify_checksum(Family::Accounts, key, value)?;
         let (records, rest) = payload.as_chunks::<{ Account::BYTES }>();
         if key != schema::accounts_page((seen / ACCOUNTS_PER_PAGE) as u32) || !rest.is_empty() {
             return Err(codec::corrupt(Family::Accounts, key, "is not the next page"));

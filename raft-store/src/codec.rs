@@ -1,4 +1,4 @@
-//! Encodes values of the state with a version and a checksum over themselves and their key ("sealed"), and numbers in
+//! Encodes values of the state with a version and a checksum over themselves and their key, and numbers in
 //! few bytes.
 //!
 //! ```text
@@ -6,7 +6,7 @@
 //! ```
 //!
 //! The checksum covers the key, so that a value under the wrong key is noticed as well as a flipped bit. It is at the
-//! end, so that a page is built and sealed in one buffer.
+//! end, so that a page is built and checksummed in one buffer.
 //!
 //! Not here: the log's records and the snapshot's manifest, which have checksums of their own (`raft-log`).
 
@@ -17,20 +17,20 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use crate::schema::{FORMAT, Family};
 
 /// The size of version and checksum.
-pub const SEAL_BYTES: usize = 9;
+pub const TRAILER_BYTES: usize = 9;
 
 /// Appends version and checksum to a payload.
-pub fn seal(family: Family, key: &[u8], mut payload: Vec<u8>) -> Vec<u8> {
+pub fn add_checksum(family: Family, key: &[u8], mut payload: Vec<u8>) -> Vec<u8> {
     payload.push(FORMAT);
     let checksum = xxh3_64_with_seed(&payload, seed(family, key));
     payload.extend_from_slice(&checksum.to_le_bytes());
     payload
 }
 
-/// Verifies a sealed value and returns its payload.
+/// Verifies a checksummed value and returns its payload.
 pub fn unseal<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
-    let Some(payload_bytes) = value.len().checked_sub(SEAL_BYTES) else {
-        return Err(corrupt(family, key, "is too short to be sealed"));
+    let Some(payload_bytes) = value.len().checked_sub(TRAILER_BYTES) else {
+        return Err(corrupt(family, key, "is too short to have a checksum"));
     };
     let (covered, checksum) = value.split_at(payload_bytes + 1);
     if xxh3_64_with_seed(covered, seed(family, key)).to_le_bytes() != checksum {
@@ -234,29 +234,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_sealed_value_can_be_read_back() {
-        let sealed = seal(Family::Meta, b"stamp", b"what was written".to_vec());
-        assert_eq!(unseal(Family::Meta, b"stamp", &sealed).unwrap(), b"what was written");
+    fn a_checksummed_value_can_be_read_back() {
+        let checksummed = add_checksum(Family::Meta, b"stamp", b"what was written".to_vec());
+        assert_eq!(verify_checksum(Family::Meta, b"stamp", &checksummed).unwrap(), b"what was written");
     }
 
     #[test]
     fn any_flipped_bit_is_noticed() {
-        let sealed = seal(Family::Journal, b"key", b"a page".to_vec());
-        for bit in 0..sealed.len() * 8 {
-            let mut damaged = sealed.clone();
+        let checksummed = add_checksum(Family::Journal, b"key", b"a page".to_vec());
+        for bit in 0..checksummed.len() * 8 {
+            let mut damaged = checksummed.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(unseal(Family::Journal, b"key", &damaged).is_err(), "bit {bit}");
+            assert!(verify_checksum(Family::Journal, b"key", &damaged).is_err(), "bit {bit}");
         }
-        for length in 0..sealed.len() {
-            assert!(unseal(Family::Journal, b"key", &sealed[..length]).is_err(), "cut to {length}");
+        for length in 0..checksummed.len() {
+            assert!(verify_checksum(Family::Journal, b"key", &checksummed[..length]).is_err(), "cut to {length}");
         }
     }
 
     #[test]
     fn a_value_under_another_key_is_noticed() {
-        let sealed = seal(Family::Journal, b"key", b"a page".to_vec());
-        assert!(unseal(Family::Journal, b"kez", &sealed).is_err());
-        assert!(unseal(Family::Accounts, b"key", &sealed).is_err());
+        let checksummed = add_checksum(Family::Journal, b"key", b"a page".to_vec());
+        assert!(verify_checksum(Family::Journal, b"kez", &checksummed).is_err());
+        assert!(verify_checksum(Family::Accounts, b"key", &checksummed).is_err());
     }
 
     #[test]

@@ -163,8 +163,8 @@ impl WriteBatch {
     }
 
     /// Puts a payload with version and checksum ([`crate::codec`]).
-    pub fn put_sealed(&mut self, family: Family, key: &[u8], payload: Vec<u8>) {
-        self.put(family, key, crate::codec::seal(family, key, payload));
+    pub fn put_checksummed(&mut self, family: Family, key: &[u8], payload: Vec<u8>) {
+        self.put(family, key, crate::codec::add_checksum(family, key, payload));
     }
 
     pub fn delete(&mut self, family: Family, key: &[u8]) {
@@ -181,12 +181,12 @@ impl WriteBatch {
     }
 }
 
-/// Reads a sealed value and verifies it.
-pub fn get_sealed(engine: &dyn Engine, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+/// Reads a checksummed value and verifies it.
+pub fn get_checksummed(engine: &dyn Engine, family: Family, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
     let Some(value) = engine.get(family, key)? else {
         return Ok(None);
     };
-    let length = crate::codec::unseal(family, key, &value)?.len();
+    let length = crate::codec::verify_checksum(family, key, &value)?.len();
     Ok(Some(value.slice(..length)))
 }
 
@@ -206,7 +206,7 @@ pub fn scrub(engine: &dyn Engine) -> Result<Scrubbed, StoreError> {
     let mut scrubbed = Scrubbed::default();
     for family in Family::ALL {
         engine.scan(family, &[], AFTER_ALL_KEYS, &mut |key, value| {
-            crate::codec::unseal(family, key, value)?;
+            crate::codec::verify_checksum(family, key, value)?;
             scrubbed.values_count += 1;
             scrubbed.values_bytes += value.len() as u64;
             Ok(())

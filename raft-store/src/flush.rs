@@ -133,8 +133,8 @@ impl Flushes {
         self.in_progress = None;
         let flushed = flushed.map_err(|cause| StoreError::Fenced(cause.to_string()))?;
         let mut state = self.shared.write();
-        state.books.forget_sealed();
-        state.control.forget_frozen();
+        state.books.forget_checksummed();
+        state.control.forget_sealed();
         state.flushed = flushed;
         Ok(())
     }
@@ -182,7 +182,7 @@ impl FlushInput {
         };
         let new_slots = state.flushed.header.accounts_count..header.accounts_count;
         let account_texts = rows::account_text_rows(&state.books, new_slots);
-        let audit = state.control.freeze();
+        let audit = state.control.seal();
         // An empty control state isn't written, because binaries of version 1 don't know its row.
         let control = if state.control.records_count() > 0 { Some(state.control.encode()) } else { None };
         FlushInput { sealed, accounts, account_texts, header, control, audit }

@@ -30,7 +30,7 @@ pub use self::ids::{FilterUsage, FoundId};
 use self::open_pendings::OpenPendings;
 use crate::{
     codec,
-    engine::{Engine, get_sealed},
+    engine::{Engine, get_checksummed},
     journal::{self, JournalPage},
     runs::{Catalogue, Cursor, RunKind, pair},
     schema::{self, ADMIN, CATALOGUE, EVENTS_PER_PAGE, Family, HASH_KEY, TAIL},
@@ -59,7 +59,7 @@ impl FlushedState {
         let header = StateHeader::read(engine.as_ref())?;
         let new_key = if header.applied.is_none() { new_key } else { None };
         let hash_key = read_hash_key(engine.as_ref(), new_key)?;
-        let catalogue = match get_sealed(engine.as_ref(), Family::Meta, CATALOGUE)? {
+        let catalogue = match get_checksummed(engine.as_ref(), Family::Meta, CATALOGUE)? {
             None => Catalogue::default(),
             Some(payload) => Catalogue::decode(&payload)
                 .ok_or_else(|| codec::corrupt(Family::Meta, CATALOGUE, "is not a catalogue"))?,
@@ -104,7 +104,7 @@ impl FlushedState {
         let mut wanted = in_pages.peekable();
         let mut events = Vec::with_capacity(numbers.len());
         self.engine.get_many(Family::Journal, &keys, &mut |key, value| {
-            let found = JournalPage::decode(codec::unseal(Family::Journal, key, value)?, EVENTS_PER_PAGE);
+            let found = JournalPage::decode(codec::verify_checksum(Family::Journal, key, value)?, EVENTS_PER_PAGE);
             while let Some(number) = wanted.next_if(|number| key == key_of(number)) {
                 let (page, index) = journal::place(*number);
                 events.push(found.as_ref().and_then(|found| found.event(index)).ok_or_else(|| not_a_page(page))?);
@@ -125,7 +125,8 @@ impl FlushedState {
     /// Reads a full page of the journal from disk.
     pub fn page(&self, page: u64) -> Result<JournalPage, StoreError> {
         let key = schema::journal_page(page);
-        let payload = get_sealed(self.engine.as_ref(), Family::Journal, &key)?.ok_or_else(|| missing_page(page))?;
+        let payload =
+            get_checksummed(self.engine.as_ref(), Family::Journal, &key)?.ok_or_else(|| missing_page(page))?;
         JournalPage::decode(payload, EVENTS_PER_PAGE).ok_or_else(|| not_a_page(page))
     }
 
@@ -154,7 +155,7 @@ impl FlushedState {
         let from = schema::journal_page(page);
         let to = schema::journal_page(end_page);
         self.engine.scan(Family::Journal, &from, &to, &mut |key, value| {
-            let payload = codec::unseal(Family::Journal, key, value)?;
+            let payload = codec::verify_checksum(Family::Journal, key, value)?;
             if key != schema::journal_page(page) {
                 return Err(not_a_page(page));
             }
@@ -261,7 +262,7 @@ impl FlushedState {
 
     /// Reads the control state that was last flushed.
     pub fn control(&self) -> Result<ControlState, StoreError> {
-        match get_sealed(self.engine.as_ref(), Family::Meta, ADMIN)? {
+        match get_checksummed(self.engine.as_ref(), Family::Meta, ADMIN)? {
             None => Ok(ControlState::default()),
             Some(payload) => ControlState::decode(&payload)
                 .ok_or_else(|| codec::corrupt(Family::Meta, ADMIN, "is not a control state")),
@@ -276,7 +277,7 @@ impl FlushedState {
                 break;
             }
             let key = schema::audit_row(number);
-            let Some(payload) = get_sealed(self.engine.as_ref(), Family::Rows, &key)? else { break };
+            let Some(payload) = get_checksummed(self.engine.as_ref(), Family::Rows, &key)? else { break };
             let record = AuditRecord::decode(&payload[..]);
             records.push(record.map_err(|_| codec::corrupt(Family::Rows, &key, "is not a record of the audit trail"))?);
         }
@@ -341,7 +342,7 @@ impl FlushedState {
     pub fn expiries(&self, visit: &mut dyn FnMut(u64, EventNumber, u32)) -> Result<(), StoreError> {
         let (from, to) = schema::expiry_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            let payload = codec::unseal(Family::Rows, key, value)?;
+            let payload = codec::verify_checksum(Family::Rows, key, value)?;
             let row = schema::parse_expiry_row(key).zip(codec::Take::new(payload).u32());
             let ((at, pending), ledger) =
                 row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of an expiry"))?;
@@ -355,7 +356,7 @@ impl FlushedState {
     pub fn burnt_ids(&self, visit: &mut dyn FnMut(TransferId)) -> Result<(), StoreError> {
         let (from, to) = schema::burnt_rows();
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            let payload = codec::unseal(Family::Rows, key, value)?;
+            let payload = codec::verify_checksum(Family::Rows, key, value)?;
             let row = schema::parse_burnt_row(key).zip(codec::Take::new(payload).u64());
             let (id, flushed_at) =
                 row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a burnt id"))?;
@@ -369,7 +370,7 @@ impl FlushedState {
 
 /// Returns the stored hash key, or `new_key` if there is none. With any other key, lookups would miss stored ids.
 fn read_hash_key(engine: &dyn Engine, new_key: Option<HashKey>) -> Result<HashKey, StoreError> {
-    let key = match get_sealed(engine, Family::Meta, HASH_KEY)? {
+    let key = match get_checksummed(engine, Family::Meta, HASH_KEY)? {
         Some(payload) => payload[..].try_into().ok().map(HashKey::new),
         None => new_key,
     };
@@ -395,7 +396,7 @@ fn read_tail(engine: &dyn Engine, header: &StateHeader) -> Result<(Vec<JournalEv
         return Ok((Vec::new(), header.head.last_transfer_timestamp));
     }
     let damaged = || codec::corrupt(Family::Meta, TAIL, "is not the tail of this journal");
-    let payload = get_sealed(engine, Family::Meta, TAIL)?.ok_or_else(damaged)?;
+    let payload = get_checksummed(engine, Family::Meta, TAIL)?.ok_or_else(damaged)?;
     let page = JournalPage::decode(payload, count).ok_or_else(damaged)?;
     Ok((page.events().ok_or_else(damaged)?, page.transfer_floor))
 }

@@ -59,7 +59,7 @@ pub enum PayloadView {
     /// Requests of clients that were marked as skipped (`skip.rs`).
     Skipped { requests: usize, events: usize, bytes: usize },
     /// An expiry entry, which expires pending transfers.
-    Pulse { time: u64 },
+    Expiry { time: u64 },
     /// An administrative action.
     Admin { time: u64, bytes: usize },
     /// A command that this binary can't read, and why.
@@ -171,7 +171,7 @@ impl PayloadView {
         match batch.kind() {
             Kind::Batch => Self::Batch { time, requests, events, bytes },
             Kind::Skipped => Self::Skipped { requests, events, bytes },
-            Kind::Expiry => Self::Pulse { time },
+            Kind::Expiry => Self::Expiry { time },
             Kind::Admin => Self::Admin { time, bytes },
         }
     }

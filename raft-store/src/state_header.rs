@@ -14,7 +14,7 @@ use jangbu_raft_log::{
 
 use crate::{
     codec::{self, Put, Take},
-    engine::{Engine, get_sealed},
+    engine::{Engine, get_checksummed},
     schema::{Family, STATE_HEADER},
 };
 
@@ -51,7 +51,7 @@ impl StateHeader {
 
     /// Reads the header of a state; that of an empty one if nothing was flushed yet.
     pub fn read(engine: &dyn Engine) -> Result<StateHeader, StoreError> {
-        match get_sealed(engine, Family::Meta, STATE_HEADER)? {
+        match get_checksummed(engine, Family::Meta, STATE_HEADER)? {
             None => Ok(StateHeader::start()),
             Some(payload) => {
                 let header = StateHeader::decode(&payload)

@@ -46,7 +46,7 @@ use crate::{
 
 /// The most pending transfers that one expiry entry expires: as many as a full request has. If more are due, the leader
 /// proposes the next expiry entry at once.
-pub const PULSE_EXPIRIES_MAX: usize = 8_189;
+pub const EXPIRIES_PER_ENTRY_MAX: usize = 8_189;
 
 /// The state machine yields after it has applied this many bytes, a millisecond or two of work, because Raft's
 /// heartbeats may need the same thread.
@@ -200,7 +200,7 @@ impl StateMachine {
         let now = {
             let state = self.shared.read();
             let now = time.max(state.books.head().last_timestamp + 1);
-            state.books.due(now, PULSE_EXPIRIES_MAX, &mut due);
+            state.books.due(now, EXPIRIES_PER_ENTRY_MAX, &mut due);
             lookup.due.extend(due.iter().copied().filter(|number| *number < state.books.recent_first()));
             now
         };

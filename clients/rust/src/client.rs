@@ -1,7 +1,7 @@
 //! A client of a cluster: the operations of the ledger, with retries.
 
 mod batching;
-mod follower;
+mod event_stream;
 mod pages;
 mod streamed;
 
@@ -36,7 +36,7 @@ use crate::{
     retry::{Reply, Retrier, RetryPolicy},
 };
 use batching::Batcher;
-pub use follower::{Follower, has_gaps};
+pub use event_stream::{EventStream, has_gaps};
 pub use pages::Pages;
 
 /// The settings of a client, and its sources of connections, time and randomness.

@@ -12,7 +12,7 @@
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`Pages`] | all results of a query, as a stream of pages |
 //! | [`Page`] | a part of a query's results, and the filter of the next part |
-//! | [`Follower`] | an event stream: the change events, page by page, as they happen |
+//! | [`EventStream`] | an event stream: the change events, page by page, as they happen |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
 //!
 //! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always
@@ -46,7 +46,7 @@ mod retry;
 mod retry_timer;
 mod session;
 
-pub use client::{Client, ClientConfig, Created, Follower, Pages, Read, Resolution, has_gaps};
+pub use client::{Client, ClientConfig, Created, EventStream, Pages, Read, Resolution, has_gaps};
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};

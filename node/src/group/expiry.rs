@@ -65,7 +65,7 @@ impl Expiry {
         let time_left_ns = due_at.map(|at| at.saturating_sub(log_time));
         match time_left_ns {
             Some(0) => {
-                self.metrics.pulses.inc();
+                self.metrics.expiry_entries.inc();
                 let began = Instant::now();
                 let outcome = timeout(PROPOSAL_LIMIT, self.proposer.expire()).await;
                 let is_applied = matches!(outcome, Ok(ProposalOutcome::Applied(_)));

@@ -9,7 +9,7 @@ use jangbu_proto::{
     jangbu::v1::CreateTransfersRequest,
 };
 use jangbu_raft_store::{
-    engine::{Engine, EngineFactory as _, WriteBatch, get_sealed, rocks::RocksEngines},
+    engine::{Engine, EngineFactory as _, WriteBatch, get_checksummed, rocks::RocksEngines},
     schema::{Family, RunPart, accounts_page},
 };
 use tokio::time::{Instant, timeout};
@@ -48,10 +48,10 @@ fn stored(cluster: &Cluster, id: u64) -> Arc<dyn Engine> {
     }
 }
 
-/// Gives account 2 one more than it was paid, with the seal of a state that is right.
+/// Gives account 2 one more than it was paid, with the checksum of a state that is right.
 fn give_for_nothing(engine: &dyn Engine) {
     let key = accounts_page(0);
-    let page = get_sealed(engine, Family::Accounts, &key).expect("it can be read").expect("it was flushed");
+    let page = get_checksummed(engine, Family::Accounts, &key).expect("it can be read").expect("it was flushed");
     let mut page = page.to_vec();
     let records = page.as_chunks_mut::<{ Account::BYTES }>().0;
     let record = records.iter_mut().find(|record| Account::decode(record).id == AccountId(2)).expect("it is there");
@@ -59,7 +59,7 @@ fn give_for_nothing(engine: &dyn Engine) {
     account.credits_posted = Amount(account.credits_posted.0 + 1);
     account.encode(record);
     let mut batch = WriteBatch::new();
-    batch.put_sealed(Family::Accounts, &key, page);
+    batch.put_checksummed(Family::Accounts, &key, page);
     engine.write(batch).and_then(|()| engine.flush()).expect("it can be written");
 }
 

@@ -89,7 +89,7 @@ pub struct Arguments {
     pub batch: u32,
     /// How long to retry while the cluster is unavailable.
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = text::duration)]
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     #[command(flatten)]
     pub reading: ReadingOptions,
 }
@@ -112,7 +112,7 @@ impl Arguments {
             accounts: Some(accounts),
             no_dates: false,
             batch: 8_189,
-            patience: RETRY_TIMEOUT,
+            retry_timeout: RETRY_TIMEOUT,
             reading: ReadingOptions::default(),
         }
     }
@@ -127,7 +127,7 @@ impl Arguments {
     }
 
     fn client(&self, global: &dyn GlobalOptions) -> Result<Client, Failure> {
-        Ok(global.client()?.with_retry_timeout(self.patience))
+        Ok(global.client()?.with_retry_timeout(self.retry_timeout))
     }
 
     async fn run_export(&self, global: &dyn GlobalOptions) -> Result<(), Failure> {

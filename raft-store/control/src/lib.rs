@@ -109,7 +109,7 @@ pub struct ControlState {
     /// The audit records that are not flushed yet, oldest first.
     recent: Vec<AuditRecord>,
     /// How many of the oldest records in `recent` are being flushed.
-    frozen: usize,
+    sealed: usize,
 }
 
 impl Default for ControlState {
@@ -123,7 +123,7 @@ impl Default for ControlState {
             backed_up_at: 0,
             backed_up_index: 0,
             recent: Vec::new(),
-            frozen: 0,
+            sealed: 0,
         }
     }
 }
@@ -330,16 +330,16 @@ impl ControlState {
         self.recent.push(record);
     }
 
-    /// Returns the records to flush, and keeps them until [`Self::forget_frozen`].
-    pub fn freeze(&mut self) -> Vec<AuditRecord> {
-        assert_eq!(self.frozen, 0, "one flush at a time");
-        self.frozen = self.recent.len();
+    /// Returns the records to flush, and keeps them until [`Self::forget_sealed`].
+    pub fn seal(&mut self) -> Vec<AuditRecord> {
+        assert_eq!(self.sealed, 0, "one flush at a time");
+        self.sealed = self.recent.len();
         self.recent.clone()
     }
 
     /// Drops the audit records whose flush has completed from memory.
-    pub fn forget_frozen(&mut self) {
-        self.recent.drain(..std::mem::take(&mut self.frozen));
+    pub fn forget_sealed(&mut self) {
+        self.recent.drain(..std::mem::take(&mut self.sealed));
     }
 
     /// Encodes the whole state except the audit records.
@@ -368,7 +368,7 @@ impl ControlState {
             backed_up_at: state.backed_up_at,
             backed_up_index: state.backed_up_index,
             recent: Vec::new(),
-            frozen: 0,
+            sealed: 0,
         })
     }
 }
@@ -576,12 +576,12 @@ mod tests {
     fn the_state_decodes_without_the_audit_records() {
         let mut control = ControlState::default();
         apply(&mut control, &token("shop"));
-        assert_eq!(control.freeze().len(), 1);
+        assert_eq!(control.seal().len(), 1);
         apply(&mut control, &note("later"));
-        control.forget_frozen();
+        control.forget_sealed();
         assert_eq!(control.recent_from(1).map(|record| record.number).collect::<Vec<_>>(), [2]);
-        assert_eq!(control.freeze().len(), 1);
-        control.forget_frozen();
+        assert_eq!(control.seal().len(), 1);
+        control.forget_sealed();
         assert_eq!(ControlState::decode(&control.encode()), Some(control));
     }
 }

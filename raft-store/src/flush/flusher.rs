@@ -51,17 +51,17 @@ impl Flusher {
         let pairs_counts = write_runs(&input.sealed, before.hash_key, &mut catalogue, &mut batch);
         write_rows(&input, &mut batch);
         for (number, payload) in input.accounts {
-            batch.put_sealed(Family::Accounts, &schema::accounts_page(number), payload);
+            batch.put_checksummed(Family::Accounts, &schema::accounts_page(number), payload);
         }
         for (first, payload) in input.account_texts {
-            batch.put_sealed(Family::Rows, &schema::text_row(first), payload);
+            batch.put_checksummed(Family::Rows, &schema::text_row(first), payload);
         }
         if let Some(control) = input.control {
-            batch.put_sealed(Family::Meta, ADMIN, control);
+            batch.put_checksummed(Family::Meta, ADMIN, control);
         }
-        batch.put_sealed(Family::Meta, CATALOGUE, catalogue.encode());
-        batch.put_sealed(Family::Meta, HASH_KEY, before.hash_key.secret().to_vec());
-        batch.put_sealed(Family::Meta, STATE_HEADER, input.header.encode());
+        batch.put_checksummed(Family::Meta, CATALOGUE, catalogue.encode());
+        batch.put_checksummed(Family::Meta, HASH_KEY, before.hash_key.secret().to_vec());
+        batch.put_checksummed(Family::Meta, STATE_HEADER, input.header.encode());
         engine.write(batch)?;
         engine.flush()?;
 
@@ -110,13 +110,13 @@ fn write_journal(before: &FlushedState, sealed: &Sealed, batch: &mut WriteBatch)
     if tail.events.is_empty() {
         batch.delete(Family::Meta, TAIL);
     } else {
-        batch.put_sealed(Family::Meta, TAIL, journal::encode_page(&tail.events, tail.floor));
+        batch.put_checksummed(Family::Meta, TAIL, journal::encode_page(&tail.events, tail.floor));
     }
     tail
 }
 
 fn write_page(page: u64, events: &[JournalEvent], floor: &mut u64, batch: &mut WriteBatch) {
-    batch.put_sealed(Family::Journal, &schema::journal_page(page), journal::encode_page(events, *floor));
+    batch.put_checksummed(Family::Journal, &schema::journal_page(page), journal::encode_page(events, *floor));
     *floor = events.iter().fold(*floor, raise_floor);
 }
 
@@ -190,13 +190,17 @@ fn write_rows(input: &FlushInput, batch: &mut WriteBatch) {
     }
     for (at, pending) in &sealed.expiries_added {
         let ledger = sealed.events[(pending.0 - sealed.first.0) as usize].transfer.ledger;
-        batch.put_sealed(Family::Rows, &schema::expiry_row(*at, *pending), ledger.to_le_bytes().to_vec());
+        batch.put_checksummed(Family::Rows, &schema::expiry_row(*at, *pending), ledger.to_le_bytes().to_vec());
     }
     for record in &input.audit {
-        batch.put_sealed(Family::Rows, &schema::audit_row(record.number), record.encode_to_vec());
+        batch.put_checksummed(Family::Rows, &schema::audit_row(record.number), record.encode_to_vec());
     }
     for id in &sealed.burnt {
-        batch.put_sealed(Family::Rows, &schema::burnt_row(*id), input.header.applied_index().to_le_bytes().to_vec());
+        batch.put_checksummed(
+            Family::Rows,
+            &schema::burnt_row(*id),
+            input.header.applied_index().to_le_bytes().to_vec(),
+        );
     }
 }
 

@@ -18,7 +18,7 @@ use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
 use crate::{
-    engine::get_sealed,
+    engine::get_checksummed,
     runs::{BURNT, Pair, Run, RunKind, filter::Probe},
     schema::{self, Family},
 };
@@ -90,7 +90,7 @@ impl FlushedState {
             }
         }
         for id in burnt.iter().flat_map(|pair| ids_with_hash(pair.key)) {
-            if get_sealed(self.engine.as_ref(), Family::Rows, &schema::burnt_row(id))?.is_some() {
+            if get_checksummed(self.engine.as_ref(), Family::Rows, &schema::burnt_row(id))?.is_some() {
                 found.entry(id).or_insert(FoundId::Burnt);
             }
         }

@@ -42,11 +42,11 @@ pub fn write_limits_and_refunds(sealed: &Sealed, batch: &mut WriteBatch) {
         let key = schema::limit_row(event.debit.slot);
         match limit {
             Amount::ZERO => batch.delete(Family::Rows, &key),
-            Amount(limit) => batch.put_sealed(Family::Rows, &key, limit.to_le_bytes().to_vec()),
+            Amount(limit) => batch.put_checksummed(Family::Rows, &key, limit.to_le_bytes().to_vec()),
         }
     }
     for ((original, refund), sum) in &sealed.indexes.refunds {
-        batch.put_sealed(Family::Rows, &schema::refund_row(*original, *refund), sum.0.to_le_bytes().to_vec());
+        batch.put_checksummed(Family::Rows, &schema::refund_row(*original, *refund), sum.0.to_le_bytes().to_vec());
     }
 }
 
@@ -56,7 +56,8 @@ impl FlushedState {
         let from = schema::limit_row(Slot(slots.start));
         let to = schema::limit_row(Slot(slots.end));
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
-            let row = schema::parse_slot_row(key).zip(Take::new(codec::unseal(Family::Rows, key, value)?).u128());
+            let row =
+                schema::parse_slot_row(key).zip(Take::new(codec::verify_checksum(Family::Rows, key, value)?).u128());
             let (slot, limit) = row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a limit"))?;
             visit(slot, Amount(limit));
             Ok(())
@@ -70,7 +71,7 @@ impl FlushedState {
         let to = schema::text_row(Slot(slots.end));
         self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
             let damaged = || codec::corrupt(Family::Rows, key, "is not a row of accounts' text");
-            let mut payload = codec::unseal(Family::Rows, key, value)?;
+            let mut payload = codec::verify_checksum(Family::Rows, key, value)?;
             let mut slots = schema::parse_slot_row(key).ok_or_else(damaged)?.0..slots.end;
             while !payload.is_empty() {
                 let slot = slots.next().ok_or_else(damaged)?;
@@ -94,7 +95,7 @@ impl FlushedState {
         while refunds.len() < limit
             && let Some((key, value)) = rows.next()?
         {
-            let sum = Take::new(codec::unseal(Family::Rows, key, value)?).u128().map(Amount);
+            let sum = Take::new(codec::verify_checksum(Family::Rows, key, value)?).u128().map(Amount);
             let row = schema::parse_refund_row(key).zip(sum);
             refunds.push(row.ok_or_else(|| codec::corrupt(Family::Rows, key, "is not the row of a refund"))?);
         }

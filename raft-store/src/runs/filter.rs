@@ -53,7 +53,7 @@ impl FilterPage {
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(PAGE_BYTES + codec::SEAL_BYTES);
+        let mut out = Vec::with_capacity(PAGE_BYTES + codec::TRAILER_BYTES);
         out.extend(self.0.as_flattened().iter().flat_map(|word| word.to_le_bytes()));
         out
     }
@@ -172,7 +172,7 @@ impl Filter {
 
 /// Verifies a page's row, and returns its blocks by their index.
 fn blocks<'r>((key, value): (&[u8], &'r [u8])) -> Result<impl Fn(usize) -> Block + use<'r>, StoreError> {
-    let payload = codec::unseal(Family::Runs, key, value)?;
+    let payload = codec::verify_checksum(Family::Runs, key, value)?;
     if payload.len() != PAGE_BYTES {
         return Err(codec::corrupt(Family::Runs, key, "is not a page of a filter"));
     }

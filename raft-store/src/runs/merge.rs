@@ -120,7 +120,7 @@ impl Merges {
             self.retired.push((run.info.id, run.readers()));
         }
         let mut batch = WriteBatch::new();
-        batch.put_sealed(Family::Meta, CATALOGUE, catalogue.encode());
+        batch.put_checksummed(Family::Meta, CATALOGUE, catalogue.encode());
         engine.write(batch)
     }
 }
@@ -171,11 +171,11 @@ struct MergeOutput {
 
 impl RunRows for MergeOutput {
     fn put_page(&mut self, key: &[u8], payload: Vec<u8>) {
-        self.pages.put_sealed(Family::Runs, key, payload);
+        self.pages.put_checksummed(Family::Runs, key, payload);
     }
 
     fn put_filter(&mut self, key: &[u8], payload: Vec<u8>) {
-        self.filters.put_sealed(Family::Runs, key, payload);
+        self.filters.put_checksummed(Family::Runs, key, payload);
     }
 }
 

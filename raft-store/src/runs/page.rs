@@ -33,7 +33,7 @@ pub(super) fn hashed_pages_count(pairs_count: u64) -> u64 {
 /// Encodes sorted pairs as a page. `first_key` is stored in the row's key, and no pair's key may be less.
 pub(super) fn encode_page(first_key: u64, pairs: &[Pair]) -> Vec<u8> {
     let base = pairs.iter().map(|pair| pair.value).min().unwrap_or(0);
-    let mut out = Vec::with_capacity(pairs.len() * PACKED_PAIR_BYTES + PAGE_HEAD_BYTES_MAX + codec::SEAL_BYTES);
+    let mut out = Vec::with_capacity(pairs.len() * PACKED_PAIR_BYTES + PAGE_HEAD_BYTES_MAX + codec::TRAILER_BYTES);
     out.put_varint(pairs.len() as u128);
     out.put_varint(u128::from(base));
     let mut before = pair(first_key, base);
@@ -78,7 +78,7 @@ pub(super) fn read_page(run: u64, row: Option<RowRef<'_>>, pairs: &mut Vec<Pair>
     };
     let number = |at: usize| u64::from_be_bytes(key[at..at + 8].try_into().expect("keys of runs have 25 bytes"));
     let first = pair(number(9), number(17));
-    let payload = codec::unseal(Family::Runs, key, value)?;
+    let payload = codec::verify_checksum(Family::Runs, key, value)?;
     decode_page(first.key, payload, pairs)
         .ok_or_else(|| codec::corrupt(Family::Runs, key, "is not a page of a run"))?;
     Ok(first)

@@ -32,11 +32,11 @@ pub trait RunRows {
 
 impl RunRows for WriteBatch {
     fn put_page(&mut self, key: &[u8], payload: Vec<u8>) {
-        self.put_sealed(Family::Runs, key, payload);
+        self.put_checksummed(Family::Runs, key, payload);
     }
 
     fn put_filter(&mut self, key: &[u8], payload: Vec<u8>) {
-        self.put_sealed(Family::Runs, key, payload);
+        self.put_checksummed(Family::Runs, key, payload);
     }
 }
 

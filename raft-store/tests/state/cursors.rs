@@ -73,7 +73,7 @@ fn a_list_continues_over_any_number_of_expiries() {
     create(replica, 2 * SECOND, 1..2, wanted);
     create(replica, 3 * SECOND, 10..10 + MANY, hold);
     while replica.store().reader.next_expiry().is_some() {
-        replica.apply_body(pulse_body(10 * SECOND));
+        replica.apply_body(expiry_body(10 * SECOND));
     }
     create(replica, 20 * SECOND, 2..3, wanted);
     for place in ["in memory", "on disk"] {

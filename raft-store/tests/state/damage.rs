@@ -93,7 +93,7 @@ fn a_flipped_bit_in_any_value_is_found() {
         let dir = replica.dir.path().join("group-0/state-0");
         let engine = replica.engines.open(&dir).unwrap();
         let rows = rows(&*engine, family);
-        // Some thirty of each family: every value has the same seal.
+        // Some thirty of each family: every value has the same kind of checksum.
         for (place, (key, value)) in rows.iter().enumerate().step_by(rows.len().div_ceil(30)) {
             let mut damaged = value.clone();
             let at = place * 7 % damaged.len();

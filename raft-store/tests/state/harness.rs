@@ -186,7 +186,7 @@ pub(crate) fn transfers_body(time: u64, transfers: &[Transfer]) -> Bytes {
     batch.finish(time)
 }
 
-pub(crate) fn pulse_body(time: u64) -> Bytes {
+pub(crate) fn expiry_body(time: u64) -> Bytes {
     expiry(time)
 }
 

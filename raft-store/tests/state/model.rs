@@ -10,7 +10,7 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     testing::Dice,
-    {MissingStart, StateConfig, StateReader, state_machine::PULSE_EXPIRIES_MAX},
+    {MissingStart, StateConfig, StateReader, state_machine::EXPIRIES_PER_ENTRY_MAX},
 };
 use openraft::{EntryPayload, storage::RaftStateMachine};
 
@@ -49,7 +49,7 @@ impl Model {
     fn expire(&mut self, time: u64) {
         let now = time.max(self.books.head().last_timestamp + 1);
         let mut due = Vec::new();
-        self.books.due(now, PULSE_EXPIRIES_MAX, &mut due);
+        self.books.due(now, EXPIRIES_PER_ENTRY_MAX, &mut due);
         match due.len() as u64 {
             0 => self.books.advance(now),
             count => drop(self.books.expire(now + count - 1, due.len())),
@@ -103,7 +103,7 @@ impl Workload {
         let time = if self.dice.one_in(10) { self.time - SECOND / 3 } else { self.time };
         match self.dice.below(12) {
             0 => accounts_body(time, &self.new_accounts()),
-            1 => pulse_body(time),
+            1 => expiry_body(time),
             2 if self.dice.one_in(3) => self.imported(time),
             _ => {
                 let count = 1 + self.dice.below(60);

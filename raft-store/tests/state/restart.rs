@@ -176,7 +176,7 @@ fn an_expiry_of_many_holds_reads_each_page_once() {
     replica.snapshot();
     replica.crash_and_replay();
     rows.store(0, Ordering::Relaxed);
-    replica.apply_body(pulse_body(3 * SECOND));
+    replica.apply_body(expiry_body(3 * SECOND));
     assert_eq!((rows.load(Ordering::Relaxed), replica.store().reader.next_expiry()), (3, None));
 }
 
@@ -233,7 +233,7 @@ fn the_text_of_a_flushed_hold_is_compared_with_and_without_a_restart() {
         }
         assert_eq!(statuses(&mut replica, &attempts), [Exists, ExistsWithDifferentText, ExistsWithDifferentText]);
         // The expiry's change event repeats the text, and the digest covers that.
-        replica.apply_body(pulse_body(3 * SECOND));
+        replica.apply_body(expiry_body(3 * SECOND));
         assert_eq!(replica.store().reader.next_expiry(), None);
         replica.digest()
     });
@@ -280,7 +280,7 @@ fn pending_transfers_beyond_the_cache_are_posted_from_the_disk_and_expire_after_
     assert_ne!(rows_to_post(1), 0, "the oldest has left the cache");
     assert_eq!(rows_to_post(COUNT), 0);
     replica.crash_and_replay();
-    replica.apply_body(pulse_body(20 * SECOND));
+    replica.apply_body(expiry_body(20 * SECOND));
     let payee = now(replica.store().reader.lookup_accounts(vec![AccountId(2)])).unwrap().value.remove(0);
     assert_eq!(payee.credits_posted.0, 2);
     assert!((1..COUNT - 2).contains(&payee.credits_pending.0), "one entry expires a part of them: {payee:?}");

@@ -137,12 +137,12 @@ async fn nothing_is_marked_that_can_be_applied_or_is_no_request() {
     drop(examined);
     assert!(examine(dir.path()).await.unwrap().faulty.is_none(), "no entry was marked");
 
-    // Log time ends with the transfer, so the pulse has none left.
-    let mut with_pulse = poisoned_log();
-    with_pulse[4] = requests(transfers_body(TIME_MAX, &[transfer(100, 1, 2, 5)]));
-    with_pulse[5] = requests(pulse_body(TIME_MAX));
-    let dir = stopped_node(1, with_pulse).await;
-    let refused = examine(dir.path()).await.err().expect("a pulse has no requests").to_string();
+    // Log time ends with the transfer, so the expiry entry has none left.
+    let mut with_expiry = poisoned_log();
+    with_expiry[4] = requests(transfers_body(TIME_MAX, &[transfer(100, 1, 2, 5)]));
+    with_expiry[5] = requests(expiry_body(TIME_MAX));
+    let dir = stopped_node(1, with_expiry).await;
+    let refused = examine(dir.path()).await.err().expect("an expiry entry has no requests").to_string();
     assert!(refused.contains("entry 5") && refused.contains("can't be skipped"), "{refused}");
     leave_without_destructors();
 }

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use jangbu_client::{
-    Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, Follower, Transfer, TransferFlags,
+    Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, EventStream, Transfer, TransferFlags,
     TransferId, system_clock,
 };
 use jangbu_shared::{Failure, connection, interruption, text};
@@ -222,7 +222,7 @@ fn read_accounts(path: &Path) -> Result<HashMap<u128, Account>, Failure> {
 }
 
 /// Follows the watched ledger from a timestamp on.
-pub(crate) fn follow(client: &Client, config: &Config, timestamp_min: u64) -> Follower {
+pub(crate) fn follow(client: &Client, config: &Config, timestamp_min: u64) -> EventStream {
     client.follow(ChangeEventsFilter {
         ledger: config.ledger,
         timestamp_min,

@@ -20,7 +20,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::{
-    ChangeEvents, Client, ClientError, Follower, Transfer,
+    ChangeEvents, Client, ClientError, EventStream, Transfer,
     reason::{LEDGER_NOT_GRANTED, ROLE_MISSING},
     system_clock,
 };
@@ -68,7 +68,7 @@ pub(crate) struct Watch {
 
 struct Watcher<'a> {
     config: &'a Config,
-    changes: Follower,
+    changes: EventStream,
     detector: Detector<'a>,
     cases: Cases,
     /// The freezer exists only with `--enforce`.

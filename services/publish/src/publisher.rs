@@ -26,7 +26,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::{
-    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventsStart, Follower, has_gaps,
+    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventStream, EventsStart, has_gaps,
 };
 use jangbu_shared::{
     Failure, backoff::Backoff, connection, failure::Kind, interruption::interruptible, metrics::MetricsListener,
@@ -225,7 +225,7 @@ impl<S: Sink> Publisher<S> {
     ///
     /// Fails with advice if the option is missing, or if its event can't be in both the old and the new history.
     /// `last_common` is the last event that the cluster takes to be in both.
-    async fn rewind(&mut self, last_common: Cursor) -> Result<Follower, Failure> {
+    async fn rewind(&mut self, last_common: Cursor) -> Result<EventStream, Failure> {
         let from = self.position.cursor;
         let may_be_common =
             |to: &Cursor| to.timestamp <= last_common.timestamp && to.next_number() < from.next_number();
@@ -281,7 +281,7 @@ impl<S: Sink> Publisher<S> {
     }
 
     /// Continues after what another publisher, or a batch of unknown outcome, has stored in the sink.
-    async fn continue_at_sink(&mut self) -> Result<Follower, Failure> {
+    async fn continue_at_sink(&mut self) -> Result<EventStream, Failure> {
         sleep(OVERTAKEN_PAUSE).await;
         match self.load().await? {
             Stored::At(position) => Ok(self.continue_at(position)),
@@ -290,7 +290,7 @@ impl<S: Sink> Publisher<S> {
     }
 
     /// Moves to a position, and returns the stream of the events after it.
-    fn continue_at(&mut self, position: Position) -> Follower {
+    fn continue_at(&mut self, position: Position) -> EventStream {
         self.position = position;
         self.saved = None;
         self.client.follow(self.filter(position.cursor))
@@ -302,7 +302,7 @@ impl<S: Sink> Publisher<S> {
 
     /// Waits for the next page, and retries transient errors. The inner error is any other error of the cluster. The
     /// outer error means that a signal has arrived.
-    async fn read(&mut self, changes: &mut Follower) -> Result<Result<ChangeEvents, ClientError>, Failure> {
+    async fn read(&mut self, changes: &mut EventStream) -> Result<Result<ChangeEvents, ClientError>, Failure> {
         loop {
             match interruptible(changes.next_page()).await? {
                 Err(error) if error.is_transient() => {

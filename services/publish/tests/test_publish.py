@@ -61,7 +61,7 @@ class Kills(Case):
             world.jangbu("dev", "restart")
 
         # The load lasts until after the last kill, however slow the machine is.
-        rate = ["--rate", 50, "--batch", min(PAYMENTS // 100, 50), "--patience", "30s", "--clients", 1]
+        rate = ["--rate", 50, "--batch", min(PAYMENTS // 100, 50), "--retry-timeout", "30s", "--clients", 1]
         load = world.spawn("jangbu", "load", *rate, "--duration", "1h", "--accounts", 100)
         kills = [publishers[0].crash_and_restart, kill_sink, publishers[1].crash_and_restart, kill_leader]
         for index in range(KILLS):

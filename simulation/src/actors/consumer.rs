@@ -1,4 +1,4 @@
-//! A consumer of change events, which reads them with the library's `Follower` during all faults.
+//! A consumer of change events, which reads them with the library's `EventStream` during all faults.
 //!
 //! It stores each page with its cursor. About once a second it restarts from that cursor, with another order of the
 //! nodes, another consistency and another page size, so it also reads from replicas that are behind it. After the load
@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use jangbu_client::{ChangeEvents, ChangeEventsFilter, Client, ClientError, Consistency, Follower};
+use jangbu_client::{ChangeEvents, ChangeEventsFilter, Client, ClientError, Consistency, EventStream};
 use tokio::time::{sleep, timeout};
 
 use super::{CallerConfig, HEALING_MAX, PAGE};
@@ -39,13 +39,13 @@ pub async fn consumer(recorder: Recorder, mut config: CallerConfig) {
     while recorder.phase() == Phase::Load {
         rng.shuffle(&mut config.nodes);
         let client = config.connect(config.client_config()).with_consistency(*rng.pick(&CONSISTENCIES));
-        let Some(mut follower) = resume(&recorder, &client, *rng.pick(&[2, 20, 100])) else { return };
+        let Some(mut stream) = resume(&recorder, &client, *rng.pick(&[2, 20, 100])) else { return };
         for _ in 0..rng.range(1, 30) {
             sleep(Duration::from_millis(rng.range(1, PAUSE_MS_MAX))).await;
             if !recorder.is_under_load() {
                 continue;
             }
-            let page = follower.next_page().await;
+            let page = stream.next_page().await;
             // After the load, the cursor belongs to `catch_up`.
             if recorder.phase() != Phase::Load || !store(&recorder, &page) {
                 return;
@@ -56,10 +56,10 @@ pub async fn consumer(recorder: Recorder, mut config: CallerConfig) {
 
 /// Reads from the stored cursor to the end, if the run has a consumer.
 pub(super) async fn catch_up(recorder: &Recorder, client: &Client) -> Result<(), String> {
-    let Some(mut follower) = resume(recorder, client, PAGE) else { return Ok(()) };
+    let Some(mut stream) = resume(recorder, client, PAGE) else { return Ok(()) };
     let caught_up = timeout(HEALING_MAX, async {
         loop {
-            let page = follower.next_page().await;
+            let page = stream.next_page().await;
             if !store(recorder, &page) || page.is_ok_and(|page| !page.has_more) {
                 return;
             }
@@ -68,7 +68,7 @@ pub(super) async fn catch_up(recorder: &Recorder, client: &Client) -> Result<(),
     caught_up.await.map_err(|_| format!("the consumer did not catch up within {HEALING_MAX:?}"))
 }
 
-fn resume(recorder: &Recorder, client: &Client, limit: u32) -> Option<Follower> {
+fn resume(recorder: &Recorder, client: &Client, limit: u32) -> Option<EventStream> {
     let (ledger, cursor) = recorder.data().consumed.as_ref().map(|consumed| (consumed.ledger, consumed.cursor))?;
     Some(client.follow(ChangeEventsFilter { ledger, limit, ..ChangeEventsFilter::after(cursor) }))
 }

@@ -375,7 +375,7 @@ impl Experiment<'_> {
             ack_log: None,
             ledger: 700,
             seed: 1,
-            patience: PATIENCE,
+            retry_timeout: PATIENCE,
             cluster_id: None,
         }
     }

@@ -644,7 +644,7 @@ async fn an_incomplete_reply_is_invalid() {
     }
 }
 
-async fn next_ids(follower: &mut Follower) -> Vec<u128> {
+async fn next_ids(follower: &mut EventStream) -> Vec<u128> {
     follower.next_page().await.unwrap().events.iter().map(|event| event.transfer.id.0).collect()
 }
 

@@ -146,7 +146,7 @@ impl Arguments {
             ack_log: Some(self.ack_log()),
             ledger: 700,
             seed: 1,
-            patience: Duration::from_secs(30),
+            retry_timeout: Duration::from_secs(30),
             cluster_id: None,
         };
         let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;

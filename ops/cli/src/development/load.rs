@@ -12,7 +12,7 @@
 //! more arrives than that, and how long a pause of the cluster is for those who wait.
 //!
 //! Invariants
-//! * In a closed loop, a request is retried with the same ids until its outcome is known or `--patience` is over.
+//! * In a closed loop, a request is retried with the same ids until its outcome is known or `--retry-timeout` is over.
 //! * Only acknowledged transfers are counted, and all of them are in the ack log.
 
 pub mod ack_log;
@@ -109,7 +109,7 @@ pub struct Arguments {
     /// How long a request is retried, in an open loop from when it is due. Default: 30s, with --rate 1s.
     #[arg(long, value_name = "DURATION", default_value = "30s", hide_default_value = true, value_parser = text::duration,
           default_value_if("per_second", ArgPredicate::IsPresent, "1s"))]
-    pub patience: Duration,
+    pub retry_timeout: Duration,
     /// The global option `--cluster-id`.
     #[arg(skip)]
     pub cluster_id: Option<ClusterId>,
@@ -221,7 +221,7 @@ impl Run {
             }
             let request = workload.lock().expect("it doesn't panic").request(|| self.arguments.ids.generate(&next_id));
             let class = request.class();
-            let outcome = send(request, due + self.arguments.patience).map(move |ended| match ended {
+            let outcome = send(request, due + self.arguments.retry_timeout).map(move |ended| match ended {
                 (Request::Create(transfers), Ok(results)) => {
                     let count = self.record(&mut workload.lock().expect("it doesn't panic"), &transfers, &results);
                     self.acknowledged.fetch_add(count, Ordering::Relaxed);
@@ -280,7 +280,7 @@ impl Arguments {
         let transport = global.transport()?;
         let report = if let Some(OpenLoop { per_second, in_flight_max }) = self.rate {
             let steps = vec![Step { per_second: per_second.into(), lasts: self.duration }];
-            let timeout = self.patience;
+            let timeout = self.retry_timeout;
             let run = self.prepare(&endpoints, global.timeout, &transport).await?;
             let load = Load {
                 run: run.clone(),
@@ -401,7 +401,7 @@ async fn create_accounts(arguments: &Arguments, client: &Client, timeout: Durati
         ..Account::default()
     };
     let accounts: Vec<Account> = (0..arguments.accounts).map(account).collect();
-    let client = client.with_retry_timeout(arguments.patience.min(timeout));
+    let client = client.with_retry_timeout(arguments.retry_timeout.min(timeout));
     for accounts in accounts.chunks(EVENTS_MAX) {
         let created = client.create_accounts(accounts).await?;
         let is_there =

@@ -272,7 +272,7 @@ impl From<EntryView> for Entry {
                 entry.events = Some(events);
                 entry.bytes = Some(bytes);
             }
-            PayloadView::Pulse { time } => (entry.kind, entry.time) = ("pulse", Some(time.to_string())),
+            PayloadView::Expiry { time } => (entry.kind, entry.time) = ("expiry", Some(time.to_string())),
             PayloadView::Admin { time, bytes } => {
                 entry.kind = "admin";
                 entry.time = Some(time.to_string());

@@ -284,7 +284,7 @@ fn members(entry: &EntryView) -> Option<Members> {
 
 fn time(entry: &EntryView) -> Option<u64> {
     match entry.payload {
-        PayloadView::Batch { time, .. } | PayloadView::Pulse { time } | PayloadView::Admin { time, .. } => Some(time),
+        PayloadView::Batch { time, .. } | PayloadView::Expiry { time } | PayloadView::Admin { time, .. } => Some(time),
         _ => None,
     }
 }

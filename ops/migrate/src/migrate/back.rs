@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 use jangbu_archive::import::extract::{Extract, posted};
-use jangbu_client::{ChangeEvent, ChangeEvents, Follower};
+use jangbu_client::{ChangeEvent, ChangeEvents, EventStream};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
 };
@@ -221,7 +221,7 @@ struct Back<'a> {
     accepted: &'a Accepted,
     output: Output,
     statements: BTreeMap<Change, Statement>,
-    events: Follower,
+    events: EventStream,
     ledgers: BTreeSet<u32>,
     /// The point in the ledger's history up to which the source has all changes.
     position: Position,

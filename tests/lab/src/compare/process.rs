@@ -53,21 +53,21 @@ pub fn start(
     process::start(command, Lifetime::OfParent, log).with_context(|| program.display().to_string())
 }
 
-/// Sends a signal and waits until the process has ended, after `patience` by SIGKILL.
-pub async fn end(process: ProcessHandle, signal: libc::c_int, patience: Duration) -> Result<()> {
+/// Sends a signal and waits until the process has ended, after `retry timeout` by SIGKILL.
+pub async fn end(process: ProcessHandle, signal: libc::c_int, retry_timeout: Duration) -> Result<()> {
     process.signal(signal)?;
-    if !dev::wait_ended(&process, patience).await {
+    if !dev::wait_ended(&process, retry_timeout).await {
         process.kill()?;
-        dev::wait_ended(&process, patience).await;
+        dev::wait_ended(&process, retry_timeout).await;
     }
     Ok(())
 }
 
 /// Ends a process and all its descendants by SIGKILL, like a power failure. All have ended when it returns: a new
 /// process might otherwise find their shared memory in use, and refuse to start.
-pub async fn kill_tree(process: ProcessHandle, patience: Duration) -> Result<()> {
+pub async fn kill_tree(process: ProcessHandle, retry_timeout: Duration) -> Result<()> {
     let descendants: Vec<u32> = crate::usage::tree(process.pid).into_iter().skip(1).collect();
-    end(process, libc::SIGKILL, patience).await?;
+    end(process, libc::SIGKILL, retry_timeout).await?;
     for pid in &descendants {
         // SAFETY: `kill` takes two numbers; these were its descendants a moment ago.
         unsafe { libc::kill(*pid as libc::pid_t, libc::SIGKILL) };
@@ -77,7 +77,7 @@ pub async fn kill_tree(process: ProcessHandle, patience: Duration) -> Result<()>
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    let _ = tokio::time::timeout(patience, ended).await; // the next start reports what is wrong
+    let _ = tokio::time::timeout(retry_timeout, ended).await; // the next start reports what is wrong
     Ok(())
 }
 

@@ -104,7 +104,7 @@ impl People {
             let (ask, payment) = people.draw(&mut random);
             Some(Call { class: ask as usize, may_skip: false, outcome: people.call(ask, payment, due) })
         };
-        let tally = driver::drive(pace.with_patience(PATIENCE), next).await;
+        let tally = driver::drive(pace.with_retry_timeout(PATIENCE), next).await;
         Experience { tally, payments: self.payments.into_inner() }
     }
 

@@ -241,13 +241,13 @@ async fn begin_load(
         ack_log: None,
         ledger: 700,
         seed: 1,
-        patience: TIMEOUT,
+        retry_timeout: TIMEOUT,
         cluster_id: None,
     };
     load.begin(&endpoints, TIMEOUT, &cluster.transport()).await
 }
 
-/// Waits until so many transfers are acknowledged. If none is for twice the clients' patience, it stops the load, which
+/// Waits until so many transfers are acknowledged. If none is for twice the clients' retry timeout, it stops the load, which
 /// then reports why.
 async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
     let (mut last, mut moved) = (run.acknowledged(), Instant::now());

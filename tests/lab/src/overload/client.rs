@@ -76,11 +76,11 @@ impl LoadClient {
     pub fn new(
         kind: Kind,
         endpoints: &[String],
-        patience: Duration,
+        retry_timeout: Duration,
         transport: SharedTransport,
     ) -> Result<LoadClient, Failure> {
         if kind == Kind::Library {
-            return connection::client(endpoints, None, patience, &transport).map(LoadClient::Library);
+            return connection::client(endpoints, None, retry_timeout, &transport).map(LoadClient::Library);
         }
         if kind.is_http() {
             let retries_max = if kind == Kind::Http { 0 } else { RETRIES_MAX };

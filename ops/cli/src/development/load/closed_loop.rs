@@ -28,7 +28,7 @@ pub(super) async fn run(run: Arc<Run>, client: Client, number: usize) -> Tally {
 
 /// Sends a request until it is answered or its retry timeout is over, and counts each error for the report.
 async fn send_until_known(run: &Run, client: &Client, request: &Request) -> Result<Results, Outcome> {
-    let mut timer = RetryTimer::start(run.arguments.patience).with_pause(RETRY_INTERVAL);
+    let mut timer = RetryTimer::start(run.arguments.retry_timeout).with_pause(RETRY_INTERVAL);
     let mut was_unknown = false;
     let result = loop {
         let error = match request.send(client).await {

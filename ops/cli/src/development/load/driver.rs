@@ -137,7 +137,7 @@ impl Pace {
     }
 
     /// Counts responses with a higher latency as failures.
-    pub fn with_patience(self, timeout: Duration) -> Pace {
+    pub fn with_retry_timeout(self, timeout: Duration) -> Pace {
         Pace { timeout, ..self }
     }
 }
@@ -259,7 +259,7 @@ mod tests {
     async fn unsent_requests_and_late_responses_count_as_failed() {
         let began = Instant::now() - 100 * MS;
         let schedule = Schedule::new(&[Step { per_second: 100.0, lasts: 100 * MS }], 0, 1);
-        let tally = driven(Pace::open(began, schedule, 3).with_patience(MS), 99, 500 * MS).await;
+        let tally = driven(Pace::open(began, schedule, 3).with_retry_timeout(MS), 99, 500 * MS).await;
         let summary = tally.summary(0, 0..1);
         assert_eq!((summary.offered, summary.failed, tally.not_sent(0..1), tally.failures["late"]), (10, 10, 7, 3));
     }

@@ -3,7 +3,7 @@
 //! There is a thread per CPU, with its own driver, connections and share of the requests.
 //!
 //! Invariants
-//! * No call lasts longer than `--patience` from when it was due.
+//! * No call lasts longer than `--retry-timeout` from when it was due.
 
 use std::{
     sync::Arc,
@@ -125,7 +125,7 @@ impl Load {
         };
         let schedule = Schedule::new(&self.steps, number, threads_count);
         let pace = Pace::open(Instant::now(), schedule, (self.in_flight_max as usize).div_ceil(threads_count));
-        Ok(self.run.drive(pace.with_patience(self.run.arguments.patience), workload, || id().0, send).await)
+        Ok(self.run.drive(pace.with_retry_timeout(self.run.arguments.retry_timeout), workload, || id().0, send).await)
     }
 
     /// Creates the pending transfers that will be posted or voided, as under overload too few new ones are

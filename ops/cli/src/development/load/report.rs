@@ -92,7 +92,7 @@ impl Report {
     pub fn verdict(&self) -> Result<(), Failure> {
         if self.unknown_left > 0 {
             let message = format!("the outcome of {} request(s) is still unknown", self.unknown_left);
-            return Err(Failure::new(Kind::OutcomeUnknown, message).advise("use a longer --patience"));
+            return Err(Failure::new(Kind::OutcomeUnknown, message).advise("use a longer --retry-timeout"));
         }
         if self.total.all(|class| class.answered) == 0 {
             return Err(Failure::new(Kind::Unavailable, "no request was answered")

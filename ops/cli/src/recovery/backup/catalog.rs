@@ -12,7 +12,7 @@ use jangbu_archive::backup::{
     repository::Repository,
     segment::{LogId, Span},
 };
-use jangbu_raft_store::manifest::{FileInfo, Manifest};
+use jangbu_raft_store::manifest::Manifest;
 use jangbu_shared::{
     failure::{Failure, Kind},
     output,

@@ -37,7 +37,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 /// }
 /// # }
 /// ```
-pub struct Follower {
+pub struct EventStream {
     client: Client,
     filter: ChangeEventsFilter,
     state: State,
@@ -55,8 +55,8 @@ enum State {
 
 impl Client {
     /// Returns an event stream that begins at the filter's start. The filter's `limit` is the size of a page.
-    pub fn follow(&self, filter: ChangeEventsFilter) -> Follower {
-        Follower { client: self.clone(), filter, state: State::Behind }
+    pub fn follow(&self, filter: ChangeEventsFilter) -> EventStream {
+        EventStream { client: self.clone(), filter, state: State::Behind }
     }
 }
 
@@ -69,7 +69,7 @@ pub fn has_gaps(page: &ChangeEvents, first_number: u64) -> bool {
     !numbers.eq(expected_numbers)
 }
 
-impl Follower {
+impl EventStream {
     /// Returns the next page, which may be empty. After a page without `has_more`, waits up to 2 seconds for an event.
     ///
     /// The errors are those of [`Client::get_change_events`]. After an error, or if the future is dropped, the next
