@@ -202,15 +202,19 @@ impl Reception {
         let dir = directory.incoming().join(manifest.directory_name());
         let mut reception = Reception { directory, dir, manifest, partial: BTreeMap::new() };
         reception.clear_others(offered)?;
-        let mut wants = Vec::new();
         for info in reception.manifest.files.clone() {
             if let Some(bytes) = reception.missing_from(&info)? {
-                wants.push((info.name.clone(), bytes));
                 reception.partial.insert(info.name, Partial { bytes, file: None });
             }
         }
         reception.complete_full_length_files()?;
-        wants.retain(|(name, _)| reception.partial.contains_key(name));
+
+        let mut wants = Vec::new();
+        for info in &reception.manifest.files {
+            if let Some(partial) = reception.partial.get(&info.name) {
+                wants.push((info.name.clone(), partial.bytes));
+            }
+        }
         Ok((reception, wants))
     }
 
