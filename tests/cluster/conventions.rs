@@ -30,14 +30,14 @@ const PROGRAMS: [[&str; 3]; 5] = [
         "write @/t --signing-key @/key --salt-file @/salt --every 1s",
     ],
     [
-        "jangbu-fraud --rules ../services/fraud/rules.toml",
+        "jangbu-fraud --rules ../../services/fraud/rules.toml",
         "alerts --secret-file @/secret",
         "watch --secret-file @/secret",
     ],
     [
         "jangbu-vouchers",
-        "audit --terms ../services/vouchers/terms.toml --secret-file @/secret",
-        "serve --terms ../services/vouchers/terms.toml --secret-file @/secret --dev --listen 127.0.0.1:0",
+        "audit --terms ../../services/vouchers/terms.toml --secret-file @/secret",
+        "serve --terms ../../services/vouchers/terms.toml --secret-file @/secret --dev --listen 127.0.0.1:0",
     ],
 ];
 

@@ -181,7 +181,7 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
     fs::write(directory.path().join("payments.csv"), payments).expect("it is written");
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");
     let address = silent.local_addr().expect("it is bound").to_string();
-    let mapping = "accounts = 'TABLE accounts'\ntransfers = 'TABLE transfers'\nfence = ['accounts', 'transfers']";
+    let mapping = "accounts = 'TABLE accounts'\ntransfers = 'TABLE transfers'\nwrite_block = ['accounts', 'transfers']";
     let migration = format!("source = 'postgres://migrator@{address}/bank'\n{mapping}\n");
     fs::write(directory.path().join("migrate.toml"), migration).expect("it is written");
     let environment = [

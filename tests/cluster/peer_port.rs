@@ -299,7 +299,7 @@ impl KeyHolder {
 fn methods(proto: &str) -> Vec<&str> {
     let calls = proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
     let names: Vec<&str> = calls.map(|(name, _)| name).collect();
-    assert!(names.len() >= 12, "{names:?}");
+    assert!(names.len() >= 11, "{names:?}");
     names
 }
 

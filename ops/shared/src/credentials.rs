@@ -1,6 +1,7 @@
 //! Credentials of a program (certificate or token), and the connections that they open.
 //!
-//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`ops/cli/src/security/cert.rs`).
+//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued
+//! (`ops/cli/src/security/cert.rs`).
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -358,8 +358,11 @@ fn invalid_text_is_refused_by_its_field() {
 fn an_amount_that_is_not_set_is_refused_in_all_but_voids_and_control_transfers() {
     for flags in (0..=TransferFlags::ALL.0).map(TransferFlags) {
         let unset = |transfer: &mut v1::Transfer| {
-            (transfer.amount, transfer.user_data_128, transfer.flags) =
-                (None, Some(v1::Uint128::default()), flags.0.into());
+            transfer.amount = None;
+            transfer.flags = flags.0.into();
+            if flags.contains(TransferFlags::SETTING_LIMIT) {
+                transfer.limit = Some(v1::Uint128::default());
+            }
         };
         let packed = pack_transfers(&three_transfers(unset));
         if flags.intersects(TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::CONTROL)) {
@@ -380,7 +383,7 @@ fn an_amount_of_zero_in_the_reply_of_an_older_node_is_zero() {
 #[test]
 fn conversion_leaves_validation_to_the_ledgers_rules() {
     let strange = |transfer: &mut v1::Transfer| {
-        (transfer.flags, transfer.timestamp, transfer.user_data_128) = (0xffff, u64::MAX, u128_to_wire(1));
+        (transfer.flags, transfer.timestamp, transfer.limit) = (0xffff, u64::MAX, u128_to_wire(1));
     };
     assert!(pack_transfers(&three_transfers(strange)).is_ok());
 }

@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!     reconnect     5,000 clients with TLS whose node is killed: until the last one is served again
-//!     history       sixty million transfers with random ids: their cost in each tenth; then restart, replacement, backup and restore
+//!     history       sixty million transfers with random ids: their cost in each tenth;
+//!                   then restart, replacement, backup and restore
 //! ```
 //!
 //! Three nodes on loopback, every write synced. Only the CPU time of `history` has a bound.

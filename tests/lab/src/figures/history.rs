@@ -2,7 +2,8 @@
 //! with it.
 //!
 //! ```text
-//!     fill, in ten tenths -> restart node 1 -> replace a follower under load -> back up -> delete the cluster -> restore
+//!     fill, in ten tenths -> restart node 1 -> replace a follower under load -> back up
+//!         -> delete the cluster -> restore
 //! ```
 //!
 //! Invariants
@@ -247,8 +248,8 @@ async fn begin_load(
     load.begin(&endpoints, TIMEOUT, &cluster.transport()).await
 }
 
-/// Waits until so many transfers are acknowledged. If none is for twice the clients' retry timeout, it stops the load, which
-/// then reports why.
+/// Waits until so many transfers are acknowledged. If none is for twice the clients' retry timeout, it stops the load,
+/// which then reports why.
 async fn until_acknowledged(run: &Run, workers: &Workers, count: u64) {
     let (mut last, mut moved) = (run.acknowledged(), Instant::now());
     while last < count && !workers.iter().all(|(_, worker)| worker.is_finished()) {
