@@ -114,9 +114,7 @@ fn main() -> ExitCode {
     fit_connections_to_open_files(&mut config, open_files_max);
     let store = fit_store_to_machine(&mut config, open_files_max);
     let threads = worker_threads(&config);
-    let runtimes = runtime("jangbud", threads.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD), || {})
-        .and_then(|core| Ok((core, runtime("clients", threads, give_way)?)));
-    let (core, clients) = match runtimes {
+    let (core, clients) = match runtimes(threads) {
         Ok(runtimes) => runtimes,
         Err(error) => {
             eprintln!("jangbud: can't start threads: {error}");
@@ -189,9 +187,24 @@ fn end(ended: Result<(), String>) -> ! {
     }
 }
 
-fn runtime(name: &str, threads: usize, on_start: fn()) -> std::io::Result<Runtime> {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.enable_all().thread_name(name).worker_threads(threads).on_thread_start(on_start).build()
+/// Starts two runtimes: one for Raft, and one with `client_threads` threads for the clients' calls.
+fn runtimes(client_threads: usize) -> std::io::Result<(Runtime, Runtime)> {
+    let core = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_name("jangbud")
+        .worker_threads(client_threads.div_ceil(CLIENT_THREADS_PER_RAFT_THREAD))
+        .build()?;
+
+    // With the LIFO slot, a connection's task runs as soon as one call wakes it, and writes each response by a system
+    // call of its own. Without the slot, the task waits behind the calls that are ready, and writes all at once.
+    let clients = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_name("clients")
+        .worker_threads(client_threads)
+        .on_thread_start(give_way)
+        .disable_lifo_slot()
+        .build()?;
+    Ok((core, clients))
 }
 
 /// The number of threads for clients per thread for Raft. Raft needs few threads, because the steps of an entry run one
