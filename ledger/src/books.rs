@@ -11,7 +11,7 @@
 //!   -> load_*                                    the store reads that from disk and adds what exists
 //!   -> create_accounts / create_transfers / expire
 //!   -> unload
-//! seal -> (flush) -> forget_checksummed               from time to time
+//! seal -> (flush) -> forget_sealed               from time to time
 //! ```
 //!
 //! Invariants
@@ -452,7 +452,7 @@ impl Books {
     }
 
     /// Seals the write buffer, starts a new one, and returns the sealed buffer for the store to flush. Lookups still
-    /// search the sealed buffer until [`Self::forget_checksummed`].
+    /// search the sealed buffer until [`Self::forget_sealed`].
     pub fn seal(&mut self) -> Arc<Sealed> {
         assert!(self.sealed.is_none(), "one flush after the other");
         // The memory of the last flushed buffer is reused, unless the store still holds a reference to that buffer.
@@ -466,7 +466,7 @@ impl Books {
     }
 
     /// Ends lookups in what was sealed. Call it when the store has it on disk.
-    pub fn forget_checksummed(&mut self) {
+    pub fn forget_sealed(&mut self) {
         self.flushed = self.sealed.take();
     }
 }

@@ -53,7 +53,7 @@ fn books() -> Books {
 
 fn flushed(mut books: Books) -> Books {
     books.seal();
-    books.forget_checksummed();
+    books.forget_sealed();
     books
 }
 
@@ -75,7 +75,7 @@ fn an_id_in_memory_is_resolved_and_one_that_was_flushed_is_not() {
     assert_eq!(ids(&books, &[transfer(11), transfer(12), transfer(13)]), [13]);
     books.seal();
     assert_eq!(ids(&books, &[transfer(11), transfer(12), transfer(13)]), [13]);
-    books.forget_checksummed();
+    books.forget_sealed();
     assert_eq!(ids(&books, &[transfer(11), transfer(12), transfer(13)]), [11, 12, 13]);
 }
 

@@ -1,6 +1,9 @@
-//! One Raft group on this node: its writes and reads, its leader and members, and the background tasks that it needs.
+//! Assembles this node's part of one Raft group: the Raft instance, the write and read paths, and the background tasks.
 //!
-//! Not here: storage (`raft-store`), RPC between replicas (`peers`), what all groups share (`process.rs`).
+//! [`Group::open`] connects the parts. To follow a request, begin at `write.rs` for a write, at `read_index.rs` for a
+//! read, and at `administration.rs` for an operator's action.
+//!
+//! Not here: storage (`raft-store`), RPC between replicas (`peers`), the resources of the whole process (`process.rs`).
 
 pub mod administration;
 pub mod applied_index;
@@ -51,10 +54,10 @@ use crate::{
     process::Process,
 };
 
-/// Entries sent to a peer in one message; the log caps the bytes.
+/// The most entries that are sent to a peer in one message. The log store limits their bytes.
 const APPEND_ENTRIES_MAX: u64 = 256;
 
-/// Entries written to the log at once.
+/// The most entries that are appended to the log in one write.
 const WRITE_ENTRIES_MAX: u64 = 64;
 
 /// How long an idle log may lack a record of its last commit. Each such record costs a sync.
@@ -65,7 +68,7 @@ pub struct Group {
     pub log: LogStore,
     pub log_stats: LogStats,
     pub state: StateReader,
-    /// Raised when the store can't be trusted any more.
+    /// The signal that is raised when the store can't be trusted any more.
     pub fatal: Fatal,
     pub leadership: watch::Receiver<Leadership>,
     pub applied: AppliedIndex,
@@ -219,7 +222,8 @@ impl Group {
     }
 }
 
-/// Keeps the last committed entry on the disk while no further entries arrive. Runs until the store fails.
+/// Periodically writes the commit position to the log, so that it reaches the disk even if no further entries arrive.
+/// Runs until the store fails.
 async fn write_commits(log: LogStore) {
     loop {
         tokio::time::sleep(WRITE_COMMITTED_EVERY).await;

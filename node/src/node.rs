@@ -234,7 +234,7 @@ impl Node {
             return;
         }
         let limit = deadline.min(Instant::now() + TRANSFER_LIMIT);
-        match self.group.membership.move_leader(0, limit).await {
+        match self.group.membership.move_leader(None, limit).await {
             Ok((leader, term)) => tracing::info!(leader, term, "the leadership was transferred"),
             // The others will elect a leader when this node is gone.
             Err(error) => tracing::warn!(%error, "the leadership could not be transferred"),

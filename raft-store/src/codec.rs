@@ -28,7 +28,7 @@ pub fn add_checksum(family: Family, key: &[u8], mut payload: Vec<u8>) -> Vec<u8>
 }
 
 /// Verifies a checksummed value and returns its payload.
-pub fn unseal<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
+pub fn verify_checksum<'a>(family: Family, key: &[u8], value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     let Some(payload_bytes) = value.len().checked_sub(TRAILER_BYTES) else {
         return Err(corrupt(family, key, "is too short to have a checksum"));
     };

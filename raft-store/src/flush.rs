@@ -133,7 +133,7 @@ impl Flushes {
         self.in_progress = None;
         let flushed = flushed.map_err(|cause| StoreError::Fenced(cause.to_string()))?;
         let mut state = self.shared.write();
-        state.books.forget_checksummed();
+        state.books.forget_sealed();
         state.control.forget_sealed();
         state.flushed = flushed;
         Ok(())

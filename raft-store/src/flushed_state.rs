@@ -3,6 +3,10 @@
 //! A `FlushedState` never changes; the next flush makes a new one. A reader that holds one sees the same state until it
 //! drops it.
 //!
+//! Terms
+//! * The *journal* holds all events in order, in *pages* of a fixed number of events.
+//! * The *tail* is the events after the last full page. It is kept in memory.
+//!
 //! Invariants
 //! * A read costs a number of pages that depends on its result and, logarithmically, on history; nothing is scanned
 //!   that isn't returned.
@@ -115,9 +119,9 @@ impl FlushedState {
             return Err(missing_page(journal::place(*number).0));
         }
 
-        // The events of the tail are in memory, and are inserted at their places.
-        for (place, number) in numbers.iter().enumerate().filter(|(_, number)| **number >= tail_first) {
-            events.insert(place, self.event(*number)?);
+        // The events of the tail are in memory, and are inserted where `numbers` has them.
+        for (position, number) in numbers.iter().enumerate().filter(|(_, number)| **number >= tail_first) {
+            events.insert(position, self.event(*number)?);
         }
         Ok(events)
     }

@@ -299,7 +299,7 @@ impl StateMachine {
     /// Applies one entry without openraft, for restores, tests and measurements.
     pub async fn apply_alone(&mut self, entry: Entry) -> io::Result<AppliedEntry> {
         let applied = self.apply_or_fail(entry).await?;
-        self.flush_or_fail().await?;
+        self.flush_if_due_or_fail().await?;
         Ok(applied)
     }
 
@@ -323,7 +323,7 @@ impl StateMachine {
             if let Some(responder) = responder {
                 responder.send(applied);
             }
-            self.flush_or_fail().await?;
+            self.flush_if_due_or_fail().await?;
             if bytes_since_yield >= YIELD_AFTER_BYTES {
                 bytes_since_yield = 0;
                 tokio::task::yield_now().await;
@@ -337,7 +337,7 @@ impl StateMachine {
         self.apply_entry(entry).await.map_err(|error| self.fail(error))
     }
 
-    async fn flush_or_fail(&mut self) -> io::Result<()> {
+    async fn flush_if_due_or_fail(&mut self) -> io::Result<()> {
         self.flushes.start_if_due(&self.config).await.map_err(|error| self.fail(error))
     }
 }
@@ -410,7 +410,11 @@ impl DiskLookup {
         (self.timestamps.len() + self.ids.len() - undecided.len(), undecided)
     }
 
-    /// Reads from disk the used ids, the states and refunds of their transfers, the due transfers, and the timestamps.
+    /// Reads from disk what the rules need for an entry:
+    /// * which of its ids are used, and the states of the pending transfers among them;
+    /// * how much is refunded already of each transfer that a refund names (its *original*);
+    /// * the pending transfers that are due to expire;
+    /// * which timestamps of its imported accounts are taken by a stored transfer.
     fn run(mut self, flushed: &FlushedState) -> Result<DiskLookupResults, StoreError> {
         let found = flushed.find_ids(self.ids)?;
         let pendings = found.values().filter_map(|found| match found {
@@ -426,6 +430,7 @@ impl DiskLookup {
             if let Some(FoundId::Event(number, _)) = found.get(original)
                 && !refunded.contains_key(number)
             {
+                // Each refund is stored with the sum so far, so it is enough to read the newest one.
                 let newest_refund = flushed.refunds(*number, 1)?;
                 let sum = newest_refund.first().map_or(Amount::ZERO, |(_, sum)| *sum);
                 refunded.insert(*number, sum);

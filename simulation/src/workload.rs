@@ -718,12 +718,12 @@ mod tests {
         for seed in 0..60 {
             compare(seed, 400, &mut statuses);
         }
-        // Of the 77 that there are.
+        // Of the 82 that there are.
         assert!(statuses.len() >= 62, "{} statuses were seen: {statuses:?}", statuses.len());
         assert_eq!(
             statuses.range(1_000..CREATED).count(),
-            10,
-            "all of freezes, limits, refunds and text: {statuses:?}"
+            14,
+            "all of freezes, limits, refunds and text, except exists_with_different_original_id: {statuses:?}"
         );
     }
 }

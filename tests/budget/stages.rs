@@ -156,7 +156,7 @@ fn apply(rounds: u64, transfers: impl Fn(u64) -> Vec<Transfer>) {
         assert!(results.iter().all(|result| result.status == CreateTransferStatus::Created));
         if books.recent_events_count() > FLUSH_EVENTS {
             books.seal();
-            books.forget_checksummed();
+            books.forget_sealed();
         }
     }
 }

@@ -118,7 +118,8 @@ struct Fixture(TempDir);
 impl Fixture {
     /// Unpacks one archive after the other, and prints its name for the report of a failure.
     fn all() -> impl Iterator<Item = Fixture> {
-        let files = fs::read_dir("../fixtures").expect("it is there").map(|entry| entry.expect("it is readable").path());
+        let files =
+            fs::read_dir("../fixtures").expect("it is there").map(|entry| entry.expect("it is readable").path());
         let archives: Vec<_> = files.filter(|path| path.to_string_lossy().ends_with(".tar.gz")).collect();
         assert!(!archives.is_empty(), "there are no fixtures");
         archives.into_iter().map(|archive| {

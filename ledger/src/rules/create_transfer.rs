@@ -127,8 +127,8 @@ impl Transfer {
     }
 }
 
-/// Compares the fields that `status_of_repetition` has not compared itself. Returns the status of the first field that
-/// differs, or `exists`.
+/// Compares an event with the existing transfer of its id, by accounts, amount, the overdraft limit that it sets, user
+/// data, code and text. Returns the status of the first field that differs, or `exists`.
 fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
     if event.debit_account_id != existing.debit_account_id {
         Status::ExistsWithDifferentDebitAccountId

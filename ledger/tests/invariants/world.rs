@@ -420,7 +420,7 @@ impl World {
             self.disk.flush(&sealed, &accounts);
             // The books reuse the lists, unless there is another reference to them.
             let held = (requests % 4 == 0).then_some(sealed);
-            self.books.forget_checksummed();
+            self.books.forget_sealed();
             drop(held);
             self.log.drain(..requests);
             self.check();

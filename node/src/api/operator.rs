@@ -207,7 +207,8 @@ impl Operator for OperatorApi {
         request: Request<v1::MoveLeaderRequest>,
     ) -> Result<Response<v1::MoveLeaderReply>, Status> {
         at_the_leader!(self, request, move_leader, |caller, asked, deadline| {
-            let work = self.group.membership.move_leader(asked.node_id, deadline);
+            let successor = if asked.node_id == 0 { None } else { Some(asked.node_id) };
+            let work = self.group.membership.move_leader(successor, deadline);
             let detail = if asked.node_id > 0 { format!("to node {}", asked.node_id) } else { "to any".into() };
             let moved =
                 self.group.administration.audited_if_possible(&caller, "leader move", detail, deadline, work).await?;

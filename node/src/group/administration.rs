@@ -1,18 +1,22 @@
-//! Performs administrative actions through the log, and records all of them in the audit trail.
+//! Performs administrative actions, and records them in the audit trail, which is replicated through the log.
+//!
+//! A change of tokens, quotas or the cluster version is one log entry, which also yields its audit record. An action
+//! that is done by other means is recorded by *notes*, usually one before the action and one after it:
 //!
 //! ```text
 //! operator ─► leader ─► recorded as requested ─► done (`membership.rs`, …) ─► recorded with its outcome
 //! ```
 //!
+//! A cluster below version 2 has no audit trail, and writes no notes.
+//!
 //! Invariants
-//! * A change of the members, and a manual change of the leader, is in the audit trail before it is done. Below cluster
-//!   version 2 there is no trail. The creation of a cluster is recorded afterwards.
-//! * An action on one node (drain, snapshot) is recorded in the same way if a quorum takes the record in time; it is
-//!   done in any case, because it may be needed where there is no quorum. So is reading the whole state (backup,
-//!   export).
-//! * A change of tokens or quotas that the state refuses gets no entry, so the limits of tokens also bound a tenant's
-//!   entries.
-//! * The cluster version is raised only when every member reports that its binary knows the new one.
+//! * A change of the members, or an operator's transfer of the leadership, is done only after its request is recorded.
+//!   The creation of a cluster is recorded afterwards, because there is no log before.
+//! * An action on one node (drain, snapshot) and a read of the whole state (backup, export) are recorded if a quorum
+//!   commits the note in time. They are done even without a note, because they may be needed when the quorum is lost.
+//! * A change of tokens or quotas is checked against the state first, and isn't proposed if the state refuses it. So
+//!   the limits on a tenant's tokens also limit the administrative entries that the tenant can cause.
+//! * The cluster version is raised only when every member reports that its binary supports the new version.
 //!
 //! Not here: what the actions mean (`jangbu_control`), who may request them (`authorization.rs`).
 
@@ -126,8 +130,8 @@ impl Administration {
         done
     }
 
-    /// Records that a client reads the whole state of this node. It may do so in any case: a backup may be all that is
-    /// left where there is no quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
+    /// Tries to record that a client reads this node's whole state. A failure is only logged, because a backup must be
+    /// possible without a quorum. Blocks on a quorum, at most for `RECORD_LIMIT`.
     pub async fn record_reading(&self, caller: &Actor, action: &str, detail: String, deadline: Instant) {
         if self.state.version() < VERSION_WITH_ADMIN {
             return;
@@ -249,7 +253,7 @@ impl Administration {
         self.change(caller, Command::SetQuota(quota), deadline).await
     }
 
-    /// Proposes a change of tokens or quotas, unless the state refuses it; on the leader. Blocks on a quorum.
+    /// Proposes a change of tokens or quotas, unless the state refuses it. Runs on the leader, and blocks on a quorum.
     async fn change(&self, caller: &Actor, command: Command, deadline: Instant) -> Result<AuditRecord, CallError> {
         self.require_admin_entries(deadline).await?;
         let command = self.command(caller, command);
@@ -302,7 +306,8 @@ impl Administration {
         Ok(FinalizeUpgradeReply { version_before, version, nodes })
     }
 
-    /// Whether the cluster's version has administrative entries. Blocks on a quorum before it says no.
+    /// Returns whether the cluster's version supports administrative entries. Before it returns false, it catches up
+    /// with the leader, which blocks on a quorum.
     async fn has_admin_entries(&self, deadline: Instant) -> Result<bool, CallError> {
         if self.state.version() < VERSION_WITH_ADMIN {
             // This node may have yet to apply the entry that set the version.
@@ -354,7 +359,8 @@ async fn answer(
     }
 }
 
-/// The outcome as it is recorded: cut to a text that [`check_fields`] accepts, as the action can no longer be refused.
+/// Returns an action's outcome as the text for its note. The text is cleaned and shortened so that [`check_fields`]
+/// accepts it, because the action has already happened and should be recorded.
 fn outcome_of<T>(done: &Result<T, CallError>) -> String {
     let outcome = match done {
         Ok(_) => NOTE_DONE.to_owned(),

@@ -1,4 +1,4 @@
-//! The index of the last entry applied on this replica, and waiting for it.
+//! Publishes the index of the last entry that this replica has applied, and lets tasks wait for an index.
 
 use jangbu_raft_store::Raft;
 use tokio::{
@@ -29,7 +29,7 @@ impl AppliedIndex {
         *self.0.borrow()
     }
 
-    /// Waits until `index` is applied here; false if it isn't by `deadline`.
+    /// Waits until `index` is applied here. Returns false if `deadline` passes or the node stops first.
     pub async fn reached(&self, index: u64, deadline: Instant) -> bool {
         let mut receiver = self.0.clone();
         let reached = receiver.wait_for(|applied| *applied >= index);

@@ -1,15 +1,16 @@
-//! Finds the oldest change that no backup has reported as archived, for the metric of the backup's lag.
+//! Measures the backup lag: the age of the oldest change that no backup has reported as archived.
 //!
-//! A backup reports the last entry that it has stored, and the control state keeps that index. This task searches the
-//! log after that entry. So every node knows the lag, also when the backup's process has died.
+//! A backup reports the index of the last entry that it has stored, and that index becomes part of the replicated
+//! state. Each node searches its own log for the first change after that index. So every node can report the lag as a
+//! metric, even if the backup's process has died.
 //!
 //! Invariants
-//! * Entries that an idle cluster writes are no changes: elections, memberships, the cluster version, and notes in the
-//!   audit trail. The backup's own report is such a note.
-//! * If the entries after the archived one were purged before they were searched, the time of the report is used
-//!   instead of their times.
+//! * Only entries that can affect accounts, transfers, tokens or quotas count as changes. Entries for elections,
+//!   memberships, the cluster version and audit notes don't count. A backup's report is itself an audit note, so it
+//!   causes no new lag.
+//! * If the search reaches an entry that was already purged, the lag counts from the time of the backup's report.
 //!
-//! Not here: the report (`administration.rs`).
+//! Not here: recording a backup's report (`administration.rs`).
 
 use std::{
     io,
@@ -28,7 +29,7 @@ use tokio::time::sleep;
 
 use super::applied_index::AppliedIndex;
 
-/// The metric has a resolution of one second.
+/// How often the search is continued. The metric has a resolution of one second.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct BackupLag {

@@ -1,16 +1,17 @@
-//! Compares this replica's state digests with the others', and fences it if a majority disagrees.
+//! Detects a replica whose state has diverged, by comparing its state digests with those of the voters.
 //!
-//! Each replica records a digest of its state at fixed log indexes. Every few seconds this node asks the voters for
-//! theirs and compares the newest index that they have in common. It reads their clocks, and whether they have disk
-//! space, on the way.
+//! Each replica records a digest of its state at the same log indexes. This node periodically asks the other voters for
+//! their digests, and compares them at the newest index that it shares with any of them. The replies also carry each
+//! voter's clock and disk space, which this task passes on.
 //!
 //! Invariants
-//! * A replica fences itself if a majority of the voters agrees on another digest. Two that differ without a majority
-//!   on either side both go on and log errors: it isn't known which one is wrong. A learner counts itself as one more
-//!   voter.
+//! * A replica *fences* itself if a majority of the voters agrees on a digest that differs from its own. Its process
+//!   then ends, and doesn't start again until its state is rebuilt. A learner counts itself as one more voter when it
+//!   computes that majority.
+//! * If digests differ but no majority contradicts this replica, it logs an error and keeps running.
 //!
-//! Not here: the digest (`ledger`), what fencing does (`raft-store`: the process ends and doesn't start again before
-//! its state is rebuilt), what follows from the clocks (`clock_skew.rs`) and from the disk space (`disk_space.rs`).
+//! Not here: computing the digest (`ledger`), fencing (`raft-store`), judging the clocks (`clock_skew.rs`) and the disk
+//! space (`disk_space.rs`).
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -100,8 +101,9 @@ impl Digests {
         }
     }
 
-    /// The voters, and this node. Other learners don't count: a dead one would prevent a majority, and new ones would
-    /// multiply the vote of the replica whose snapshot they have.
+    /// Returns the nodes whose digests count: the voters and this node. Other learners are left out. A dead learner
+    /// could prevent a majority, and new learners would only repeat the digest of the replica whose snapshot they have
+    /// received.
     fn members(&self) -> BTreeMap<u64, NodeInfo> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -138,7 +140,7 @@ enum Verdict {
     Outvoted { index: u64, own: Digest, theirs: Digest },
 }
 
-/// Judges by the newest index that this replica has in common with others.
+/// Compares this replica's digest with the reported ones, at the newest index that it shares with any other replica.
 fn judge(own: &BTreeMap<u64, Digest>, reported: &BTreeMap<u64, BTreeMap<u64, Digest>>, members: usize) -> Verdict {
     let newest_common =
         own.iter().rev().find(|(index, _)| reported.values().any(|digests| digests.contains_key(index)));

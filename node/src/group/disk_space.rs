@@ -1,22 +1,25 @@
-//! Tracks whether a quorum of the voters has disk space left. Each node judges its own disk, and reports that with its
-//! digests.
+//! Tracks whether a quorum of the voters has disk space left.
+//!
+//! Each node measures its own disk, and reports the result to the peers that ask for its state digests.
 //!
 //! ```text
 //! disk   | used | room | reserve for open pending transfers | margin |
 //! ```
 //!
-//! Posts, voids and expiries are never refused, so each open pending transfer will write one more event. The reserve is
-//! the space for those events. A disk is low when its free space is less than the reserve and the margin together.
+//! Each open pending transfer will write one more event when it is posted, is voided or expires, and a low disk must
+//! not prevent that. The *reserve* is the space for those events. The *margin* covers what is written before the next
+//! report. A disk is *low* when its free space is less than the reserve and the margin together.
 //!
 //! Invariants
-//! * One node with a full disk refuses nothing: it stops when a write fails, and the others go on.
+//! * No request is refused while a quorum has space. A node whose own disk is full stops when a write fails, and the
+//!   other nodes continue.
 //! * A node that has never reported, or can't measure its disk, counts as having space.
-//! * A node that is silent counts as it last reported: it may have stopped because its disk is full.
-//! * New pending transfers are counted when they are admitted. Between two reports they could otherwise promise more
-//!   than the margin.
+//! * The last report of an unreachable node stays valid, because the node may have stopped with a full disk.
+//! * New pending transfers count from the moment they are admitted. Otherwise those that are admitted between two
+//!   reports could need more space than the margin has.
 //!
-//! Not here: asking the other nodes (`digests.rs`), what is refused (`quotas.rs`), purging the log while there is still
-//! room (`snapshot_schedule.rs`).
+//! Not here: asking the other nodes (`digests.rs`), which requests are refused (`quotas.rs`), purging the log before
+//! the disk is low (`snapshot_schedule.rs`).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,14 +38,14 @@ use jangbu_raft_store::{
 
 use crate::process::Process;
 
-/// The default margin: several times what the log and a flush take, and seconds of the highest load until the next
-/// report.
+/// The default margin. It is several times the space that the log and a flush need, and covers the seconds of peak load
+/// between two reports.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
 /// The largest share of a small disk that the default margin takes, so that the alert at 5 % comes first.
 const FREE_PERCENT_MIN: u64 = 4;
 
-/// Full batches can write more than this between two reports, so a node warns of a smaller default margin.
+/// The default margin below which a node warns at startup. Full batches can write more than this between two reports.
 const FREE_BYTES_ADVISED: u64 = 256 << 20;
 
 /// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with

@@ -1,10 +1,10 @@
-//! Expires pending transfers: the leader proposes an entry when one is due.
+//! Expires pending transfers whose timeout has passed. The leader proposes an *expiry entry* when one is due.
 //!
-//! Replicas never read a clock while applying, so an expiry entry carries the time, and applying it releases what is
-//! due. An expiry entry of a leader that was deposed meanwhile is harmless: it expires what is due at its timestamp, or
-//! nothing.
+//! Applying must be deterministic, so replicas can't read their clocks to decide what is due. Instead the entry carries
+//! a timestamp, and each replica expires the transfers that are due at that timestamp. A late or duplicate entry, as
+//! from a deposed leader, is harmless: at worst it finds nothing to expire.
 //!
-//! Not here: what expires and in which order (`ledger`), how many at once (`raft-store`, bounded per entry).
+//! Not here: which transfers expire and in which order (`ledger`), how many expire in one entry (`raft-store`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,7 +24,7 @@ use crate::{
     metrics::Metrics,
 };
 
-/// The longest sleep: log time may jump, and an earlier expiry may be added.
+/// The longest sleep until the next check. Meanwhile log time may jump, or a new transfer may be due sooner.
 const LOOK_EVERY_MAX: Duration = Duration::from_secs(1);
 
 /// The pause after an expiry entry that wasn't applied, or that left the time of the next expiry unchanged.

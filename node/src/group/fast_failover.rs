@@ -1,4 +1,6 @@
-//! Replaces a leader whose process has died without waiting for its lease to expire.
+//! Starts an election as soon as the leader's process has died, without waiting for the leader's lease to expire.
+//!
+//! The *lease* is the time after a message from the leader in which a follower refuses to vote for another node.
 //!
 //! ```text
 //! a connection to the peer port ends
@@ -6,19 +8,18 @@
 //!                              else:    wait for the lease, as usual
 //! ```
 //!
-//! When a process dies, its kernel closes its connections and refuses new ones within milliseconds. The lease and the
-//! election timeout ([`Timings`](crate::config::Timings)) are for all other failures: a power cut, a cut cable, a
-//! process that hangs.
+//! When a process dies, its kernel closes its connections and refuses new ones within milliseconds. Other failures,
+//! such as a power cut, a network partition or a hanging process, give no such signal. They are detected by the lease
+//! and the election timeout ([`Timings`](crate::config::Timings)).
 //!
 //! Invariants
-//! * Safety never depends on the lease. A leader is elected by the synced votes of a quorum, and its log holds all
-//!   committed entries; a linearizable read asks a quorum. A lease dropped too early can depose a healthy leader, never
-//!   lose a payment.
-//! * One mistaken node can't depose it either: each drops only its own lease, and the pre-vote needs a quorum of nodes
-//!   which were all refused themselves, or have waited for the lease.
-//! * An observation counts against the leader of that term only.
+//! * Safety never depends on the lease, because elections and linearizable reads both need a quorum. Dropping a lease
+//!   too early can depose a healthy leader, but can't lose a committed entry.
+//! * One mistaken node can't depose a healthy leader. A node drops the lease only for itself, and a pre-vote needs a
+//!   quorum of nodes that have each dropped the lease or seen it expire.
+//! * A refused connection counts only against the leader and term that were current when the probe began.
 //!
-//! Not here: elections (openraft), the leadership transfer of a node that stops (`node.rs`).
+//! Not here: elections (openraft), the transfer of the leadership at shutdown (`node.rs`).
 
 use std::{io::ErrorKind, sync::Arc};
 
@@ -32,7 +33,7 @@ use tokio::{
 
 use crate::peers::Peers;
 
-/// How often this node starts an election. Other voters refuse their votes until they too notice the leader's death.
+/// The most attempts to start an election. Other voters refuse their votes until they too notice the leader's death.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// Checks whether the leader's process is gone whenever a connection to this node's peer port ends.
@@ -47,7 +48,7 @@ pub async fn watch(raft: Raft, peers: Arc<Peers>) {
     }
 }
 
-/// How often the leader's port is probed. A port that accepts and closes so many connections has a live process.
+/// The most probes of the leader's port. If the port accepts and closes that many connections, its process is alive.
 const PROBES_MAX: u32 = 8;
 
 /// The leadership of one node in one term, as this node knows it.

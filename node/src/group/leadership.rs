@@ -1,7 +1,7 @@
-//! The current leader, as far as this node knows.
+//! Publishes which node leads, as far as this node knows.
 //!
-//! One task turns openraft's metrics into a small value that changes only when the leader does, so that all waiting
-//! tasks are woken by the same change.
+//! One task reduces openraft's metrics to a [`Leadership`], which changes only with the term, the leader or the
+//! leader's details. Other tasks watch that value, and so aren't woken by unrelated changes of the metrics.
 //!
 //! Not here: whether that leader still leads, which only a quorum can confirm (`read_index.rs`, `write/proposer.rs`).
 

@@ -1,24 +1,28 @@
-//! Changes the members of the cluster: creates it, then adds, promotes, moves and removes nodes.
+//! Creates the cluster and changes its members: adds, promotes and removes nodes, and updates their addresses. Also
+//! transfers the leadership.
 //!
-//! A node joins as a learner, receives the state, and is promoted when it has caught up. Several join and are promoted
-//! in one change each: four voters tolerate no more failures than three, so a cluster that grows to five should never
-//! have four. A node that is lost for good is removed, and its id is never used again. Each step first asks the node at
-//! the address for its identity.
+//! A node joins as a learner, receives the state, and can be promoted to a voter when it has caught up. Several nodes
+//! can be added or promoted in one change. So a cluster can grow from three voters to five without stopping at four,
+//! which tolerate no more failures than three.
+//!
+//! Each operation that takes an address first asks the node there for its id and its *incarnation*, which identifies
+//! its data directory.
 //!
 //! Invariants
-//! * A node id is never used twice: Raft couldn't distinguish the new node from the old one, and would count votes and
-//!   entries that were lost with it.
-//! * A change of several voters takes two entries. Once the first is committed, the second follows, whatever becomes of
-//!   its caller or its leader: in between, a write needs a majority of the old voters and one of the new.
-//! * A leader changes nothing before it has committed an entry of its own, which rules out the changes of earlier
-//!   leaders.
-//! * Before the voters change, each node that is promoted, a majority of the old voters and a majority of the new
-//!   voters have answered a heartbeat that was sent after the call began. A change that lacks them would stop all
-//!   writes, and couldn't be undone.
-//! * An address is changed only to one where the member itself answers: a cluster that reached another node under this
-//!   id could elect two leaders. It isn't changed while another process answers for the member at the old address.
+//! * A node id is never used twice. Raft couldn't tell the new node from the old one, and would rely on votes and
+//!   entries that were lost with the old one.
+//! * A change of several voters takes two entries (joint consensus). Once the first is committed, the current leader
+//!   proposes the second, even if the caller or the original leader has gone. Until then, a write needs a majority of
+//!   both the old and the new voters.
+//! * A leader changes no members before it has committed an entry of its own. After that, no uncommitted change of an
+//!   earlier leader can take effect.
+//! * Before the voters change, each promoted node, a majority of the old voters and a majority of the new voters have
+//!   answered a heartbeat that was sent after the call began. A change without those majorities would stop all writes,
+//!   and couldn't be undone.
+//! * A member's address changes only if that member answers at the new address, and no other process answers for it at
+//!   the old address. Two processes with one id could vote twice, and so elect two leaders.
 //!
-//! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a removed node learns of it
+//! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed
 //! (`removal_notice.rs`).
 
 mod answering;
@@ -58,10 +62,10 @@ use crate::{
     peers::{Peers, envelope},
 };
 
-/// Entries that a learner may still lack when it is promoted: it receives them within moments.
+/// The most entries that a node may lack when it is promoted or takes over the leadership.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
-/// The most voters; more would slow down every write for no more safety.
+/// The most voters that a cluster may have. More voters would slow down every write for little benefit.
 const VOTERS_MAX: usize = 9;
 
 /// The time limit of an attempt to finish an interrupted change, and the pause before the next.
@@ -80,7 +84,7 @@ pub struct Membership {
     pub state: StateReader,
     pub leadership: watch::Receiver<Leadership>,
     pub entropy: Arc<dyn Entropy>,
-    /// Allows one change at a time, including the checks before Raft sees it.
+    /// The lock that allows one change at a time. It also covers the checks before the change is proposed.
     pub changing: tokio::sync::Mutex<()>,
 }
 
@@ -162,8 +166,8 @@ impl Membership {
         Ok(ids)
     }
 
-    /// Changes a member's address, and returns its id. It is accepted because the member itself answers there, from the
-    /// data directory that the cluster knows. Blocks on it and on a quorum.
+    /// Updates the address of the member that answers at `peer_address`, and returns its id. The member must run on the
+    /// data directory that the cluster knows. Blocks on that member and on a quorum.
     pub async fn update(&self, peer_address: &str, deadline: Instant) -> Result<u64, CallError> {
         let _changes_lock = self.try_lock_changes()?;
         let IdentifiedMember { id, known, reported } = self.identify_member(peer_address, deadline).await?;
@@ -173,9 +177,9 @@ impl Membership {
         Ok(id)
     }
 
-    /// Makes this node reach members at their present addresses before the membership has them: when all have moved, no
-    /// leader can be elected to change it. Votes and members stay as they are. All addresses are accepted, or none.
-    /// Blocks on those members.
+    /// Tells this node the members' new addresses, without changing the membership. This is needed when all members
+    /// have moved, because they can't elect the leader that would update their addresses. Accepts all addresses or
+    /// none. Blocks on those members.
     pub async fn locate(&self, peer_addresses: &[String], deadline: Instant) -> Result<(), CallError> {
         let mut found: BTreeMap<u64, IdentifiedMember> = BTreeMap::new();
         // All at once, because each member's old address may stay silent until its time limit.
@@ -252,18 +256,18 @@ impl Membership {
         self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), deadline).await
     }
 
-    /// Transfers the leadership to the voter `to`. If `to` is 0, as in a request that names no node, chooses the most
+    /// Transfers the leadership to the voter `to`. If no voter is named, chooses the most
     /// up-to-date voter that answers. Returns the new leader's id and term. Blocks on the election.
-    pub async fn move_leader(&self, to: u64, deadline: Instant) -> Result<(u64, u64), CallError> {
+    pub async fn move_leader(&self, to: Option<u64>, deadline: Instant) -> Result<(u64, u64), CallError> {
         let metrics = self.metrics();
         let this = self.identity.node_id;
         let mut leadership = self.leadership.clone();
-        let is_named = to != 0;
+        let is_named = to.is_some();
         let has_moved = |now: &Leadership| {
             now.leader_id().is_some_and(|id| id != this && (now.term, id) > (metrics.current_term, this))
         };
         let to = match to {
-            0 => tokio::select! {
+            None => tokio::select! {
                 biased;
                 // A transfer may be in progress already. It suspends the heartbeats that `successor` waits for.
                 Ok(now) = leadership.wait_for(has_moved).map_ok(|now| now.clone()) => {
@@ -271,8 +275,8 @@ impl Membership {
                 }
                 successor = self.successor(deadline) => successor?,
             },
-            to if metrics.membership_config.voter_ids().any(|id| id == to) => to,
-            to => return Err(CallError::precondition(reason::UNKNOWN_NODE, format!("node {to} isn't a voter"))),
+            Some(to) if metrics.membership_config.voter_ids().any(|id| id == to) => to,
+            Some(to) => return Err(CallError::precondition(reason::UNKNOWN_NODE, format!("node {to} isn't a voter"))),
         };
         if to == this {
             return Ok((this, metrics.current_term));
@@ -343,7 +347,7 @@ impl Membership {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), deadline).await
     }
 
-    /// The members as this node knows them.
+    /// Returns the status of each member, as far as this node knows it.
     pub fn members(&self) -> Vec<MemberStatus> {
         let metrics = self.metrics();
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
@@ -359,7 +363,7 @@ impl Membership {
             .collect()
     }
 
-    /// Where the leader is, which makes these changes.
+    /// Returns the route to the leader, which is the only node that can change the members.
     pub fn route(&self) -> Route {
         self.leadership.borrow().route()
     }
@@ -369,7 +373,7 @@ impl Membership {
         self.changing.try_lock().map_err(|_| busy())
     }
 
-    /// The version of each member's binary. Blocks on all of them.
+    /// Asks each member for the version of its binary. Blocks on all members.
     pub async fn versions(&self, deadline: Instant) -> Result<Vec<NodeVersion>, CallError> {
         let metrics = self.metrics();
         let mut versions = Vec::new();
@@ -389,7 +393,8 @@ impl Membership {
         Ok(versions)
     }
 
-    /// The identity of the node at an address; it must be in no cluster, or in this one already.
+    /// Returns the id and the details of the node at an address. Fails if that node belongs to another cluster, or if
+    /// its binary doesn't support this cluster's version.
     async fn identify(&self, peer_address: &str, deadline: Instant) -> Result<(u64, NodeInfo), CallError> {
         let reply = self.request_identity(peer_address, deadline).await?;
         let (id, node) = convert::node_from_wire(reply.node.as_ref())?;
@@ -552,8 +557,8 @@ impl Membership {
     }
 }
 
-/// Whether the leader that `vote` is for has proposed the entry. Its term doesn't tell: one term can have several
-/// leaders.
+/// Returns whether the leader that `vote` names has proposed the entry. Comparing terms isn't enough, because openraft
+/// allows several successive leaders in one term.
 fn is_of_leader(entry: Option<LogId>, vote: &Vote) -> bool {
     entry.is_some_and(|entry| entry.leader_id == vote.leader_id)
 }
@@ -568,7 +573,7 @@ fn final_voters(metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<u64> {
     metrics.membership_config.get_joint_config().last().cloned().unwrap_or_default()
 }
 
-/// Whether no change is in progress.
+/// Returns whether no change of the members is in progress.
 fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config == metrics.committed_membership_config && !is_joint(&metrics.membership_config)
 }
@@ -580,8 +585,8 @@ pub fn lag_entries(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<u64> {
     Some(last.saturating_sub(matched))
 }
 
-/// How long ago this leader sent the last request that a member has answered. `None` on a node that doesn't lead, and
-/// for a member that hasn't answered this leader yet.
+/// Returns how long ago this leader sent the last request that a member has answered. Returns `None` if this node
+/// doesn't lead, or if the member hasn't answered it yet.
 fn last_answer_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duration> {
     let heartbeats = metrics.heartbeat.as_ref()?;
     if id == metrics.id {
@@ -591,8 +596,8 @@ fn last_answer_age(metrics: &RaftMetrics<TypeConfig>, id: u64) -> Option<Duratio
     Some(sent_at.elapsed())
 }
 
-/// The other members that have answered a request which this leader sent at `since` or later. Empty on a node that
-/// doesn't lead.
+/// Returns the other members that have answered a request which this leader sent at `since` or later. The set is empty
+/// if this node doesn't lead.
 pub fn answered_since(metrics: &RaftMetrics<TypeConfig>, since: Instant) -> BTreeSet<u64> {
     let mut answering = BTreeSet::new();
     for (id, sent_at) in metrics.heartbeat.iter().flatten() {

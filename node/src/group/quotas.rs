@@ -1,4 +1,7 @@
-//! Refuses new accounts and transfers at the limits of the replicated state: a quota, or a quorum without disk space.
+//! Refuses new accounts and transfers, before they are proposed, if they exceed a quota or no quorum has disk space.
+//!
+//! An *event* is one account or transfer in a request. A retried event creates nothing, and must get its usual reply
+//! even at a limit. So the ids of a request that may exceed a limit are looked up first.
 //!
 //! ```text
 //! request ─► fits as a whole? ─ yes ─────────────────────────────────────────────────► proposed
@@ -8,19 +11,22 @@
 //!                                                        └ all are refused ──────────► error; nothing is written
 //! ```
 //!
-//! The node that receives a request decides, by its own replica. So requests in flight may overshoot a quota, and so
-//! may what was committed within [`STALENESS_MAX`] and isn't applied here yet.
+//! The node that receives a request decides by the usage on its own replica. That usage lacks the requests in flight,
+//! and the entries that were committed within [`STALENESS_MAX`] but aren't applied here yet. So a quota can be exceeded
+//! by that much.
 //!
 //! Invariants
 //! * An event is refused only if its id was unused in a linearizable read that began after the request arrived.
-//! * A replica that is staler admits at most `UNCHECKED_COUNT_MAX` events before it catches up.
-//! * The disk counts as low for a request whose pending transfers no quorum has space for.
-//! * Payments, posts and voids take no lock here while a quorum has disk space.
-//! * At a limit a request costs two rounds of lookups at most, within its own permit and deadline.
+//! * A replica that is staler than [`STALENESS_MAX`] admits at most `UNCHECKED_COUNT_MAX` events that count against a
+//!   quota. Further such events wait until the replica has caught up.
+//! * If no quorum has space for a request's new pending transfers, that request is treated as if disk space were low.
+//! * A request of only single-phase transfers, posts and voids takes no lock here while a quorum has disk space.
+//! * A request's ids are looked up at most twice. The lookups run under the request's own admission permit and
+//!   deadline.
 //!
-//! Not here: which events of a request are refused (`quotas/selection.rs`), the maximums
-//! (`raft-store/control/src/quotas.rs`), whether a quorum has disk space (`disk_space.rs`). Why it is done so:
-//! docs/internals/decisions/0030-quotas.md.
+//! Not here: which events of a request are refused (`quotas/selection.rs`), the values of the quotas
+//! (`raft-store/control/src/quotas.rs`), whether a quorum has disk space (`disk_space.rs`). The reasons for this design
+//! are in docs/internals/decisions/0030-quotas.md.
 
 mod selection;
 
@@ -67,7 +73,7 @@ pub struct QuotaCheck {
     reader: Arc<Reader>,
     disk_space: Arc<DiskSpace>,
     metrics: Arc<Metrics>,
-    /// Events that count against a quota and have arrived since the state here was last fresh.
+    /// The number of events that count against a quota and have arrived since this replica was last found fresh.
     unchecked_count: AtomicU64,
 }
 
@@ -76,8 +82,9 @@ impl QuotaCheck {
         Self { state, reader, disk_space, metrics, unchecked_count: AtomicU64::new(0) }
     }
 
-    /// Blanks the events of a request that are refused, and returns their statuses; an error if all are. At a limit it
-    /// blocks on a quorum. The caller keeps the reservation of disk space until the request is applied.
+    /// Replaces the refused events of a request by blank records, and returns which were refused. Fails if all are
+    /// refused. Blocks on a quorum before it refuses any. The caller must keep the returned reservation of disk space
+    /// until the request is applied.
     pub async fn admit(
         &self,
         request: &mut PackedRequest,
@@ -109,7 +116,8 @@ impl QuotaCheck {
         self.reader.staleness().is_some_and(|staleness| staleness <= STALENESS_MAX)
     }
 
-    /// Whether the request stays within the quotas if all its ids are new, and whichever of its ledgers they are in.
+    /// Returns whether the request stays within the quotas in the worst case: all its ids are new, and all its events
+    /// fall into any one of its ledgers.
     fn fits(&self, request: &PackedRequest) -> bool {
         let resource = resource_of(request.operation);
         let count = u64::from(request.counted_count);
@@ -124,6 +132,8 @@ impl QuotaCheck {
 
     /// Decides event by event about a request that may meet a limit, and blanks the refused events. Catches up with the
     /// leader before it refuses any. Returns an error if all are refused.
+    ///
+    /// To *blank* an event is to replace it by one without an id, which keeps its place and creates nothing.
     async fn admit_each(
         &self,
         request: &mut PackedRequest,
@@ -131,12 +141,15 @@ impl QuotaCheck {
         deadline: Instant,
     ) -> Result<Refused, CallError> {
         let events = Event::all_of(request);
-        // An id that is used here is used everywhere, so a retry needs no quorum for this.
-        if self.is_fresh() && self.select(request, &events, is_disk_low, deadline).await?.is_empty() {
+        // No limit refuses an event whose id is used, because it creates nothing. An id that is used on this replica is
+        // used on the leader too. So a retry is admitted without asking a quorum.
+        if self.is_fresh() && self.find_refused(request, &events, is_disk_low, deadline).await?.is_empty() {
             return Ok(Refused::default());
         }
+
+        // This catches up with the leader, where an id may be used that is still unused here.
         self.reader.check(deadline).await?;
-        let refused = self.select(request, &events, is_disk_low, deadline).await?;
+        let refused = self.find_refused(request, &events, is_disk_low, deadline).await?;
         if let Some(limit) = refused.first_limit() {
             self.metrics.not_admitted(limit.reason());
             if refused.len() == events.len() {
@@ -148,7 +161,7 @@ impl QuotaCheck {
     }
 
     /// Looks the events' ids up on this replica, and returns the events that a limit refuses. Blocks on the disk.
-    async fn select(
+    async fn find_refused(
         &self,
         request: &PackedRequest,
         events: &[Event],
@@ -167,8 +180,8 @@ impl QuotaCheck {
         Ok(selection::select(events, &used, room))
     }
 
-    /// The pending transfers that these events name, with their ledgers, if one of their accounts is closed: each post
-    /// of them would burn an id.
+    /// Returns the id and ledger of each pending transfer that these events name and that has a closed account. A post
+    /// of such a transfer would fail, and its id would be stored as burnt, which takes disk space.
     async fn closed_pendings(&self, events: &[Event]) -> Result<BTreeMap<u128, u32>, StoreError> {
         let ids: BTreeSet<TransferId> = events.iter().filter_map(|event| event.pending_id.map(TransferId)).collect();
         let pendings = self.state.lookup_transfers(ids.into_iter().collect()).await?.value;
@@ -196,8 +209,8 @@ impl QuotaCheck {
         })
     }
 
-    /// The quotas of all ledgers together, the defaults of each, and those of the ledgers that have an account or a
-    /// quota of their own.
+    /// Lists the quotas with their usage: the cluster's quotas, the defaults for a ledger, and the quotas of each
+    /// ledger that has an account or a quota of its own.
     pub fn list(&self) -> Vec<QuotaUsage> {
         self.state.read_quotas(|quotas, usage| {
             let with_own = quotas.iter().filter_map(|quota| quota.ledger);
@@ -213,8 +226,8 @@ impl QuotaCheck {
         })
     }
 
-    /// The used part of each quota, by resource and scope: `cluster`, or `ledger` for the fullest one. A quota of 0
-    /// closes a ledger on purpose, and counts as empty.
+    /// Returns the used fraction of the quotas, by resource and scope. The scope is `cluster`, or `ledger` for the
+    /// ledger with the highest fraction. A quota of 0 closes a ledger on purpose, so its fraction is reported as 0.
     pub fn ratios(&self) -> BTreeMap<(&'static str, &'static str), f64> {
         let mut ratios = BTreeMap::new();
         for QuotaUsage { quota, used, .. } in self.list() {
@@ -250,7 +263,7 @@ fn left(quotas: &Quotas, usage: &Usage, resource: Resource, ledger: Option<u32>)
     quotas.max(resource, ledger).saturating_sub(used(usage, resource, ledger))
 }
 
-/// Whether one more of this resource adds a ledger.
+/// Returns whether creating this resource would add a ledger, which only a ledger's first account does.
 fn is_new(usage: &Usage, resource: Resource, ledger: u32) -> bool {
     resource == Resource::Accounts && usage.of(ledger).accounts == 0
 }

@@ -1,28 +1,32 @@
-//! Linearizable reads (ReadIndex), and stale reads with a known bound.
+//! Provides linearizable reads (Raft's ReadIndex), and stale reads whose staleness has a known bound.
 //!
-//! A linearizable read asks for the leader's commit index at some moment after the read arrived (the leader confirms
-//! with a quorum that it still leads), waits until that index is applied here, and reads the local state. One such
-//! round serves all reads that wait when it starts; a later read waits for the next round.
+//! A *round* gets the leader's commit index, and has a quorum confirm that the leader still leads. A linearizable read
+//! waits for a round, waits until this replica has applied the round's index, and then reads the local state. One round
+//! serves all reads that are waiting when it starts. A read that arrives later waits for the next round.
 //!
 //! ```text
 //! reads ─► waiting ─► round: leader confirms with a quorum ─► commit index ─► applied here? ─► answer
 //! ```
 //!
-//! A follower sends its vote with the question. Of three voters, it and the leader are a quorum, so the leader asks no
-//! other. For its own reads the leader asks one follower (`read_confirmer.rs`).
+//! If the leader and one follower are a quorum, as with three voters, a round needs no heartbeats to all followers:
+//! * A follower sends its current vote with its request for the index. A vote for this leader shows that the follower
+//!   still followed it after the round started, so the leader asks no other node.
+//! * For its own reads, the leader sends a heartbeat to only one follower (`read_confirmer.rs`).
 //!
-//! The same rounds measure staleness. A round that started at this node's time t and returned index R proves that
-//! everything committed before t is within R. So once R is applied, this state was the newest at t or later. A read
-//! reports the age of the state that it saw, even if another round has finished before it is answered. Nothing else is
-//! trusted for that: a heartbeat may have lain in a buffer for a minute, or come from a deposed leader.
+//! Rounds also measure staleness. Suppose that a round starts at time t on this node's clock, and returns index R. Then
+//! every entry that was committed before t has an index of at most R. So a state that includes R was up to date at t or
+//! later, and its staleness is at most the time since t. A read reports its staleness by a round whose index is
+//! included in the state that it saw, even if a newer round has finished since. The arrival of a heartbeat gives no
+//! such bound: the heartbeat may have been delayed for a minute, or come from a deposed leader.
 //!
 //! Invariants
-//! * A read never uses a round that started before the read arrived.
-//! * A quorum has followed the leader after the round started. The proof is openraft's round of heartbeats, the read
-//!   confirmer's response or the asking follower's vote. No clock or lease replaces that proof.
-//! * The reported staleness is an upper bound, measured with this node's monotonic clock alone.
+//! * A linearizable read never uses a round that started before the read arrived.
+//! * A round succeeds only if a quorum has followed the leader after the round started. The proof is the responses to
+//!   openraft's heartbeats, the read confirmer's response, or the asking follower's vote. No clock or lease replaces
+//!   it.
+//! * The reported staleness is an upper bound, and is measured only with this node's monotonic clock.
 //!
-//! Not here: the state itself (`raft_store::StateReader`).
+//! Not here: reading the state (`raft_store::StateReader`).
 
 mod read_confirmer;
 
@@ -58,11 +62,11 @@ use crate::{
 /// How stale the state of a ready node may be: a few missed rounds, as after an election.
 pub const STALENESS_MAX: Duration = Duration::from_secs(2);
 
-/// Concurrent rounds. More than one, so that a slow round doesn't delay the reads after it.
+/// The most rounds that run at the same time. Several may run, so that a slow round doesn't delay later reads.
 const ROUNDS_MAX: usize = 4;
 
-/// While a round is younger than this, further reads wait for its end and share the next one. The leader sends one
-/// heartbeat at a time, so a round of their own would hardly end sooner.
+/// The least time between the starts of two rounds while a round is in flight. Reads that arrive meanwhile share the
+/// next round. An earlier start would gain little, because the leader sends one heartbeat at a time.
 const GATHER: Duration = Duration::from_millis(8);
 
 /// The pause between attempts of one round while no leader can be confirmed.
@@ -71,7 +75,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 /// The least staleness at which a node counts as cut off. Under load, a round can take a second.
 const CUT_OFF_MIN: Duration = Duration::from_secs(2);
 
-/// `ReadAt.staleness_ns` of a node that hasn't finished a round since it started.
+/// The staleness that a node reports if it hasn't finished a round since it started.
 const STALENESS_UNKNOWN: u64 = u64::MAX;
 
 pub struct Reader {
@@ -83,8 +87,7 @@ pub struct Reader {
     fresh: Mutex<Option<Confirmed>>,
     slots: Arc<Semaphore>,
     metrics: Arc<Metrics>,
-    /// A node that no leader has answered for so long refuses linearizable reads at once: their callers can ask another
-    /// node.
+    /// The staleness above which this node refuses linearizable reads at once, so that callers can try another node.
     cut_off_after: Duration,
 }
 
@@ -93,9 +96,10 @@ pub struct Reader {
 pub struct ReadAt {
     pub log_index: u64,
     pub term: u64,
-    /// Log time of the last entry in it.
+    /// The log time of the last entry that the state includes.
     pub timestamp: u64,
-    /// Upper bound of how long ago it was the newest; 0 for a linearizable read, `STALENESS_UNKNOWN` if not known.
+    /// An upper bound of the state's staleness. It is 0 for a linearizable read, and `STALENESS_UNKNOWN` if no bound is
+    /// known.
     pub staleness_ns: u64,
 }
 
@@ -184,13 +188,14 @@ impl Reader {
         Ok(ReadPermit { consistency, fresh: self.fresh(), _slot: slot })
     }
 
-    /// Does what a linearizable read waits for, without counting against `reads_max`: a busy node is still ready.
-    /// Blocks on a quorum.
+    /// Waits until this replica has applied everything that was committed before this call. Unlike a read, it doesn't
+    /// count against `reads_max`, so a busy node still passes a readiness check. Blocks on a quorum.
     pub async fn check(&self, deadline: Instant) -> Result<(), CallError> {
         self.catch_up(deadline).await
     }
 
-    /// The state that a read saw and its staleness; an error if it has become too stale in the meantime.
+    /// Returns the log position and the staleness of the state that a read saw. Fails if the read has a staleness
+    /// bound, and the state has exceeded it since the permit was given.
     pub fn read_at(&self, permit: &ReadPermit, at: &AppliedPoint) -> Result<ReadAt, CallError> {
         let staleness = || staleness_of(newest_covered(self.fresh(), permit.fresh, at.log_index));
         let staleness_ns = match permit.consistency {
@@ -204,7 +209,8 @@ impl Reader {
         Ok(ReadAt { log_index: at.log_index, term: at.term, timestamp: at.timestamp, staleness_ns })
     }
 
-    /// Upper bound of how long ago the state here was the newest. `None`: not known since the start.
+    /// Returns an upper bound of this replica's staleness, or `None` if it hasn't caught up with a round since it
+    /// started.
     pub fn staleness(&self) -> Option<Duration> {
         staleness_of(self.fresh())
     }
@@ -287,8 +293,8 @@ impl Reader {
     }
 }
 
-/// The newest round whose index the read had reached. The last confirmed round may have a later index than the read
-/// saw.
+/// Returns the round that bounds the staleness of a read at `log_index`. That is `last` if the read saw its index, and
+/// otherwise the round that was the newest when the read was admitted.
 fn newest_covered(last: Option<Confirmed>, at_admission: Option<Confirmed>, log_index: u64) -> Option<Confirmed> {
     last.filter(|last| last.read_log_id.index <= log_index).or(at_admission)
 }
@@ -380,7 +386,7 @@ struct ReadIndexClient {
     log: LogStats,
     peers: Arc<Peers>,
     leadership: watch::Receiver<Leadership>,
-    /// Locked by the round that asks it; other rounds ask all followers.
+    /// The follower that confirms this leader's reads. While one round holds the lock, other rounds ask all followers.
     read_confirmer: tokio::sync::Mutex<ReadConfirmer>,
 }
 
@@ -427,8 +433,8 @@ impl ReadIndexClient {
         Some(id)
     }
 
-    /// Confirms this leader by a heartbeat to one follower. `None`: there is no read confirmer, another round is asking
-    /// it, or it hasn't confirmed in time.
+    /// Confirms this leader by a heartbeat to one follower, and returns the log id to read at. Returns `None` if there
+    /// is no read confirmer, if another round is using it, or if it doesn't confirm the leader in time.
     async fn ask_read_confirmer(&self) -> Option<LogId> {
         let mut read_confirmer = self.read_confirmer.try_lock().ok()?;
         if !read_confirmer.is_present() {
@@ -440,8 +446,8 @@ impl ReadIndexClient {
         self.is_quorum(id.leader_id, &BTreeSet::from([follower])).then_some(id)
     }
 
-    /// Chooses a read confirmer, if that is due, among the followers that were the first to answer the round that
-    /// `began` then.
+    /// Chooses a new read confirmer if it is time to. The candidates are the followers that have already answered a
+    /// request sent since `began`, and that form a quorum with this leader.
     fn choose_read_confirmer(&self, leader: LeaderId, began: Instant) {
         let Ok(mut read_confirmer) = self.read_confirmer.try_lock() else { return };
         if !read_confirmer.is_due() {
@@ -456,8 +462,8 @@ impl ReadIndexClient {
         }
     }
 
-    /// Whether this node, as that leader, and these followers are a majority of the voters; during a change, of the old
-    /// and the new.
+    /// Returns whether this node's vote is still for `leader`, and this node and `followers` are a majority of the
+    /// voters. In a joint configuration they must be a majority of both the old and the new voters.
     fn is_quorum(&self, leader: LeaderId, followers: &BTreeSet<u64>) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -467,7 +473,8 @@ impl ReadIndexClient {
         metrics.vote.leader_id == leader && metrics.membership_config.get_joint_config().iter().all(is_majority)
     }
 
-    /// The commit index, or this leader's first entry if that is later: always an entry of this leader.
+    /// Returns the log id of the last committed entry, or of this leader's first entry if that is later. So the entry
+    /// is always one of this leader's. Returns `None` if openraft can't confirm that this node leads.
     async fn read_log_id(&self, policy: ReadPolicy) -> Option<LogId> {
         match self.raft.get_read_log_id(policy).await {
             Ok((read_log_id, _applied)) => Some(*read_log_id.log_id()),

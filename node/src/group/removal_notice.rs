@@ -1,16 +1,18 @@
-//! Handles notices from peers: ends this node when it was removed, and verifies its files when its snapshot was
-//! refused.
+//! Handles two notices from peers: that this node was removed, and that its snapshot is unusable.
 //!
-//! A removed node is the last to learn of its removal, because the others stop sending it entries once that is
-//! committed. It continues to request votes, and the nodes that refuse them send the membership that it isn't in. A
-//! peer that can't open this node's snapshot reports damage here that no one has noticed yet.
+//! A removed node may never find its removal in its own log, because the leader stops sending it entries. When it next
+//! calls a peer, as for a vote, the peer refuses and names the committed membership that excludes the node. The node
+//! then exits. It also exits if it has applied its own removal.
+//!
+//! If a peer can't open this node's snapshot, this node's files may be damaged. The node verifies them, and takes a new
+//! snapshot if they are intact.
 //!
 //! Invariants
-//! * A node ends as removed only by a committed membership that is later than all that its own log knows: ids are never
-//!   used again, so it can't become a member again. A peer of another cluster can't make it end.
-//! * A report of a damaged snapshot makes this node check its own files. Only damage found there stops it.
+//! * A notice of removal ends this node only if it comes from the same cluster, and names a committed membership that
+//!   is newer than every membership in this node's log. A removal is final, because node ids are never used again.
+//! * A notice of an unusable snapshot stops this node only if the node itself finds damage in its files.
 //!
-//! Not here: when peers send such reports (`peers/envelope.rs`, `peers/snapshot_sender.rs`).
+//! Not here: where the notices come from (`peers/envelope.rs`, `peers/snapshot_sender.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,9 +39,9 @@ pub struct NoticeHandler {
     pub state: StateReader,
     pub identity: Arc<Identity>,
     pub notices: mpsc::Receiver<PeerNotice>,
-    /// Ends the process.
+    /// The channel that ends the process with an error.
     pub end: mpsc::UnboundedSender<NodeError>,
-    /// The membership has another address for this node, and the log has warned of it.
+    /// Whether this node has already warned that the membership records another address for it.
     pub moved: bool,
 }
 

@@ -1,19 +1,21 @@
-//! Takes snapshots and purges the log behind them: after a number of log bytes, on request, or when a peer refused the
-//! last one.
+//! Decides when to take a snapshot, and how much of the log to purge afterwards.
 //!
-//! openraft counts entries, but an entry may hold one transfer or eight thousand, so bytes are counted here: those
-//! after which the next snapshot is taken, and those kept in the log behind it for peers that were briefly away. A
-//! restart reads what isn't purged.
+//! A snapshot is taken when the log has grown by a configured number of bytes, on request, or when a peer has refused
+//! the last snapshot. openraft's own policy isn't used because it counts entries, and an entry may hold one transfer or
+//! eight thousand.
 //!
-//! A peer that was sent a snapshot needs the log behind it. If the next snapshot purged that log, the peer would need
-//! the next one, and under load so on for ever. So the next snapshot is postponed while a peer or a backup reads one. A
-//! purge also spares the entries that a backup hasn't read yet (`log_readers.rs`).
+//! A purge keeps some of the entries that the snapshot covers, so that a peer that was briefly away can catch up from
+//! the log. Their number and their bytes are limited, because a restart reads the whole remaining log.
+//!
+//! A peer that receives a snapshot then needs the entries that follow it. If a newer snapshot purged those entries, the
+//! peer would need that snapshot too, and under load might never catch up. So the next snapshot is postponed while a
+//! peer or a backup reads one. A purge also spares the entries that a backup hasn't read yet (`log_readers.rs`).
 //!
 //! Invariants
-//! * The log that is kept for a peer or a backup is at most `LOG_GROWTH_FACTOR_MAX` times the log between two
-//!   snapshots.
-//! * That log is purged once it is as large as the room that is left on the disk (`disk_space.rs`), so before the disk
-//!   is low.
+//! * The log is no longer kept for a peer or a backup once it has reached `LOG_GROWTH_FACTOR_MAX` times the configured
+//!   size between two snapshots.
+//! * Nor is the log kept beyond that configured size once it is as large as the room left on the disk
+//!   (`disk_space.rs`). So the extra entries are purged before the disk is low.
 //!
 //! Not here: the contents of a snapshot (`raft-store`), sending it (`peers/snapshot_sender.rs`).
 
@@ -118,7 +120,8 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Purges after each snapshot, and at each check: a backup may have read on, or the disk may have filled.
+    /// Purges the log after each snapshot. Also checks periodically, because more can be purged when a backup has read
+    /// further or the disk has filled. Runs until Raft stops.
     async fn purge_behind_them(&self) {
         let mut taken = self.raft.watch_snapshot_progress();
         loop {

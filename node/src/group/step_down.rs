@@ -1,10 +1,10 @@
-//! Transfers leadership away while this node is draining, its clock is wrong or its disk hangs.
+//! Transfers the leadership to another voter while this node is being drained, its clock is wrong or its disk hangs.
 //!
-//! It may be elected again, because it may be the only node that has all acknowledged entries; then it transfers the
-//! leadership again.
+//! Such a node can still win an election, because it may be the only available node that has all committed entries. It
+//! then transfers the leadership again, once another voter has caught up.
 //!
-//! Not here: what makes a clock wrong (`clock_skew.rs`), when a disk hangs (`watchdog.rs`), the last transfer of a node
-//! that stops (`node.rs`).
+//! Not here: detecting a wrong clock (`clock_skew.rs`) or a hanging disk (`watchdog.rs`), the transfer of the
+//! leadership at shutdown (`node.rs`).
 
 use std::{sync::Arc, time::Duration};
 
@@ -61,7 +61,7 @@ impl StepDown {
             sleep(RETRY_PAUSE).await;
         }
         *attempted_at = Some(Instant::now());
-        if let Err(error) = self.membership.move_leader(0, Instant::now() + ATTEMPT_LIMIT).await {
+        if let Err(error) = self.membership.move_leader(None, Instant::now() + ATTEMPT_LIMIT).await {
             tracing::debug!(%error, "the leadership can't be transferred yet");
         }
     }

@@ -1,6 +1,10 @@
-//! Runs the verifications of this replica. A verification recounts the accounts and events between two entries.
+//! Verifies this replica's state at a caller's request.
 //!
-//! Not here: how many may run (`limits/verifications.rs`), the recount itself (`raft-store/src/reader/verify.rs`).
+//! A verification recounts the accounts and events of the state as of one log index. A deep verification also reads
+//! everything that is stored, to find damage on the disk.
+//!
+//! Not here: how many verifications may run (`limits/verifications.rs`), the recount itself
+//! (`raft-store/src/reader/verify.rs`).
 
 use std::{pin::pin, time::Duration};
 
@@ -14,7 +18,7 @@ use crate::{
     limits::verifications::{VerificationLimits, VerificationSlot},
 };
 
-/// How soon a verification ends after its credential.
+/// How often a running verification checks that its caller's credential is still valid.
 const CREDENTIAL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub struct Verifier {
@@ -76,7 +80,8 @@ impl Verifier {
     }
 }
 
-/// Ends `work` when the caller's credential does: it could otherwise hold its place for hours.
+/// Runs `work`, and cancels it if the caller's credential becomes invalid. The caller could otherwise occupy a
+/// verification slot for hours after losing access.
 async fn while_valid<T>(caller: &Authorization, work: impl Future<Output = T>) -> Result<T, CallError> {
     let mut work = pin!(work);
     loop {

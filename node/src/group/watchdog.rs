@@ -1,22 +1,23 @@
-//! Detects gray failures: stalled commits, a stalled log sync and unreachable voters. Logs each change once,
-//! with its consequence.
+//! Detects partial failures: stalled commits, a stalled log sync, a lost quorum and unreachable voters. Logs each when
+//! it begins, with its consequence.
 //!
-//! **A leader whose entries don't commit lets another node lead.** Heartbeats and votes are small and have a connection
-//! of their own, so whatever stops entries and spares those (a path that loses large packets, a firewall that accepts
-//! no new connections, an expired certificate) would keep a leader in office that can do nothing. If entries wait, a
-//! quorum answers the heartbeats, and still nothing commits, the leader becomes silent: it sends neither entries nor
-//! heartbeats ([`Common::is_silent`]), as if it had died. If no other node is elected in time it resumes, and waits
-//! twice as long before it tries again, until something commits.
+//! **Stalled commits.** Heartbeats and votes are small and have their own connection. So a fault can block entries
+//! while heartbeats still arrive: a path that loses large packets, a firewall that blocks new connections, or an
+//! expired certificate. Raft would then keep a leader that can't commit.
 //!
-//! (openraft's transfer of the leadership can't be taken back: if it fails, the leader refuses writes until another
-//! election.)
+//! If entries wait and a quorum answers heartbeats, but nothing commits within a timeout, the leader becomes *silent*.
+//! It sends neither entries nor heartbeats ([`Common::is_silent`]), so that the followers start an election. If they
+//! elect no other node in time, the leader resumes with twice the timeout, up to a limit. A commit resets the timeout.
 //!
-//! A leader whose own disk hangs while the others commit transfers the leadership (`step_down.rs`): one more failure,
-//! and nothing would commit.
+//! openraft's leadership transfer isn't used for this, because it can't be cancelled. After a failed transfer, the
+//! leader would refuse writes until the next election.
+//!
+//! **A hanging disk.** If the leader's own disk hangs while the followers still commit, the leader does transfer the
+//! leadership (`step_down.rs`), because one more failure could stop all commits.
 //!
 //! Invariants
-//! * Safety never depends on silence: to the other nodes it looks like a lost connection.
-//! * One slow voter or a high load silences no leader: entries that commit slowly do commit.
+//! * Safety never depends on silence. To the other nodes it looks like a lost connection.
+//! * One slow voter or a high load doesn't silence a leader, because every commit restarts the timeout.
 //!
 //! [`Common::is_silent`]: crate::peers::Common
 
@@ -44,7 +45,7 @@ pub struct Watchdog {
     pub log: LogStats,
     pub reader: Arc<Reader>,
     pub peers: Arc<Peers>,
-    /// Set while this node's disk hangs and entries commit without it.
+    /// Whether this node's disk hangs while entries commit without it. A leader then steps down.
     pub is_unfit: watch::Sender<bool>,
 }
 
@@ -133,7 +134,7 @@ struct Observation {
     committed: Option<u64>,
     entries_wait: bool,
     leads: bool,
-    /// A quorum has answered a heartbeat lately.
+    /// Whether a quorum has answered this leader within the longest election timeout.
     is_followed: bool,
 }
 

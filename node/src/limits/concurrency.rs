@@ -14,6 +14,10 @@
 //! ([`ConcurrencyLimit::pace`]), connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones
 //! ([`ConcurrencyLimit::admit_grpc_connection`], [`ConcurrencyLimit::admit_http_connection`]).
 //!
+//! Terms
+//! * A call is *admitted* once it has a reservation or has started. It has *started* once it has reached the service.
+//! * *Work* is counted in the units of `Demand`. A *tick* is the interval after which the limit is adjusted.
+//!
 //! Invariants
 //! * Some work of each class is always admitted, however many calls arrive (`shares`).
 //! * The limit doesn't fall while no write ends (no leader, a disk that hangs). The backlog afterwards may lower it for

@@ -78,7 +78,7 @@ async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
         if id == peers.common.identity.node_id {
             agreeing.insert(id);
         } else {
-            answers.push(membership_at(peers, id, node).map(move |theirs| (id, theirs)).boxed());
+            answers.push(ask_membership_log_id(peers, id, node).map(move |theirs| (id, theirs)).boxed());
         }
     }
     let is_quorum = |nodes: &BTreeSet<u64>| {
@@ -96,7 +96,7 @@ async fn is_current(membership: &StoredMembership, peers: &Peers) -> bool {
 }
 
 /// Asks a peer for the log id of its newest membership. Returns `None` if the peer has none, or doesn't respond.
-async fn membership_at(peers: &Peers, id: u64, node: &NodeInfo) -> Option<LogId> {
+async fn ask_membership_log_id(peers: &Peers, id: u64, node: &NodeInfo) -> Option<LogId> {
     let link = peers.link(id, node, Purpose::Control);
     let request = DigestsRequest { envelope: Some(link.envelope()) };
     let mut client = link.client().ok()?;

@@ -626,7 +626,8 @@ impl RefusingIo {
         // Older versions of grpc-java send a priority. Padding, and blocks in several frames, are left to hyper.
         let start = HEAD_BYTES + if head.has(PRIORITY) { PRIORITY_BYTES } else { 0 };
         let is_plain = head.flags & !(END_STREAM | PRIORITY) == END_HEADERS;
-        let Some(block) = filter.inbox.get(start..HEAD_BYTES + head.length).filter(|_| is_plain) else {
+        let block = if is_plain { filter.inbox.get(start..HEAD_BYTES + head.length) } else { None };
+        let Some(block) = block else {
             // The block isn't parsed here, and may turn the table on again.
             filter.is_table_off = false;
             return Some(false);
@@ -635,7 +636,10 @@ impl RefusingIo {
         let path = self.calls.find(block, &mut filter.is_table_off);
         let is_new = head.stream > session.latest.max(filter.latest);
         let has_space = filter.unfinished.len() < UNFINISHED_MAX;
-        let Some(path) = path.filter(|_| is_new && has_space) else { return Some(false) };
+        let Some(path) = path else { return Some(false) };
+        if !is_new || !has_space {
+            return Some(false);
+        }
         if filter.cancelled.contains(&head.stream) {
             filter.drop_call(head);
             return Some(true);
@@ -676,7 +680,9 @@ impl RefusingIo {
         let now = Instant::now();
         let is_early = filter.retry_at.insert(path, now + response.retry_after).is_some_and(|at| now < at);
         filter.is_pause_due |= is_early && !filter.is_late && !filter.has_backlog();
-        if let Some(message) = message.filter(|_| self.refusal.has_unique_messages(path)) {
+        if let Some(message) = message
+            && self.refusal.has_unique_messages(path)
+        {
             filter.tarpit.observe(message);
         }
         if !filter.tarpit.delay(head.stream, &response) {

@@ -34,8 +34,10 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
 /// other results.
 const FORMAT_VERSION: u32 = 6;
-/// The length of the identity file.
+/// The length of the identity file. It is checked before the version, so a format of another length counts as damage.
 const BYTES: usize = 60;
+/// The number of zeros between `has_cluster` and the cluster id.
+const PADDING_BYTES: usize = 7;
 
 /// The contents of a data directory's identity file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +151,7 @@ fn encode(identity: &Identity) -> Vec<u8> {
     bytes.put_u64_le(identity.node_id);
     bytes.put_slice(&identity.incarnation);
     bytes.put_u8(identity.cluster_id.is_some() as u8);
-    bytes.put_bytes(0, 7);
+    bytes.put_bytes(0, PADDING_BYTES);
     bytes.put_slice(&identity.cluster_id.unwrap_or_default());
     bytes.put_u32_le(crc32c::crc32c(&bytes));
     bytes
@@ -178,10 +180,12 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     }
 
     let node_id = rest.get_u64_le();
-    let incarnation = rest.get_u128().to_be_bytes();
+    let mut incarnation = [0; 16];
+    rest.copy_to_slice(&mut incarnation);
     let has_cluster = rest.get_u8() == 1;
-    rest.advance(7);
-    let cluster_id = rest.get_u128().to_be_bytes();
+    rest.advance(PADDING_BYTES);
+    let mut cluster_id = [0; 16];
+    rest.copy_to_slice(&mut cluster_id);
     Ok(Identity { node_id, incarnation, cluster_id: has_cluster.then_some(cluster_id) })
 }
 

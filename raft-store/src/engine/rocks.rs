@@ -145,7 +145,7 @@ fn database_options(open_files_max: i32) -> Options {
     options.create_missing_column_families(true);
     // All families must become durable together. Without a write-ahead log, only an atomic flush ensures that.
     options.set_atomic_flush(true);
-    // A dropped node must be like one that crashed: nothing becomes durable except by our own flush.
+    // Closing the database must be like a crash: nothing becomes durable except by our own flush.
     options.set_avoid_flush_during_shutdown(true);
     options.set_paranoid_checks(true);
     options.set_force_consistency_checks(true);

@@ -14,6 +14,11 @@
 //!
 //! Each hour has a *budget* of freezes, in the form of numbered *slots*. An order takes one slot.
 //!
+//! Terms
+//! * An *alert* reports a suspicious payment of an account. A rule raises at most one for an account and a day.
+//! * A *verdict* is a reviewer's decision on an alert: it confirms a fraud, or *clears* the alert as harmless.
+//! * An *order* is the recorded decision to freeze an account. To *lift* the freeze is to unfreeze the account.
+//!
 //! Invariants
 //! * The ledger takes an id once. So any number of instances raise an alert once, keep to one budget, and accept one
 //!   verdict.
@@ -182,7 +187,7 @@ pub(crate) struct Cases {
     pub(crate) open_freezes: BTreeSet<u128>,
     taken_slots: BTreeSet<u64>,
     /// The accounts with a new alert or a newly ended freeze, which `order_missed_freezes` has yet to check.
-    unchecked_accounts: BTreeSet<u128>,
+    missed_freeze_candidates: BTreeSet<u128>,
     pub(crate) verdicts: Verdicts,
     /// The timestamp of the last record that was read.
     read_to: u64,
@@ -202,7 +207,7 @@ impl Cases {
             by_account: BTreeMap::new(),
             open_freezes: BTreeSet::new(),
             taken_slots: BTreeSet::new(),
-            unchecked_accounts: BTreeSet::new(),
+            missed_freeze_candidates: BTreeSet::new(),
             verdicts: Verdicts::new(),
             read_to: 0,
         };
@@ -304,7 +309,7 @@ impl Cases {
                     case.end = Some(FreezeEnd::from_name(&memo));
                 }
                 case.ended_at = recorded_at;
-                self.unchecked_accounts.insert(case.alert.account);
+                self.missed_freeze_candidates.insert(case.alert.account);
                 self.open_freezes.remove(&id);
             }
             _ => return false,
@@ -331,7 +336,7 @@ impl Cases {
         }
 
         account_cases.push(id);
-        self.unchecked_accounts.insert(alert.account);
+        self.missed_freeze_candidates.insert(alert.account);
         let case = Case { id, alert, raised_at, expires_at: None, freeze_ns: 0, review: None, end: None, ended_at: 0 };
         self.cases.insert(id, case);
     }
@@ -422,12 +427,12 @@ impl Cases {
     /// Such an alert has no order, because it found the account frozen, but it was recorded too late to stop the lift.
     /// The new order continues the lifted freeze, so it takes no slot of the budget.
     pub(crate) async fn order_missed_freezes(&mut self) -> Result<(), Failure> {
-        while let Some(account) = self.unchecked_accounts.first().copied() {
+        while let Some(account) = self.missed_freeze_candidates.first().copied() {
             if let Some(missed) = self.missed_freeze(account) {
                 let order = self.order_record(missed.alert_id, NO_SLOT, missed.freeze_ns / SECOND_NS)?;
                 self.create(vec![order]).await?;
             }
-            self.unchecked_accounts.remove(&account);
+            self.missed_freeze_candidates.remove(&account);
         }
         Ok(())
     }

@@ -3,6 +3,9 @@
 //! The library checks neither names nor types before it evaluates, and `&&` and `||` skip an operand. So every part of
 //! a condition is evaluated once when it is read.
 //!
+//! Terms
+//! * A *feature* is a value that describes a payment or the past of its accounts (`features.rs`).
+//!
 //! Invariants
 //! * A condition has no loop, so its time is bounded by its length.
 

@@ -1,5 +1,10 @@
 //! The rules' file: which ledger is watched, what its codes mean, the rules, and the bounds of automatic freezes.
 //!
+//! Terms
+//! * A *feature* is a value that describes a payment or the past of its accounts (`features.rs`).
+//! * A *signal* is a condition in the rules' file. It *marks* the payments for which it holds, and a payee's windows
+//!   count the payers of marked payments.
+//!
 //! Invariants
 //! * A file with a mistake is refused as a whole, with the line.
 

@@ -1,5 +1,10 @@
 //! Turns transfers into alerts, without I/O: windows, then the rules and the model.
 //!
+//! Terms
+//! * A *window* sums an account's payments over the last hour, day, 7 days or 30 days.
+//! * A *feature* is a value that describes a payment or the past of its accounts (`features.rs`).
+//! * A *verdict* is a reviewer's decision on an alert: it confirms a fraud, or *clears* the alert as harmless.
+//!
 //! Invariants
 //! * A rule raises one alert for an account and a local day, at the first payment for which it holds.
 //! * The same transfers and verdicts give the same alerts, wherever before `Detector::history_start` the replay began.

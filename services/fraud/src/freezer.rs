@@ -15,6 +15,11 @@
 //! the last read and the lift, the lift ends that person's freeze. The account's history shows this afterwards, and the
 //! person's freeze is restored at once.
 //!
+//! Terms
+//! * A *case* is an alert with what followed it: an order to freeze, a verdict, and the end of the freeze.
+//! * A *verdict* is a reviewer's decision on an alert: it confirms a fraud, or *clears* the alert as harmless.
+//! * An *order* is the recorded decision to freeze an account. To *lift* the freeze is to unfreeze the account.
+//!
 //! Invariants
 //! * Each step has a derived id and may be repeated, by any instance. A case has no end until its last step is done.
 //! * A freeze is sent before its case ends, so no freeze arrives later and stays.

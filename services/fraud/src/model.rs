@@ -1,5 +1,8 @@
 //! The model: gradient-boosted trees over the features, and how well scores rank frauds.
 //!
+//! Terms
+//! * A *feature* is a value that describes a payment or the past of its accounts (`features.rs`).
+//!
 //! Invariants
 //! * A model is used only with the features that it was trained on.
 //! * The same payments and labels train the same model.

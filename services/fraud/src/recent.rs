@@ -1,5 +1,9 @@
 //! The single payments of one payer. Sums can't tell which payment a cancel takes back, or whom a payer has paid.
 //!
+//! Terms
+//! * A *signal* is a condition in the rules' file. It *marks* the payments for which it holds, and a payee's windows
+//!   count the payers of marked payments.
+//!
 //! Invariants
 //! * The list has the payments of the last 30 days that weren't taken back, and at most `PAYMENTS_MAX`.
 

@@ -1,4 +1,9 @@
 //! The reviewer's commands: `alerts` and `resolve`.
+//!
+//! Terms
+//! * An *alert* reports a suspicious payment of an account. A rule raises at most one for an account and a day.
+//! * A *verdict* is a reviewer's decision on an alert: it confirms a fraud, or *clears* the alert as harmless.
+//! * A *case* is an alert with what followed it: an order to freeze, a verdict, and the end of the freeze.
 
 use std::cmp::Reverse;
 

@@ -7,6 +7,13 @@
 //! The watcher stores no position. At its start it replays what the windows need, and judges the last days again: an
 //! alert that is recorded already stays as it is.
 //!
+//! Terms
+//! * An *alert* reports a suspicious payment of an account. A rule raises at most one for an account and a day.
+//! * A *verdict* is a reviewer's decision on an alert: it confirms a fraud, or *clears* the alert as harmless.
+//! * A *case* is an alert with what followed it: an order to freeze, a verdict, and the end of the freeze.
+//! * An *order* is the recorded decision to freeze an account. To *lift* the freeze is to unfreeze the account.
+//! * The *budget* is the number of freezes that may be ordered in an hour.
+//!
 //! Invariants
 //! * A page is judged with all verdicts up to its last event, as a backtest would judge it.
 //! * An alert leaves the queue only when the ledger has it.

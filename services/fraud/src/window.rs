@@ -10,6 +10,11 @@
 //! | `7d` | today, and the 6 days before |
 //! | `30d` | today, and the 29 days before |
 //!
+//! Terms
+//! * A *series* is a list of buckets, oldest first. A bucket's start is counted in *steps* of 5 minutes.
+//! * A *signal* is a condition in the rules' file. It *marks* the payments for which it holds, and a payee's windows
+//!   count the payers of marked payments.
+//!
 //! Invariants
 //! * Totals depend only on the payments in their window, so a replay of 30 days rebuilds them exactly.
 //! * A series has at most 12 + 24 + 30 buckets.
@@ -111,17 +116,17 @@ impl Bucket {
 impl Series {
     /// Adds a payment, and merges or drops the buckets that have aged. `now` must never go back.
     pub(crate) fn add(&mut self, now: Time, amount: u64) {
-        let starts = starts(now).map(steps);
-        self.0.retain(|bucket| bucket.start >= starts.month);
+        let window_starts = starts(now).map(to_steps);
+        self.0.retain(|bucket| bucket.start >= window_starts.month);
 
         // Most accounts have a few buckets, and doubling would waste a third of all memory.
         self.0.reserve_exact(1);
-        self.0.push(Bucket { start: steps(now), count: 1, sum: amount, signals: [0; SIGNALS_MAX] });
+        self.0.push(Bucket { start: to_steps(now), count: 1, sum: amount, signals: [0; SIGNALS_MAX] });
 
         // An aged bucket moves to the start of its hour or day. Then buckets with the same start become one.
-        for bucket in self.0.iter_mut().take_while(|bucket| bucket.start < starts.hour) {
-            let length = if bucket.start < starts.day { DAY } else { HOUR };
-            bucket.start -= bucket.start % steps(length);
+        for bucket in self.0.iter_mut().take_while(|bucket| bucket.start < window_starts.hour) {
+            let length = if bucket.start < window_starts.day { DAY } else { HOUR };
+            bucket.start -= bucket.start % to_steps(length);
         }
         self.0.dedup_by(|later, earlier| {
             let is_merged = later.start == earlier.start;
@@ -155,7 +160,7 @@ impl Series {
 
     /// Returns the bucket of a payment that was added at this time, unless it has left all windows.
     fn bucket(&mut self, at: Time) -> Option<&mut Bucket> {
-        self.0.iter_mut().rfind(|bucket| bucket.start <= steps(at))
+        self.0.iter_mut().rfind(|bucket| bucket.start <= to_steps(at))
     }
 
     /// Returns the totals of the windows that end at `now`.
@@ -164,7 +169,7 @@ impl Series {
         // Each window contains the shorter windows, so one running total serves all.
         let mut totals = Totals::default();
         starts(now).map(|start| {
-            while let Some(bucket) = newest_first.next_if(|bucket| bucket.start >= steps(start)) {
+            while let Some(bucket) = newest_first.next_if(|bucket| bucket.start >= to_steps(start)) {
                 totals.count += f64::from(bucket.count);
                 totals.sum += bucket.sum as f64;
                 for (total, count) in totals.signals.iter_mut().zip(bucket.signals) {
@@ -177,12 +182,12 @@ impl Series {
 
     /// Returns whether all buckets have left the longest window.
     pub(crate) fn is_idle(&self, now: Time) -> bool {
-        self.0.last().is_none_or(|last| last.start < steps(starts(now).month))
+        self.0.last().is_none_or(|last| last.start < to_steps(starts(now).month))
     }
 }
 
 /// Converts a time to units of `STEP`.
-fn steps(time: Time) -> u32 {
+fn to_steps(time: Time) -> u32 {
     (time / STEP) as u32
 }
 

@@ -11,6 +11,15 @@
 //! `user_data_128` keeps what the id hides: in an account the number of its wallet or merchant, in a transfer the
 //! caller's id of its operation.
 //!
+//! Terms
+//! * The *trust account* stands for the scheme's money at the bank.
+//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
+//! * A *chain* is a series of linked transfers, of which all are made or none.
+//! * A *claim* is a transfer of 0 whose id is derived from its operation. The ledger takes an id once, so a chain with
+//!   a claim is made at most once.
+//! * A *mark* is the transfer of 0 that numbers a change of a wallet (`rules.rs`).
+//! * An id is *burnt* if the ledger has refused a transfer with it, and will never accept it.
+//!
 //! Invariants
 //! * No caller chooses an id in the ledger, and no writer of another ledger can compute one.
 //! * A caller's id is hashed together with its wallet. So equal ids of different actors never meet.

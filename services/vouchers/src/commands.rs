@@ -1,4 +1,7 @@
 //! The operator's commands for paper and for settlement.
+//!
+//! Terms
+//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
 
 use std::{
     io::{BufWriter, IsTerminal as _, Write as _},

@@ -9,6 +9,10 @@
 //! | `user_data_64` | the purchase's amount in the high half, its subsidy in the low half; 0 if they weren't given |
 //! | `user_data_32` | the purchase's day; 0 if it wasn't given |
 //!
+//! Terms
+//! * A *lot* is money that came into a wallet at once, such as one purchase. Lots are spent oldest first.
+//! * The *trust account* stands for the scheme's money at the bank.
+//!
 //! Invariants
 //! * User data gives a refund right only under that id, which the secret derives. Other opening balances may hold any
 //!   user data.

@@ -7,6 +7,10 @@
 //! An operation that the bank keeps refusing holds the cursor back. So an instance remembers how far it has read and
 //! which marks are waiting, and retries only those. A new instance starts at the cursor.
 //!
+//! Terms
+//! * A *mark* is the transfer of 0 that numbers a change of a wallet (`rules.rs`).
+//! * An *instance* is one running process of this service.
+//!
 //! Invariants
 //! * The cursor never passes anything that isn't finished.
 //! * Each mark up to `Backlog::read_to` is finished, or in `Backlog::waiting`.

@@ -11,6 +11,16 @@
 //! number that counts up. Of two chains that were decided on the same past only one is made, because the other's mark
 //! exists. So a decision is exact, although it is made outside the ledger.
 //!
+//! Terms
+//! * A *chain* is a series of linked transfers, of which all are made or none.
+//! * A *claim* is a transfer of 0 whose id is derived from its operation. The ledger takes an id once, so a chain with
+//!   a claim is made at most once.
+//! * An id is *burnt* if the ledger has refused a transfer with it, and will never accept it.
+//! * The *holding cap* is the most that a wallet may hold.
+//! * A *compensation* is money that the operator grants to a wallet from the budget.
+//! * A *return* gives a cancelled payment back to its wallet. A *refund* pays what is left of a purchase back to the
+//!   person.
+//!
 //! Invariants
 //! * No purchase or compensation lifts a wallet above the holding cap, open purchases included; no person exceeds the
 //!   monthly limit.
@@ -272,16 +282,17 @@ impl<'a> Wallet<'a> {
         today: Day,
         new_id: TransferId,
     ) -> Result<Vec<Transfer>, Refusal> {
-        // A cancel can't be refused: the terminal has declined the payment, and the person has got nothing for it.
+        // The return of a cancelled payment may exceed the holding cap: the terminal has declined the payment, and the
+        // person has got nothing for it.
         if credit.code != code::RETURN {
             self.check_cap(credit.amount, terms)?;
         }
-        let id = credit.claim.user_data_128;
+        let operation_id = credit.claim.user_data_128;
         let money = self.chart.transfer(new_id, credit.from, self.id, credit.amount, credit.code);
         Ok(chain([
             credit.claim.clone(),
-            Transfer { user_data_128: id, user_data_32: today.0, ..money },
-            self.next_mark(credit.code, id),
+            Transfer { user_data_128: operation_id, user_data_32: today.0, ..money },
+            self.next_mark(credit.code, operation_id),
         ]))
     }
 

@@ -1,5 +1,9 @@
 //! Balance, vouchers and history of a wallet, and the history of a merchant. All are available without a quorum, and
 //! report their staleness.
+//!
+//! Terms
+//! * A *lot* is money that came into a wallet at once, such as one purchase. Lots are spent oldest first.
+//! * *Log time* is the cluster's time as of the last entry that a replica has applied.
 
 use std::{
     cmp::Reverse,

@@ -1,6 +1,10 @@
 //! The scheme's dated terms: discount, limits, refund rules, validity and the calendar of payouts, read from a file
 //! that is checked at start.
 //!
+//! Terms
+//! * The *holding cap* is the most that a wallet may hold.
+//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
+//!
 //! Invariants
 //! * There are terms for each day from the first section on, and a purchase keeps those of its day.
 //!

@@ -1,19 +1,27 @@
-//! Selects the events of a request that a limit refuses, so that its other events go on. Pure.
+//! Selects the events of a request that a quota or low disk space refuses, so that the other events can be proposed.
+//! This module does no I/O.
 //!
-//! Events take the room that is left in their order. A refused event is replaced by a blank record, which the rules
-//! refuse without a trace, so the others keep their places and timestamps. The reply then gets the status of the
-//! refusal.
+//! The events use up the remaining quota, called *room*, in request order. A refused event is replaced by a blank
+//! record, which the ledger's rules reject without storing anything. So the other events keep their positions and
+//! timestamps. In the reply, the blank record's status is replaced by the reason for the refusal.
+//!
+//! An event counts against the ledger that it names. Naming a wrong ledger evades no quota, because the rules reject a
+//! transfer whose accounts are in another ledger.
+//!
+//! A *chain* is a run of linked events, which succeed or fail together. An id is *burnt* if a transfer has failed with
+//! it in a way that forbids using it again. An id is *used* if it exists or is burnt.
 //!
 //! Invariants
 //! * An event whose id is used is never refused.
-//! * A chain is refused as a whole, and then takes no room. One with a used id creates nothing anyway: only its events
-//!   before that id are blanked.
-//! * A post or void is refused only with its chain, or if it would burn its id: its pending transfer was refused in
-//!   this request, or disk space is low and the pending transfer doesn't exist, or is to be posted on a closed account.
-//! * A refund is refused if its original was refused in this request: it would burn its id.
-//! * After a refused import no new event is admitted: its later timestamp would lock the refused one out for good.
-//!
-//! An event counts in the ledger that it names. If that isn't the ledger of its accounts, the rules refuse it.
+//! * A chain is refused as a whole, and then takes no room. The exception is a chain with a used id, which creates
+//!   nothing anyway: only its events before that id can be blanked.
+//! * A post, void or refund is refused if the transfer that it names was refused earlier in this request. It would
+//!   otherwise fail and burn its id.
+//! * While disk space is low, a post or void is also refused if its pending transfer doesn't exist, and a post is
+//!   refused if an account is closed. Both would burn their ids.
+//! * After a refused imported event, no new event of the request is admitted. Imported timestamps must increase, so a
+//!   later event would make it impossible to retry the refused one.
+//! * In all other cases, a post or void is refused only together with its chain.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +39,7 @@ use jangbu_raft_store::control::Quotas;
 
 use super::{is_new, left, resource_of};
 
-/// The ids that are used, and whether each exists; if not, it is burnt.
+/// The ids that are used. The value is true if the account or transfer exists, and false if the id is burnt.
 pub(super) type UsedIds = BTreeMap<u128, bool>;
 
 /// What the selection needs of an account or a transfer.
@@ -124,14 +132,15 @@ impl fmt::Display for Limit {
 pub(super) struct Room {
     resource: Resource,
     pub(super) is_disk_low: bool,
-    /// While disk space is low: the pending transfers of the request that have a closed account, and their ledgers.
+    /// The ledger of each pending transfer that the request names and that has a closed account, by the transfer's id.
+    /// It is filled only while disk space is low.
     pub(super) closed_pendings: BTreeMap<u128, u32>,
     total_left: u64,
     ledgers_left: u64,
     left_by_ledger: BTreeMap<u32, u64>,
     /// The request's ledgers that have no account yet.
     new_ledgers: BTreeSet<u32>,
-    /// The ledgers and ids that have taken room: repeated within the request, they take no more.
+    /// The ledger and id of each event that has taken room. A duplicate within the request takes no more room.
     taken: BTreeSet<(u32, u128)>,
     /// The room that the current chain has taken, which is given back if the chain is refused.
     taken_by_chain: Vec<Taken>,
@@ -274,8 +283,8 @@ impl Refused {
         self.0.values().find_map(|limit| *limit)
     }
 
-    /// Replaces these events by records without an id and without text. The flag `imported` stays: the first event has
-    /// it for the whole request.
+    /// Replaces the refused events by records without an id and without text. The flag `imported` is kept, because the
+    /// first event's flag decides whether the whole request is an import.
     pub(super) fn blank(&self, request: &mut PackedRequest) {
         request.packed = match request.operation {
             Operation::CreateAccounts => Packed::of_accounts(&self.replaced(request.packed.accounts(), |account| {

@@ -1,12 +1,12 @@
-//! Confirms the leader by a heartbeat to one follower, where the two are a quorum.
+//! Confirms the leader for a linearizable read by a heartbeat to one follower, if the two nodes are a quorum.
 //!
-//! openraft sends heartbeats to all followers for each round of reads, though only the first response counts. So the
-//! follower that gave it becomes the read confirmer, and for a second it is asked alone. If it is late once, all are
-//! asked for the rest of that second.
+//! openraft sends heartbeats to all followers for each ReadIndex round, although with three voters the first response
+//! is enough. To save messages, the follower that responded first becomes the *read confirmer*, and is the only one
+//! asked for the next second. If it fails to confirm in time, all followers are asked for the rest of that second.
 //!
 //! Invariants
-//! * A read confirmer that has become slow or has failed delays one round, by [`MARGIN`] and twice the time that it
-//!   took before.
+//! * A slow or failed read confirmer delays only one round. The delay is at most [`MARGIN`] plus twice the response
+//!   time that the follower had when it was chosen.
 //!
 //! Not here: whether the leader and this follower are a quorum (`read_index.rs`).
 
@@ -21,7 +21,7 @@ use crate::peers::{Link, heartbeat::Heartbeats};
 /// How long a read confirmer is kept; then another may have become quicker.
 const TENURE: Duration = Duration::from_secs(1);
 
-/// Allows for a busy CPU, or a sync of the read confirmer's log.
+/// The extra time that the read confirmer gets to respond, which allows for a busy CPU or a sync of its log.
 const MARGIN: Duration = Duration::from_millis(3);
 
 #[derive(Default)]
@@ -43,7 +43,7 @@ impl ReadConfirmer {
         self.follower.is_some() && !self.is_due()
     }
 
-    /// Chooses the follower that was the first to answer, after `took`.
+    /// Makes `follower` the read confirmer. Its response time `took` sets the time limit of its later responses.
     pub(super) fn choose(&mut self, follower: Arc<Link>, took: Duration) {
         std::mem::take(&mut self.heartbeats).end();
         self.follower = Some((follower, 2 * took + MARGIN));

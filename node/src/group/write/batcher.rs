@@ -1,4 +1,4 @@
-//! Batches the requests of many callers into few log entries, bounded in size and in delay.
+//! Batches the requests of many callers into few log entries, whose size and delay are bounded.
 //!
 //! ```text
 //! callers ─► admission ─► queues by priority ─► one entry ─┬─► proposer   (this node leads)
@@ -6,32 +6,36 @@
 //!                                 └────── provably not proposed ──────┘
 //! ```
 //!
-//! A lone caller isn't delayed: with nothing in flight, all queued requests are sent at once, together with those just
-//! arriving, and with those of callers that were just answered if they return at once (`linger.rs`). While an entry is
-//! in flight, requests gather until it is answered, or the next entry is full, or the first of them has waited half as
-//! long as an entry takes. So ten thousand callers with one transfer each cost about as much as one caller with ten
-//! thousand.
+//! A *submission* holds the requests of one caller, which is a client or a node that forwards them. An *event* is one
+//! account or transfer in a request. An entry is *in flight* from when it is sent until that attempt ends.
 //!
-//! What was provably not proposed (no leader, a deposed leader, a refused connection) returns to the front of its queue
-//! and is retried until its deadline. All other requests are answered: applied, or unknown. Retrying an unknown one
-//! here would be safe for the money, but if the first attempt did succeed, the response would be `exists`, as if
-//! another caller had made the transfer; so the retry is left to the caller, which knows what it sent before.
+//! **Batching.** If no entry is in flight, the queued submissions are sent at once, or after a short wait for the
+//! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions gather until that entry is
+//! answered, the next entry is full, or the oldest submission has waited for half of an entry's average latency. The
+//! concurrency limit may space entries further apart.
 //!
-//! Under overload, new transfers that have waited too long are refused. While the oldest is late, the newest go first:
-//! in order of arrival, each would be answered after its caller has given up. Posts, voids and what other nodes forward
-//! keep their order, and are never refused for being late.
+//! **Retries.** Some failures prove that an entry is in no log, such as a refused connection or a refusal by a deposed
+//! leader. The entry's submissions then return to the front of their queues, and are retried until their deadlines. An
+//! entry with an unknown outcome isn't retried here. A retry couldn't move money twice, but after a successful first
+//! attempt it would report `exists`, as if another caller had made the transfer. So the retry is left to the caller,
+//! which knows what it has sent.
 //!
-//! When no entry is answered for longer than a change of the leader takes, the leader has lost its quorum or can't be
-//! reached from here. From then on one entry at a time is tried, and the other submissions are refused at once: their
-//! callers can ask another node. A leader whose committed entries wait to be applied reports overload instead; other
-//! nodes can't tell that from a lost leader.
+//! **Overload.** A submission that has waited too long is refused. While the oldest submission of a queue is late, the
+//! newest is sent first: in order of arrival, each would be answered only after its caller has given up. Neither rule
+//! applies to posts and voids of pending transfers, or to forwarded submissions.
+//!
+//! **A lost leader.** If no entry is answered for longer than a failover takes, the batcher assumes that the leader is
+//! unreachable or has lost its quorum. It then sends one entry at a time as a probe, and refuses all other submissions
+//! at once, so that their callers can try another node. If this node leads and has committed entries that aren't
+//! applied yet, the refusal reports overload instead of a lost quorum.
 //!
 //! Invariants
-//! * A submission is proposed only if its caller still waits: either the caller gives up or the batcher claims it,
-//!   never both (`Ticket`). So `NOT_PROPOSED` is true.
-//! * Callers that leave don't free an entry's place, or their capacity, before it has had the time to be applied.
-//! * Requests keep their boundaries, and those of one submission stay together in one entry.
-//! * What another node has forwarded is proposed here or returned to that node, never forwarded again.
+//! * Either the caller gives a submission up, or the batcher claims it for an entry, but never both (`Ticket`). So a
+//!   submission that fails with `NOT_PROPOSED` never reaches the log.
+//! * An entry whose callers have left still counts as in flight, and keeps their write capacity, until it has had the
+//!   time to be applied.
+//! * Requests are never split or merged, and all requests of a submission go into the same entry.
+//! * A forwarded submission is proposed on this node or returned to its sender. It is never forwarded again.
 //!
 //! Not here: which requests are admitted (`limits.rs`), timestamps (`proposer.rs`).
 
@@ -77,24 +81,26 @@ use crate::{
     traces::TraceContext,
 };
 
-/// The size up to which requests share an entry, their headers included: 8,189 events without text fit. A request that
-/// its text makes larger has an entry of its own.
+/// The size up to which requests share an entry, including their headers. It has room for 8,189 events without text. A
+/// request that is larger because of its text gets an entry of its own.
 const ENTRY_BYTES_MAX: usize = 1 << 20;
 
 /// How often submissions whose callers gave up are removed while nothing can be sent: they must not use up the
 /// capacity.
 const SWEEP_EVERY: Duration = Duration::from_millis(50);
 
-/// How often other tasks run before an entry is sent, so that requests which have just arrived can join it.
+/// How many times at most the batcher yields to other tasks, so that requests which have just arrived can join the next
+/// entry.
 const YIELDS_MAX: usize = 8;
 
 /// The wait after which a submission is late. It is the time of a few entries, so that a burst keeps its order.
 const LATE: Duration = Duration::from_millis(100);
 
-/// After a pause of this length the cause of a silence may be gone: the next submission waits for a response again.
+/// How long a [`Silence`] is remembered after the last attempt to send an entry. By then the leader may be reachable
+/// again, so later submissions wait for a response instead of being refused at once.
 const SILENCE_MEMORY: Duration = Duration::from_secs(10);
 
-/// After an attempt that was not proposed, the next one waits for a change of the leader, or for this long.
+/// The pause before the retry of an entry that wasn't proposed. A change of the leader ends the pause early.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// The time, beyond an entry's latency, that callers may need to send their next request after a response. It allows
@@ -199,7 +205,7 @@ impl Batcher {
     }
 }
 
-/// Requests of one caller, which go into the log together.
+/// The requests of one caller, which go into the same log entry.
 struct Submission {
     requests: Vec<PackedRequest>,
     size: Size,
@@ -253,7 +259,7 @@ impl Size {
 /// batcher claims it for an entry.
 struct Ticket {
     state: AtomicU8,
-    /// An attempt has failed, and was provably not proposed.
+    /// Whether an attempt to send the submission has failed without proposing it.
     was_given_back: AtomicBool,
 }
 
@@ -285,7 +291,7 @@ impl Ticket {
     }
 }
 
-/// The caller's side of a ticket. Dropping it gives up, too.
+/// The caller's side of a ticket. Dropping it gives the submission up, unless the batcher has claimed it.
 struct WaitingCaller(Arc<Ticket>);
 
 impl WaitingCaller {
@@ -340,7 +346,8 @@ impl Dispatcher {
         }
     }
 
-    /// Returns when another node has become the leader; a moment later if the old one may still answer.
+    /// Waits until a node other than `leader` leads. If the old leader may still answer, waits for `answer_margin`
+    /// more.
     async fn replaced(&self, leader: u64) {
         let mut leadership = self.leadership.clone();
         let sent_at = Instant::now();
@@ -352,7 +359,7 @@ impl Dispatcher {
     }
 }
 
-/// A time in which entries are sent and none is answered; usually the milliseconds that an entry takes.
+/// A period in which entries were sent and none was answered. With a healthy leader it lasts for one entry's latency.
 struct Silence {
     since: Instant,
     last_attempt: Instant,
@@ -378,11 +385,11 @@ struct Attempt {
 /// The batcher's task, which owns the queues and decides when an entry is sent.
 struct BatchLoop {
     queues: [VecDeque<Submission>; Priority::ALL.len()],
-    /// The total of all queues.
+    /// The total size of the submissions in all queues.
     waiting: Size,
-    /// Entries of this epoch that were sent and not answered yet.
+    /// The number of entries that were sent in this epoch and are still in flight.
     in_flight: usize,
-    /// Counts the changes of the leader. Entries in flight to an earlier leader delay no others.
+    /// The number of leadership changes so far. Entries that were sent in an earlier epoch don't delay new entries.
     epoch: u64,
     /// When the current epoch began. Waits count from then, so that requests which waited for an election aren't late.
     led_since: Instant,
@@ -402,7 +409,7 @@ struct BatchLoop {
     may_hold_forwarded: bool,
     /// The longest time that an entry is delayed so that more requests can join it.
     gather_max: Duration,
-    /// Moving average of the time from sending an entry to its response.
+    /// The moving average of the time from sending an entry to its response.
     entry_latency: Duration,
     linger: Linger,
     in_flight_max: usize,
@@ -569,7 +576,8 @@ impl BatchLoop {
         gathered_at.max(paced_at)
     }
 
-    /// Removes submissions whose callers gave up, now and then. Returns when to check again, if any are left.
+    /// Removes the submissions whose callers gave up, at most once in `SWEEP_EVERY`. Returns the time of the next
+    /// sweep, or `None` if the queues are empty.
     fn sweep(&mut self, now: Instant) -> Option<Instant> {
         if self.swept_at + SWEEP_EVERY <= now {
             self.swept_at = now;
@@ -596,7 +604,7 @@ impl BatchLoop {
         self.waiting.events >= EVENTS_MAX || self.waiting.bytes >= ENTRY_BYTES_MAX
     }
 
-    /// How long a submission has waited although a leader is known.
+    /// Returns how long a submission has waited, not counting the time before the last change of the leadership.
     fn waited(&self, submission: &Submission, now: Instant) -> Duration {
         now.saturating_duration_since(submission.arrived.max(self.led_since))
     }
@@ -621,19 +629,19 @@ impl BatchLoop {
         }
     }
 
-    /// Whether the leader seems to be lost.
+    /// Returns whether the leader seems to be lost, because it has answered no entry for half of `wait_max`.
     fn is_silent(&self, now: Instant) -> bool {
         self.silence.as_ref().is_some_and(|silence| now - silence.since > self.wait_max / 2)
     }
 
-    /// Whether no entry was answered for longer than a change of the leader takes.
+    /// Returns whether no entry was answered for longer than a failover takes.
     fn is_cut_off(&self, now: Instant) -> bool {
         self.silence.as_ref().is_some_and(|silence| now - silence.since > self.silence_max)
     }
 
-    /// Returns forwarded submissions to their nodes, which look for the leader themselves. They wait for a replaced
-    /// leader only for a moment ([`Dispatcher::replaced`]), and would report unknown outcomes while this node went on
-    /// trying.
+    /// Refuses the forwarded submissions when this node doesn't lead, so that their senders retry at the new leader. A
+    /// sender waits only briefly for a replaced leader ([`Dispatcher::replaced`]), and would then have to report an
+    /// unknown outcome.
     fn refuse_forwarded(&mut self) {
         for queue in &mut self.queues {
             let (forwarded, local): (VecDeque<_>, VecDeque<_>) =

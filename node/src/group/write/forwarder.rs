@@ -1,8 +1,8 @@
-//! Forwards a batch to the leader, within its deadline.
+//! Forwards a batch of requests from this node to the leader.
 //!
-//! The leader treats it as one submission and answers request by request. After a failure one question decides: can the
-//! leader have proposed the batch? Not if the connection was never made, or if the leader itself says so. Any other
-//! failure leaves the outcome unknown.
+//! The leader puts the whole batch into one log entry, and returns a reply for each request. If the call fails, the
+//! forwarder decides whether the leader may have proposed the batch. The batch is in no log if no connection was made,
+//! or if the leader has explicitly refused it. After any other failure the outcome is unknown.
 //!
 //! Not here: retries (`batcher.rs`).
 

@@ -1,4 +1,4 @@
-//! Delays the next batch briefly for callers that were just answered, because many send their next request at once.
+//! Delays the next entry briefly for the callers that were just answered, because many send their next request at once.
 //!
 //! ```text
 //! entry of 16 answered -> 16 callers return one by one
@@ -6,15 +6,16 @@
 //!   -> with the delay:     all of them together:              one entry
 //! ```
 //!
-//! So once nothing is in flight, the next entry waits until as many requests are queued as were just answered, but
-//! little longer than an entry takes. Callers that send at random times aren't back by then; after a delay in vain the
-//! next few entries aren't delayed.
+//! When the last entry in flight is answered, the next entry waits until as many new requests have arrived as were just
+//! answered. The batcher limits that wait to slightly more than an entry's latency. Callers that send at random times
+//! don't return so soon, and gain nothing from the wait. So after a wait that timed out, the next `SKIPPED` entries
+//! aren't delayed.
 //!
 //! Invariants
-//! * A lone caller isn't delayed.
-//! * At most one in `SKIPPED` + 1 entries is delayed in vain.
+//! * A single caller that sends one request at a time isn't delayed, because its next request ends the wait.
+//! * At most one in `SKIPPED` + 1 entries is delayed by a wait that times out.
 //!
-//! Not here: gathering while an entry is in flight (`batcher.rs`).
+//! Not here: gathering requests while an entry is in flight (`batcher.rs`).
 
 use tokio::time::Instant;
 
@@ -60,7 +61,7 @@ impl Linger {
         None
     }
 
-    /// Expects no callers back: the leader has changed.
+    /// Stops waiting for the callers of the previous entry. The batcher calls this when the leader changes.
     pub fn forget(&mut self) {
         self.awaited = None;
     }

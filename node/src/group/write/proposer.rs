@@ -1,17 +1,18 @@
 //! Timestamps batches and proposes them to Raft on the leader.
 //!
-//! The timestamp is log time (`log_time.rs`). openraft has no hook between proposing and appending, so two leaders may
-//! timestamp out of order, and two entries alike; applying restores the order from the state's own last timestamp
-//! (`proto::batch`), and the replies carry the final times.
+//! The timestamp comes from the cluster's clock, which is called log time (`log_time.rs`). It must be chosen before the
+//! entry has its place in the log, because openraft has no hook between proposing and appending. So an entry's
+//! timestamp may be equal to or earlier than that of the entry before it. Applying the entry moves such a timestamp
+//! past the state's last one (`proto::batch`), and the replies carry the final timestamps.
 //!
 //! Invariants
-//! * `NotProposed` is returned only for what is in no log. openraft refuses with `ForwardToLeader` before it appends
-//!   (raft_core.rs, `write_entries`, 0.10.2); for an entry that was appended and lost it returns `LogEntryDiscarded`,
-//!   which is unknown, as is everything else.
-//! * A node that has never had the right time, and knows it, proposes nothing (`clock_skew.rs`). No other waits for a
-//!   clock.
+//! * `NotProposed` is returned only for an entry that is in no log. openraft's `ForwardToLeader` proves that, because
+//!   it is returned before the append (raft_core.rs, `write_entries`, 0.10.2). Every other error of openraft gives an
+//!   unknown outcome, including `LogEntryDiscarded` for an entry that was appended and then lost.
+//! * A node proposes nothing if it knows that its clock is wrong and has never had the right time (`clock_skew.rs`). In
+//!   no other case does the clock hold up a proposal.
 //!
-//! Not here: whether this node leads. Raft itself refuses if it doesn't.
+//! Not here: checking that this node leads. Raft refuses the proposal if it doesn't.
 
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ impl Proposer {
         self.write(builder.finish(time), observer).await
     }
 
-    /// Proposes to expire what is due by now. Blocks on a quorum, without a limit.
+    /// Proposes an entry that expires the pending transfers that are due. Blocks on a quorum, without a time limit.
     pub async fn expire(&self) -> ProposalOutcome {
         let Some(time) = self.clock_skew.timestamp() else { return ProposalOutcome::NotProposed };
         self.write(batch::expiry(time), None).await
@@ -76,7 +77,7 @@ impl Proposer {
         Ok(AuditRecord::decode(applied.replies).expect("this replica wrote the record itself"))
     }
 
-    /// Whether committed entries wait to be applied here.
+    /// Returns whether this replica has committed entries that it hasn't applied yet.
     pub fn has_unapplied_commits(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

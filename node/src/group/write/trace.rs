@@ -1,13 +1,13 @@
-//! Traces requests on their way into the log: a span for each phase, in the trace of each call.
+//! Traces writes: adds a span for each phase (gather, then commit and apply, or forward) to the trace of each call.
 //!
-//! The write path knows of tracing only a [`WriteTrace`] beside each submission and an [`EntryObserver`] for each
-//! entry.
+//! The batcher keeps a [`WriteTrace`] with each caller's requests, and an [`EntryObserver`] for each entry that it
+//! sends. These two types hide the spans from the rest of the write path.
 //!
 //! Invariants
-//! * Where no call is traced, this allocates nothing and reads no clock.
-//! * The end of commit and of apply is taken when it happens, not when the waiting task runs again.
+//! * If no call is traced, this module allocates nothing and reads no clock.
+//! * The spans of commit and apply end at the times of those events, not when the waiting task is next scheduled.
 //!
-//! Not here: the spans of calls, and their export (`traces.rs`).
+//! Not here: the spans of whole calls, and the export of spans (`traces.rs`).
 
 use std::{
     sync::{Arc, OnceLock},
@@ -54,10 +54,10 @@ impl Phase {
     }
 }
 
-/// The spans of one submission's traced calls, most often none. The current phase ends when this is dropped.
+/// The spans of the traced calls in one submission. Most submissions have none. Dropping this ends the current phase.
 pub struct WriteTrace {
     traces: Traces,
-    /// Each call, and the span of its current phase.
+    /// The context of each traced call, with the span of its current phase.
     spans: Vec<(SpanContext, Span)>,
 }
 

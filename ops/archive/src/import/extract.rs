@@ -345,6 +345,7 @@ impl Extract {
         out.flush().during(temporary_file_failed)
     }
 
+    /// Remembers the first row whose id or reference isn't in Unicode's normal form.
     fn note_if_not_normalized(&mut self, row: &Row) {
         if self.first_not_normalized.is_none() {
             self.first_not_normalized = row.not_normalized();

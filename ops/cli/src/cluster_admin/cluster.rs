@@ -13,7 +13,7 @@ use crate::{
     cluster_admin::member,
     common::{
         connection::Global,
-        nodes::{self, Node, NodeStatus},
+        nodes::{self, Node, NodeStatus, newest_status, statuses},
     },
 };
 
@@ -65,13 +65,11 @@ impl Command {
 
 /// Formats a table with a row for each node: its status, or the reason why the status is missing.
 fn status_text(nodes: &[Node]) -> String {
-    let newest = nodes.iter().filter_map(|node| node.status.as_ref()).max_by_key(|status| status.recency());
+    let newest = newest_status(nodes);
     let role = |status: &NodeStatus| match newest {
         _ if status.cluster_id.is_empty() => "in no cluster".into(),
-        // It was removed, and doesn't know it yet.
-        Some(newest) if !newest.voters.contains(&status.node_id) && !newest.learners.contains(&status.node_id) => {
-            "no member".into()
-        }
+        // The node was removed, and doesn't know it yet.
+        Some(newest) if !newest.is_member(status.node_id) => "no member".into(),
         _ => status.role.clone(),
     };
     let rows = nodes.iter().map(|node| match &node.status {
@@ -89,8 +87,8 @@ fn status_text(nodes: &[Node]) -> String {
             if status.ready { "yes".into() } else { format!("no: {}", status.not_ready_because) },
         ],
         None => vec![
-            node.member.as_ref().map_or_else(|| "?".into(), |(id, _)| id.to_string()),
-            node.member.as_ref().map_or_else(|| "-".into(), |(_, data_center)| data_center.clone()),
+            node.member.as_ref().map_or_else(|| "?".into(), |member| member.node_id.to_string()),
+            node.member.as_ref().map_or_else(|| "-".into(), |member| member.data_center.clone()),
             node.endpoint.clone(),
             match &node.refusal {
                 Some(refusal) if refusal.kind == Kind::Denied => format!("denied: {refusal}"),
@@ -117,11 +115,12 @@ fn status_text(nodes: &[Node]) -> String {
     )
 }
 
-#[derive(Debug, Serialize)]
+/// The result of `jangbu cluster health`.
+#[derive(Debug, Default, Serialize)]
 pub struct Health {
     /// Whether no problem was found. Like `quorum_margin`, it is `None` if no node responded.
     healthy: Option<bool>,
-    /// Nodes answer, but none of them is in a cluster.
+    /// Whether nodes answer, but none of them is in a cluster.
     #[serde(rename = "unmade")]
     uninitialized: bool,
     pub leader_id: Option<u64>,
@@ -133,7 +132,7 @@ pub struct Health {
     nodes_reading: usize,
     pub voters: usize,
     pub voters_serving: usize,
-    /// How many voters may still be lost before writes stop.
+    /// The number of voters that may still fail before writes stop. A negative number says how many are missing.
     pub quorum_margin: Option<i64>,
     /// The time by which log time is ahead of the clocks. It isn't a problem, because the clocks catch up.
     log_time_ahead_ms: u64,
@@ -144,76 +143,52 @@ impl Health {
     /// Derives the leader, the quorum margin and the problems from the nodes' statuses. The most recent status decides
     /// which nodes are members.
     pub fn of(nodes: &[Node]) -> Health {
-        let answers: Vec<(&str, &NodeStatus)> =
-            nodes.iter().filter_map(|node| Some((node.endpoint.as_str(), node.status.as_ref()?))).collect();
-        let newest = answers.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
-        let is_member = |status: &NodeStatus| newest.is_some_and(|newest| newest.is_member(status.node_id));
+        // Without any response, nothing is known but the errors.
+        let Some(newest) = newest_status(nodes) else {
+            return Health { problems: absence_problems(nodes), ..Health::default() };
+        };
+        let leader_id = confirmed_leader(nodes);
 
         let with_lost_entries: BTreeSet<u64> =
-            answers.iter().flat_map(|(_, status)| status.members_with_lost_entries.iter().copied()).collect();
+            statuses(nodes).flat_map(|status| status.members_with_lost_entries.iter().copied()).collect();
         let mut problems: Vec<String> = with_lost_entries.into_iter().map(lost_entries_problem).collect();
-        for node in nodes.iter().filter(|node| node.status.is_none()) {
-            let what = if node.refusal.is_some() { "refuses this call" } else { "doesn't answer" };
-            let is_stray = node.member.is_none() && newest.is_some_and(|newest| !newest.voters.is_empty());
-            let hint = if is_stray { " (no member has this address: is it outdated in --endpoints?)" } else { "" };
-            problems.push(format!("{} {what}: {}{hint}", node.endpoint, node.error.as_deref().unwrap_or("")));
-        }
-        for (_, status) in answers.iter().filter(|(_, status)| !status.ready) {
-            let why = if status.draining && !is_member(status) { "it is no member" } else { &status.not_ready_because };
-            problems.push(format!("node {} isn't ready: {why}", status.node_id));
-        }
-        for (_, status) in answers.iter().filter(|(_, status)| status.ready && !status.pays()) {
-            problems.push(format!("payments fail at node {}: {}", status.node_id, status.payments_fail_because));
-        }
-        for (_, status) in &answers {
-            problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
-        }
-
-        // A ready node has heard from a quorum under its leader, which may be out of reach from here. A leader that has
-        // lost its quorum leads no node, whether or not it knows that.
-        let leaders = answers.iter().filter_map(|(_, status)| match status.role.as_str() {
-            "Leader" if status.has_quorum() => Some((status.term, status.node_id)),
-            "Leader" => None,
-            _ if status.ready && status.leader_id > 0 => Some((status.term, status.leader_id)),
-            _ => None,
-        });
-        let leader_id = leaders.max().map(|(_, id)| id);
-        if leader_id.is_none() && !answers.is_empty() {
+        problems.extend(absence_problems(nodes));
+        problems.extend(reported_problems(nodes, newest));
+        if leader_id.is_none() {
             problems.push("there is no leader".into());
         }
+        problems.extend(digest_problems(nodes));
 
-        let voters: BTreeSet<u64> = newest.map(|status| status.voters.iter().copied().collect()).unwrap_or_default();
-        let members_count = newest.map_or(0, |status| status.voters.len() + status.learners.len());
-        let serving = answers.iter().filter(|(_, status)| status.serves() && voters.contains(&status.node_id)).count();
-        let margin = serving as i64 - (voters.len() as i64 / 2 + 1);
+        let voters: BTreeSet<u64> = newest.voters.iter().copied().collect();
+        let voters_serving =
+            statuses(nodes).filter(|status| status.serves() && voters.contains(&status.node_id)).count();
+        let majority = voters.len() / 2 + 1;
+        let mut quorum_margin = voters_serving as i64 - majority as i64;
         // A ready node proves that a quorum exists, even if this command can't reach all of its voters.
-        let margin = if answers.iter().any(|(_, status)| status.ready) { margin.max(0) } else { margin };
-
-        let mut digests: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
-        for (_, status) in &answers {
-            digests.entry(status.applied_index).or_default().insert(&status.digest);
-        }
-        for index in digests.iter().filter(|(_, digests)| digests.len() > 1).map(|(index, _)| index) {
-            problems.push(format!("replicas differ at log index {index}: run `jangbu verify`"));
+        if statuses(nodes).any(|status| status.ready) {
+            quorum_margin = quorum_margin.max(0);
         }
 
+        let members_count = newest.voters.len() + newest.learners.len();
+        let member_statuses = || statuses(nodes).filter(|status| newest.is_member(status.node_id));
         Health {
-            healthy: (!answers.is_empty()).then_some(problems.is_empty()),
-            uninitialized: !answers.is_empty() && answers.iter().all(|(_, status)| status.cluster_id.is_empty()),
+            healthy: Some(problems.is_empty()),
+            uninitialized: statuses(nodes).all(|status| status.cluster_id.is_empty()),
             leader_id,
-            nodes_count: if members_count == 0 { answers.len() } else { members_count },
-            nodes_paying: answers.iter().filter(|(_, status)| is_member(status) && status.pays()).count(),
-            nodes_reading: answers.iter().filter(|(_, status)| is_member(status) && status.ready).count(),
+            nodes_count: if members_count == 0 { statuses(nodes).count() } else { members_count },
+            nodes_paying: member_statuses().filter(|status| status.pays()).count(),
+            nodes_reading: member_statuses().filter(|status| status.ready).count(),
             voters: voters.len(),
-            voters_serving: serving,
-            quorum_margin: (!answers.is_empty()).then_some(margin),
-            log_time_ahead_ms: answers.iter().map(|(_, status)| status.log_time_ahead_ms).max().unwrap_or(0),
+            voters_serving,
+            quorum_margin: Some(quorum_margin),
+            log_time_ahead_ms: statuses(nodes).map(|status| status.log_time_ahead_ms).max().unwrap_or(0),
             problems,
         }
     }
 
+    /// Returns a remark for the user if log time is at least a second ahead of the clocks.
     pub fn log_time_note(&self) -> Option<String> {
-        // Less than a second is how far two good clocks may differ.
+        // Two good clocks may differ by less than a second, so such a lead isn't worth a remark.
         let seconds = self.log_time_ahead_ms / 1_000;
         if seconds == 0 {
             return None;
@@ -237,6 +212,59 @@ impl Health {
         }
         Ok(())
     }
+}
+
+/// Returns the id of the most recent leader that a quorum has confirmed, if there is one.
+fn confirmed_leader(nodes: &[Node]) -> Option<u64> {
+    // A ready node has heard from a quorum under its leader, which may be out of reach from here. A leader that has
+    // lost its quorum leads no node, whether or not it knows that.
+    let leaders = statuses(nodes).filter_map(|status| match status.role.as_str() {
+        "Leader" if status.has_quorum() => Some((status.term, status.node_id)),
+        "Leader" => None,
+        _ if status.ready && status.leader_id > 0 => Some((status.term, status.leader_id)),
+        _ => None,
+    });
+    leaders.max().map(|(_term, id)| id)
+}
+
+/// Describes each node that didn't return its status.
+fn absence_problems(nodes: &[Node]) -> Vec<String> {
+    let members_are_known = newest_status(nodes).is_some_and(|newest| !newest.voters.is_empty());
+    let mut problems = Vec::new();
+    for node in nodes.iter().filter(|node| node.status.is_none()) {
+        let what = if node.refusal.is_some() { "refuses this call" } else { "doesn't answer" };
+        let is_stray = members_are_known && node.member.is_none();
+        let hint = if is_stray { " (no member has this address: is it outdated in --endpoints?)" } else { "" };
+        problems.push(format!("{} {what}: {}{hint}", node.endpoint, node.error.as_deref().unwrap_or("")));
+    }
+    problems
+}
+
+/// Describes what the nodes report about themselves: that they aren't ready, that payments fail, and their warnings.
+fn reported_problems(nodes: &[Node], newest: &NodeStatus) -> Vec<String> {
+    let mut problems = Vec::new();
+    for status in statuses(nodes).filter(|status| !status.ready) {
+        let was_removed = status.draining && !newest.is_member(status.node_id);
+        let why = if was_removed { "it is no member" } else { &status.not_ready_because };
+        problems.push(format!("node {} isn't ready: {why}", status.node_id));
+    }
+    for status in statuses(nodes).filter(|status| status.ready && !status.pays()) {
+        problems.push(format!("payments fail at node {}: {}", status.node_id, status.payments_fail_because));
+    }
+    for status in statuses(nodes) {
+        problems.extend(status.warnings.iter().map(|warning| format!("node {}: {warning}", status.node_id)));
+    }
+    problems
+}
+
+/// Describes each log index at which two replicas have different digests.
+fn digest_problems(nodes: &[Node]) -> Vec<String> {
+    let mut digests_by_index: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
+    for status in statuses(nodes) {
+        digests_by_index.entry(status.applied_index).or_default().insert(&status.digest);
+    }
+    let differing = digests_by_index.iter().filter(|(_, digests)| digests.len() > 1);
+    differing.map(|(index, _)| format!("replicas differ at log index {index}: run `jangbu verify`")).collect()
 }
 
 fn lost_entries_problem(node_id: u64) -> String {
@@ -284,7 +312,8 @@ mod tests {
 
     #[test]
     fn the_status_names_a_member_that_is_down() {
-        let text = status_text(&[Node { member: Some((3, "busan".into())), ..gone("a") }, gone("b")]);
+        let member = nodes::Member { node_id: 3, data_center: "busan".into() };
+        let text = status_text(&[Node { member: Some(member), ..gone("a") }, gone("b")]);
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
         assert!(words.contains("3 busan a no response") && words.contains("? - b no response"), "{text}");
     }

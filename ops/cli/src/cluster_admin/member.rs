@@ -79,7 +79,10 @@ impl Command {
             Command::List => list(global).await?,
             Command::Add { peers, promote } => add(global, peers, promote).await?,
             Command::Update { peers } => update(global, &peers).await?,
-            Command::Promote { nodes } => nodes::leader(global).await?.0.promote_members(nodes).await?,
+            Command::Promote { nodes } => {
+                let (leader, _) = nodes::leader(global).await?;
+                leader.promote_members(nodes).await?
+            }
             Command::Remove { node, force } => {
                 let (leader, status) = nodes::leader(global).await?;
                 let reply = leader.remove_member(node, force).await?;
@@ -116,7 +119,8 @@ pub async fn add(global: &Global, peers: Vec<String>, promote: bool) -> Result<M
     }
     wait_caught_up(global, &nodes, Instant::now() + global.timeout, |_| {}).await?;
     // Another node may lead by now.
-    nodes::leader(global).await?.0.promote_members(nodes).await
+    let (leader, _) = nodes::leader(global).await?;
+    leader.promote_members(nodes).await
 }
 
 /// Records new addresses of members.
@@ -170,7 +174,7 @@ async fn elect_at_new_addresses(global: &Global, peers: &[String]) -> Result<Ope
     }
 }
 
-/// A learner that lacks at most so many entries is promoted; the rest arrives during the membership change.
+/// The most entries that a learner may lack when it is promoted. The rest arrives during the membership change.
 const LAG_ENTRIES_MAX: u64 = 100;
 
 /// Waits until all these nodes have nearly the whole log. Calls `show` with the number of entries that one of them

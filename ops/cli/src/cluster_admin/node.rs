@@ -5,7 +5,7 @@
 //!
 //! Invariants
 //! * Nothing is removed before its replacement is there.
-//! * What would leave no spare voter needs --force; what would leave too few is refused.
+//! * A removal that leaves no spare voter needs --force. A removal that leaves no quorum is refused.
 //!
 //! Not here: the single steps (`member.rs`, `leader.rs`).
 
@@ -97,8 +97,7 @@ impl Command {
                         "warning: don't stop node {node} now: too few voters would be ready, and writes would stop"
                     ));
                 }
-                let mut statuses = nodes.iter().filter_map(|other| other.status.as_ref());
-                if !statuses.any(|other| other.ready && other.node_id != node) {
+                if !nodes::statuses(&nodes).any(|other| other.ready && other.node_id != node) {
                     output::note(
                         "warning: no other node reports ready, so a load balancer will have none to send calls to",
                     );
@@ -147,7 +146,7 @@ enum Step {
     Remove,
 }
 
-/// Voters, and how many of them may fail before writes stop.
+/// The number of voters, and how many of them may fail before writes stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 struct Quorum {
     voters: usize,
@@ -169,6 +168,7 @@ struct Plan {
     role: String,
     /// The node's client address, or `None` if the node doesn't respond.
     endpoint: Option<String>,
+    /// The peer address of the replacement, if the node is replaced.
     with: Option<String>,
     steps: Vec<Step>,
     now: Quorum,
@@ -180,7 +180,7 @@ impl Plan {
     /// Fails if the node is no member, or if the replacement is one of the old voters.
     fn new(nodes: &[Node], id: u64, steps: Vec<Step>, with: Option<String>) -> Result<Plan, Failure> {
         let answers = || nodes.iter().filter_map(|node| Some((node, node.status.as_ref()?)));
-        let newest = newest(nodes);
+        let newest = nodes::newest_status(nodes).expect("some node has answered");
         let voters = &newest.voters;
         if !newest.is_member(id) {
             return Err(Failure::new(Kind::Conflict, format!("node {id} is no member"))
@@ -193,12 +193,12 @@ impl Plan {
         let now = Quorum::of(voters.len(), serving);
 
         let loses_voter = steps.contains(&Step::Remove) && voters.contains(&id);
-        let named = answers().find(|(_, status)| with.as_ref() == Some(&status.peer_address));
-        let voter = named.map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
-        if let Some(voter) = voter {
+        let replacement = answers().find(|(_, status)| with.as_ref() == Some(&status.peer_address));
+        let voting_replacement = replacement.map(|(_, status)| status.node_id).filter(|id| voters.contains(id));
+        if let Some(voter) = voting_replacement {
             check_resumed(voters, voter, id)?;
         }
-        let gains_voter = steps.contains(&Step::Promote) && voter.is_none();
+        let gains_voter = steps.contains(&Step::Promote) && voting_replacement.is_none();
         let voters_afterwards = voters.len() - usize::from(loses_voter) + usize::from(gains_voter);
         let serving_afterwards = serving - usize::from(loses_voter && serves(&id)) + usize::from(gains_voter);
         let afterwards = Quorum::of(voters_afterwards, serving_afterwards);
@@ -208,6 +208,7 @@ impl Plan {
         Ok(Plan { node: id, role, endpoint, with, steps, now, afterwards })
     }
 
+    /// Prints the plan: as the command's result in a dry run, and otherwise as a note.
     fn announce(&self, global: &Global, dry_run: bool) -> Result<(), Failure> {
         if dry_run {
             return output::show(global.output, self, Plan::text);
@@ -308,7 +309,7 @@ fn check_resumed(voters: &[u64], id: u64, replaced: u64) -> Result<(), Failure> 
     ))
 }
 
-/// Whether the node was removed before. Fails if it never was a member.
+/// Returns whether the node was removed before. Fails if it never was a member.
 async fn was_removed(global: &Global, node: u64) -> Result<bool, Failure> {
     let (leader, status) = nodes::leader(global).await?;
     if NodeStatus::from(status).is_member(node) {
@@ -325,12 +326,6 @@ async fn remove(global: &Global, node: u64, force: bool) -> Result<(), Failure> 
     member::show(global.output, &reply)
 }
 
-/// The status with the latest information.
-fn newest(nodes: &[Node]) -> &NodeStatus {
-    let answers = nodes.iter().filter_map(|node| node.status.as_ref());
-    answers.max_by_key(|status| status.recency()).expect("some node has answered")
-}
-
 #[derive(Serialize)]
 struct Drained {
     node: u64,
@@ -342,7 +337,7 @@ struct Drained {
 /// Adds the node at this address, and promotes it when it has caught up. Fails if it doesn't replace `replaced`.
 async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -> Result<(), Failure> {
     let (leader, _) = nodes::leader(global).await?;
-    // Repeated, this succeeds and changes nothing.
+    // If the node is a member already, this succeeds and changes nothing.
     let reply = leader.add_members(vec![peer.to_owned()]).await?;
     let id = *reply.node_ids.first().ok_or_else(|| Failure::general("the leader's reply names no added node"))?;
     if id == replaced {

@@ -67,7 +67,8 @@ fn max(text: &str) -> Result<Max, String> {
 #[derive(Serialize)]
 struct Row {
     resource: &'static str,
-    /// `all`: all ledgers together; `each`: each that has no quota of its own; or a ledger's number.
+    /// The quota's scope: a ledger's number, `all` for all ledgers together, or `each` for each ledger that has no
+    /// quota of its own.
     ledger: String,
     /// The current usage. The row for `each` has none.
     used: Option<u64>,
@@ -85,12 +86,13 @@ impl Row {
                 Some(EACH_LEDGER) => "each".into(),
                 Some(ledger) => ledger.to_string(),
             },
-            used: (quota.ledger != Some(EACH_LEDGER)).then_some(usage.used),
+            used: if quota.ledger == Some(EACH_LEDGER) { None } else { Some(usage.used) },
             max: quota.max(),
             is_default: usage.is_default,
         }
     }
 
+    /// Returns the usage as a percentage of the maximum. A quota of 0 counts as full.
     fn percent(&self) -> Option<u64> {
         self.used.map(|used| (used * 100).checked_div(self.max).unwrap_or(100))
     }
@@ -152,7 +154,7 @@ fn rows(quotas: &[QuotaUsage], only: Option<u32>) -> Vec<Row> {
     rows
 }
 
-/// A change of a quota in words, as the audit trail shows it.
+/// Describes a change of a quota in words, as the audit trail shows it.
 pub fn describe(quota: &Quota) -> String {
     let scope = match quota.ledger {
         None => "the cluster".into(),

@@ -7,7 +7,7 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_proto::cluster::v1::{NodeInfo, StatusReply};
 use jangbu_shared::{
     failure::{Failure, Kind},
     output, text,
@@ -23,7 +23,7 @@ use crate::common::{
     operator::{Operator, USE_A_CERTIFICATE},
 };
 
-/// What to do when too few voters are ready.
+/// The advice for an error that occurs because too few voters are ready.
 pub const NO_QUORUM: &str = "start nodes until more than half of the voters are ready; if too many are lost for good, \
                              continue with a survivor: jangbu recover --help";
 
@@ -53,7 +53,8 @@ pub async fn any(global: &Global) -> Result<(Operator, StatusReply), Failure> {
 /// Returns the node that [`any`] would return, or else a node that denies the caller its status. If the next call is
 /// denied too, its error names that call and the roles that it needs.
 pub async fn reachable(global: &Global) -> Result<Operator, Failure> {
-    Ok(choose(global).await?.0)
+    let (operator, _status) = choose(global).await?;
+    Ok(operator)
 }
 
 /// Returns the best of the named nodes, with its status or its denial. The first choice is a node with a quorum. The
@@ -93,11 +94,12 @@ pub fn in_no_cluster(address: &str) -> Failure {
         .advise("name a running member in --endpoints; if there is no cluster yet, create one: jangbu cluster init")
 }
 
-/// Fails if another named node is of another cluster than the chosen one: their order would decide which cluster is
-/// changed.
+/// Fails if another named node belongs to a different cluster than the chosen node. Otherwise the order of the
+/// endpoints would decide which cluster a command changes.
 async fn check_same_cluster(global: &Global, chosen: &str, status: &StatusReply) -> Result<(), Failure> {
     let others = global.endpoints()?.into_iter().filter(|endpoint| endpoint != chosen).map(|endpoint| async move {
-        let answer = timeout(OPTIONAL_STATUS_TIMEOUT, global.operator(&endpoint).ok()?.status()).await.ok()?;
+        let operator = global.operator(&endpoint).ok()?;
+        let answer = timeout(OPTIONAL_STATUS_TIMEOUT, operator.status()).await.ok()?;
         Some((endpoint, answer))
     });
     let mut answers = BTreeMap::from([(chosen.to_owned(), Ok(status.clone()))]);
@@ -172,17 +174,43 @@ pub struct Node {
     /// The error, if the node answered and refused the call.
     #[serde(skip)]
     pub refusal: Option<Failure>,
-    /// The node's id and data centre, as the cluster's membership lists them.
+    /// The member that has this client address, if any status lists one. It identifies a node that doesn't respond.
     #[serde(skip)]
-    pub member: Option<(u64, String)>,
+    pub member: Option<Member>,
+}
+
+/// A node's id and data centre, as the cluster's membership lists them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    pub node_id: u64,
+    pub data_center: String,
+}
+
+impl From<&NodeInfo> for Member {
+    fn from(node: &NodeInfo) -> Member {
+        Member { node_id: node.node_id, data_center: node.data_center.clone() }
+    }
 }
 
 impl Node {
     /// Returns the node's id, or its address if the id isn't known.
     pub fn name(&self) -> String {
-        let id = self.status.as_ref().map(|status| status.node_id).or(self.member.as_ref().map(|(id, _)| *id));
-        id.map_or_else(|| self.endpoint.clone(), |id| id.to_string())
+        match (&self.status, &self.member) {
+            (Some(status), _) => status.node_id.to_string(),
+            (None, Some(member)) => member.node_id.to_string(),
+            (None, None) => self.endpoint.clone(),
+        }
     }
+}
+
+/// Returns the statuses of the nodes that responded.
+pub fn statuses(nodes: &[Node]) -> impl Iterator<Item = &NodeStatus> {
+    nodes.iter().filter_map(|node| node.status.as_ref())
+}
+
+/// Returns the status with the most recent view of the cluster, or `None` if no node responded.
+pub fn newest_status(nodes: &[Node]) -> Option<&NodeStatus> {
+    statuses(nodes).max_by_key(|status| status.recency())
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -217,7 +245,7 @@ pub struct NodeStatus {
     /// The reason why payments through this node fail. It is empty if they succeed.
     pub payments_fail_because: String,
     pub warnings: Vec<String>,
-    /// How far log time is ahead of the clocks, milliseconds.
+    /// The time by which log time is ahead of the clocks, in milliseconds.
     pub log_time_ahead_ms: u64,
     /// The port for metrics and health checks, or 0 if they are disabled.
     pub http_port: u32,
@@ -232,8 +260,8 @@ impl NodeStatus {
         self.staleness_ns.parse().is_ok_and(|staleness: u64| staleness <= QUORUM_SILENCE_NS_MAX)
     }
 
-    /// Returns a key that orders statuses from the oldest to the newest: by leader id, as one term can have several
-    /// leaders, then by applied index.
+    /// Returns a key that orders statuses from the oldest to the newest: by term, then by leader id (one term can have
+    /// several leaders), then by applied index.
     pub fn recency(&self) -> (u64, u64, u64) {
         (self.term, self.leader_id, self.applied_index)
     }
@@ -304,15 +332,16 @@ impl From<StatusReply> for NodeStatus {
 /// Asks the named nodes and every member that they know, concurrently.
 pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
     let mut answers = collect_statuses(global).await?;
-    let members: BTreeMap<String, (u64, String)> = answers
+    let members: BTreeMap<String, Member> = answers
         .values()
         .flatten()
         .flat_map(|status| &status.members)
         .filter_map(|member| member.node.as_ref())
-        .map(|node| (node.client_address.clone(), (node.node_id, node.data_center.clone())))
+        .map(|node| (node.client_address.clone(), Member::from(node)))
         .collect();
     reject_reused_ids(&mut answers);
     let displaced = displaced_members(&answers);
+
     // A node that is reachable at two addresses is listed once.
     let mut seen = BTreeSet::new();
     let mut nodes: Vec<Node> = Vec::new();
@@ -364,12 +393,19 @@ async fn collect_statuses(global: &Global) -> Result<BTreeMap<String, Result<Sta
 /// Returns the id of the nodes' cluster, or `None` if no node is in a cluster. Fails if there are two clusters: their
 /// nodes can have the same id, and one would hide the other.
 fn common_cluster_id(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Result<Option<String>, Failure> {
-    let ids =
-        answers.iter().filter_map(|(endpoint, answer)| Some((endpoint, text::hex(&answer.as_ref().ok()?.cluster_id))));
-    let ids: Vec<_> = ids.filter(|(_, id)| !id.is_empty()).collect();
-    if ids.iter().all(|(_, id)| *id == ids[0].1) {
-        return Ok(ids.first().map(|(_, id)| id.clone()));
+    let mut ids = BTreeMap::new();
+    for (endpoint, answer) in answers {
+        if let Ok(status) = answer
+            && !status.cluster_id.is_empty()
+        {
+            ids.insert(endpoint, text::hex(&status.cluster_id));
+        }
     }
+    let Some(first_id) = ids.values().next() else { return Ok(None) };
+    if ids.values().all(|id| id == first_id) {
+        return Ok(Some(first_id.clone()));
+    }
+
     let each: Vec<String> = ids.iter().map(|(endpoint, id)| format!("{endpoint} of {id}")).collect();
     Err(Failure::new(Kind::Conflict, format!("the endpoints are of different clusters: {}", each.join(", ")))
         .advise("name the nodes of one cluster"))
@@ -421,7 +457,7 @@ fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -
             status: None,
             error: Some(format!("node {other} answers at the client address of node {}", node.node_id)),
             refusal: None,
-            member: Some((node.node_id, node.data_center.clone())),
+            member: Some(Member::from(node)),
         });
     }
     displaced
@@ -436,7 +472,7 @@ fn is_refusal(failure: &Failure) -> bool {
 pub mod tests {
     use std::collections::HashMap;
 
-    use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo};
+    use jangbu_proto::cluster::v1::MemberStatus;
     use tonic::{Code, Status};
     use tonic_types::{ErrorDetails, StatusExt as _};
 
@@ -456,7 +492,7 @@ pub mod tests {
         let all = [(1, "a"), (2, "b"), (3, "b")];
         let mut answers = BTreeMap::from([("a".into(), status(1, 5, &all)), ("b".into(), status(2, 5, &all))]);
         let absent: Vec<_> = displaced_members(&answers).into_iter().map(|node| node.member).collect();
-        assert_eq!(absent, [Some((3, String::new()))]);
+        assert_eq!(absent, [Some(Member { node_id: 3, data_center: String::new() })]);
         answers.insert("b".into(), status(2, 6, &all[..2]));
         assert!(displaced_members(&answers).is_empty(), "only a replica that is behind still has it");
     }

@@ -131,7 +131,26 @@ impl Arguments {
 
     /// Sends payments through all nodes; the leader is killed in the middle, and restarted.
     async fn pay(&self, cluster: &LocalCluster, global: &Global, checks: &mut Vec<Check>) -> Result<(), Failure> {
-        let load = load::Arguments {
+        let load = self.load_arguments();
+        let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
+        output::note(format!("{} clients pay through all three nodes", self.clients));
+
+        let failover = self.kill_and_restart_leader(cluster, &run, global.timeout).await?;
+
+        let report = load::finish(&run, workers).await?;
+        let caught_up_after = caught_up(cluster, failover.killed_node, global.timeout).await?;
+        output::note(format!(
+            "node {} has caught up, {} ms after the last payment",
+            failover.killed_node.id,
+            caught_up_after.as_millis()
+        ));
+        checks.extend(payment_checks(&run, &report, &failover));
+        Ok(())
+    }
+
+    /// Returns the options of the load: 10% of the payments debit one hot account, and 20% are two-phase.
+    fn load_arguments(&self) -> load::Arguments {
+        load::Arguments {
             duration: self.duration,
             count: None,
             accounts: 1_000,
@@ -148,69 +167,41 @@ impl Arguments {
             seed: 1,
             retry_timeout: Duration::from_secs(30),
             cluster_id: None,
-        };
-        let (run, workers) = load.begin(&global.endpoints, global.timeout, &cluster.transport()?).await?;
-        output::note(format!("{} clients pay through all three nodes", self.clients));
+        }
+    }
 
+    /// Kills the leader after a third of the duration, and restarts it after two thirds.
+    async fn kill_and_restart_leader<'a>(
+        &self,
+        cluster: &'a LocalCluster,
+        run: &Run,
+        timeout: Duration,
+    ) -> Result<Failover<'a>, Failure> {
         wait_until(run.began + self.duration / 3).await;
-        let leader = dev::leader(cluster, global.timeout).await?;
-        let before = run.acknowledged();
-        dev::kill(cluster, leader, global.timeout).await?;
+        let leader = dev::leader(cluster, timeout).await?;
+        let payments_before = run.acknowledged();
+        dev::kill(cluster, leader, timeout).await?;
         let killed_at = Instant::now();
         output::note(format!(
             "{} payments acknowledged; now the leader, node {} ({}), is killed with SIGKILL",
-            text::grouped(before),
+            text::grouped(payments_before),
             leader.id,
             leader.data_center
         ));
 
         wait_until(run.began + self.duration * 2 / 3).await;
-        let without_it = run.acknowledged() - before;
-        let new_leader = dev::leader(cluster, global.timeout).await?;
+        let payments_while_down = run.acknowledged() - payments_before;
+        let new_leader = dev::leader(cluster, timeout).await?;
         output::note(format!(
             "{} more payments without it; the leader is node {} ({}) now",
-            text::grouped(without_it),
+            text::grouped(payments_while_down),
             new_leader.id,
             new_leader.data_center
         ));
-        dev::restart(cluster, leader, global.timeout).await?;
+        dev::restart(cluster, leader, timeout).await?;
         output::note(format!("node {} is restarted, and ready", leader.id));
 
-        let report = load::finish(&run, workers).await?;
-        let caught_up_after = caught_up(cluster, leader, global.timeout).await?;
-        output::note(format!(
-            "node {} has caught up, {} ms after the last payment",
-            leader.id,
-            caught_up_after.as_millis()
-        ));
-        checks.extend([
-            Check {
-                what: "payments acknowledged",
-                found: format!(
-                    "{} ({:.0} a second)",
-                    text::grouped(report.transfers_acknowledged),
-                    report.transfers_per_second
-                ),
-                good: before > 0 && report.transfers_acknowledged > 0,
-            },
-            Check { what: "of these without the killed node", found: text::grouped(without_it), good: without_it > 0 },
-            Check {
-                what: "longest pause without a payment",
-                found: format!("{:.0} ms{}", report.longest_pause.ms, at_the_kill(&run, &report, killed_at)),
-                good: report.longest_pause.ms < PAUSE_MAX.as_millis() as f64,
-            },
-            Check {
-                what: "unknown outcomes, all resolved",
-                found: report.unknown_resolved.to_string(),
-                good: report.unknown_left == 0,
-            },
-            Check {
-                what: "refused or failed payments",
-                found: report.transfers_refused.values().sum::<u64>().to_string(),
-                good: report.transfers_refused.is_empty(),
-            },
-        ]);
-        Ok(())
+        Ok(Failover { killed_node: leader, killed_at, payments_before, payments_while_down })
     }
 
     /// Runs `jangbu verify` with the ack log, and adds its findings to `checks`.
@@ -223,6 +214,8 @@ impl Arguments {
         let audit = report.audit.as_ref().ok_or_else(|| Failure::general("the events were not checked"))?;
         let all_answer = replicas.replicas.len() == cluster.nodes.len();
         let digest = replicas.replicas.first().map_or("none", |replica| &replica.digest);
+        let digest_prefix: String = digest.chars().take(12).collect();
+        let comparison = if replicas.digests_are_equal() { "equal" } else { "DIFFERENT" };
         checks.extend([
             Check { what: "acknowledged payments lost", found: audit.lost.to_string(), good: audit.lost == 0 },
             Check { what: "payments doubled", found: audit.doubled.to_string(), good: audit.doubled == 0 },
@@ -233,11 +226,7 @@ impl Arguments {
             },
             Check {
                 what: "digests of the three replicas",
-                found: format!(
-                    "{} at log index {}",
-                    if replicas.digests_are_equal() { "equal" } else { "DIFFERENT" },
-                    replicas.log_index
-                ) + &format!(" ({}…)", digest.chars().take(12).collect::<String>()),
+                found: format!("{comparison} at log index {} ({digest_prefix}…)", replicas.log_index),
                 good: all_answer && replicas.digests_are_equal(),
             },
             Check {
@@ -285,6 +274,51 @@ the cluster is still running; what to try next:
   jangbu dev stop --remove --dir {dir}"
         ))
     }
+}
+
+/// What the demo observed when it killed the leader.
+struct Failover<'a> {
+    killed_node: &'a Node,
+    killed_at: Instant,
+    /// The number of payments that were acknowledged before the kill.
+    payments_before: u64,
+    /// The number of payments that were acknowledged while the killed node was down.
+    payments_while_down: u64,
+}
+
+/// Checks that payments went on through the failover, and that none was refused or has an unknown outcome.
+fn payment_checks(run: &Arc<Run>, report: &load::report::Report, failover: &Failover<'_>) -> [Check; 5] {
+    [
+        Check {
+            what: "payments acknowledged",
+            found: format!(
+                "{} ({:.0} a second)",
+                text::grouped(report.transfers_acknowledged),
+                report.transfers_per_second
+            ),
+            good: failover.payments_before > 0 && report.transfers_acknowledged > 0,
+        },
+        Check {
+            what: "of these without the killed node",
+            found: text::grouped(failover.payments_while_down),
+            good: failover.payments_while_down > 0,
+        },
+        Check {
+            what: "longest pause without a payment",
+            found: format!("{:.0} ms{}", report.longest_pause.ms, at_the_kill(run, report, failover.killed_at)),
+            good: report.longest_pause.ms < PAUSE_MAX.as_millis() as f64,
+        },
+        Check {
+            what: "unknown outcomes, all resolved",
+            found: report.unknown_resolved.to_string(),
+            good: report.unknown_left == 0,
+        },
+        Check {
+            what: "refused or failed payments",
+            found: report.transfers_refused.values().sum::<u64>().to_string(),
+            good: report.transfers_refused.is_empty(),
+        },
+    ]
 }
 
 /// The pause in payments at which the demo fails. It is far longer than an election takes.

@@ -133,7 +133,7 @@ pub struct RestartArgs {
 }
 
 impl StartArgs {
-    /// Three nodes in `path`, with default settings.
+    /// Returns the options for three nodes in `path`, with default settings.
     pub fn three_in(path: &Path) -> StartArgs {
         StartArgs {
             dir: DirArg { dir: path.to_path_buf() },
@@ -182,74 +182,84 @@ fn key_value(text: &str) -> Result<(String, String), String> {
 impl Command {
     pub async fn run(self, output: Output, timeout: Duration) -> Result<(), Failure> {
         match self {
-            Command::Start(args) => {
-                let dir = output::shell_word(args.dir.dir.display());
-                interruption::advise(format!(
-                    "jangbu dev start --dir {dir} continues; jangbu dev stop --dir {dir} stops the nodes that run"
-                ));
-                let cluster = start(&args, timeout).await?;
-                output::show(output, &cluster, started_text)
-            }
-            Command::Stop(args) => {
-                let cluster = LocalCluster::existing(&args.dir.dir)?;
-                stop(&cluster, timeout).await?;
-                if args.remove {
-                    cluster.remove()?;
-                }
-                output::show(output, &Stopped { stopped: true, removed: args.remove }, |stopped| {
-                    format!(
-                        "{} is stopped{}",
-                        cluster.path.display(),
-                        if stopped.removed { " and removed" } else { "" }
-                    )
-                })
-            }
-            Command::Status(args) => {
-                let cluster = LocalCluster::existing(&args.dir)?;
-                let status = status(&cluster, timeout).await;
-                output::show(output, &status, status_text)?;
-                status.verdict()
-            }
-            Command::Env(args) => {
-                let cluster = LocalCluster::existing(&args.dir)?;
-                output::show(output, &variables(&cluster), |variables| {
-                    let lines =
-                        variables.iter().map(|(name, value)| format!("export {name}={}", output::shell_word(value)));
-                    lines.collect::<Vec<_>>().join("\n")
-                })
-            }
-            Command::Kill(args) => {
-                let cluster = LocalCluster::existing(&args.dir.dir)?;
-                let node = match args.node.as_str() {
-                    "leader" => leader(&cluster, timeout).await?,
-                    name => cluster.node(name)?,
-                };
-                kill(&cluster, node, timeout).await?;
-                output::show(output, &Killed { node_id: node.id }, |_| {
-                    format!(
-                        "node {} ({}) was killed; start it again with `jangbu dev restart {}`",
-                        node.id, node.data_center, node.id
-                    )
-                })
-            }
-            Command::Restart(args) => {
-                let cluster = LocalCluster::existing(&args.dir.dir)?;
-                if let Some(name) = &args.node {
-                    stop_node(&cluster, cluster.node(name)?, timeout).await?;
-                }
-                let only = args.node.as_deref().map(|name| cluster.node(name)).transpose()?;
-                let nodes: Vec<&Node> =
-                    cluster.nodes.iter().filter(|node| only.is_none_or(|only| only.id == node.id)).collect();
-                for node in &nodes {
-                    spawn(&cluster, node)?;
-                }
-                for node in &nodes {
-                    wait_ready(&cluster, node, timeout).await?;
-                }
-                output::show(output, &status(&cluster, timeout).await, status_text)
-            }
+            Command::Start(args) => run_start(&args, output, timeout).await,
+            Command::Stop(args) => run_stop(&args, output, timeout).await,
+            Command::Status(args) => run_status(&args, output, timeout).await,
+            Command::Env(args) => run_env(&args, output),
+            Command::Kill(args) => run_kill(&args, output, timeout).await,
+            Command::Restart(args) => run_restart(&args, output, timeout).await,
         }
     }
+}
+
+async fn run_start(args: &StartArgs, output: Output, timeout: Duration) -> Result<(), Failure> {
+    let dir = output::shell_word(args.dir.dir.display());
+    interruption::advise(format!(
+        "jangbu dev start --dir {dir} continues; jangbu dev stop --dir {dir} stops the nodes that run"
+    ));
+    let started = start(args, timeout).await?;
+    output::show(output, &started, started_text)
+}
+
+async fn run_stop(args: &StopArgs, output: Output, timeout: Duration) -> Result<(), Failure> {
+    let cluster = LocalCluster::existing(&args.dir.dir)?;
+    stop(&cluster, timeout).await?;
+    if args.remove {
+        cluster.remove()?;
+    }
+
+    let stopped = Stopped { stopped: true, removed: args.remove };
+    let state = if args.remove { "stopped and removed" } else { "stopped" };
+    output::show(output, &stopped, |_| format!("{} is {state}", cluster.path.display()))
+}
+
+async fn run_status(args: &DirArg, output: Output, timeout: Duration) -> Result<(), Failure> {
+    let cluster = LocalCluster::existing(&args.dir)?;
+    let status = status(&cluster, timeout).await;
+    output::show(output, &status, status_text)?;
+    status.verdict()
+}
+
+fn run_env(args: &DirArg, output: Output) -> Result<(), Failure> {
+    let cluster = LocalCluster::existing(&args.dir)?;
+    output::show(output, &variables(&cluster), |variables| {
+        let lines = variables.iter().map(|(name, value)| format!("export {name}={}", output::shell_word(value)));
+        lines.collect::<Vec<_>>().join("\n")
+    })
+}
+
+async fn run_kill(args: &NodeArgs, output: Output, timeout: Duration) -> Result<(), Failure> {
+    let cluster = LocalCluster::existing(&args.dir.dir)?;
+    let node = match args.node.as_str() {
+        "leader" => leader(&cluster, timeout).await?,
+        name => cluster.node(name)?,
+    };
+    kill(&cluster, node, timeout).await?;
+
+    let node_id = node.id;
+    output::show(output, &Killed { node_id }, |_| {
+        format!("node {node_id} ({}) was killed; start it again with `jangbu dev restart {node_id}`", node.data_center)
+    })
+}
+
+/// Stops and starts the named node. If no node is named, starts all nodes that don't run.
+async fn run_restart(args: &RestartArgs, output: Output, timeout: Duration) -> Result<(), Failure> {
+    let cluster = LocalCluster::existing(&args.dir.dir)?;
+    if let Some(name) = &args.node {
+        let node = cluster.node(name)?;
+        stop_node(&cluster, node, timeout).await?;
+        restart(&cluster, node, timeout).await?;
+    } else {
+        for node in &cluster.nodes {
+            spawn(&cluster, node)?;
+        }
+        for node in &cluster.nodes {
+            wait_ready(&cluster, node, timeout).await?;
+        }
+    }
+
+    let status = status(&cluster, timeout).await;
+    output::show(output, &status, status_text)
 }
 
 #[derive(Debug, Serialize)]
@@ -289,7 +299,7 @@ fn started_text(started: &Started) -> String {
     ) + &started.curl
 }
 
-/// Shell commands that set the credentials outside of the directory.
+/// Returns shell commands that set the credentials outside of the directory.
 pub fn exports(cluster: &LocalCluster) -> String {
     let Credentials { ca, cert, key, .. } = cluster.credentials();
     let named = [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)];
@@ -299,15 +309,22 @@ pub fn exports(cluster: &LocalCluster) -> String {
     named.into_iter().filter_map(line).collect()
 }
 
-/// The environment that `jangbu` and the examples of the libraries read.
+/// Returns the environment variables that `jangbu` and the examples of the libraries read.
 fn variables(cluster: &LocalCluster) -> BTreeMap<&'static str, String> {
     let Credentials { ca, cert, key, .. } = cluster.credentials();
     let scheme = if ca.is_some() { "" } else { "http://" };
     let nodes: Vec<String> =
         cluster.nodes.iter().filter_map(|node| node.api.as_ref()).map(|api| format!("{scheme}{api}")).collect();
-    let addresses = [("JANGBU_ENDPOINTS", cluster.client_addresses().join(",")), ("JANGBU_NODES", nodes.join(" "))];
-    let files = [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)];
-    files.into_iter().filter_map(|(name, file)| Some((name, file?.display().to_string()))).chain(addresses).collect()
+
+    let mut variables = BTreeMap::new();
+    variables.insert("JANGBU_ENDPOINTS", cluster.client_addresses().join(","));
+    variables.insert("JANGBU_NODES", nodes.join(" "));
+    for (name, file) in [("JANGBU_CA", ca), ("JANGBU_CERT", cert), ("JANGBU_KEY", key)] {
+        if let Some(file) = file {
+            variables.insert(name, file.display().to_string());
+        }
+    }
+    variables
 }
 
 /// Returns a command that shows how to reach the HTTP API. It only reads, because tutorials and imports need an empty
@@ -366,7 +383,7 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
     })
 }
 
-/// The path of the node binary.
+/// Returns the path of the node binary: the named path, or else `jangbud` beside this binary.
 pub fn jangbud(named: Option<&Path>) -> Result<PathBuf, Failure> {
     let path = match named {
         Some(path) => path.to_path_buf(),
@@ -468,7 +485,7 @@ pub async fn wait_for_status(
     }
 }
 
-/// The end of a process's log: all lines of the error with which `jangbud` exited, or else the last line.
+/// Returns the end of a process's log: all lines of the error with which `jangbud` exited, or else the last line.
 pub fn last_log_message(log: &Path) -> String {
     let log = std::fs::read_to_string(log).unwrap_or_default();
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
@@ -585,7 +602,7 @@ async fn stop_node(cluster: &LocalCluster, node: &Node, timeout: Duration) -> Re
     Ok(())
 }
 
-/// Whether the process ends within that time.
+/// Waits up to `timeout` for the process to end, and returns whether it has ended.
 pub async fn wait_ended(handle: &ProcessHandle, timeout: Duration) -> bool {
     let deadline = Instant::now() + timeout;
     while handle.is_running() {

@@ -138,13 +138,13 @@ impl Ids {
 /// The state that all clients of a run share.
 pub struct Run {
     pub arguments: Arguments,
-    /// Marks this run's transfers (`user_data_128`).
+    /// The run's id, which its transfers carry in `user_data_128`.
     pub id: u128,
     pub began: Instant,
     ack_log: Option<AckLog>,
     /// Why the ack log is incomplete.
     ack_log_failure: OnceLock<Failure>,
-    /// Transfers that may still be sent.
+    /// The number of transfers that `--count` still allows. It is unused without that option.
     left: AtomicI64,
     stopped: AtomicBool,
     acknowledged: AtomicU64,
@@ -179,7 +179,7 @@ impl Run {
         })
     }
 
-    /// Transfers acknowledged so far.
+    /// Returns the number of transfers acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
     }
@@ -200,7 +200,7 @@ impl Run {
         self.counts.lock().expect("counting doesn't panic")
     }
 
-    /// The requests of the driver with this number.
+    /// Returns the workload of the driver with this number.
     fn workload(&self, number: usize) -> Workload {
         let seed = self.arguments.seed.wrapping_mul(1_000_003).wrapping_add(number as u64);
         Workload::new(Shape::of(&self.arguments, self.id), seed)
@@ -342,7 +342,7 @@ impl Arguments {
     }
 }
 
-/// Shows the progress of a run. After a signal it sends no new requests, and still has its result.
+/// Awaits `result` and shows the run's progress. A signal stops new requests, and the result is still returned.
 async fn watched<T>(run: &Arc<Run>, result: impl Future<Output = T>) -> T {
     let bar = progress::spinner("paying");
     let run = run.clone();
@@ -368,7 +368,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 /// The number of closed-loop clients that share a connection, as the threads of an application would.
 const CLIENTS_PER_CONNECTION: usize = 32;
 
-/// Connections to the nodes in turn, as many as the clients need. Each falls back to the other nodes.
+/// Creates connections to the nodes in turn, as many as the clients need. Each falls back to the other nodes.
 fn connections(
     clients: usize,
     endpoints: &[String],
@@ -384,7 +384,7 @@ fn connections(
     (0..count).map(connect).collect()
 }
 
-/// The endpoints in the order of preference of the client with this number.
+/// Returns the endpoints in the order of preference of the client with this number.
 pub fn rotated(endpoints: &[String], number: usize) -> Vec<String> {
     let mut order = endpoints.to_vec();
     order.rotate_left(number % endpoints.len());

@@ -12,7 +12,7 @@ pub mod trial_balance;
 
 use std::io::{self, Write};
 
-use as_of::{BalancesAsOf, PostedAccount};
+use as_of::{BalancesAsOf, LedgerChoice, PostedAccount};
 use clap::{Args, ValueEnum};
 use jangbu_proto::json::difference;
 use jangbu_shared::{
@@ -25,8 +25,11 @@ use trial_balance::{Totals, TrialBalance};
 
 use crate::common::connection::Global;
 
-/// Spreadsheets keep so many digits of a number.
+/// The number of digits that spreadsheets keep of a number.
 const SPREADSHEET_DIGITS_MAX: usize = 15;
+
+/// The most columns that a report has: six numbers and a reference.
+const COLUMNS_MAX: usize = 7;
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
@@ -84,19 +87,19 @@ impl Arguments {
 
     async fn read(&self, global: &Global) -> Result<BalancesAsOf, Failure> {
         let client = global.client()?.with_retry_timeout(global.timeout);
-        let ledger = self.ledger.unwrap_or(0);
+        let ledgers = self.ledger.map_or(LedgerChoice::All, LedgerChoice::Only);
         let spinner = progress::spinner("reading accounts");
-        let read = BalancesAsOf::read(&client, self.at, ledger, |line| spinner.set_message(line)).await;
+        let read = BalancesAsOf::read(&client, self.at, ledgers, |line| spinner.set_message(line)).await;
         spinner.finish_and_clear();
         read.map_err(|failure| match failure.kind {
-            Kind::Denied if ledger == 0 => failure
+            Kind::Denied if ledgers == LedgerChoice::All => failure
                 .advise("use a credential with the role reader; if it is limited to some ledgers, add --ledger N"),
             _ => failure,
         })
     }
 }
 
-/// An account, the accounts of a code, or those of a ledger.
+/// A line of the report, with the sums of one account, of all accounts with a code, or of a whole ledger.
 #[derive(Serialize)]
 struct Row {
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -143,9 +146,16 @@ impl Row {
     /// Returns the row's cells in the order of [`Report::columns`].
     fn cells(self) -> Vec<String> {
         let code = self.code.map_or_else(|| "total".to_owned(), |code| code.to_string());
-        let cells = self.id.into_iter().chain([self.ledger.to_string(), code]);
-        let cells = cells.chain(self.accounts.map(|count| count.to_string()));
-        cells.chain([self.debits_posted, self.credits_posted, self.balance]).chain(self.reference).collect()
+        let mut cells = Vec::with_capacity(COLUMNS_MAX);
+        cells.extend(self.id);
+        cells.push(self.ledger.to_string());
+        cells.push(code);
+        cells.extend(self.accounts.map(|count| count.to_string()));
+        cells.push(self.debits_posted);
+        cells.push(self.credits_posted);
+        cells.push(self.balance);
+        cells.extend(self.reference);
+        cells
     }
 }
 
@@ -163,7 +173,7 @@ impl Report<'_> {
         }
     }
 
-    /// The accounts; or each ledger's codes, followed by its total.
+    /// Returns a row for each account. With `--by code`, returns each ledger's codes, followed by the ledger's total.
     fn rows(&self) -> Box<dyn Iterator<Item = Row> + '_> {
         match self.by {
             None => Box::new(self.balances.accounts.iter().map(Row::of_account)),
@@ -180,7 +190,8 @@ impl Report<'_> {
         let heading: Vec<String> =
             self.columns().iter().map(|name| name.trim_end_matches("_posted").to_uppercase()).collect();
         let lines = || std::iter::once(heading.clone()).chain(self.rows().map(Row::cells));
-        let mut widths = [0usize; 6];
+        // Only the numbers are aligned. The reference comes last, and needs no width.
+        let mut widths = [0usize; COLUMNS_MAX - 1];
         for cells in lines() {
             for (width, cell) in widths.iter_mut().zip(cells) {
                 *width = cell.len().max(*width);
@@ -226,7 +237,7 @@ impl Report<'_> {
     }
 }
 
-/// A number that a spreadsheet doesn't round, or text that it doesn't evaluate.
+/// Escapes a cell, so that a spreadsheet neither rounds a long number nor evaluates text as a formula.
 fn csv_cell(cell: String) -> String {
     let digits = cell.strip_prefix('-').unwrap_or(&cell);
     if digits.is_empty() || !digits.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -109,7 +109,7 @@ impl Arguments {
         if self.follow { Ok(()) } else { shutdown.check() }
     }
 
-    /// The options that select the events after `cursor`.
+    /// Returns the options that select the events after `cursor`.
     fn continuation(&self, cursor: Cursor) -> String {
         let since = if cursor.timestamp < self.since { format!(" --since {}", self.since) } else { String::new() };
         let ledger = if self.ledger == 0 { String::new() } else { format!(" --ledger {}", self.ledger) };
@@ -145,9 +145,17 @@ fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {
     }
 }
 
-/// The flag that tells a refund or a control transfer from a payment, then reference and memo.
+/// Returns the end of an event's line: the flag of a refund or a control transfer, the reference and the memo.
 fn remarks(transfer: &Transfer) -> String {
-    let flag = TransferFlags(transfer.flags.0 & TransferFlags::CONTROL.with(TransferFlags::REFUND).0).names().next();
-    let remarks = [flag.unwrap_or_default(), transfer.text.reference(), transfer.text.memo()];
-    remarks.into_iter().filter(|remark| !remark.is_empty()).flat_map(|remark| ["  ", remark]).collect()
+    let shown_flags = TransferFlags::CONTROL.with(TransferFlags::REFUND);
+    let flag = TransferFlags(transfer.flags.0 & shown_flags.0).names().next();
+
+    let mut remarks = String::new();
+    for remark in [flag.unwrap_or_default(), transfer.text.reference(), transfer.text.memo()] {
+        if !remark.is_empty() {
+            remarks.push_str("  ");
+            remarks.push_str(remark);
+        }
+    }
+    remarks
 }

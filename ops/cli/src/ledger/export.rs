@@ -174,7 +174,7 @@ fn text_of(report: &Report) -> String {
 /// The directory to write to, `OUT.exporting`, locked until this is dropped.
 struct Work {
     directory: TemporaryDirectory,
-    /// Released with the process, however that ends.
+    /// The lock on the directory. The operating system releases it even if the process is killed.
     _lock: fs::File,
 }
 
@@ -236,7 +236,7 @@ fn write(
     Ok(manifest)
 }
 
-/// The manifest without files and sums.
+/// Returns the manifest, as yet without files and sums.
 fn outline(contents: &ExportReader, cluster_id: String, format: Format) -> Manifest {
     Manifest {
         format_version: manifest::FORMAT_VERSION,

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use jangbu_client::{Client, PendingOutcome, TransferDetails};
-use jangbu_ledger::{AccountFlags, AccountId, Amount, CreateTransferStatus, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{
+    AccountFlags, AccountId, Amount, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
+};
 use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
 use jangbu_shared::{
     failure::{Failure, Kind},
@@ -260,27 +262,49 @@ async fn show(ids: &[TransferId], client: &Client, global: &Global) -> Result<()
     for details in &found {
         payments.push(payment_of(client, details).await?);
     }
-    let views = transfers.iter().zip(&found).zip(&payments).map(|((transfer, details), payment)| ShowView {
-        transfer,
-        pending: details.outcome.as_ref().map(|outcome| PendingView::new(&details.transfer, outcome)),
-        refunded: payment.as_ref().map(|payment| payment.refunded.to_string()),
-        refunds: payment.as_ref().map(|payment| payment.refunds.iter().map(TransferView::from).collect()),
-    });
-    output::show(global.output, &views.collect::<Vec<_>>(), |_| {
-        let outcomes = found.iter().filter_map(outcome_text);
-        // A hold and its post have the same refunds.
-        let mut shown = BTreeSet::new();
-        let refunded = payments.iter().flatten().filter(|payment| !payment.refunds.is_empty());
-        let refunds = refunded.filter(|payment| shown.insert(payment.transfer.id)).map(refunds_text);
-        std::iter::once(transfers_text(&transfers)).chain(outcomes).chain(refunds).collect::<Vec<_>>().join("\n\n")
-    })?;
+
+    let mut views = Vec::new();
+    for (index, details) in found.iter().enumerate() {
+        let payment = payments[index].as_ref();
+        views.push(ShowView {
+            transfer: &transfers[index],
+            pending: details.outcome.as_ref().map(|outcome| PendingView::new(&details.transfer, outcome)),
+            refunded: payment.map(|payment| payment.refunded.to_string()),
+            refunds: payment.map(|payment| payment.refunds.iter().map(TransferView::from).collect()),
+        });
+    }
+    output::show(global.output, &views, |_| details_text(&transfers, &found, &payments))?;
+    check_all_found(ids, &found)
+}
+
+/// Formats the table of transfers, then the outcome of each hold, then the refunds of each payment.
+fn details_text(transfers: &[TransferView], found: &[TransferDetails], payments: &[Option<TransferDetails>]) -> String {
+    let mut sections = vec![transfers_text(transfers)];
+    sections.extend(found.iter().filter_map(outcome_text));
+
+    // A hold and its post have the same refunds, which are shown only once.
+    let mut shown = BTreeSet::new();
+    for payment in payments.iter().flatten() {
+        if payment.refunds.is_empty() {
+            continue;
+        }
+        if shown.insert(payment.transfer.id) {
+            sections.push(refunds_text(payment));
+        }
+    }
+    sections.join("\n\n")
+}
+
+/// Fails with the first of `ids` that is not among `found`.
+fn check_all_found(ids: &[TransferId], found: &[TransferDetails]) -> Result<(), Failure> {
     match ids.iter().find(|id| !found.iter().any(|details| details.transfer.id == **id)) {
         Some(id) => Err(Failure::general(format!("there is no transfer {id}"))),
         None => Ok(()),
     }
 }
 
-/// Returns what refunds name: the transfer itself, or the post of a hold. `None`: it can't be refunded.
+/// Returns the transfer that a refund would name as its original: the post of a hold, or else the transfer itself.
+/// Returns `None` if there is no such refundable transfer.
 async fn payment_of(client: &Client, details: &TransferDetails) -> Result<Option<TransferDetails>, Failure> {
     match details.outcome.as_ref().and_then(|outcome| outcome.by.as_ref()) {
         Some(post) if post.is_refundable() => {
@@ -306,31 +330,25 @@ fn refunds_text(details: &TransferDetails) -> String {
     format!("transfer {}: {refunded} of {} refunded{which}\n{table}", transfer.id, transfer.amount)
 }
 
-/// Creates a transfer and reports its result.
+/// Creates a transfer and prints its result. Fails if the ledger's rules refuse the transfer.
 pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global) -> Result<(), Failure> {
-    let again = format!("repeat the command with --id {}: it takes effect only once", transfer.id);
-    interruption::advise(&again);
-    let call = async {
-        let sent = Transfer { ledger: ledger_of(client, &transfer).await?, ..transfer.clone() };
-        client.create_transfers(&[sent]).await.map_err(connection::failure)
-    };
-    let created = interruption::track(format!("transfer {}", transfer.id), call).await;
-    let created = created.map_err(|failure| match failure.kind {
-        Kind::OutcomeUnknown => failure.advise(&again),
-        _ => failure,
-    })?;
-    let result = created.results.first().ok_or_else(|| Failure::general("the reply holds no result"))?;
+    let retry_advice = format!("repeat the command with --id {}: it takes effect only once", transfer.id);
+    let result = send(client, &transfer, &retry_advice).await?;
     let is_recorded = matches!(result.status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
     let recorded = if is_recorded { as_recorded(client, &transfer).await } else { Vec::new() };
-    let repeats = |flags| result.status == CreateTransferStatus::Exists && transfer.flags.intersects(flags);
-    let repeats_control = repeats(TransferFlags::CONTROL);
-    let repeats_refund = repeats(TransferFlags::REFUND);
-    let superseded = repeats_control && warn_if_superseded(client, &transfer).await;
-    let refundable = if repeats_refund && transfer.amount == Amount::MAX {
-        warn_if_refundable(client, &transfer).await
-    } else {
-        None
-    };
+
+    // A repeated transfer changes nothing, so the state may differ from what the command asked for.
+    let mut superseded = false;
+    let mut refundable = None;
+    if result.status == CreateTransferStatus::Exists {
+        if transfer.flags.intersects(TransferFlags::CONTROL) {
+            superseded = warn_if_superseded(client, &transfer).await;
+        }
+        if transfer.flags.intersects(TransferFlags::REFUND) && transfer.amount == Amount::MAX {
+            refundable = warn_if_refundable(client, &transfer).await;
+        }
+    }
+
     let view = CreateView {
         id: transfer.id.to_string(),
         status: result.status.name(),
@@ -339,17 +357,36 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
         superseded,
         refundable: refundable.map(|amount| amount.to_string()),
     };
-    output::show(global.output, &view, |view| format!("{}  {}{}", view.id, view.status, effect(&recorded))).map_err(
-        |failure| {
-            let message = format!("the result of transfer {}, {}, can't be written: {failure}", view.id, view.status);
-            Failure::new(Kind::OutcomeUnknown, message).advise(again)
-        },
-    )?;
+    let line = |view: &CreateView| format!("{}  {}{}", view.id, view.status, effect(&recorded));
+    if let Err(failure) = output::show(global.output, &view, line) {
+        let message = format!("the result of transfer {}, {}, can't be written: {failure}", view.id, view.status);
+        return Err(Failure::new(Kind::OutcomeUnknown, message).advise(retry_advice));
+    }
+
     if is_recorded {
         return Ok(());
     }
     Err(Failure::new(Kind::Conflict, format!("refused by the ledger's rules: {}", view.status))
         .advise(advice(result.status)))
+}
+
+/// Sends a transfer and returns its result. The user gets `retry_advice` after an interruption or an unknown outcome.
+async fn send(
+    client: &Client,
+    transfer: &Transfer,
+    retry_advice: &str,
+) -> Result<CreateResult<CreateTransferStatus>, Failure> {
+    interruption::advise(retry_advice);
+    let call = async {
+        let ledger = ledger_of(client, transfer).await?;
+        let sent = Transfer { ledger, ..transfer.clone() };
+        client.create_transfers(&[sent]).await.map_err(connection::failure)
+    };
+    match interruption::track(format!("transfer {}", transfer.id), call).await {
+        Ok(created) => created.results.into_iter().next().ok_or_else(|| Failure::general("the reply holds no result")),
+        Err(failure) if failure.kind == Kind::OutcomeUnknown => Err(failure.advise(retry_advice)),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// Warns if a later control transfer has undone a repeated one, and returns whether it has.
@@ -430,8 +467,10 @@ fn advice(status: CreateTransferStatus) -> &'static str {
     }
 }
 
-/// The transfer as it was recorded, and the one that it resolves or refunds, if any. In a void, a post or refund of all
-/// and a balancing transfer the ledger finds the amount. Empty if it can't be read: the transfer is done nevertheless.
+/// Returns the transfer as it was recorded, followed by the transfer that it resolves or refunds, if any.
+///
+/// The recorded amount may differ from the amount sent: the ledger determines it for a void, a post or refund of all,
+/// and a balancing transfer. If the lookup fails, the result is empty and not an error, because the transfer is done.
 async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
     match client.lookup_transfers(&[transfer.id, transfer.named_id()]).await {
         Ok(found) => found.value,
@@ -442,7 +481,7 @@ async fn as_recorded(client: &Client, transfer: &Transfer) -> Vec<Transfer> {
     }
 }
 
-/// What became of the amount, from what [`as_recorded`] returns.
+/// Describes what became of the amount, from what [`as_recorded`] returns.
 fn effect(recorded: &[Transfer]) -> String {
     match recorded {
         [post, pending] if post.flags.contains(TransferFlags::POST_PENDING_TRANSFER) => {

@@ -64,7 +64,7 @@ pub struct LogArguments {
 }
 
 impl Command {
-    /// Blocks on the disk: the whole log is read.
+    /// Runs the command. It blocks on the disk, because the whole log is read.
     pub fn run(self, output: Output) -> Result<(), Failure> {
         match self {
             Command::Log(arguments) => {
@@ -114,7 +114,7 @@ pub fn check_owner(dir: &Path) -> Result<(), Failure> {
             Err(Failure::usage(format!("{} belongs to user {owner}, and this runs as user {user}", dir.display()))
                 .advise(format!("run it as the node's user: sudo -u '#{owner}' jangbu …")))
         }
-        // What is missing is reported when it is opened.
+        // A missing directory is reported when it is opened.
         _ => Ok(()),
     }
 }
@@ -195,7 +195,7 @@ impl Log {
                 return Err(Failure::usage(format!("--from {from} is after --to {}", to - 1)));
             }
             Some(from) => from,
-            None => inspector.log(0..0, 0).map_err(failure)?.held.end.min(to).saturating_sub(limit),
+            None => log_end(&inspector)?.min(to).saturating_sub(limit),
         };
         let view = inspector.log(from..to, arguments.limit as usize).map_err(failure)?;
         Ok(Log::of(&inspector, view))
@@ -216,19 +216,18 @@ impl Log {
         }
     }
 
-    /// The newest entries, at most `limit`.
+    /// Reads the newest entries, at most `limit`.
     pub fn newest(inspector: &Inspector, limit: usize) -> Result<Log, Failure> {
-        let end = inspector.log(0..0, 0).map_err(failure)?.held.end;
+        let end = log_end(inspector)?;
         let view = inspector.log(end.saturating_sub(limit as u64)..u64::MAX, limit).map_err(failure)?;
         Ok(Log::of(inspector, view))
     }
 
     fn of(inspector: &Inspector, view: LogView) -> Log {
-        let (first_index, last_index) = bounds(&view.held);
         Log {
             owner: inspector.identity().into(),
-            first_index,
-            last_index,
+            first_index: first_index(&view.held),
+            last_index: last_index(&view.held),
             purged: view.purged.map(LogIdView::from),
             committed: view.committed.map(LogIdView::from),
             entries: view.entries.into_iter().map(Entry::from).collect(),
@@ -236,11 +235,20 @@ impl Log {
     }
 }
 
-/// First and last index of a range.
-fn bounds(held: &Range<u64>) -> (Option<u64>, Option<u64>) {
-    let mut indexes = held.clone();
-    let first = indexes.next();
-    (first, indexes.next_back().or(first))
+/// Returns the first index of a range, or `None` if the range is empty.
+fn first_index(held: &Range<u64>) -> Option<u64> {
+    if held.is_empty() { None } else { Some(held.start) }
+}
+
+/// Returns the last index of a range, or `None` if the range is empty.
+fn last_index(held: &Range<u64>) -> Option<u64> {
+    if held.is_empty() { None } else { Some(held.end - 1) }
+}
+
+/// Returns the index after the log's last entry.
+fn log_end(inspector: &Inspector) -> Result<u64, Failure> {
+    let without_entries = inspector.log(0..0, 0).map_err(failure)?;
+    Ok(without_entries.held.end)
 }
 
 impl From<EntryView> for Entry {
@@ -272,7 +280,10 @@ impl From<EntryView> for Entry {
                 entry.events = Some(events);
                 entry.bytes = Some(bytes);
             }
-            PayloadView::Expiry { time } => (entry.kind, entry.time) = ("expiry", Some(time.to_string())),
+            PayloadView::Expiry { time } => {
+                entry.kind = "expiry";
+                entry.time = Some(time.to_string());
+            }
             PayloadView::Admin { time, bytes } => {
                 entry.kind = "admin";
                 entry.time = Some(time.to_string());
@@ -353,7 +364,7 @@ impl VoteRecord {
             owner: inspector.identity().into(),
             vote: view.vote.map(VoteView::of),
             committed: view.committed.map(LogIdView::from),
-            last_index: bounds(&view.held).1,
+            last_index: last_index(&view.held),
         })
     }
 }
@@ -383,7 +394,7 @@ pub struct Snapshot {
     events_count: u64,
     files_count: usize,
     bytes: u64,
-    /// Why its manifest can't be read.
+    /// The reason why the snapshot's manifest can't be read, if it can't.
     damage: Option<String>,
 }
 
@@ -438,7 +449,7 @@ fn snapshots_text(snapshots: &[Snapshot]) -> String {
 pub struct State {
     owner: Owner,
     directory: String,
-    /// Why this replica must not start.
+    /// The reason why this replica must not start, if it has fenced itself.
     fenced: Option<String>,
     applied: Option<LogIdView>,
     digest: String,

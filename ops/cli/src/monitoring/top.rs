@@ -34,7 +34,7 @@ use tokio::{
 use self::{sample::Sample, view::View};
 use crate::common::{connection::Global, nodes};
 
-/// How many samples the throughput chart shows.
+/// The number of samples that the throughput chart shows.
 const HISTORY: usize = 120;
 
 #[derive(Debug, Args)]
@@ -64,8 +64,8 @@ impl Arguments {
             return Err(Failure::usage("--interval is too short").advise("use 100ms or longer"));
         }
         // A node that doesn't answer within the interval is shown as unreachable.
-        let global =
-            Global { timeout: global.timeout.min(self.interval.max(Duration::from_secs(1))), ..global.clone() };
+        let timeout_max = self.interval.max(Duration::from_secs(1));
+        let global = Global { timeout: global.timeout.min(timeout_max), ..global.clone() };
         match (self.once, global.output) {
             (true, output) => self.once(&global, output).await,
             (false, Output::Json) => until_signal(self.lines(&global)).await,
@@ -82,7 +82,7 @@ impl Arguments {
         let now = Sample::take(global).await?;
         let view = View::between(&before, &now);
         output::show(output, &view, screen::text)?;
-        nodes::check_any_answer(&now.nodes.into_iter().map(|(node, _)| node).collect::<Vec<_>>())?;
+        nodes::check_any_answer(&now.to_nodes())?;
         match (view.leader_id, view.problems.len()) {
             (None, _) => Err(Failure::new(Kind::Unavailable, "there is no leader").advise(nodes::NO_QUORUM)),
             (Some(_), 0) => Ok(()),

@@ -68,18 +68,18 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub struct AuditReport {
     pub events: u64,
-    /// Number of transfers in the ack log.
+    /// The number of transfers in the ack log.
     pub acknowledged: u64,
     pub lost: u64,
     pub doubled: u64,
     pub altered: u64,
-    /// Accounts whose balances don't follow from their events.
+    /// The number of times that an account's balances didn't follow from its events.
     pub balances_unexplained: u64,
-    /// Events after which an account exceeded its limit.
+    /// The number of events after which an account exceeded its limit.
     pub over_limit: u64,
-    /// Events that debited a frozen account, or changed a freeze without a control transfer.
+    /// The number of events that debited a frozen account, or changed a freeze without a control transfer.
     pub freeze_broken: u64,
-    /// Refunds of more than was left of their original.
+    /// The number of refunds of more than was left of their original.
     pub over_refunded: u64,
     pub out_of_order: u64,
     /// The ids of some transfers and accounts that have problems, lost transfers first.
@@ -103,7 +103,10 @@ impl Arguments {
     pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
         let replicas = replicas::ask(global).await?;
         let audit = if self.audit || self.acknowledged.is_some() {
-            let acknowledged = self.acknowledged.as_deref().map(ack_log::read).transpose()?.unwrap_or_default();
+            let acknowledged = match &self.acknowledged {
+                Some(path) => ack_log::read(path)?,
+                None => Vec::new(),
+            };
             let events = replicas.replicas.iter().map(|replica| replica.events).max().unwrap_or(0);
             Some(audited(&global.client()?, acknowledged, events).await?)
         } else {
@@ -121,12 +124,15 @@ impl Arguments {
 /// how many passes are needed.
 async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> Result<AuditReport, Failure> {
     let acknowledged_count = acknowledged.len() as u64;
-    let mut audit = Replay::new(acknowledged, true, events.div_ceil(replay::IDS_AT_ONCE).max(1));
+    let passes = events.div_ceil(replay::IDS_AT_ONCE).max(1);
+    let mut audit = Replay::new(acknowledged, true, passes);
     audit.reserve(events);
     let bar = progress::spinner("checking all events");
     loop {
         events::read_all(client, |events| {
-            events.iter().for_each(|event| audit.event(event));
+            for event in events {
+                audit.event(event);
+            }
             bar.set_message(format!("{} events checked", text::grouped(audit.events_count)));
         })
         .await?;

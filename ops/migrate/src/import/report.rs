@@ -1,4 +1,6 @@
 //! The result of an import or an assessment: control totals, problems, what was created, and balances that differ.
+//!
+//! A row is *held back* if it waits for a later row, and so is created out of order.
 
 use std::collections::BTreeMap;
 

@@ -4,11 +4,20 @@
 //! are read for the period and the grace around it, because a bank books earlier or later than the ledger. They are
 //! read for a second grace beyond that, where an item within the first may have its real partner.
 //!
+//! Terms
+//! * The *grace* is the number of days by which the bank may book earlier or later than the ledger.
+//! * An item's *key* is the id or the reference by which it is matched. Its *label* is the key as a report shows it.
+//! * An item is *in transit* if one side has booked it by the end of the period, and the other may still follow within
+//!   the grace.
+//! * The *extract* is the statement as the importer has parsed it. The *scale* is the number of an amount's decimal
+//!   places.
+//!
 //! Invariants
 //! * The days of a pair are at most the grace apart.
 //! * Two items match only if neither has another candidate, except that n equal rows match n equal transfers of their
 //!   day.
 //! * An item's age counts from the end of the period, so the result doesn't depend on when the command runs.
+//! * Sums wrap on overflow. So a sum is exact whenever its result fits an `i128`, even if a partial sum doesn't.
 
 use std::{fs::File, ops::Range, path::Path, time::Duration};
 
@@ -33,6 +42,8 @@ use crate::{
 };
 
 const DAY_NS: u64 = 86_400 * 1_000_000_000;
+/// The line of an item that comes from the ledger. The lines of a statement count from 1.
+const NO_LINE: u64 = 0;
 /// The most invalid rows that an error lists. A wrong option makes every row invalid, and one screen shows that.
 const INVALID_ROWS_SHOWN_MAX: usize = 20;
 
@@ -105,17 +116,87 @@ impl Summary {
 pub async fn compare(
     options: &Options,
     file: &Path,
-    mut reading: csv::Reading,
+    mut csv_options: csv::Reading,
     client: &Client,
 ) -> Result<Compared, Failure> {
     let account = AccountId(options.account.ok_or_else(|| Failure::usage("a statement needs --account"))?);
-    let period = Period::of(options, &reading)?;
-    let by_id = reading.map.contains_key("id") || !reading.id_from.is_empty();
-    let by_reference = reading.map.contains_key("reference");
-    add_defaults(&mut reading, account, by_id);
-    let extract = read(file, reading).await?;
+    let period = Period::of(options, &csv_options)?;
+    let match_by = MatchBy::of(&csv_options);
+    add_defaults(&mut csv_options, account, match_by);
+    let extract = read_statement(file, csv_options).await?;
     let scale = extract.scale_of_account(account);
+    check_columns(&extract, account, &period)?;
 
+    let rows = row_items(&extract, account, match_by, &period)?;
+    check_dates(&rows, &extract, &period)?;
+    let rows_outside_period = rows.iter().filter(|row| !period.contains(row)).count();
+    let bank_balance = bank_balance_at_end(&rows, &extract, account, &period);
+
+    let history = read_ledger(client, account, &period).await?;
+    let sign: i128 = if options.debit_normal { -1 } else { 1 };
+    let mut items = rows;
+    for transfer in &history.transfers {
+        let item = Item::of_transfer(transfer, account, match_by);
+        items.push(Item { amount: sign * item.amount, ..item });
+    }
+    items.retain(|item| item.amount != 0);
+    let in_ledger = || items.iter().filter(|item| !item.is_row());
+    let change_until_end = sum(in_ledger().filter(|item| item.time < period.end));
+    let ledger_balance = history.opening_balance.wrapping_mul(sign).wrapping_add(change_until_end);
+
+    let Matched { mut differences, pairs_count, in_transit } = match_items(&items, &period, scale);
+    // A row is unbalanced if the balance that it states doesn't follow from the statement's own rows.
+    differences.extend(extract.unbalanced.iter().map(|problem| Difference {
+        key: if match_by == MatchBy::Id { problem.key.clone() } else { String::new() },
+        ..Difference::unbalanced(problem)
+    }));
+    if let Some(bank_balance) = bank_balance {
+        differences.extend(balance_difference(account, bank_balance, ledger_balance, in_transit, scale));
+    }
+
+    let summary = Summary {
+        rows: extract.len(),
+        rows_outside_period,
+        transfers: in_ledger().filter(|item| period.contains(item)).count(),
+        matched: pairs_count,
+        closing_balance: bank_balance.map(|balance| text::decimal_text(balance, scale)),
+        unused_columns: extract.unused_columns.clone(),
+    };
+    if pairs_count == 0 && matches_with_negated_rows(items, &period, scale) {
+        let with = if options.debit_normal { "without" } else { "with" };
+        output::note(format!("the rows differ only in their sign: try {with} --debit-normal"));
+    }
+    Ok(Compared { differences, summary })
+}
+
+/// What serves as the key of the items.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MatchBy {
+    Id,
+    Reference,
+    /// The items have no key.
+    AmountAndDay,
+}
+
+impl MatchBy {
+    fn of(csv_options: &csv::Reading) -> MatchBy {
+        if csv_options.map.contains_key("id") || !csv_options.id_from.is_empty() {
+            MatchBy::Id
+        } else if csv_options.map.contains_key("reference") {
+            MatchBy::Reference
+        } else {
+            MatchBy::AmountAndDay
+        }
+    }
+}
+
+/// Returns whether the statement has a column with the balance after each row.
+fn has_balances(extract: &Extract) -> bool {
+    extract.transfer_fields.iter().any(|field| field.ends_with("_balance_after"))
+}
+
+/// Fails if the options miss something that the comparison needs: the rows' dates, their direction or the last balance.
+fn check_columns(extract: &Extract, account: AccountId, period: &Period) -> Result<(), Failure> {
     if !extract.transfer_fields.contains("timestamp") && (period.end - period.start > DAY_NS || period.grace > 0) {
         return Err(Failure::usage("a grace or several days need the rows' dates").advise("--map timestamp=COLUMN"));
     }
@@ -124,88 +205,85 @@ pub async fn compare(
         return Err(Failure::usage(format!("column `{name}` gives the direction, but isn't read"))
             .advise("--map debit_account_id=COLUMN --map credit_account_id=COLUMN"));
     }
-    let closing = extract.closing_balances.get(&account).copied();
-    let has_balances = extract.transfer_fields.iter().any(|field| field.ends_with("_balance_after"));
-    if has_balances && closing.is_none() && !extract.is_empty() {
+    if has_balances(extract) && !extract.closing_balances.contains_key(&account) && !extract.is_empty() {
         return Err(Failure::usage(format!("the statement's last row has no balance of account {account}")).advise(
             "repeat the import's options, including --set: they decide the direction and the balance's account",
         ));
     }
+    Ok(())
+}
 
-    // A transfer of the ledger has the line 0.
-    let item = |transfer: &Transfer, time, line| {
-        let amount = i128::try_from(posted(transfer)).unwrap_or(i128::MAX);
-        let is_of_ledger = line == 0;
-        let is_credit = transfer.credit_account_id == account;
-        let is_inflow = if is_of_ledger && options.debit_normal { !is_credit } else { is_credit };
-        let id = if by_id || is_of_ledger { transfer.id.to_string() } else { String::new() };
-        let reference = if by_reference { transfer.text.reference() } else { "" };
-        let key = if by_id { id.clone() } else { reference.to_owned() };
-        Item { label: key.clone(), key, amount: if is_inflow { amount } else { -amount }, time, line, id }
-    };
+/// Checks the statement's rows, and converts them to items. A row without a date gets the start of the period.
+fn row_items(extract: &Extract, account: AccountId, match_by: MatchBy, period: &Period) -> Result<Vec<Item>, Failure> {
     let mut items = Vec::new();
     for row in extract.rows() {
         let row = row?;
         check_row(&row.transfer, row.line, account)?;
-        let item = item(&row.transfer, if row.date == 0 { period.start } else { row.date }, row.line);
-        items.push(if by_id { Item { label: row.key, ..item } } else { item });
-    }
 
-    if !items.is_empty() && !items.iter().any(|row| period.with_graces(1).contains(&row.time)) {
+        let has_date = row.date != 0;
+        let time = if has_date { row.date } else { period.start };
+        let mut item = Item { time, line: row.line, ..Item::of_transfer(&row.transfer, account, match_by) };
+        if match_by == MatchBy::Id {
+            item.label = row.key;
+        } else {
+            // The row's id was made up (`add_defaults`), so no difference shows it.
+            item.id.clear();
+        }
+        items.push(item);
+    }
+    Ok(items)
+}
+
+/// Fails if the rows' dates seem to be misread: all lie outside the period and its grace, or a statement with balances
+/// goes back in time across the end of the period.
+fn check_dates(rows: &[Item], extract: &Extract, period: &Period) -> Result<(), Failure> {
+    if !rows.is_empty() && !rows.iter().any(|row| period.with_graces(1).contains(&row.time)) {
         return Err(Failure::usage("all rows of the statement lie outside the period and its grace")
             .advise("check the period, --dates and --utc-offset"));
     }
     let returns_into_period = |pair: &&[Item]| pair[0].time >= period.end && pair[1].time < period.end;
-    if has_balances && let Some(pair) = items.windows(2).find(returns_into_period) {
+    if has_balances(extract)
+        && let Some(pair) = rows.windows(2).find(returns_into_period)
+    {
         let message = format!("line {}: dated after the period, but the next row isn't", pair[0].line);
         return Err(Failure::usage(message).advise("check its date, --dates and --newest-first"));
     }
-    let rows_outside_period = items.iter().filter(|row| !period.contains(row)).count();
-    let after_period = sum(items.iter().filter(|row| row.time >= period.end));
-    let closing = closing.map(|last| last.wrapping_sub(after_period));
+    Ok(())
+}
 
-    let (opening, transfers) = read_ledger(client, account, &period).await?;
-    items.extend(transfers.iter().map(|transfer| item(transfer, transfer.timestamp, 0)));
-    items.retain(|item| item.amount != 0);
-    let in_ledger = || items.iter().filter(|item| !item.is_row());
-    let opening = if options.debit_normal { opening.wrapping_neg() } else { opening };
-    let ledger_balance = opening.wrapping_add(sum(in_ledger().filter(|item| item.time < period.end)));
+/// Returns the statement's last balance less the rows after the period, or `None` if the statement has no balance.
+fn bank_balance_at_end(rows: &[Item], extract: &Extract, account: AccountId, period: &Period) -> Option<i128> {
+    let last_balance = extract.closing_balances.get(&account).copied()?;
+    let after_period = sum(rows.iter().filter(|row| row.time >= period.end));
+    Some(last_balance.wrapping_sub(after_period))
+}
 
-    let Matched { mut differences, pairs_count, in_transit } = match_items(&items, &period, scale);
-    differences.extend(extract.unbalanced.iter().map(|problem| Difference {
-        key: if by_id { problem.key.clone() } else { String::new() },
-        ..Difference::unbalanced(problem)
-    }));
+/// Returns a difference unless the bank's balance is the ledger's plus the amount in transit.
+///
+/// The result shows both balances as they are. Its field `difference` is only the part of the gap between them that the
+/// amount in transit doesn't explain.
+fn balance_difference(
+    account: AccountId,
+    bank_balance: i128,
+    ledger_balance: i128,
+    in_transit: i128,
+    scale: u32,
+) -> Option<Difference> {
     let expected = ledger_balance.wrapping_add(in_transit);
-    if let Some(closing) = closing
-        && closing != expected
-    {
-        differences.push(Difference {
-            kind: DifferenceKind::Balance,
-            record: "account",
-            key: account.to_string(),
-            id: account.to_string(),
-            field: "balance".into(),
-            recorded: text::decimal_text(closing, scale),
-            ledger: text::decimal_text(ledger_balance, scale),
-            difference: text::decimal_text(closing.wrapping_sub(expected), scale),
-            ..Difference::default()
-        });
+    if bank_balance == expected {
+        return None;
     }
-
-    let summary = Summary {
-        rows: extract.len(),
-        rows_outside_period,
-        transfers: in_ledger().filter(|item| period.contains(item)).count(),
-        matched: pairs_count,
-        closing_balance: closing.map(|closing| text::decimal_text(closing, scale)),
-        unused_columns: extract.unused_columns.clone(),
-    };
-    if pairs_count == 0 && matches_with_reversed_rows(items, &period, scale) {
-        let with = if options.debit_normal { "without" } else { "with" };
-        output::note(format!("the rows differ only in their sign: try {with} --debit-normal"));
-    }
-    Ok(Compared { differences, summary })
+    Some(Difference {
+        kind: DifferenceKind::Balance,
+        record: "account",
+        key: account.to_string(),
+        id: account.to_string(),
+        field: "balance".into(),
+        recorded: text::decimal_text(bank_balance, scale),
+        ledger: text::decimal_text(ledger_balance, scale),
+        difference: text::decimal_text(bank_balance.wrapping_sub(expected), scale),
+        ..Difference::default()
+    })
 }
 
 /// Fails unless a statement's row has the account on exactly one side, and no flags.
@@ -224,43 +302,44 @@ fn check_row(transfer: &Transfer, line: u64, account: AccountId) -> Result<(), F
 }
 
 /// Returns whether the statement would agree with the ledger if each row had the opposite sign.
-fn matches_with_reversed_rows(mut items: Vec<Item>, period: &Period, scale: u32) -> bool {
+fn matches_with_negated_rows(mut items: Vec<Item>, period: &Period, scale: u32) -> bool {
     for row in items.iter_mut().filter(|item| item.is_row()) {
         row.amount = -row.amount;
     }
-    let reversed = match_items(&items, period, scale);
-    reversed.pairs_count > 0
-        && reversed.differences.iter().all(|difference| difference.kind == DifferenceKind::InTransit)
+    let negated = match_items(&items, period, scale);
+    negated.pairs_count > 0 && negated.differences.iter().all(|difference| difference.kind == DifferenceKind::InTransit)
 }
 
 /// Sets the fields that the importer requires and a statement lacks. A positive amount credits the account, unless the
 /// options make it the debit account.
-fn add_defaults(reading: &mut csv::Reading, account: AccountId, has_ids: bool) {
+fn add_defaults(csv_options: &mut csv::Reading, account: AccountId, match_by: MatchBy) {
     // `--account` reads `012` and `text:12` as 12, but the parser of rows doesn't. Such a value still counts as the
     // account here, so that its rows are refused instead of being read with their sides swapped.
     let names_account = |id: &String| text_id(id.trim()) == account.0 || parse_id(id.trim()) == Ok(account.0);
-    let is_account = |field: &str| reading.set.get(field).map(names_account);
+    let is_account = |field: &str| csv_options.set.get(field).map(names_account);
     let (own, other) = match (is_account("debit_account_id"), is_account("credit_account_id")) {
         (Some(true), _) | (None, Some(false)) => ("debit_account_id", "credit_account_id"),
         _ => ("credit_account_id", "debit_account_id"),
     };
     let any_other_account = if account.0 == 1 { 2 } else { 1 };
     for (field, value) in [(own, account.0), (other, any_other_account), ("ledger", 1), ("code", 1)] {
-        if !reading.map.contains_key(field) {
-            reading.set.entry(field.into()).or_insert_with(|| value.to_string());
+        if !csv_options.map.contains_key(field) {
+            csv_options.set.entry(field.into()).or_insert_with(|| value.to_string());
         }
     }
-    if !has_ids {
+    if match_by != MatchBy::Id {
         // The importer numbers rows whose cells of `id_from` are equal. These ids aren't compared. A set `id` leaves a
         // bank's own column `ID` unused.
-        reading.id_from.push("(constant)".into());
-        reading.set.extend(["id", "(constant)"].map(|field| (field.to_owned(), "1".to_owned())));
+        csv_options.id_from.push("(constant)".into());
+        csv_options.set.extend(["id", "(constant)"].map(|field| (field.to_owned(), "1".to_owned())));
     }
 }
 
-async fn read(path: &Path, reading: csv::Reading) -> Result<Extract, Failure> {
+/// Reads the statement's file. Fails if any row is invalid. Blocks on the disk.
+async fn read_statement(path: &Path, csv_options: csv::Reading) -> Result<Extract, Failure> {
     let file = File::open(path).map_err(|error| Failure::unreadable(path, &error))?;
-    let reader = tokio::task::spawn_blocking(move || Extract::read(file, None::<File>, &reading, Origin::File, false));
+    let reader =
+        tokio::task::spawn_blocking(move || Extract::read(file, None::<File>, &csv_options, Origin::File, false));
     let extract = reader.await.map_err(|error| Failure::general(error.to_string()))??;
     // The statement of a quiet day has no rows.
     if extract.problems.iter().all(|problem| problem.reason == NO_ROWS) {
@@ -272,17 +351,25 @@ async fn read(path: &Path, reading: csv::Reading) -> Result<Extract, Failure> {
     Err(Failure::usage(format!("{path} has invalid rows ({count}); nothing was compared:\n{}", shown.join("\n"))))
 }
 
+/// What the ledger has of the account, for the period and two graces at each end.
+struct AccountHistory {
+    /// The posted credits less the posted debits before `transfers`.
+    opening_balance: i128,
+    transfers: Vec<Transfer>,
+}
+
 /// Returns the account's credits less debits two graces before the period, and its transfers until two graces after it.
 /// Fails unless every sum of these fits an `i128`.
-async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<(i128, Vec<Transfer>), Failure> {
+async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Result<AccountHistory, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     if client.lookup_accounts(&[account]).await?.value.is_empty() {
         return Err(Failure::general(format!("there is no account {account}")));
     }
 
-    // To a node, the timestamp 0 means "none".
     let reach = period.with_graces(2);
+    // The opening balance is read at `since - 1`. That must be at least 1, because to a node 0 means "no timestamp".
     let since = reach.start.max(2);
+    // The range excludes its end, but a filter includes it.
     let until = reach.end.min(TIMESTAMP_MAX) - 1;
     let opening = client.get_balance_at(account, since - 1).await?.value;
     let credits = opening.as_ref().map_or(0, |sums| sums.credits_posted.0);
@@ -308,7 +395,7 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
             format!("the amounts of account {account} are too large to be compared: they add up to 2^127 or more");
         return Err(Failure::new(Kind::Unhealthy, why).advise("look for them in the account's history"));
     }
-    Ok((credits.wrapping_sub(debits) as i128, transfers))
+    Ok(AccountHistory { opening_balance: credits.wrapping_sub(debits) as i128, transfers })
 }
 
 /// Whole days in the statement's time zone. All fields are nanoseconds; `end` is exclusive.
@@ -320,12 +407,12 @@ struct Period {
 }
 
 impl Period {
-    fn of(options: &Options, reading: &csv::Reading) -> Result<Period, Failure> {
+    fn of(options: &Options, csv_options: &csv::Reading) -> Result<Period, Failure> {
         let days = options.day.or(options.since).zip(options.day.or(options.until));
         let (first, last) = days
             .filter(|(first, last)| first <= last)
             .ok_or_else(|| Failure::usage("name the period: --day DAY, or --since FIRST_DAY --until LAST_DAY"))?;
-        let offset = reading.utc_offset.ok_or_else(|| {
+        let offset = csv_options.utc_offset.ok_or_else(|| {
             Failure::usage("the time zone of the statement's days is unknown").advise("name it: --utc-offset +09:00")
         })?;
         let utc_offset = i64::from(offset.seconds()) * 1_000_000_000;
@@ -358,7 +445,7 @@ struct Item {
     /// The amount, which is positive if the bank receives it for the account.
     amount: i128,
     time: u64,
-    /// The row's line in the statement, or 0 if the item is a transfer.
+    /// The row's line in the statement, or `NO_LINE` if the item is a transfer.
     line: u64,
     /// The key as the statement writes it.
     label: String,
@@ -367,8 +454,21 @@ struct Item {
 }
 
 impl Item {
+    /// Converts a transfer to an item, whose amount is positive if the transfer credits the account.
+    fn of_transfer(transfer: &Transfer, account: AccountId, match_by: MatchBy) -> Item {
+        let magnitude = i128::try_from(posted(transfer)).unwrap_or(i128::MAX);
+        let amount = if transfer.credit_account_id == account { magnitude } else { -magnitude };
+        let id = transfer.id.to_string();
+        let key = match match_by {
+            MatchBy::Id => id.clone(),
+            MatchBy::Reference => transfer.text.reference().to_owned(),
+            MatchBy::AmountAndDay => String::new(),
+        };
+        Item { label: key.clone(), key, amount, time: transfer.timestamp, line: NO_LINE, id }
+    }
+
     fn is_row(&self) -> bool {
-        self.line != 0
+        self.line != NO_LINE
     }
 
     /// Returns what the item adds to the bank's balance less the ledger's.
@@ -408,7 +508,7 @@ fn describe(
         record: "transfer",
         key: row.or(transfer).map(label).unwrap_or_default(),
         id: transfer.or(row).map(|item| item.id.clone()).unwrap_or_default(),
-        line: row.map_or(0, |row| row.line),
+        line: row.map_or(NO_LINE, |row| row.line),
         // With the day, an accepted difference doesn't hide a later one of the same key and amount.
         field: format!("amount on {}", row.or(transfer).map(day).unwrap_or_default()),
         source: amount(row),

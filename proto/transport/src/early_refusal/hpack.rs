@@ -68,7 +68,7 @@ impl Calls {
             }
         }
         // hyper must see a block that resizes the table, whichever path it calls.
-        path.filter(|_| !resizes)
+        if resizes { None } else { path }
     }
 }
 

@@ -482,7 +482,7 @@ impl Directory<'_> {
             }
             let bad = match self.parse(image, offset) {
                 Ok(found) => {
-                    if let Err(reason) = replay.take(&found, is_first && offset == 0) {
+                    if let Err(reason) = replay.apply(&found, is_first && offset == 0) {
                         return damaged(offset, reason);
                     }
                     offset = found.header.end() - image.file.start();
@@ -623,12 +623,12 @@ impl Directory<'_> {
 impl Replay {
     /// Applies a record. Fails with the reason if the record contradicts those before it. `is_first` says whether it is
     /// the first record of the oldest segment.
-    fn take(&mut self, found: &ParsedRecord<'_>, is_first: bool) -> Result<(), String> {
+    fn apply(&mut self, found: &ParsedRecord<'_>, is_first: bool) -> Result<(), String> {
         let Header { kind, subject, position, body_bytes, committed, durable, .. } = found.header;
         self.durable = self.durable.max(durable);
         self.committed = committed.log_id().or(self.committed);
         match kind {
-            Kind::SegmentHeader => return self.take_head(found.body(), is_first),
+            Kind::SegmentHeader => return self.apply_segment_header(found.body(), is_first),
             Kind::Entry => {
                 let id = subject.log_id().ok_or("an entry without a log id")?;
                 self.index.check_next(id)?;
@@ -644,7 +644,7 @@ impl Replay {
 
     /// Applies a segment's header. The oldest segment's header sets the initial state, and any other must agree with
     /// the records before it.
-    fn take_head(&mut self, body: &[u8], is_first: bool) -> Result<(), String> {
+    fn apply_segment_header(&mut self, body: &[u8], is_first: bool) -> Result<(), String> {
         let head = SegmentHeader::parse(body).expect("the version was checked when the segment was read");
         if is_first {
             self.vote = head.vote;

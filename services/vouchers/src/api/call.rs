@@ -1,5 +1,8 @@
 //! Admits an HTTP request to a listener: checks where it comes from, finds its actor, and reads its input strictly.
 //!
+//! Terms
+//! * The *actor* is the person, merchant or operator on whose behalf a call is made.
+//!
 //! Invariants
 //! * The actor is believed only of a caller that has the listener's token. Only development mode has no token.
 //! * The operator acts on the operator's listener only, and no other actor does.

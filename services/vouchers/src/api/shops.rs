@@ -1,5 +1,9 @@
 //! The routes of paper notes and of merchants.
 //!
+//! Terms
+//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
+//! * The *actor* is the person, merchant or operator on whose behalf a call is made.
+//!
 //! Invariants
 //! * A note's code is only ever in a body: a path would get into the gateway's log.
 

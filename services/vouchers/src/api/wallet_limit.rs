@@ -3,6 +3,9 @@
 //! Only one of several concurrent changes of a wallet succeeds, and the others start again. So without this bound, the
 //! calls for one wallet could hold all shared permits.
 //!
+//! Terms
+//! * The *actor* is the person, merchant or operator on whose behalf a call is made.
+//!
 //! Invariants
 //! * No actor's calls count against another actor.
 //! * An entry lasts only as long as its calls.

@@ -1,5 +1,11 @@
 //! The audit's model of notes and of payouts to merchants. It follows each credit to its payout day, where the service
 //! reads balances as of a cut-off.
+//!
+//! Terms
+//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
+//! * A merchant has three accounts. The *digital account* holds payments from wallets, and the *paper account* redeemed
+//!   paper vouchers, until they are paid out. The *debt* is what was advanced for payments that the merchant gave back.
+//! * A payout day's *cut-off* is the first day whose sales are paid out later.
 
 use std::collections::BTreeMap;
 

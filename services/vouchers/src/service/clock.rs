@@ -3,6 +3,10 @@
 //! The instance's clock decides the day, and so the monthly limit, the discount, the refund period and a note's expiry.
 //! The cluster's time is taken from a fresh write. A read wouldn't do, as log time doesn't advance on an idle cluster.
 //!
+//! Terms
+//! * An *instance* is one running process of this service.
+//! * *Log time* is the cluster's time as of the last entry that a replica has applied.
+//!
 //! Invariants
 //! * An operation that depends on the day calls `check_clock` before it changes anything. No inquiry calls it.
 
@@ -36,7 +40,7 @@ struct Comparison {
 }
 
 impl ClockCheck {
-    fn last(&self) -> MutexGuard<'_, Option<Comparison>> {
+    fn lock_last(&self) -> MutexGuard<'_, Option<Comparison>> {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -63,7 +67,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         if self.clock_check.is_disabled {
             return Ok(());
         }
-        let last = *self.clock_check.last();
+        let last = *self.clock_check.lock_last();
         let comparison = match last {
             Some(last) if (self.clock)().abs_diff(last.at) <= COMPARISON_AGE_NS_MAX => last,
             _ => self.compare_clocks().await?,
@@ -74,14 +78,14 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
     /// Compares the instance's clock with the cluster's, and stores the result for reuse. Blocks on a quorum.
     async fn compare_clocks(&self) -> Result<Comparison, Failure> {
         let cluster_ns = match self.ledger_time().await {
-            // The caller's operation hasn't begun, so its outcome is known.
+            // Only the write that reads the time is in doubt. The caller's operation hasn't begun, so it wasn't done.
             Err(Failure::Ledger(ClientError::OutcomeUnknown { message, .. })) => {
                 return Err(ClientError::Unavailable { reason: String::new(), message }.into());
             }
             time => time?,
         };
 
-        // The calls' deadlines are short beside the allowed skew.
+        // The time that the call took is ignored: its deadline is much shorter than the allowed skew.
         let instance_ns = (self.clock)();
         let is_close = instance_ns.abs_diff(cluster_ns) <= SKEW_NS_MAX;
         // After a fault of the nodes' clocks, log time stays ahead for hours. That is harmless within a day.
@@ -93,7 +97,7 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         }
 
         let comparison = Comparison { at: instance_ns, clocks_agree };
-        *self.clock_check.last() = Some(comparison);
+        *self.clock_check.lock_last() = Some(comparison);
         Ok(comparison)
     }
 

@@ -2,6 +2,11 @@
 //!
 //! A credit is a chain of three transfers. The *claim* has a derived id, so the credit is made once. The money has a
 //! new id in each attempt. The wallet's next *mark* fails the chain if the wallet has changed since it was read.
+//!
+//! Terms
+//! * A *chain* is a series of linked transfers, of which all are made or none.
+//! * A *compensation* is money that the operator grants to a wallet from the budget.
+//! * A *mark* is the transfer of 0 that numbers a change of a wallet (`rules.rs`).
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use jangbu_client::CreateTransferStatus as Status;

@@ -1,4 +1,8 @@
 //! Checks a file of lots against what its wallets already hold.
+//!
+//! Terms
+//! * A *lot* is money that came into a wallet at once, such as one purchase. Lots are spent oldest first.
+//! * The *holding cap* is the most that a wallet may hold.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,12 @@
 //! What a merchant is owed, and when: the one calculation behind its page and its payouts.
 //!
+//! Terms
+//! * A merchant has three accounts. The *digital account* holds payments from wallets, and the *paper account* redeemed
+//!   paper vouchers, until they are paid out. The *debt* is what was advanced for payments that the merchant gave back.
+//! * The *cap* is the most that may leave a merchant's paper account in a calendar month.
+//! * *Log time* is the cluster's time as of the last entry that a replica has applied.
+//! * A read's *freshness* says whether it may be stale.
+//!
 //! Invariants
 //! * What is due on a day are the credits before its *cut-off*, less all debits so far. The cut-off is the first day
 //!   whose sales are paid out later.

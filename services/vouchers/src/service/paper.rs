@@ -11,6 +11,11 @@
 //! Its *end* moves its money. The ledger takes an id once, so a note is sold once and paid once. Unlike an account or a
 //! pending transfer, the two take none of a node's memory.
 //!
+//! Terms
+//! * A *note* is a voucher on paper. A merchant *redeems* it to get its amount.
+//! * The *budget* is the public money for discounts and compensations, which the subsidy account holds.
+//! * The *actor* is the person, merchant or operator on whose behalf a call is made.
+//!
 //! Invariants
 //! * The paper account holds the amounts of the notes that are sold and haven't ended.
 //! * Each instance checks at most `WRONG_CODES_MAX` wrong short codes of an actor in a clock hour.

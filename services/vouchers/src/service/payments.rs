@@ -10,6 +10,12 @@
 //! person uses an id once. The id of the *claim* before it is also derived from the merchant. A cancel burns or finds
 //! only the claim: so it stops a payment that is still on its way, and a merchant can neither block nor see a payment
 //! to another.
+//!
+//! Terms
+//! * A *chain* is a series of linked transfers, of which all are made or none.
+//! * A *claim* is a transfer of 0 whose id is derived from its operation. The ledger takes an id once, so a chain with
+//!   a claim is made at most once.
+//! * An id is *burnt* if the ledger has refused a transfer with it, and will never accept it.
 
 use jangbu_client::{AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags};
 

@@ -7,6 +7,10 @@
 //!
 //! A chain that changes a wallet ends with the wallet's next *mark* (`rules.rs`). If another chain has taken that mark,
 //! the operation reads the wallet and decides again. A refusal *burns* the purchase's id, so no retry can succeed.
+//!
+//! Terms
+//! * A *chain* is a series of linked transfers, of which all are made or none.
+//! * A *lot* is money that came into a wallet at once, such as one purchase. Lots are spent oldest first.
 
 use jangbu_client::{CreateTransferStatus as Status, Transfer};
 

@@ -11,6 +11,14 @@
 //! payouts of the next merchants. Of two runs one gets the number, and the other reads its mark and continues behind
 //! it. The file is read back from the ledger after the last batch.
 //!
+//! Terms
+//! * A merchant has three accounts. The *digital account* holds payments from wallets, and the *paper account* redeemed
+//!   paper vouchers, until they are paid out. The *debt* is what was advanced for payments that the merchant gave back.
+//! * The *cap* is the most that may leave a merchant's paper account in a calendar month.
+//! * The *settling account* holds the payouts that the bank hasn't answered yet.
+//! * The *trust account* stands for the scheme's money at the bank.
+//! * A *chain* is a series of linked transfers, of which all are made or none.
+//!
 //! Invariants
 //! * No payout is added to a day after its last batch. So every file of a day is the same.
 //! * A day is begun only on that day, by the cluster's clock, and when the one before it is finished.
@@ -344,7 +352,8 @@ impl<L: Ledger, B: Bank> Vouchers<L, B> {
         };
         let (to, code) = match row.record {
             Record::Paid => (self.chart.trust, code::PAYOUT_PAID),
-            // Paper returns to the digital account too, so that it doesn't count towards the cap a second time.
+            // A rejected payout goes to the merchant's digital account, even if it came from the paper account. It has
+            // counted towards the cap once, and would count again if it left the paper account a second time.
             Record::Rejected => (Kind::Merchant.beside(payout.debit_account_id), code::PAYOUT_REJECTED),
             Record::Payout => return Err("record must be paid or rejected"),
         };

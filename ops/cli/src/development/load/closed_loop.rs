@@ -11,7 +11,7 @@ use super::{
     tally::{Outcome, Tally},
 };
 
-/// Between attempts: long enough not to add load, short compared with a failover.
+/// The pause between two attempts. It is long enough not to add load, and short compared with a failover.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs one client.

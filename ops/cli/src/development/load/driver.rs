@@ -31,7 +31,7 @@ const BEHIND: Duration = Duration::from_millis(50);
 
 /// A request that isn't sent yet.
 pub struct Call<F> {
-    /// Each class is tallied separately.
+    /// The request's class. Each class is tallied separately.
     pub class: usize,
     /// Whether an open loop that is far behind its schedule may skip the request.
     pub may_skip: bool,
@@ -104,7 +104,7 @@ enum Mode {
 }
 
 impl Pace {
-    /// A closed loop: keeps so many requests in flight.
+    /// Returns the pace of a closed loop, which keeps `in_flight` requests in flight.
     pub fn closed(began: Instant, lasts: Duration, in_flight: usize) -> Pace {
         let arrivals = stream::iter(std::iter::repeat_with(Instant::now).take_while(move |now| *now - began < lasts));
         Pace {
@@ -136,7 +136,7 @@ impl Pace {
         Pace { began, mode: Mode::Queued, arrivals, in_flight_max: 1, timeout: Duration::MAX }
     }
 
-    /// Counts responses with a higher latency as failures.
+    /// Counts responses whose latency exceeds `timeout` as failures.
     pub fn with_retry_timeout(self, timeout: Duration) -> Pace {
         Pace { timeout, ..self }
     }

@@ -44,7 +44,7 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// posts and voids use pending transfers that the load itself has created.
 const HOLDS_MAX: f64 = 100_000.0;
 
-/// Connections that are opened concurrently before the load.
+/// The number of connections that are opened concurrently before the load.
 const CONNECTING_MAX: usize = 32;
 
 /// A client of an open loop, with its own connections.
@@ -52,7 +52,7 @@ pub trait Sender {
     /// Sends a request, and ends by `deadline`.
     fn send(&self, request: &Request, deadline: Instant) -> impl Future<Output = Result<Results, Outcome>>;
 
-    /// The connections to open before the load.
+    /// Returns the number of connections to open before the load.
     fn connections_count(&self) -> usize {
         1
     }

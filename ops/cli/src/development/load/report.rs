@@ -17,7 +17,7 @@ use super::{
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub run_id: String,
-    /// Requests per second of an open loop; `None`: a closed loop.
+    /// The requests per second of an open loop. A closed loop has no rate.
     pub rate: Option<u32>,
     pub clients: u32,
     pub batch: u32,
@@ -31,13 +31,13 @@ pub struct Report {
     pub total: Summary,
     /// Failed requests, by reason.
     pub failures: BTreeMap<Cow<'static, str>, u64>,
-    /// Closed loop: failed attempts, by kind.
+    /// The number of failed attempts in a closed loop, by kind.
     pub errors: BTreeMap<&'static str, u64>,
-    /// Closed loop: requests with an unknown outcome that a retry resolved.
+    /// The number of requests in a closed loop with an unknown outcome that a retry resolved.
     pub unknown_resolved: u64,
-    /// Closed loop: requests whose outcome stayed unknown.
+    /// The number of requests in a closed loop whose outcome stayed unknown.
     pub unknown_left: u64,
-    /// Closed loop: answered requests, by the preferred node of the client.
+    /// The number of answered requests in a closed loop, by the preferred node of the client.
     pub by_endpoint: BTreeMap<String, u64>,
     /// The latency of writes, including retries.
     pub latency: Quantiles,
@@ -142,7 +142,7 @@ fn listed(what: &'static str, counts: &BTreeMap<impl Display, u64>) -> Vec<(&'st
     counts.iter().map(|(key, count)| (what, format!("{key}: {}", text::grouped(*count)))).collect()
 }
 
-/// The requests that were due in some seconds.
+/// The outcomes of the requests that were due in a range of seconds.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Summary {
     #[serde(flatten)]
@@ -176,7 +176,7 @@ impl Summary {
         Summary { classes: ByClass { finish, pay, read }, late, not_sent }
     }
 
-    /// The sum over all classes.
+    /// Returns the sum of `count` over all classes.
     pub fn all(&self, count: impl Fn(&ClassSummary) -> u64) -> u64 {
         self.classes.named().iter().map(|(_, class)| count(class)).sum()
     }

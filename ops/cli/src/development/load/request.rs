@@ -43,7 +43,7 @@ impl Request {
     }
 }
 
-/// The outcome of a request that ended with this error.
+/// Returns the outcome of a request that ended with this error.
 pub(super) fn outcome(error: ClientError) -> Outcome {
     match error {
         ClientError::Overloaded { .. } => Outcome::Refused,

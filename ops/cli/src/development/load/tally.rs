@@ -23,7 +23,7 @@ pub enum Outcome {
     Refused,
     /// The request failed for the given reason. It may have been carried out.
     Failed(Cow<'static, str>),
-    /// Too many were in flight, or the driver was far behind. Counts as failed.
+    /// The request wasn't sent, because too many were in flight or the driver was far behind. It counts as failed.
     NotSent,
 }
 
@@ -105,12 +105,12 @@ impl Tally {
         }
     }
 
-    /// The seconds from the start to the last request that was due.
+    /// Returns the number of seconds from the start to the last request that was due.
     pub fn seconds_count(&self) -> usize {
         self.buckets.keys().next_back().map_or(0, |(second, _)| second + 1)
     }
 
-    /// The class and the counts of each bucket in these seconds.
+    /// Returns the class and the counts of each bucket in these seconds.
     fn during(&self, seconds: Range<usize>) -> impl Iterator<Item = (usize, &Bucket)> {
         let buckets = self.buckets.range((seconds.start, 0)..(seconds.end.max(seconds.start), 0));
         buckets.map(|((_, class), bucket)| (*class, bucket))

@@ -19,7 +19,7 @@ const SOURCE: &str = "load";
 pub struct Shape {
     pub accounts: u64,
     pub batch: u32,
-    /// Shares in millionths.
+    /// The share of transfers that debit the hot account. It is in millionths, as are `two_phase` and `read`.
     pub hot: u32,
     pub two_phase: u32,
     pub read: u32,
@@ -40,7 +40,7 @@ impl Shape {
         }
     }
 
-    /// The accounts of one ledger are the same in every run.
+    /// Returns the id of the account with this number. A ledger's account ids are the same in every run.
     pub fn account_id(&self, number: u64) -> AccountId {
         AccountId(ids::derived(SOURCE, 1, u64::from(self.ledger) << 32 | number))
     }
@@ -59,7 +59,7 @@ impl Workload {
         Workload { shape, random: StdRng::seed_from_u64(seed), holds: Vec::new() }
     }
 
-    /// The next request: a read or a write.
+    /// Returns the next request: a read or a write.
     pub fn request(&mut self, next_id: impl Fn() -> u128) -> Request {
         match self.happens(self.shape.read) {
             true => Request::Lookup(self.accounts_to_read()),
@@ -76,7 +76,7 @@ impl Workload {
         (0..self.shape.batch).map(|_| self.transfer(TransferId(next_id()))).collect()
     }
 
-    /// New pending transfers.
+    /// Returns `count` new pending transfers.
     pub fn holds(&mut self, count: usize, next_id: impl Fn() -> u128) -> Vec<Transfer> {
         (0..count).map(|_| self.payment(TransferId(next_id()), TransferFlags::PENDING)).collect()
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     the newest account     fixes the cut: which accounts and which transfers count
-//!     pages of accounts      each of another state, at or after the cut
+//!     pages of accounts      each page may show a different state, at or after the cut
 //!     change events          from the cut to the state of the last page: they rewind what was posted after the cut
 //! ```
 //!
@@ -27,6 +27,23 @@ use jangbu_shared::{
     text,
 };
 
+/// The ledgers whose accounts are read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LedgerChoice {
+    All,
+    Only(u32),
+}
+
+impl LedgerChoice {
+    /// Returns a filter that selects the accounts of these ledgers.
+    fn filter(self) -> QueryFilter {
+        match self {
+            LedgerChoice::All => QueryFilter::default(),
+            LedgerChoice::Only(ledger) => QueryFilter { ledger, ..QueryFilter::default() },
+        }
+    }
+}
+
 /// The accounts that existed at a time, with their posted sums then.
 #[derive(Debug)]
 pub struct BalancesAsOf {
@@ -35,7 +52,8 @@ pub struct BalancesAsOf {
     /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to
     /// `at`.
     pub log_time: u64,
-    /// The state had an account and a transfer after `at`: nothing can be added up to it, not even by an import.
+    /// Whether the state had both an account and a transfer after `at`. If so, nothing can be added up to `at`, not
+    /// even by an import.
     pub is_closed: bool,
     /// The accounts in order of creation, which is the order of their timestamps.
     pub accounts: Vec<PostedAccount>,
@@ -61,70 +79,93 @@ impl From<&Account> for PostedAccount {
 }
 
 impl BalancesAsOf {
-    /// Reads the accounts of a ledger (0: of all) as of `at` (`None`: the last log entry); blocks on a quorum.
+    /// Reads the posted sums of accounts as of `at`, which defaults to the time of the last log entry. It needs a
+    /// quorum.
     ///
     /// Passes a line to `progress` for each page. Refuses a time that isn't past, or that is before the first account:
     /// such a time is probably mistyped.
     pub async fn read(
         client: &Client,
         at: Option<u64>,
-        ledger: u32,
+        ledgers: LedgerChoice,
         progress: impl Fn(String),
     ) -> Result<BalancesAsOf, Failure> {
         let client = client.with_consistency(Consistency::Linearizable);
-        let filter = QueryFilter { ledger, limit: 1, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
-        let latest = client.query_accounts(&filter).await?.value.first().map(|account| account.timestamp);
-        let filter = QueryFilter { timestamp_max: at.map_or(0, |at| at.clamp(1, TIMESTAMP_MAX)), ..filter };
-        let newest = client.query_accounts(&filter).await?;
-        let log_time = newest.at.timestamp;
-        let mut balances =
-            BalancesAsOf { at: at.unwrap_or(log_time), log_time, is_closed: false, accounts: Vec::new() };
+        let mut newest_filter = QueryFilter { limit: 1, flags: QueryFilterFlags::REVERSED, ..ledgers.filter() };
+        let newest_now = client.query_accounts(&newest_filter).await?;
+        if let Some(at) = at {
+            newest_filter.timestamp_max = at.clamp(1, TIMESTAMP_MAX);
+        }
+        let newest_at_cut = client.query_accounts(&newest_filter).await?;
+
+        let log_time = newest_at_cut.at.timestamp;
+        let at = at.unwrap_or(log_time);
+        let mut balances = BalancesAsOf { at, log_time, is_closed: false, accounts: Vec::new() };
         // An idle cluster's log time doesn't advance, and a reader can't ask for its clock. So the local clock counts
         // too.
         if balances.at > log_time.max(clock::now_ns()) {
             return Err(balances.not_past());
         }
-        let Some(newest) = newest.value.first().filter(|account| account.timestamp <= balances.at) else {
-            let of_ledger = if ledger == 0 { String::new() } else { format!(" of ledger {ledger}") };
-            return Err(Failure::general(format!(
-                "there was no account{of_ledger} at {}",
-                text::timestamp_text(balances.at)
-            )));
+        let timestamp_max = match newest_at_cut.value.first() {
+            Some(account) if account.timestamp <= at => account.timestamp,
+            _ => return Err(balances.no_account(ledgers)),
         };
-        let has_later_account = latest > Some(balances.at);
 
-        let timestamp_max = newest.timestamp;
-        let limit = EVENTS_MAX as u32;
-        let mut pages = client.account_pages(QueryFilter { ledger, timestamp_max, limit, ..QueryFilter::default() });
-        let mut end = log_time;
+        let filter = QueryFilter { timestamp_max, limit: EVENTS_MAX as u32, ..ledgers.filter() };
+        let last_page_time = balances.read_accounts(&client, filter, &progress).await?;
+        let has_later_transfer = balances.rewind_to_cut(&client, last_page_time, &progress).await?;
+        let has_later_account = newest_now.value.first().is_some_and(|account| account.timestamp > at);
+        balances.is_closed = has_later_account && has_later_transfer;
+        Ok(balances)
+    }
+
+    /// Adds the accounts that `filter` selects, with their current sums. Returns the log time of the last page.
+    async fn read_accounts(
+        &mut self,
+        client: &Client,
+        filter: QueryFilter,
+        progress: &impl Fn(String),
+    ) -> Result<u64, Failure> {
+        let mut pages = client.account_pages(filter);
+        let mut last_page_time = self.log_time;
         while let Some(page) = pages.try_next().await? {
-            balances.accounts.extend(page.value.iter().map(PostedAccount::from));
-            end = end.max(page.at.timestamp);
-            progress(format!("reading accounts: {}", text::grouped(balances.accounts.len() as u64)));
+            self.accounts.extend(page.value.iter().map(PostedAccount::from));
+            last_page_time = last_page_time.max(page.at.timestamp);
+            progress(format!("reading accounts: {}", text::grouped(self.accounts.len() as u64)));
         }
+        Ok(last_page_time)
+    }
 
+    /// Takes the postings between the cut and the log time `end` out of the accounts.
+    ///
+    /// Returns whether the state at `self.log_time` already had a transfer after `self.at`.
+    async fn rewind_to_cut(&mut self, client: &Client, end: u64, progress: &impl Fn(String)) -> Result<bool, Failure> {
         // An imported transfer's timestamp precedes the last event of its request, but may follow its own event.
-        let start = balances.at.min(log_time).saturating_sub(EVENTS_MAX as u64);
-        let since = text::timestamp_text(balances.at);
+        // So reading starts before the cut, by as many timestamps as one request can use.
+        let start = self.at.min(self.log_time).saturating_sub(EVENTS_MAX as u64);
+        let since = text::timestamp_text(self.at);
         let progress_line = |reached: u64| {
             let percent = u128::from(reached.saturating_sub(start)) * 100 / u128::from(end - start + 1);
             format!("reading change events: {percent}% of the time since {since}")
         };
         progress(progress_line(start));
+
+        let mut has_later_transfer = false;
         let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(Cursor::START) };
         let mut pages = client.change_event_pages(filter);
         while let Some(Read { value: page, .. }) = pages.try_next().await? {
             for event in &page.events {
-                balances.rewind(event)?;
+                self.rewind(event)?;
+                if event.timestamp <= self.log_time && event.transfer.timestamp > self.at {
+                    has_later_transfer = true;
+                }
             }
-            let is_later = |event: &ChangeEvent| event.timestamp <= log_time && event.transfer.timestamp > balances.at;
-            balances.is_closed |= has_later_account && page.events.iter().any(is_later);
             if page.cursor.timestamp >= end {
                 break;
             }
             progress(progress_line(page.cursor.timestamp));
         }
-        Ok(balances)
+        Ok(has_later_transfer)
     }
 
     /// Takes a posting out of its accounts if it is after the cut. Fails if the event shows that `at` wasn't past.
@@ -152,8 +193,17 @@ impl BalancesAsOf {
         self.accounts.get_mut(index)
     }
 
+    fn no_account(&self, ledgers: LedgerChoice) -> Failure {
+        let at = text::timestamp_text(self.at);
+        match ledgers {
+            LedgerChoice::All => Failure::general(format!("there was no account at {at}")),
+            LedgerChoice::Only(ledger) => Failure::general(format!("there was no account of ledger {ledger} at {at}")),
+        }
+    }
+
     fn not_past(&self) -> Failure {
-        let [at, log_time] = [self.at, self.log_time].map(text::timestamp_text);
+        let at = text::timestamp_text(self.at);
+        let log_time = text::timestamp_text(self.log_time);
         Failure::new(Kind::Conflict, format!("{at} is not past yet: the cluster's last log entry was at {log_time}"))
             .advise("repeat this after that time, or name an earlier one")
     }

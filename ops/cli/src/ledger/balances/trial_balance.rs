@@ -58,11 +58,12 @@ impl Totals {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Sum {
     high: u128,
-    /// Below [`BASE`].
+    /// The last 38 decimal digits, so this is less than [`BASE`].
     low: u128,
 }
 
-/// A power of ten, so that a sum prints as its two parts; twice it fits in 128 bits.
+/// The base of a sum's two parts. It is a power of ten, so that the parts can be printed one after the other.
+/// Two values below it can be added in 128 bits.
 const BASE: u128 = 10u128.pow(38);
 
 impl Sum {

@@ -16,9 +16,9 @@ use jangbu_shared::{clock::now_ns, failure::Failure};
 use serde::Serialize;
 
 use crate::{
-    common::{connection::Global, nodes::Node},
+    common::connection::Global,
     monitoring::top::{
-        sample::{Metrics, Sample},
+        sample::{Metrics, NodeSample, Sample},
         view::{Replicas, View},
     },
 };
@@ -52,7 +52,7 @@ pub const PAGES: &[(&str, &str)] = &[
 /// The kinds of problems that need action at once.
 const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "replicas_differ", "turned_away"];
 
-// As in the alerts (ops/deploy/prometheus/alerts.yaml).
+// These thresholds are those of the alerts (ops/deploy/prometheus/alerts.yaml).
 const BACKUP_AGE_S_MAX: f64 = 26.0 * 3_600.0;
 const CERTIFICATE_S_MIN: f64 = 7.0 * 86_400.0;
 const DISK_FREE_SHARE_MIN: f64 = 0.15;
@@ -69,7 +69,7 @@ pub struct Watch {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Point {
-    /// Milliseconds since 1970.
+    /// The time of the sample, in milliseconds since 1970.
     at_ms: u64,
     paid_per_second: f64,
     refused_per_second: Option<f64>,
@@ -87,7 +87,7 @@ pub struct Status {
     /// The number of nodes at which writes are available.
     nodes_paying: usize,
     accounts_count: u64,
-    /// Transfers and expiries since the ledger began.
+    /// The number of transfers and expiries since the ledger began.
     events_count: u64,
     holds_open_count: u64,
     /// The time of the newest backup in seconds since 1970, or 0 if there is no backup. It is `None` if no node's
@@ -159,15 +159,15 @@ impl From<&Status> for Point {
 impl Status {
     fn between(before: &Sample, now: &Sample) -> Status {
         let view = View::between(before, now);
-        let statuses = || now.nodes.iter().filter_map(|(node, _)| node.status.as_ref());
         let at_ns = now_ns();
         Status {
             at_ms: at_ns / 1_000_000,
             has_rates: now.at > before.at,
-            nodes_paying: statuses().filter(|status| status.pays()).count(),
-            accounts_count: statuses().map(|status| status.accounts_count).max().unwrap_or(0),
-            events_count: statuses().map(|status| status.events_count).max().unwrap_or(0),
-            holds_open_count: statuses()
+            nodes_paying: now.statuses().filter(|status| status.pays()).count(),
+            accounts_count: now.statuses().map(|status| status.accounts_count).max().unwrap_or(0),
+            events_count: now.statuses().map(|status| status.events_count).max().unwrap_or(0),
+            holds_open_count: now
+                .statuses()
                 .max_by_key(|status| status.applied_index)
                 .map_or(0, |status| status.pendings_open_count),
             backup_at: newest_backup(&now.nodes),
@@ -177,31 +177,45 @@ impl Status {
     }
 }
 
-/// When the newest backup was complete, seconds since 1970; 0: never. `None`: no node's metrics can be read.
-fn newest_backup(nodes: &[(Node, Option<Metrics>)]) -> Option<f64> {
-    let metrics = nodes.iter().filter_map(|(_, metrics)| metrics.as_ref());
+/// Returns the time at which the newest backup was complete, in seconds since 1970, or 0 if there is no backup.
+/// Returns `None` if no node's metrics can be read.
+fn newest_backup(nodes: &[NodeSample]) -> Option<f64> {
+    let metrics = nodes.iter().filter_map(|sample| sample.metrics.as_ref());
     metrics.filter_map(|metrics| metrics.value("jangbu_backup_newest_timestamp_seconds")).reduce(f64::max)
 }
 
-/// The age of the oldest change that isn't archived. A node that isn't ready may have missed the backup's newest
-/// report.
-fn backup_lag_s(nodes: &[(Node, Option<Metrics>)]) -> f64 {
-    let ready = nodes.iter().filter(|(node, _)| node.status.as_ref().is_some_and(|status| status.ready));
-    let metrics = ready.filter_map(|(_, metrics)| metrics.as_ref());
+/// Returns the age of the oldest change that isn't archived. Only ready nodes count, because the others may have missed
+/// the backup's newest report.
+fn backup_lag_s(nodes: &[NodeSample]) -> f64 {
+    let ready = nodes.iter().filter(|sample| sample.status().is_some_and(|status| status.ready));
+    let metrics = ready.filter_map(|sample| sample.metrics.as_ref());
     metrics.filter_map(|metrics| metrics.value("jangbu_backup_lag_seconds")).fold(0.0, f64::max)
 }
 
 /// Returns the problems of the cluster and its nodes, in the order of [`PAGES`].
-fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<Problem> {
+fn problems(view: &View, nodes: &[NodeSample], now_s: f64) -> Vec<Problem> {
     if view.quorum_margin.is_none() {
-        let errors: Vec<&str> = nodes.iter().filter_map(|(node, _)| node.error.as_deref()).collect();
+        let errors: Vec<&str> = nodes.iter().filter_map(|sample| sample.node.error.as_deref()).collect();
         return vec![Problem::new("no_answer", "", errors.join("; "))];
     }
+
+    let mut wrong = cluster_problems(view, nodes);
+    wrong.extend(capacity_problem(view));
+    for sample in nodes {
+        wrong.extend(node_problems(view, sample, now_s));
+    }
+    wrong.extend(backup_problem(nodes));
+    wrong.sort_by_key(|problem| PAGES.iter().position(|(kind, _)| *kind == problem.kind));
+    wrong
+}
+
+/// Returns the problems of the whole cluster: with its leader, its payments, its replicas' agreement and its quorum.
+fn cluster_problems(view: &View, nodes: &[NodeSample]) -> Vec<Problem> {
     let mut wrong = Vec::new();
     if view.leader_id.is_none() {
         wrong.push(Problem::new("no_leader", "", ""));
     }
-    let ready = || nodes.iter().filter_map(|(node, _)| node.status.as_ref()).filter(|status| status.ready);
+    let ready = || nodes.iter().filter_map(NodeSample::status).filter(|status| status.ready);
     if let Some(stalled) = ready().next()
         && ready().all(|status| !status.pays())
     {
@@ -216,35 +230,52 @@ fn problems(view: &View, nodes: &[(Node, Option<Metrics>)], now_s: f64) -> Vec<P
     if view.leader_id.is_some() && view.quorum_margin == Some(0) && view.voters > 1 {
         wrong.push(Problem::new("margin_zero", "", ""));
     }
-    let loads = view.nodes.iter().filter_map(|row| row.node_id.zip(row.load)).filter(|(_, load)| *load > LOAD_MAX);
-    if let Some((id, load)) = loads.max_by(|one, other| one.1.total_cmp(&other.1)) {
-        wrong.push(Problem::new("near_capacity", id, (load.min(1.0) * 100.0).round()));
-    }
-    for (node, metrics) in nodes {
-        match &node.status {
-            None => wrong.push(Problem::new("node_down", node.name(), node.error.as_deref().unwrap_or_default())),
-            Some(status) => {
-                let id = status.node_id;
-                if !status.ready && view.leader_id.is_some() {
-                    wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
-                }
-                // All other warnings are about certificates, which `measured_problems` reports from the metrics.
-                let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
-                wrong.extend(of_disk.map(|warning| Problem::new("disk_hangs", id, warning)));
-                if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
-                    wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));
-                }
-                wrong.extend(metrics.iter().flat_map(|metrics| measured_problems(id, metrics, now_s)));
-            }
-        }
+    wrong
+}
+
+/// Returns a problem for the busiest node, if its load is above [`LOAD_MAX`].
+fn capacity_problem(view: &View) -> Option<Problem> {
+    let loads = view.nodes.iter().filter_map(|row| row.node_id.zip(row.load));
+    let too_high = loads.filter(|(_, load)| *load > LOAD_MAX);
+    let (id, load) = too_high.max_by(|(_, one), (_, other)| one.total_cmp(other))?;
+    let percent = (load.min(1.0) * 100.0).round();
+    Some(Problem::new("near_capacity", id, percent))
+}
+
+/// Returns a problem if there is no backup, or if a change has waited too long to be archived.
+fn backup_problem(nodes: &[NodeSample]) -> Option<Problem> {
+    if newest_backup(nodes) == Some(0.0) {
+        return Some(Problem::new("backup_never", "", ""));
     }
     let lag_s = backup_lag_s(nodes);
-    if newest_backup(nodes) == Some(0.0) {
-        wrong.push(Problem::new("backup_never", "", ""));
-    } else if lag_s > BACKUP_AGE_S_MAX {
-        wrong.push(Problem::new("backup_old", "", (lag_s / 3_600.0).floor()));
+    if lag_s > BACKUP_AGE_S_MAX {
+        let hours = (lag_s / 3_600.0).floor();
+        return Some(Problem::new("backup_old", "", hours));
     }
-    wrong.sort_by_key(|problem| PAGES.iter().position(|(kind, _)| *kind == problem.kind));
+    None
+}
+
+/// Returns the problems that one node's status and metrics show.
+fn node_problems(view: &View, sample: &NodeSample, now_s: f64) -> Vec<Problem> {
+    let node = &sample.node;
+    let Some(status) = &node.status else {
+        return vec![Problem::new("node_down", node.name(), node.error.as_deref().unwrap_or_default())];
+    };
+
+    let mut wrong = Vec::new();
+    let id = status.node_id;
+    if !status.ready && view.leader_id.is_some() {
+        wrong.push(Problem::new("not_ready", id, &status.not_ready_because));
+    }
+    // All other warnings are about certificates, which `measured_problems` reports from the metrics.
+    let of_disk = status.warnings.iter().filter(|warning| warning.contains("disk"));
+    wrong.extend(of_disk.map(|warning| Problem::new("disk_hangs", id, warning)));
+    if status.log_time_ahead_ms > LOG_TIME_AHEAD_MS_MAX && status.role == "Leader" {
+        wrong.push(Problem::new("log_time_ahead", id, status.log_time_ahead_ms / 1_000));
+    }
+    if let Some(metrics) = &sample.metrics {
+        wrong.extend(measured_problems(id, metrics, now_s));
+    }
     wrong
 }
 
@@ -255,15 +286,24 @@ fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
     if value("jangbu_clock_wrong") == Some(1.0) {
         wrong.push(Problem::new("clock_wrong", id, ""));
     }
-    let reserved = value("jangbu_disk_reserved_bytes").unwrap_or(0.0);
-    let unreserved = value("jangbu_disk_free_bytes").map(|free| (free - reserved).max(0.0));
-    let free = unreserved.zip(value("jangbu_disk_size_bytes")).filter(|(_, size)| *size > 0.0);
-    if let Some(share) = free.map(|(free, size)| free / size).filter(|share| *share < DISK_FREE_SHARE_MIN) {
-        wrong.push(Problem::new("disk_filling", id, (share * 100.0).floor()));
+
+    if let Some(free) = value("jangbu_disk_free_bytes")
+        && let Some(size) = value("jangbu_disk_size_bytes")
+        && size > 0.0
+    {
+        let reserved = value("jangbu_disk_reserved_bytes").unwrap_or(0.0);
+        let free_share = (free - reserved).max(0.0) / size;
+        if free_share < DISK_FREE_SHARE_MIN {
+            wrong.push(Problem::new("disk_filling", id, (free_share * 100.0).floor()));
+        }
     }
-    let expires_at = metrics.least("jangbu_certificate_expiry_timestamp_seconds", |at| at > 0.0);
-    if let Some(left) = expires_at.map(|at| at - now_s).filter(|left| *left < CERTIFICATE_S_MIN) {
-        wrong.push(Problem::new("certificate_ends", id, (left / 86_400.0).floor().max(0.0)));
+
+    if let Some(expires_at) = metrics.least("jangbu_certificate_expiry_timestamp_seconds", |at| at > 0.0) {
+        let seconds_left = expires_at - now_s;
+        if seconds_left < CERTIFICATE_S_MIN {
+            let days_left = (seconds_left / 86_400.0).floor().max(0.0);
+            wrong.push(Problem::new("certificate_ends", id, days_left));
+        }
     }
     wrong
 }
@@ -275,7 +315,7 @@ mod tests {
 
     const NOW_S: f64 = 1e9;
 
-    fn kinds(nodes: Vec<(Node, Option<Metrics>)>) -> Vec<(&'static str, String)> {
+    fn kinds(nodes: Vec<NodeSample>) -> Vec<(&'static str, String)> {
         let sample = Sample { at: Instant::now(), nodes };
         let view = View::between(&sample, &sample);
         problems(&view, &sample.nodes, NOW_S).into_iter().map(|problem| (problem.kind, problem.node)).collect()
@@ -285,9 +325,9 @@ mod tests {
         Some(Metrics::parse(lines))
     }
 
-    fn three(change: impl FnOnce(&mut Vec<(Node, Option<Metrics>)>)) -> Vec<(&'static str, String)> {
+    fn three(change: impl FnOnce(&mut Vec<NodeSample>)) -> Vec<(&'static str, String)> {
         let roles = [(1, "Follower"), (2, "Leader"), (3, "Follower")];
-        let mut nodes = Vec::from(roles.map(|(id, role)| (node(id, role, 7), None)));
+        let mut nodes = Vec::from(roles.map(|(id, role)| NodeSample { node: node(id, role, 7), metrics: None }));
         change(&mut nodes);
         kinds(nodes)
     }
@@ -299,25 +339,27 @@ mod tests {
 
     #[test]
     fn one_lost_node_is_named_with_its_consequence() {
-        let found = three(|nodes| nodes[2].0 = gone("c:7400"));
+        let found = three(|nodes| nodes[2].node = gone("c:7400"));
         assert_eq!(found, [("node_down", "c:7400".into()), ("margin_zero", String::new())]);
     }
 
     #[test]
     fn a_lost_quorum_is_listed_first() {
         let found = three(|nodes| {
-            (nodes[0].0, nodes[2].0) = (gone("a:7400"), gone("c:7400"));
-            let leader = nodes[1].0.status.as_mut().unwrap();
+            nodes[0].node = gone("a:7400");
+            nodes[2].node = gone("c:7400");
+            let leader = nodes[1].node.status.as_mut().unwrap();
             (leader.ready, leader.staleness_ns) = (false, "9000000000".into());
         });
         assert_eq!(found[0].0, "no_leader", "{found:?}");
-        assert_eq!(kinds(vec![(gone("a"), None), (gone("b"), None)]), [("no_answer", String::new())]);
+        let silent = |endpoint: &str| NodeSample { node: gone(endpoint), metrics: None };
+        assert_eq!(kinds(vec![silent("a"), silent("b")]), [("no_answer", String::new())]);
     }
 
     #[test]
     fn entries_that_do_not_commit_are_critical() {
         let found = three(|nodes| {
-            for (node, _) in nodes {
+            for NodeSample { node, .. } in nodes {
                 node.status.as_mut().unwrap().payments_fail_because = "commits have stalled for 3 s".into();
             }
         });
@@ -331,7 +373,8 @@ mod tests {
         let sample = |seconds, busy: [u32; 3]| {
             let nodes =
                 [(1, "Follower"), (2, "Leader"), (3, "Follower")].into_iter().zip(busy).map(|((id, role), busy)| {
-                    (node(id, role, 7), metrics(&format!("jangbu_busy_seconds_total{{threads=\"clients\"}} {busy}")))
+                    let metrics = metrics(&format!("jangbu_busy_seconds_total{{threads=\"clients\"}} {busy}"));
+                    NodeSample { node: node(id, role, 7), metrics }
                 });
             Sample { at: began + Duration::from_secs(seconds), nodes: nodes.collect() }
         };
@@ -343,7 +386,7 @@ mod tests {
     #[test]
     fn problems_are_derived_from_metrics() {
         let found = three(|nodes| {
-            nodes[0].1 = metrics(
+            nodes[0].metrics = metrics(
                 "jangbu_backup_newest_timestamp_seconds 0\n\
                  jangbu_certificate_expiry_timestamp_seconds{shown_to=\"clients\"} 1000172800\n\
                  jangbu_certificate_expiry_timestamp_seconds{shown_to=\"peers\"} 0\n\
@@ -358,9 +401,9 @@ mod tests {
             ("backup_never", String::new()),
         ];
         assert_eq!(found, expected);
-        let idle = three(|nodes| nodes[1].1 = metrics("jangbu_backup_newest_timestamp_seconds 999900000\n"));
+        let idle = three(|nodes| nodes[1].metrics = metrics("jangbu_backup_newest_timestamp_seconds 999900000\n"));
         assert!(idle.is_empty(), "{idle:?}");
-        let old = three(|nodes| nodes[1].1 = metrics("jangbu_backup_lag_seconds 100000\n"));
+        let old = three(|nodes| nodes[1].metrics = metrics("jangbu_backup_lag_seconds 100000\n"));
         assert_eq!(old, [("backup_old", String::new())]);
     }
 }

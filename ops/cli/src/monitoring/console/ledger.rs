@@ -28,13 +28,13 @@ const EXAMINED_MAX: u32 = 100_000;
 /// The number of timestamps before and after a transfer in which its chain is looked for.
 const CHAIN_REACH: u64 = 200;
 
-/// Change events that one request reads. A browser asks once a second, so this is also the most of the cluster's work.
+/// The most change events that one request reads. A browser asks once a second, so this limits the load that it causes.
 const EVENTS_READ_MAX: u32 = 2_000;
 
 /// The lag beyond which a reader of change events skips ahead to the newest event.
 const BEHIND_NS_MAX: u64 = 10_000_000_000;
 
-/// Which state a response shows.
+/// The state of the ledger that a response shows.
 #[derive(Debug, Clone, Copy, Serialize)]
 pub struct ReadAtView {
     /// The log time of the state, in milliseconds since 1970.
@@ -101,11 +101,11 @@ pub struct Statement {
     frozen_by: Option<TransferView>,
     /// The transfers of this page that moved money, newest first.
     rows: Vec<StatementRow>,
-    /// The balance after the newest row, or of all the period if it has none. Absent: it isn't known.
+    /// The balance after the newest row, or throughout the period if there is no row. It is absent if it isn't known.
     closing: Option<String>,
     /// The balance before the period, whichever page this is.
     opening: Option<String>,
-    /// The period's `until` of the next, older page. Absent: there is none.
+    /// The period's `until` of the next, older page. It is absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next_until: Option<String>,
     read_at: ReadAtView,
@@ -194,7 +194,7 @@ async fn freeze(client: &Client, account: &Account, now: u64) -> Result<Option<T
     Ok(controls.into_iter().find(|transfer| transfer.flags.contains(TransferFlags::FREEZING)))
 }
 
-/// An account's balances after its last transfer up to a time. `None`: the node's scan ended before it found one.
+/// Returns an account's balances after its last transfer up to a time, or `None` if the node's scan ended too early.
 async fn balances_at(client: &Client, id: AccountId, time: u64) -> Result<Option<Balances>, ClientError> {
     let page = Scan::newest_first(client, id, (0, time), 1).next().await?;
     Ok(page.map_or(Some(Balances::default()), |page| page.first().map(|(_, balances)| *balances)))
@@ -253,7 +253,7 @@ struct Hold {
     expires_at: Option<String>,
 }
 
-/// The open holds of an account. The search goes back in time until it has found all that the account has pending.
+/// Returns the open holds of an account. The search goes back in time until they add up to its pending sums.
 pub async fn holds(client: &Client, id: AccountId) -> Result<Option<Holds>, ClientError> {
     let found = client.lookup_accounts(&[id]).await?;
     let Some(account) = found.value.first() else { return Ok(None) };
@@ -262,7 +262,9 @@ pub async fn holds(client: &Client, id: AccountId) -> Result<Option<Holds>, Clie
     let mut scan = Scan::newest_first(client, id, (0, now), PAGE);
     while !search.is_complete() && !scan.is_long() {
         let Some(transfers) = scan.next().await? else { break };
-        transfers.iter().for_each(|(transfer, _)| search.see(transfer));
+        for (transfer, _) in &transfers {
+            search.see(transfer);
+        }
     }
     let hold = |transfer: &Transfer| Hold {
         transfer: transfer.into(),
@@ -330,11 +332,11 @@ pub struct TransferDetails {
     original: Option<TransferView>,
     /// The sum of all refunds of this transfer, or of the one that posted it.
     refunded: String,
-    /// The newest of those refunds, newest first.
+    /// The most recent refunds, newest first.
     refunds: Vec<TransferView>,
     /// The linked chain that includes this transfer. It is empty if the transfer isn't in a chain.
     chain: Vec<TransferView>,
-    /// Debit and credit account.
+    /// The debit account and the credit account.
     sides: Vec<Side>,
     read_at: ReadAtView,
 }
@@ -346,7 +348,7 @@ pub struct RefusalDetails {
     refused: &'static str,
     /// Whether the id is burnt; otherwise a corrected request may still use it.
     is_final: bool,
-    /// Debit and credit account at that time.
+    /// The debit account and the credit account at the time of the refusal.
     sides: Vec<Side>,
     /// The transfers that were refused together, this one among them, as far as the viewer may see them.
     chain: Vec<RefusedTransfer>,
@@ -375,7 +377,7 @@ pub async fn refusal(client: &Client, id: TransferId) -> Result<Option<RefusalDe
     }))
 }
 
-/// What became of a hold.
+/// The outcome of a hold.
 #[derive(Serialize)]
 struct Fate {
     state: &'static str,
@@ -499,7 +501,7 @@ async fn sides(client: &Client, transfer: &Transfer, resolves: Option<&Transfer>
     Ok(sides)
 }
 
-/// Change events that are wanted; a field that is zero does not filter.
+/// A filter for change events. A field that is zero does not filter.
 #[derive(Debug, Default, Clone, Copy)]
 pub struct EventFilter {
     pub account_id: AccountId,
@@ -523,7 +525,7 @@ impl EventFilter {
 pub struct Events {
     /// The matching change events, oldest first.
     events: Vec<ChangeEventView>,
-    /// Where the next call continues.
+    /// The cursor at which the next call continues.
     cursor: String,
     /// Whether events were left out, because more happen than are read.
     skipped: bool,

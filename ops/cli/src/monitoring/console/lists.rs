@@ -18,7 +18,7 @@ use super::ledger::ReadAtView;
 use crate::{
     common::connection::is_denial,
     ledger::balances::{
-        as_of::BalancesAsOf,
+        as_of::{BalancesAsOf, LedgerChoice},
         trial_balance::{Totals, TrialBalance},
     },
 };
@@ -58,7 +58,7 @@ pub async fn by_reference(client: &Client, reference: String, named: Vec<u32>) -
 }
 
 impl Referenced {
-    /// Adds what matches. Returns whether the viewer may read the filter's ledger.
+    /// Adds the matching accounts and transfers. Returns whether the viewer may read the filter's ledger.
     async fn search(&mut self, client: &Client, filter: &QueryFilter) -> Result<bool, ClientError> {
         let (accounts, transfers) = match tokio::join!(client.query_accounts(filter), client.query_transfers(filter)) {
             (Err(ClientError::NotAllowed { reason, .. }), _) if is_denial(&reason) => return Ok(false),
@@ -75,7 +75,7 @@ impl Referenced {
 pub struct Accounts {
     /// The accounts of this page, oldest first.
     accounts: Vec<AccountView>,
-    /// The `after` of the next page. Absent: there is none.
+    /// The `after` of the next page. It is absent on the last page.
     #[serde(skip_serializing_if = "Option::is_none")]
     next_after: Option<String>,
     read_at: ReadAtView,
@@ -112,11 +112,12 @@ struct TotalsView {
     balance: String,
 }
 
-/// The trial balance of a ledger (0: of all) as of a time (`None`: now); blocks on a quorum. The caller limits its
-/// time.
+/// Computes the trial balance of a ledger, or of all ledgers for ledger 0, as of the given time or else as of now.
+/// It waits for a quorum, so the caller must set a timeout.
 pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Result<TrialBalanceView, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
-    let balances = BalancesAsOf::read(&client, at, ledger, drop::<String>).await?;
+    let ledgers = if ledger == 0 { LedgerChoice::All } else { LedgerChoice::Only(ledger) };
+    let balances = BalancesAsOf::read(&client, at, ledgers, drop::<String>).await?;
     let trial = TrialBalance::of(&balances.accounts);
     let view = |ledger: u32, code: u16, totals: &Totals| TotalsView {
         ledger,

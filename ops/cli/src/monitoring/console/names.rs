@@ -35,7 +35,7 @@ pub struct Ledger {
     pub name: String,
     /// The unit that the ledger counts, such as `KRW` or `points`.
     pub currency: String,
-    /// Digits after the decimal point.
+    /// The number of digits after the decimal point.
     #[serde(default)]
     pub decimals: u8,
 }
@@ -108,7 +108,7 @@ impl Names {
     }
 }
 
-/// Whether a client was granted a ledger (0: all), by a query that matches nothing.
+/// Returns whether a client may read a ledger, or all ledgers for ledger 0. It tries a query that matches nothing.
 pub async fn may_read(client: &Client, ledger: u32) -> Result<bool, ClientError> {
     let filter = QueryFilter { ledger, timestamp_min: TIMESTAMP_MAX, limit: 1, ..QueryFilter::default() };
     match client.query_transfers(&filter).await {

@@ -7,12 +7,12 @@ use serde::Serialize;
 
 use crate::common::connection;
 
-/// Why there is no response, for a person.
+/// The reason why a request has failed, which the browser shows to its user.
 #[derive(Debug, Serialize)]
 pub(super) struct Problem {
     #[serde(skip)]
     pub(super) status: StatusCode,
-    /// `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
+    /// The kind of failure: `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
     kind: &'static str,
     message: String,
 }

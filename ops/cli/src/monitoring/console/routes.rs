@@ -53,13 +53,15 @@ const OWN_ONLY: &str = "default-src 'none'; script-src 'self'; style-src 'self';
 /// The time limit of a recount, which reads the whole journal on every node.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A trial balance reads all accounts, and all change events since its day. For longer ones there is `jangbu balances`.
+/// The time limit of a trial balance, which reads all accounts and all change events since its day. One that takes
+/// longer needs `jangbu balances`.
 const TRIAL_BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Console {
     viewers: Viewers,
     names: Names,
-    /// The ledgers (0: all) whose trial balance is being computed. Each has its accounts in memory.
+    /// The ledgers whose trial balance is being computed, where 0 means all ledgers. Each computation holds its
+    /// accounts in memory.
     summing: Mutex<HashSet<u32>>,
 }
 
@@ -335,7 +337,7 @@ fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim_start())
 }
 
-/// Whether `host`, with or without a port, names this machine and nothing else ever.
+/// Returns whether `host`, with or without a port, is a loopback name, which can never refer to another machine.
 fn is_this_machine(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

@@ -29,13 +29,13 @@ use crate::common::connection::{self, Global};
 /// used token.
 const VIEWERS_MAX: usize = 200;
 
-/// Unknown tokens that are checked at once, each on connections of its own. The others wait in line.
+/// The most unknown tokens that are checked at once, each on connections of its own. The others wait in line.
 const CHECKS_MAX: usize = 16;
 
 /// The time limit of a call, shorter than people wait.
 const TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
-/// How long reads go without a quorum before one is looked for again.
+/// The time for which a viewer that found no quorum uses stale reads, before it looks for a quorum again.
 const CUT_OFF_FOR: Duration = Duration::from_secs(5);
 
 pub enum Viewers {

@@ -10,12 +10,13 @@ use tokio::task::JoinSet;
 use crate::common::{
     connection::Global,
     http,
-    nodes::{self, Node},
+    nodes::{self, Node, NodeStatus},
 };
 
+/// The statuses and the metrics of all nodes at one time.
 pub struct Sample {
     pub at: Instant,
-    pub nodes: Vec<(Node, Option<Metrics>)>,
+    pub nodes: Vec<NodeSample>,
 }
 
 impl Sample {
@@ -29,12 +30,61 @@ impl Sample {
             let limit = global.timeout;
             asking.spawn(async move { (place, Metrics::fetch(&address, limit).await) });
         }
-        let mut metrics_of: Vec<Option<Metrics>> = nodes.iter().map(|_| None).collect();
+        let mut nodes: Vec<NodeSample> = nodes.into_iter().map(|node| NodeSample { node, metrics: None }).collect();
         for (place, metrics) in asking.join_all().await {
-            metrics_of[place] = metrics;
+            nodes[place].metrics = metrics;
         }
-        Ok(Sample { at, nodes: nodes.into_iter().zip(metrics_of).collect() })
+        Ok(Sample { at, nodes })
     }
+
+    /// Returns the statuses of the nodes that responded.
+    pub fn statuses(&self) -> impl Iterator<Item = &NodeStatus> {
+        self.nodes.iter().filter_map(NodeSample::status)
+    }
+
+    /// Returns the sample of the node with this id, if that node responded.
+    pub fn find(&self, node_id: u64) -> Option<&NodeSample> {
+        self.nodes.iter().find(|sample| sample.status().is_some_and(|status| status.node_id == node_id))
+    }
+
+    /// Returns a copy of the nodes without their metrics.
+    pub fn to_nodes(&self) -> Vec<Node> {
+        self.nodes.iter().map(|sample| sample.node.clone()).collect()
+    }
+}
+
+/// The status and the metrics of one node.
+pub struct NodeSample {
+    pub node: Node,
+    /// The node's metrics, or `None` if they couldn't be fetched.
+    pub metrics: Option<Metrics>,
+}
+
+impl NodeSample {
+    pub fn status(&self) -> Option<&NodeStatus> {
+        self.node.status.as_ref()
+    }
+}
+
+/// A bucket of a cumulative histogram.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Bucket {
+    pub upper_bound: f64,
+    /// The number of observations up to the upper bound, including those of all lower buckets.
+    pub count: f64,
+}
+
+/// Adds up the buckets that have the same upper bound, and returns the sums in the order of their bounds.
+pub fn merge_buckets(buckets: impl IntoIterator<Item = Bucket>) -> Vec<Bucket> {
+    let mut sums: Vec<Bucket> = Vec::new();
+    for bucket in buckets {
+        match sums.iter_mut().find(|sum| sum.upper_bound == bucket.upper_bound) {
+            Some(sum) => sum.count += bucket.count,
+            None => sums.push(bucket),
+        }
+    }
+    sums.sort_by(|one, other| one.upper_bound.total_cmp(&other.upper_bound));
+    sums
 }
 
 /// The response of `/metrics`: one line per series.
@@ -52,7 +102,7 @@ impl Metrics {
     /// Fetches a node's metrics. Returns `None` if the node sends an error, or no response within `limit`.
     async fn fetch(address: &str, limit: Duration) -> Option<Metrics> {
         let (status, body) = http::get(address, "/metrics", limit).await?;
-        status.is_success().then(|| Metrics::parse(&body))
+        if status.is_success() { Some(Metrics::parse(&body)) } else { None }
     }
 
     pub fn parse(text: &str) -> Metrics {
@@ -75,19 +125,11 @@ impl Metrics {
         values.filter(|value| wanted(*value)).reduce(f64::min)
     }
 
-    /// Returns a histogram's upper bounds and cumulative counts, summed over the series whose labels satisfy `wanted`.
-    pub fn buckets(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<(f64, f64)> {
+    /// Returns a histogram's buckets, summed over the series whose labels satisfy `wanted`.
+    pub fn buckets(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<Bucket> {
         let name = format!("{name}_bucket");
-        let mut buckets: Vec<(f64, f64)> = Vec::new();
-        for series in self.0.iter().filter(|series| series.name == name && wanted(&series.labels)) {
-            let Some(bound) = series.label("le").and_then(|le| le.parse::<f64>().ok()) else { continue };
-            match buckets.iter_mut().find(|(known, _)| *known == bound) {
-                Some((_, count)) => *count += series.value,
-                None => buckets.push((bound, series.value)),
-            }
-        }
-        buckets.sort_by(|one, other| one.0.total_cmp(&other.0));
-        buckets
+        let matching = self.0.iter().filter(|series| series.name == name && wanted(&series.labels));
+        merge_buckets(matching.filter_map(Series::bucket))
     }
 }
 
@@ -97,6 +139,12 @@ impl Series {
         let (name, labels) = series.split_once('{').unwrap_or((series, ""));
         let labels = labels.strip_suffix('}').unwrap_or(labels);
         Some(Series { name: name.into(), labels: labels.into(), value: value.parse().ok()? })
+    }
+
+    /// Returns the series as a bucket of a histogram, or `None` if it has no upper bound (the label `le`).
+    fn bucket(&self) -> Option<Bucket> {
+        let upper_bound = self.label("le")?.parse().ok()?;
+        Some(Bucket { upper_bound, count: self.value })
     }
 
     /// Returns the value of a label. Assumes that values contain no quotes and no commas.
@@ -125,7 +173,10 @@ mod tests {
         assert_eq!(metrics.value("jangbu_ready"), Some(1.0));
         assert_eq!(metrics.sum("jangbu_shed_total", |_| true), 7.0);
         assert_eq!(metrics.sum("jangbu_shed_total", |labels| labels.contains("\"read\"")), 4.0);
-        assert_eq!(metrics.buckets("jangbu_x_seconds", |_| true), [(0.5, 7.0), (f64::INFINITY, 9.0)]);
+        assert_eq!(
+            metrics.buckets("jangbu_x_seconds", |_| true),
+            [Bucket { upper_bound: 0.5, count: 7.0 }, Bucket { upper_bound: f64::INFINITY, count: 9.0 }]
+        );
         assert_eq!(metrics.value("nothing"), None);
     }
 }

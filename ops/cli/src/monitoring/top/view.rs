@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::sample::{Metrics, Sample};
+use super::sample::{Bucket, Metrics, NodeSample, Sample, merge_buckets};
 use crate::{
     cluster_admin::cluster::Health,
     common::nodes::{Node, NodeStatus},
@@ -30,12 +30,12 @@ pub struct View {
     pub quorum_margin: Option<i64>,
     /// The rate at which the whole cluster creates transfers and expires pending transfers.
     pub events_per_second: f64,
-    /// Transfers that the rules refused.
+    /// The rate of transfers that the rules refused.
     pub refused_per_second: Option<f64>,
     pub payment_p50_seconds: Option<f64>,
     pub payment_p99_seconds: Option<f64>,
     pub shed_per_second: Option<f64>,
-    /// Calls with an unknown outcome.
+    /// The rate of calls with an unknown outcome.
     pub unknown_per_second: Option<f64>,
     pub replicas: Replicas,
     /// A remark about an unusual condition that needs no action.
@@ -63,7 +63,7 @@ pub struct Row {
     pub role: String,
     pub term: u64,
     pub applied_index: u64,
-    /// Entries behind the last one that any node has committed.
+    /// The number of entries that some node has committed and this node hasn't applied yet.
     pub lag_entries: u64,
     pub staleness_seconds: Option<f64>,
     pub digest: String,
@@ -71,7 +71,7 @@ pub struct Row {
     pub payment_p99_seconds: Option<f64>,
     pub log_sync_p99_seconds: Option<f64>,
     pub queue_requests: Option<f64>,
-    /// The share of the time in which its busiest threads had work to do, from 0 to 1.
+    /// The share of the time in which the node's busiest threads had work to do, from 0 to 1.
     pub load: Option<f64>,
     pub shed_per_second: Option<f64>,
     pub memory_bytes: Option<f64>,
@@ -87,44 +87,20 @@ impl View {
     /// Computes the cluster's state at `now`, and its rates and percentiles since `before`.
     pub fn between(before: &Sample, now: &Sample) -> View {
         let seconds = (now.at - before.at).as_secs_f64();
-        let statuses: Vec<&NodeStatus> = now.nodes.iter().filter_map(|(node, _)| node.status.as_ref()).collect();
-        let furthest = statuses.iter().map(|status| status.committed_index).max().unwrap_or(0);
-        let nodes: Vec<Row> = now
-            .nodes
-            .iter()
-            .map(|(node, metrics)| match &node.status {
-                None => Row::silent(node),
-                Some(status) => {
-                    let earlier = before.nodes.iter().find(|(earlier, _)| is_node(earlier, status.node_id));
-                    let metrics = Interval::of(earlier.and_then(|(_, metrics)| metrics.as_ref()), metrics.as_ref());
-                    let earlier = earlier.and_then(|(earlier, _)| earlier.status.as_ref());
-                    let events_per_second = earlier.map(|earlier| per_second(earlier, status, seconds));
-                    Row::of(&node.endpoint, status, furthest, events_per_second, &metrics, seconds)
-                }
-            })
-            .collect();
-        let answers: Vec<_> = now.nodes.iter().map(|(node, _)| node.clone()).collect();
-        let health = Health::of(&answers);
-        let pairs: Vec<Interval> = now
-            .nodes
-            .iter()
-            .map(|(node, metrics)| {
-                let earlier = before.nodes.iter().find(|(earlier, _)| same(earlier, node));
-                Interval::of(earlier.and_then(|(_, metrics)| metrics.as_ref()), metrics.as_ref())
-            })
-            .collect();
+        let statuses: Vec<&NodeStatus> = now.statuses().collect();
+        let cluster_id = statuses.iter().map(|status| &status.cluster_id).find(|id| !id.is_empty());
+        let health = Health::of(&now.to_nodes());
+        // Both lists are in the order of `now.nodes`.
+        let nodes = rows(before, now, seconds);
+        let intervals: Vec<Interval<'_>> = now.nodes.iter().map(|sample| Interval::since(before, sample)).collect();
 
         // Every node counts all refusals. The leader's count is used, because a node that catches up also counts old
         // ones.
         let leader_place = nodes.iter().position(|row| row.node_id == health.leader_id);
         let refused_per_second = leader_place
-            .and_then(|place| rate(&pairs[place..=place], "jangbu_transfers_refused_total", |_| true, seconds));
+            .and_then(|place| rate(&intervals[place..=place], "jangbu_transfers_refused_total", |_| true, seconds));
         View {
-            cluster_id: statuses
-                .iter()
-                .map(|status| status.cluster_id.clone())
-                .find(|id| !id.is_empty())
-                .unwrap_or_default(),
+            cluster_id: cluster_id.cloned().unwrap_or_default(),
             leader_id: health.leader_id,
             term: statuses.iter().map(|status| status.term).max().unwrap_or(0),
             voters: health.voters,
@@ -132,15 +108,10 @@ impl View {
             quorum_margin: health.quorum_margin,
             events_per_second: nodes.iter().filter_map(|row| row.events_per_second).fold(0.0, f64::max),
             refused_per_second,
-            payment_p50_seconds: percentile(0.5, payments(&pairs)),
-            payment_p99_seconds: percentile(0.99, payments(&pairs)),
-            shed_per_second: rate(&pairs, "jangbu_shed_total", |_| true, seconds),
-            unknown_per_second: rate(
-                &pairs,
-                "jangbu_calls_total",
-                |labels| labels.contains("code=\"DeadlineExceeded\""),
-                seconds,
-            ),
+            payment_p50_seconds: percentile(0.5, payments(&intervals)),
+            payment_p99_seconds: percentile(0.99, payments(&intervals)),
+            shed_per_second: rate(&intervals, "jangbu_shed_total", |_| true, seconds),
+            unknown_per_second: rate(&intervals, "jangbu_calls_total", has_unknown_outcome, seconds),
             replicas: replicas(&statuses),
             note: health.log_time_note(),
             problems: health.problems,
@@ -150,12 +121,13 @@ impl View {
 }
 
 impl Row {
+    /// Returns the row of a node that didn't return its status.
     fn silent(node: &Node) -> Row {
-        let (node_id, data_center) = node.member.clone().unzip();
+        let member = node.member.as_ref();
         let error = node.error.clone().unwrap_or_else(|| "no answer".into());
         Row {
-            node_id,
-            data_center: data_center.unwrap_or_default(),
+            node_id: member.map(|member| member.node_id),
+            data_center: member.map(|member| member.data_center.clone()).unwrap_or_default(),
             error: Some(error),
             ..Row::unknown(&node.endpoint)
         }
@@ -205,7 +177,7 @@ impl Row {
             term: status.term,
             applied_index: status.applied_index,
             lag_entries: furthest.saturating_sub(status.applied_index),
-            staleness_seconds: (staleness_ns < u64::MAX).then_some(staleness_ns as f64 / 1e9),
+            staleness_seconds: if staleness_ns == u64::MAX { None } else { Some(staleness_ns as f64 / 1e9) },
             digest: status.digest.clone(),
             events_per_second,
             payment_p99_seconds: percentile(0.99, metrics.histogram("jangbu_call_duration_seconds", is_payment)),
@@ -214,22 +186,31 @@ impl Row {
             load: metrics.load(seconds),
             shed_per_second: metrics.grown("jangbu_shed_total", |_| true).map(|count| count / seconds),
             memory_bytes: now("process_resident_memory_bytes"),
-            disk_free_share: now("jangbu_disk_free_bytes")
-                .zip(now("jangbu_disk_size_bytes"))
-                .filter(|(_, size)| *size > 0.0)
-                .map(|(free, size)| free / size),
+            disk_free_share: match (now("jangbu_disk_free_bytes"), now("jangbu_disk_size_bytes")) {
+                (Some(free), Some(size)) if size > 0.0 => Some(free / size),
+                _ => None,
+            },
             not_ready_because: status.not_ready_because.clone(),
             ..Row::unknown(endpoint)
         }
     }
 }
 
-fn is_node(node: &Node, id: u64) -> bool {
-    node.status.as_ref().is_some_and(|status| status.node_id == id)
-}
-
-fn same(one: &Node, other: &Node) -> bool {
-    other.status.as_ref().is_some_and(|status| is_node(one, status.node_id))
+/// Returns a row for each node of `now`. `seconds` is the time between the two samples.
+fn rows(before: &Sample, now: &Sample, seconds: f64) -> Vec<Row> {
+    let furthest = now.statuses().map(|status| status.committed_index).max().unwrap_or(0);
+    let mut rows = Vec::new();
+    for sample in &now.nodes {
+        let Some(status) = sample.status() else {
+            rows.push(Row::silent(&sample.node));
+            continue;
+        };
+        let earlier_status = before.find(status.node_id).and_then(NodeSample::status);
+        let events_per_second = earlier_status.map(|earlier| per_second(earlier, status, seconds));
+        let metrics = Interval::since(before, sample);
+        rows.push(Row::of(&sample.node.endpoint, status, furthest, events_per_second, &metrics, seconds));
+    }
+    rows
 }
 
 /// Returns a node's rate of change events. The rate is 0 if the count fell, as it may when a replica is replaced.
@@ -244,8 +225,10 @@ struct Interval<'a> {
 }
 
 impl<'a> Interval<'a> {
-    fn of(before: Option<&'a Metrics>, now: Option<&'a Metrics>) -> Interval<'a> {
-        Interval { before, now }
+    /// Pairs a node's current metrics with the metrics that the node with the same id had in `before`.
+    fn since(before: &'a Sample, now: &'a NodeSample) -> Interval<'a> {
+        let earlier = now.status().and_then(|status| before.find(status.node_id));
+        Interval { before: earlier.and_then(|earlier| earlier.metrics.as_ref()), now: now.metrics.as_ref() }
     }
 
     /// Returns the increase of a counter. A counter that fell was reset by a restart, and has counted from 0.
@@ -258,21 +241,27 @@ impl<'a> Interval<'a> {
     /// Returns the share of the time in which the core threads or the client threads were busy, whichever is higher.
     fn load(&self, seconds: f64) -> Option<f64> {
         let busy = |threads: &str| self.grown("jangbu_busy_seconds_total", |labels| labels.contains(threads));
-        Some(busy("\"core\"")?.max(busy("\"clients\"")?) / seconds)
+        let core_seconds = busy("\"core\"")?;
+        let client_seconds = busy("\"clients\"")?;
+        Some(core_seconds.max(client_seconds) / seconds)
     }
 
-    /// Returns a histogram's upper bounds, each with the increase of its cumulative count between the samples.
-    fn histogram(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<(f64, f64)> {
+    /// Returns a histogram's buckets, counting only the observations between the samples.
+    fn histogram(&self, name: &str, wanted: impl Fn(&str) -> bool) -> Vec<Bucket> {
         let Some(now) = self.now else { return Vec::new() };
         let now = now.buckets(name, &wanted);
         let before = self.before.map(|before| before.buckets(name, &wanted)).unwrap_or_default();
-        // After a restart, it counts from 0.
-        let has_begun_again = before.iter().zip(&now).any(|((_, before), (_, now))| now < before);
-        if before.len() != now.len() || has_begun_again {
+        // A count that fell was reset by a restart, so all current observations are new.
+        let has_restarted = before.iter().zip(&now).any(|(before, now)| now.count < before.count);
+        if before.len() != now.len() || has_restarted {
             return now;
         }
-        now.into_iter().zip(before).map(|((bound, now), (_, before))| (bound, now - before)).collect()
+        now.into_iter().zip(before).map(|(now, before)| Bucket { count: now.count - before.count, ..now }).collect()
     }
+}
+
+fn has_unknown_outcome(labels: &str) -> bool {
+    labels.contains("code=\"DeadlineExceeded\"")
 }
 
 fn is_payment(labels: &str) -> bool {
@@ -280,16 +269,8 @@ fn is_payment(labels: &str) -> bool {
 }
 
 /// Returns the histogram of payment latency, summed over all nodes.
-fn payments(nodes: &[Interval<'_>]) -> Vec<(f64, f64)> {
-    let mut all: Vec<(f64, f64)> = Vec::new();
-    for (bound, count) in nodes.iter().flat_map(|node| node.histogram("jangbu_call_duration_seconds", is_payment)) {
-        match all.iter_mut().find(|(known, _)| *known == bound) {
-            Some((_, sum)) => *sum += count,
-            None => all.push((bound, count)),
-        }
-    }
-    all.sort_by(|one, other| one.0.total_cmp(&other.0));
-    all
+fn payments(nodes: &[Interval<'_>]) -> Vec<Bucket> {
+    merge_buckets(nodes.iter().flat_map(|node| node.histogram("jangbu_call_duration_seconds", is_payment)))
 }
 
 /// Returns a counter's increase per second, summed over the nodes, or `None` if no node has two samples.
@@ -301,24 +282,28 @@ fn rate(nodes: &[Interval<'_>], name: &str, wanted: impl Fn(&str) -> bool, secon
     Some(grown.iter().sum::<f64>() / seconds)
 }
 
-/// Estimates a percentile from a histogram's upper bounds and cumulative counts, or returns `None` if it is empty.
+/// Estimates a percentile from a histogram's buckets, or returns `None` if the histogram is empty.
 /// Interpolates within a bucket, as Prometheus does. The result is at most the last finite bound.
-fn percentile(share: f64, cumulative: Vec<(f64, f64)>) -> Option<f64> {
-    let total = cumulative.last().map(|(_, count)| *count).filter(|count| *count > 0.0)?;
-    let wanted = share * total;
-    let mut lower = 0.0;
-    let mut below = 0.0;
-    for (bound, count) in cumulative {
-        if count >= wanted {
-            let within = if count > below { (wanted - below) / (count - below) } else { 1.0 };
-            return Some(if bound.is_finite() { lower + (bound - lower) * within } else { lower });
+fn percentile(share: f64, buckets: Vec<Bucket>) -> Option<f64> {
+    let total = buckets.last().map(|bucket| bucket.count).filter(|count| *count > 0.0)?;
+    let rank = share * total;
+    let mut lower_bound = 0.0;
+    let mut count_below = 0.0;
+    for Bucket { upper_bound, count } in buckets {
+        if count >= rank {
+            if !upper_bound.is_finite() {
+                return Some(lower_bound);
+            }
+            let share_of_bucket = if count > count_below { (rank - count_below) / (count - count_below) } else { 1.0 };
+            return Some(lower_bound + (upper_bound - lower_bound) * share_of_bucket);
         }
-        lower = bound;
-        below = count;
+        lower_bound = upper_bound;
+        count_below = count;
     }
     None
 }
 
+/// Compares the digests of the replicas that are at the same log index.
 fn replicas(statuses: &[&NodeStatus]) -> Replicas {
     let mut digests: BTreeMap<u64, BTreeSet<&str>> = BTreeMap::new();
     for status in statuses {
@@ -355,7 +340,11 @@ pub mod tests {
         follower.status.as_mut().unwrap().events_count = events;
         Sample {
             at,
-            nodes: vec![(leader, Some(Metrics::parse(&metrics))), (follower, None), (gone("10.0.0.3:7400"), None)],
+            nodes: vec![
+                NodeSample { node: leader, metrics: Some(Metrics::parse(&metrics)) },
+                NodeSample { node: follower, metrics: None },
+                NodeSample { node: gone("10.0.0.3:7400"), metrics: None },
+            ],
         }
     }
 

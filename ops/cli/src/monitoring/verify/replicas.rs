@@ -13,7 +13,10 @@ use jangbu_shared::{
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use crate::common::{connection::Global, nodes};
+use crate::common::{
+    connection::Global,
+    nodes::{self, Node},
+};
 
 #[derive(Debug, Serialize)]
 pub struct Replicas {
@@ -21,7 +24,7 @@ pub struct Replicas {
     pub log_index: u64,
     pub voters: usize,
     pub replicas: Vec<Replica>,
-    /// Nodes without a response, and why.
+    /// The error message of each node that returned no result.
     pub absent: Vec<String>,
 }
 
@@ -61,56 +64,64 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
     for _ in 0..ATTEMPTS_MAX {
         let nodes = nodes::ask_all(global).await?;
         nodes::check_any_answer(&nodes)?;
-        let answering: Vec<(String, &nodes::NodeStatus)> =
-            nodes.iter().filter_map(|node| Some((node.endpoint.clone(), node.status.as_ref()?))).collect();
-        let newest = answering.iter().map(|(_, status)| *status).max_by_key(|status| status.recency());
-        let newest = newest.expect("some answer");
-        let applied = answering.iter().map(|(_, status)| status.applied_index).max().unwrap_or(0);
+        let applied = highest_applied_index(&nodes);
         // Without traffic no later index is ever reached, so the first attempt uses the current one.
-        let index = applied + lead;
-        let mut replicas = Replicas {
-            log_index: index,
-            voters: newest.voters.len(),
-            replicas: Vec::new(),
-            absent: nodes.iter().filter_map(|node| node.error.clone()).collect(),
-        };
-        let mut asking = JoinSet::new();
-        for (endpoint, status) in &answering {
-            let operator = global.operator(endpoint)?;
-            let endpoint = endpoint.clone();
-            let node_id = status.node_id;
-            asking.spawn(async move { (endpoint, node_id, operator.verify(index).await) });
-        }
+        let attempt = recount_at(global, &nodes, applied + lead).await?;
 
-        // A node that has applied entries beyond the index responds with a conflict.
-        let mut is_past = false;
-        for (endpoint, node_id, answer) in asking.join_all().await {
-            match answer {
-                Ok(reply) => {
-                    replicas.replicas.push(Replica::new(node_id, newest.voters.contains(&node_id), endpoint, reply))
-                }
-                Err(failure) => {
-                    is_past |= failure.kind == Kind::Conflict;
-                    replicas.absent.push(failure.message);
-                }
-            }
-        }
-        replicas.replicas.sort_by_key(|replica| replica.node_id);
-        let is_unreached = lead > 0 && replicas.replicas.is_empty();
-        if !is_past && !is_unreached {
-            return Ok(replicas);
-        }
-        last = Some(replicas);
-        if !is_past {
+        if attempt.index_was_passed {
+            // Aim twice as far ahead as the log grew during this attempt. The nodes wait until they reach that index.
+            let applied_now = highest_applied_index(&nodes::ask_all(global).await?);
+            lead = (applied_now.saturating_sub(applied) * 2).min(LEAD_MAX);
+        } else if lead > 0 && attempt.results.replicas.is_empty() {
+            // No node has reached the index, probably because the traffic has paused.
             lead = 0;
-            continue;
+        } else {
+            return Ok(attempt.results);
         }
-        // Aim twice as far ahead as the log grew during this attempt. The nodes wait until they reach that index.
-        let now = nodes::ask_all(global).await?;
-        let applied_now = now.iter().filter_map(|node| Some(node.status.as_ref()?.applied_index)).max().unwrap_or(0);
-        lead = (applied_now.saturating_sub(applied) * 2).min(LEAD_MAX);
+        last = Some(attempt.results);
     }
     last.ok_or_else(|| Failure::general("no attempt was made"))
+}
+
+fn highest_applied_index(nodes: &[Node]) -> u64 {
+    nodes::statuses(nodes).map(|status| status.applied_index).max().unwrap_or(0)
+}
+
+/// The outcome of asking the nodes to recount at one log index.
+struct Attempt {
+    results: Replicas,
+    /// Whether a node refused because it had already applied entries beyond the index.
+    index_was_passed: bool,
+}
+
+/// Asks the nodes that returned a status to recount at `index`, concurrently. At least one must have a status.
+async fn recount_at(global: &Global, nodes: &[Node], index: u64) -> Result<Attempt, Failure> {
+    let voters = &nodes::newest_status(nodes).expect("some node has answered").voters;
+    let mut asking = JoinSet::new();
+    for node in nodes {
+        let Some(status) = &node.status else { continue };
+        let operator = global.operator(&node.endpoint)?;
+        let endpoint = node.endpoint.clone();
+        let node_id = status.node_id;
+        asking.spawn(async move { (endpoint, node_id, operator.verify(index).await) });
+    }
+
+    let mut replicas = Vec::new();
+    let mut absent: Vec<String> = nodes.iter().filter_map(|node| node.error.clone()).collect();
+    let mut index_was_passed = false;
+    for (endpoint, node_id, answer) in asking.join_all().await {
+        match answer {
+            Ok(reply) => replicas.push(Replica::new(node_id, voters.contains(&node_id), endpoint, reply)),
+            Err(failure) => {
+                index_was_passed |= failure.kind == Kind::Conflict;
+                absent.push(failure.message);
+            }
+        }
+    }
+    replicas.sort_by_key(|replica| replica.node_id);
+
+    let results = Replicas { log_index: index, voters: voters.len(), replicas, absent };
+    Ok(Attempt { results, index_was_passed })
 }
 
 /// The most entries by which the requested index is ahead, which keeps the nodes' wait to a few seconds.
@@ -144,12 +155,14 @@ impl Replica {
 }
 
 impl Replicas {
+    /// Returns whether all replicas have the same digest at the same log index, and their recounts confirm it. Returns
+    /// false if no replica responded.
     pub fn digests_are_equal(&self) -> bool {
-        let first = self.replicas.first().map(|replica| (&replica.digest, replica.log_index));
-        !self.replicas.is_empty()
-            && self.replicas.iter().all(|replica| {
-                replica.digest == replica.digest_recount && Some((&replica.digest, replica.log_index)) == first
-            })
+        let Some(first) = self.replicas.first() else { return false };
+        self.replicas.iter().all(|replica| {
+            let agrees_with_first = replica.digest == first.digest && replica.log_index == first.log_index;
+            agrees_with_first && replica.digest == replica.digest_recount
+        })
     }
 
     pub fn debits_equal_credits(&self) -> bool {

@@ -128,19 +128,22 @@ impl Arguments {
     }
 }
 
-/// Compares the recomputed digest with the restored one. If pending transfers have expired since, the node has new
-/// events, and its digest differs from the restored one.
+/// Fails unless the node's verification confirms the restore:
+/// * The digest that the node has recomputed equals the one that it keeps.
+/// * The kept digest equals the restored one. This check is skipped if the node has new events, which are the expiries
+///   of pending transfers.
+/// * Debits equal credits, and no account is over its limit.
 fn compare(restored: &Restored, verified: &VerifyReply) -> Result<(), Failure> {
-    let counted = text::hex(&verified.digest_recount);
+    let recomputed = text::hex(&verified.digest_recount);
     let kept = text::hex(&verified.digest);
-    let expired = verified.events_count > restored.events_count;
+    let has_new_events = verified.events_count > restored.events_count;
     let balanced = verified
         .totals
         .iter()
         .all(|sums| sums.debits_posted == sums.credits_posted && sums.debits_pending == sums.credits_pending);
-    let why = if counted != kept {
-        format!("the node recomputed digest {counted}, but keeps {kept}")
-    } else if !expired && kept != restored.digest {
+    let why = if recomputed != kept {
+        format!("the node recomputed digest {recomputed}, but keeps {kept}")
+    } else if !has_new_events && kept != restored.digest {
         format!("the node has digest {kept}, but {} was restored", restored.digest)
     } else if !balanced || verified.accounts_over_limit > 0 {
         "debits don't equal credits, or an account is over its limit".to_owned()
