@@ -72,6 +72,16 @@ start_cluster() {
     JANGBU_TOKEN=$(cat "$work/token")
 }
 
+# Runs a test that can pass only once on a cluster. If it fails, the cluster is discarded, and a retry gets a new one.
+on_cluster() {
+    start_cluster
+    "$@" && return
+    jangbu dev stop --dir "$CLUSTER" >/dev/null
+    rm -r "$CLUSTER" "$work"/token*
+    unset CLUSTER JANGBU_CA JANGBU_TOKEN
+    return 1
+}
+
 # The scripts mostly wait, so the languages run at the same time.
 test_scripts() {
     say "scripts, and planted bugs: the doubt is forgotten; a retry has a new id"
@@ -192,14 +202,18 @@ test_packages() {
 test_recipes() {
     say "the recipes"
     start_cluster
-    retried conformance/recipes.py
+    retried on_cluster conformance/recipes.py
 }
 
 test_contract() {
     say "the OpenAPI document against a node"
     start_cluster
+    retried on_cluster check_contract
+}
+
+check_contract() {
     # Its generated requests name any ledger.
-    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) retried "$clients/conformance/contract.py")
+    (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
 }
 
 [ $# -gt 0 ] || set -- --scripts --recipes --contract --proxy --load --packages

@@ -25,7 +25,12 @@ export function test(name, ...optionsAndBody) {
     } catch (error) {
       console.error(`"${name}" has failed, and runs once more:`, error);
       if (RETRIED_TESTS) appendFileSync(RETRIED_TESTS, `${name}\n`);
-      await body(context);
+      try {
+        await body(context);
+      } catch {
+        // The second attempt may have failed only because of what the first left in the cluster.
+        throw error;
+      }
     }
   });
 }

@@ -69,7 +69,7 @@ def main():
 
     for test in failed_twice:
         print(f"FAILED {test}")
-    print(f"{len(tests) - len(failed_twice)} of {len(tests)} tests passed, {len(failed_once)} were retried")
+    print(f"{len(tests)} tests: {len(failed_twice)} failed, {len(failed_once)} retried")
     sys.exit(1 if failed_twice else 0)
 
 

@@ -241,7 +241,9 @@ impl Client {
     pub async fn create_accounts(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
-            match self.create_accounts_now(accounts).await {
+            let reply = self.create_accounts_now(accounts).await;
+            let outcome = reply.and_then(|reply| check_admitted(|| account_ids(accounts), reply, &timer));
+            match outcome {
                 Ok(created) => return Ok(created),
                 Err(error) => timer.wait_or_give_up(error).await?,
             }
@@ -249,15 +251,17 @@ impl Client {
     }
 
     /// Creates accounts with one request, and its retries within the deadline.
-    async fn create_accounts_now(&self, accounts: &[Account]) -> Result<Created<CreateAccountStatus>, ClientError> {
-        let ids = || -> Vec<u128> { accounts.iter().map(|account| account.id.0).collect() };
+    async fn create_accounts_now(
+        &self,
+        accounts: &[Account],
+    ) -> Result<Reply<Created<CreateAccountStatus>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit| {
             let request = limit.request(convert::accounts_to_wire(accounts));
             async move { stub(&node).create_accounts(request).await }
         };
-        let reply = self.write(Kind::Write, ids, send).await?;
+        let reply = self.write(Kind::Write, || account_ids(accounts), send).await?;
         let created = self.finish_write(reply.value.applied_at, &reply.value.results, accounts.len())?;
-        check_admitted(ids, Reply { value: created, in_doubt: reply.in_doubt })
+        Ok(Reply { value: created, in_doubt: reply.in_doubt })
     }
 
     /// Creates 1 to [`EVENTS_MAX`](crate::EVENTS_MAX) transfers, and waits for a quorum.
@@ -277,7 +281,7 @@ impl Client {
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
             let reply = batcher.call(self, transfers).await;
-            let outcome = reply.and_then(|reply| check_admitted(|| transfer_ids(transfers), reply));
+            let outcome = reply.and_then(|reply| check_admitted(|| transfer_ids(transfers), reply, &timer));
             match outcome {
                 Ok(created) => return Ok(created),
                 Err(error) => timer.wait_or_give_up(error).await?,
@@ -585,6 +589,10 @@ fn check_not_before(floor: &SessionToken, at: Option<ReadAt>) -> Result<(), Stat
     }
 }
 
+fn account_ids(accounts: &[Account]) -> Vec<u128> {
+    accounts.iter().map(|account| account.id.0).collect()
+}
+
 fn transfer_ids(transfers: &[Transfer]) -> Vec<u128> {
     transfers.iter().map(|transfer| transfer.id.0).collect()
 }
@@ -599,12 +607,13 @@ fn transfer_ids(transfers: &[Transfer]) -> Vec<u128> {
 fn check_admitted<S: CreateStatus>(
     ids: impl FnOnce() -> Vec<u128>,
     reply: Reply<Created<S>>,
+    timer: &RetryTimer,
 ) -> Result<Created<S>, ClientError> {
     let results = &reply.value.results;
     let limit_of = |result: &CreateResult<S>| reason::of_not_admitted(result.status.code());
     let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
     let error = ClientError::at_limit(limit);
-    if reply.in_doubt {
+    if reply.in_doubt || timer.is_in_doubt() {
         return Err(ClientError::OutcomeUnknown { ids: ids(), message: error.to_string() });
     }
     // The code is the same for accounts and transfers.

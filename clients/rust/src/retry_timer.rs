@@ -59,6 +59,11 @@ impl RetryTimer {
         Ok(())
     }
 
+    /// Returns whether an earlier call has had an unknown outcome, and so may still take effect.
+    pub fn is_in_doubt(&self) -> bool {
+        self.ids_in_doubt.is_some()
+    }
+
     /// Returns the last error, unless that error would hide an earlier unknown outcome.
     fn final_error(&self, last: ClientError) -> ClientError {
         match &self.ids_in_doubt {
@@ -77,8 +82,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        Account, AccountId, Amount, Client, ClientConfig,
-        fake::{Act, Cluster, no_leader, payment, unknown},
+        Account, AccountId, Amount, Client, ClientConfig, Transfer,
+        fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, no_leader, payment, unknown},
         reason,
     };
 
@@ -131,5 +136,14 @@ mod tests {
         let outcome = retrying_client(&cluster).create_transfers(&[payment(1, 15)]).await;
         assert!(matches!(&outcome, Err(ClientError::OutcomeUnknown { ids, .. }) if *ids == [1]), "{outcome:?}");
         assert_eq!(cluster.nodes[0].received().len(), 3, "only transient errors are retried");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unknown_outcome_is_not_hidden_by_a_repetition_that_is_admitted_in_part() {
+        let cluster = Cluster::start(1).await;
+        cluster.nodes[0].script([Act::Fail(unknown())]);
+        let transfers = [payment(1, 15), Transfer { ledger: LEDGER_AT_ITS_QUOTA, ..payment(2, 1) }];
+        let outcome = retrying_client(&cluster).create_transfers(&transfers).await;
+        assert!(matches!(outcome, Err(ClientError::OutcomeUnknown { .. })), "{outcome:?}");
     }
 }

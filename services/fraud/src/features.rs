@@ -523,6 +523,18 @@ mod tests {
     }
 
     #[test]
+    fn a_first_payment_has_no_recent_predecessor_on_a_clock_that_starts_at_zero() {
+        let mut ledger = Ledger::new();
+        let account = |id: u16| Account { id: AccountId(id.into()), code: id / 10, ..Account::default() };
+        let transfer =
+            Transfer { amount: Amount(400), code: PAYMENT, timestamp: 600_000_000_000, ..Transfer::default() };
+        let event = Event { transfer: &transfer, payer: &account(WALLET), payee: &account(SHOP) };
+        let values = ledger.windows.observe(&ledger.config, &ledger.verdicts, event).unwrap_or_default();
+        let features: Features = ledger.config.features.iter().cloned().zip(values).collect();
+        check(&features, "payer.minutes_since_payment=43200 payer.minutes_since_funding=43200");
+    }
+
+    #[test]
     fn a_payer_counts_once_in_a_signal_and_once_a_day_in_a_baseline() {
         let mut ledger = Ledger::new();
         for time in [0, 1, 2, 2 * DAY] {

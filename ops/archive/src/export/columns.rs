@@ -49,7 +49,7 @@ pub struct Column<R: 'static> {
 /// The type of a numeric column, which decides how each file format writes it.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// A value of 128 bits without arithmetic meaning.
+    /// A value that may use all of its 128 bits, and isn't summed.
     Id,
     /// An amount of money, of 128 bits.
     Amount,
@@ -185,7 +185,8 @@ impl Record for Transfer {
         },
         Column {
             name: "limit",
-            kind: Kind::Amount,
+            // "Unlimited" is 2^128 - 1, which no Parquet decimal holds, and the transfer is in every later export.
+            kind: Kind::Id,
             get: |row| row.limit().unwrap_or(Amount::ZERO).0,
             set: |row, cell| {
                 let limit = limit_in_cell(cell, row.flags);

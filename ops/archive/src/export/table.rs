@@ -275,6 +275,14 @@ mod tests {
     }
 
     #[test]
+    fn a_transfer_that_once_set_the_greatest_limit_does_not_prevent_a_parquet_export() {
+        let directory = Directory::new("unlimited");
+        let rows = [Transfer::setting_limit(TransferId(8), AccountId(1), AccountId(2), Amount::MAX)];
+        write(Format::Parquet, &directory.0, &rows).unwrap();
+        assert_eq!(read::<Transfer>(Format::Parquet, &directory.0).unwrap(), rows);
+    }
+
+    #[test]
     fn an_amount_beyond_38_digits_needs_csv() {
         let directory = Directory::new("wide");
         let rows = [Transfer { amount: Amount::MAX, ..Transfer::default() }];
