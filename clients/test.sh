@@ -77,7 +77,7 @@ on_cluster() {
     start_cluster
     "$@" && return
     jangbu dev stop --dir "$CLUSTER" >/dev/null
-    rm -r "$CLUSTER" "$work"/token*
+    rm -r "$CLUSTER" "$work"/*token*
     unset CLUSTER JANGBU_CA JANGBU_TOKEN
     return 1
 }

@@ -27,7 +27,8 @@ export function test(name, ...optionsAndBody) {
       if (RETRIED_TESTS) appendFileSync(RETRIED_TESTS, `${name}\n`);
       try {
         await body(context);
-      } catch {
+      } catch (secondError) {
+        console.error(`"${name}" has failed again:`, secondError);
         // The second attempt may have failed only because of what the first left in the cluster.
         throw error;
       }

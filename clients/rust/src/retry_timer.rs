@@ -20,7 +20,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The retry timeout of one call, and what the call's failures have shown so far.
 ///
 /// Most callers only need [`Client::with_retry_timeout`](crate::Client::with_retry_timeout), which uses this timer. Use
-/// the timer directly to see each error, or to choose the pause.
+/// the timer directly to see each error, or to choose the pause. Then a result with `quota_exceeded` or
+/// `low_disk_space` is final only if [`RetryTimer::is_in_doubt`] is false.
 #[derive(Debug)]
 pub struct RetryTimer {
     started_at: Instant,

@@ -163,7 +163,7 @@ fn calendar_date(text: &str) -> Option<u32> {
     let month = number / 100 % 100;
     let day = number % 100;
     let days = match month {
-        2 => 28 + u32::from(year % 4 == 0),
+        2 => 28 + u32::from(year.is_multiple_of(4)),
         4 | 6 | 9 | 11 => 30,
         1..=12 => 31,
         _ => 0,

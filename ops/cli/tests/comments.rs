@@ -46,7 +46,7 @@ fn is_too_wide_comment(line: &str, markers: &[&str]) -> bool {
     }
     let words: Vec<&str> = line.split_whitespace().collect();
     match words.as_slice() {
-        [first, "|", ..] if markers.contains(first) => false,
+        [first, second, ..] if markers.contains(first) && second.starts_with('|') => false,
         [first, ..] if markers.contains(first) => true,
         _ => words.contains(&markers[0]),
     }

@@ -28,7 +28,7 @@
 
 use jangbu_client::{Account, AccountFlags, AccountId, Amount, Transfer, TransferFlags, TransferId};
 
-use crate::{note::Serial, secret::Secret, terms::Day};
+use crate::{day::Day, secret::Secret, serial::Serial};
 
 /// The bits of an account's id below its kind.
 const DERIVED_BITS: u32 = 120;

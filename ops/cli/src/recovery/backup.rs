@@ -191,9 +191,3 @@ fn list_text(listed: &Listed) -> String {
 pub fn megabytes(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
-
-/// Returns the current user, for the audit trail of a cluster that isn't running.
-pub fn operator_name() -> String {
-    let named = ["USER", "LOGNAME"].into_iter().find_map(|name| std::env::var(name).ok());
-    format!("{} (offline)", named.as_deref().unwrap_or("-"))
-}

@@ -30,7 +30,6 @@ use tokio::{net::TcpStream, time::timeout};
 use crate::{
     common::connection::Global,
     monitoring::inspect::{self, DataDir},
-    recovery::backup,
 };
 
 /// The time limit for a connection to another member, which is on the same network or lost.
@@ -186,7 +185,7 @@ impl Arguments {
         let lost: Vec<String> =
             survivor.voters.iter().filter(|id| **id != survivor.node_id).map(ToString::to_string).collect();
         let record = AuditNote {
-            actor: backup::operator_name(),
+            actor: super::operator_name(),
             action: ACTION.into(),
             detail: format!("single member after entry {}, without nodes {}", survivor.last_index, lost.join(", ")),
             time: clock::now_ns(),

@@ -2,7 +2,7 @@
 //!
 //! | kind | physical | logical |
 //! |---|---|---|
-//! | id, user data, a transfer's limit | FIXED_LEN_BYTE_ARRAY(16), big-endian | none: bytes, which sort as the numbers do |
+//! | id, `user_data_128`, a transfer's limit | FIXED_LEN_BYTE_ARRAY(16), big-endian | none: bytes, which sort as the numbers do |
 //! | amount | FIXED_LEN_BYTE_ARRAY(16), big-endian | DECIMAL(38, 0) |
 //! | number | INT64, INT32 | INTEGER(64, 32 or 16 bits, unsigned) |
 //! | flags | BYTE_ARRAY | STRING: the names, joined by a bar |

@@ -55,7 +55,7 @@ pub struct Ledger {
 
 const ATTEMPTS_MAX: u32 = 8;
 
-/// Asks all nodes to recount at one log index, and returns their results. If none of [`ATTEMPTS_MAX`] attempts finds an
+/// Asks all nodes to recount at one log index, and returns their results. If none of `ATTEMPTS_MAX` attempts finds an
 /// index that suits the nodes, returns the incomplete results of the last attempt.
 pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
     // The number of entries by which the requested index is ahead of the highest applied index.

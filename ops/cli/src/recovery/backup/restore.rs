@@ -42,7 +42,7 @@ use serde::Serialize;
 use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES},
-    operator_name, verify,
+    verify,
 };
 use crate::common::{
     connection::Global,
@@ -554,7 +554,12 @@ impl Restorer<'_> {
     async fn create_cluster(&mut self, at: LogId, node: NodeInfo, detail: String) -> Result<Identity, Failure> {
         let identity = self.restoring.identity();
         check_node_id(identity.node_id, self.restoring.highest_node_id())?;
-        let record = AuditNote { actor: operator_name(), action: "backup restore".into(), detail, time: now_ns() };
+        let record = AuditNote {
+            actor: crate::recovery::operator_name(),
+            action: "backup restore".into(),
+            detail,
+            time: now_ns(),
+        };
         let node = NodeInfo {
             incarnation: identity.incarnation,
             cluster_version_max: jangbu_raft_store::control::VERSION_MAX,
