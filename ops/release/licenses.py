@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Prints the licences of the third-party code in the given programs, with their texts. Run it in the repository's root.
+"""Prints the licences of the third-party code in the given programs, with their texts.
+
+Run it in the repository's root.
 """
 
 import argparse

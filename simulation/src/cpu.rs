@@ -4,7 +4,7 @@
 //! as the CPU needs for that; longer if other connections wait, too. Clients and peers have a core each, as a node has
 //! threads for each.
 //!
-//! Not here: what the work really costs, and how a kernel schedules threads (`ops/overload.sh` measures both).
+//! Not here: what the work really costs, and how a kernel schedules threads (`jangbu-lab overload` measures both).
 
 use std::{
     io, mem,

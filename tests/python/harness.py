@@ -106,8 +106,7 @@ class Process:
 
 
 def interrupt_pipeline(directory, text, *command):
-    """Runs a command that reads `text` from the file `pipe`, which ends right after a signal, as in a shell's pipeline.
-    """
+    """Runs a command that reads `text` from the file `pipe`, which ends right after a signal, as in a pipeline."""
 
     def open_pipe():
         process.check_running()

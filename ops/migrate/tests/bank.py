@@ -214,7 +214,9 @@ class Bank(World):
         self.jangbu("transfer", "create", *fields, *options)
 
     def create(self, rows, columns=""):
-        """Creates transfers in Jangbu alone. A row is `id,payer,payee,cents`, and then has `columns`, such as `,flags`.
+        """Creates transfers in Jangbu alone.
+
+        A row is `id,payer,payee,cents`, followed by `columns` such as `,flags`.
         """
         lines = "".join(f"{row},{LEDGER},1\n" for row in rows)
         (self.directory / "new.csv").write_text(
@@ -286,8 +288,7 @@ class Load:
 
 
 class Proxy(contextlib.ExitStack):
-    """Forwards TCP, by default to PostgreSQL. Once it is cut, it drops all bytes and closes nothing, like a dead link.
-    """
+    """Forwards TCP, by default to PostgreSQL. Once cut, it drops all bytes and closes nothing, like a dead link."""
 
     def __init__(self, server_port=None):
         super().__init__()
@@ -301,8 +302,7 @@ class Proxy(contextlib.ExitStack):
         self.is_cut = True
 
     def before(self, message, pattern, action):
-        """Calls `action` once, before it forwards the "request" that completes the pattern, or the "response" to that.
-        """
+        """Calls `action` once, before it forwards the "request" that completes the pattern, or its "response"."""
         self.trap = message, re.compile(pattern, re.S), action
 
     def keep(self, link):

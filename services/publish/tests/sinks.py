@@ -192,8 +192,7 @@ class Nats:
         return self.call("STREAM.INFO.EVENTS")["state"]["messages"]
 
     def reader(self):
-        """Creates a pull consumer at the stream's start, and returns a function that yields its next `count` messages.
-        """
+        """Creates a pull consumer at the stream's start. Returns a function that yields its next `count` messages."""
         name = os.urandom(4).hex()
         config = dict(durable_name=name, ack_policy="none")
         self.call(f"CONSUMER.DURABLE.CREATE.EVENTS.{name}", stream_name="EVENTS", config=config)

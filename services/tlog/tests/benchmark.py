@@ -1,4 +1,6 @@
-"""Measures jangbu-tlog on a cluster of three nodes with TLS, with the log in a directory. run.sh --benchmark runs it.
+"""Measures jangbu-tlog on a cluster of three nodes with TLS, with the log in a directory.
+
+run.sh --benchmark runs it.
 """
 
 import random
