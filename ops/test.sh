@@ -9,12 +9,13 @@
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
 #       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
-#       web        the console and the voucher pages, in a browser; paper vouchers and settlement
+#       console    the console, in a browser
+#       vouchers   the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
-#   ops/test.sh all        the default and all of these, as CI runs them
-#   ops/test.sh nightly    advisories, all faults, fuzzing, planted bugs, fresh seeds with openraft's assertions;
-#                          hours, as root
+#   ops/test.sh all        what CI runs: the default and all of these but vouchers and budget
+#   ops/test.sh nightly    vouchers, budget, advisories, all faults, fuzzing, planted bugs, fresh seeds with
+#                          openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
@@ -80,9 +81,13 @@ suite_migration() {
     stage "migration" ops/migrate/tests/run.sh
 }
 
-suite_web() {
+suite_console() {
     build_for "all programs" --bins
     stage "console" ops/cli/tests/console/run.sh
+}
+
+suite_vouchers() {
+    build_for "all programs" --bins
     stage "voucher page" services/vouchers/tests/page/run.sh
     stage "paper vouchers and settlement" services/vouchers/tests/acceptance/run.sh
 }
@@ -101,11 +106,13 @@ suite_sim() {
 
 suite_all() {
     local suite
-    for suite in default lint cluster clients events migration web budget sim; do "suite_$suite"; done
+    for suite in default lint cluster clients events migration console sim; do "suite_$suite"; done
 }
 
 suite_nightly() {
     local first=$((RANDOM * 100000))
+    suite_vouchers
+    suite_budget
     stage "security advisories" deny advisories
     stage "all faults" tests/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600

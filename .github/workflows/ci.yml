@@ -47,7 +47,7 @@ jobs:
         suite: >-
           ${{ fromJSON(github.event_name == 'schedule'
             && '["nightly"]'
-            || '["default", "lint", "cluster", "clients", "events", "migration", "web", "budget", "sim"]') }}
+            || '["default", "lint", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim"]') }}
     container:
       image: rust:1.95.0-bookworm
       # The end-to-end tests create network namespaces and mount file systems.
