@@ -5,7 +5,7 @@
 #   clients/test.sh           all parts
 #   clients/test.sh --PART…   only these:
 #     --scripts    the scripts of conformance/, and planted bugs that they must find
-#     --load       5,000 calls at once with each library, also while the leader is killed
+#     --load       5,000 calls at once with each library, also while the leader is killed; retries of transactions
 #     --packages   builds and installs each package, pays with it, and kills its example service while that pays
 #     --recipes    the code of docs/guides/recipes
 #     --contract   the OpenAPI document against a node, with schemathesis
@@ -115,8 +115,8 @@ scripts_python() {
 scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have
-    # certificates and connections of their own.
-    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70)' node --conditions=browser typescript/test/vectors.js
+    # certificates and connections of their own, and must have no secret.
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70|80)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
     # shellcheck disable=SC2016 # the template is JavaScript's
@@ -137,10 +137,11 @@ scripts_java() {
 }
 
 test_load() {
-    say "bursts of calls, and killed leaders"
+    say "transactions after a crash, bursts of calls, and killed leaders"
     start_cluster
     for language in python typescript java; do
         local -n command=runner_$language
+        retried conformance/transactions.py "${command[@]}"
         retried conformance/load.py "${command[@]}"
     done
 }

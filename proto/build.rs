@@ -18,6 +18,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     fs::write(out.join("client_api.bin"), protox::compile(CLIENT_API, ["."])?.encode_to_vec())?;
 
     let all = protox::compile(CLIENT_API.iter().chain(PEER_API), ["."])?;
-    tonic_prost_build::configure().bytes(".").codec_path("crate::codec::CheckedCodec").compile_fds(all)?;
+    tonic_prost_build::configure()
+        .bytes(".")
+        // Decoding copies each transfer, so the fields that few transfers have take only a pointer's space.
+        .boxed(".jangbu.v1.Transfer.leg")
+        .boxed(".jangbu.v1.Transfer.limit")
+        .boxed(".jangbu.v1.Transfer.original_id")
+        .extern_path(".jangbu.v1.Uint128", "crate::uint128::Uint128")
+        .codec_path("crate::codec::CheckedCodec")
+        .compile_fds(all)?;
     Ok(())
 }

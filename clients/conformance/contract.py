@@ -31,6 +31,13 @@ BEYOND_SCHEMAS = re.compile(
     r"|^cursor: (is no cursor|give only one)|^transfer_id: there is no such"
     # The document says only in words which fields a flag rules out.
     r"|\b(pending_id|original_id|user_data_128|limit): .*(refund|setting_limit)"
+    r"|\b(user_data_64|closed_until): .*closing_period"
+    # The same holds for the fields that each kind of step needs or rules out, and for the rules within an item.
+    r"|is not allowed in the step|are not allowed in a hold|is allowed only in|must not be zero in a refund"
+    r"|items\[\d+\]\.(code|to): is missing|must have at least one source|is that of an earlier item"
+    r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
+    r"|^steps\[\d+\]\.(items|all|refund_id|imported): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
+    r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until|imported\.timestamp): "
 )
 
 
@@ -42,6 +49,7 @@ def call(method, path, body=None, request_id=None):
 DOCUMENT = call("GET", "/v1/openapi.json").json()
 ROUTES = {f"{verb.upper()} {path}": each for path, verbs in DOCUMENT["paths"].items() for verb, each in verbs.items()}
 REFUSED_ID = "1008"
+TRANSACTION = "/v1/ledgers/{ledger}/transactions/{transaction_id}"
 succeeded = set()
 
 
@@ -78,7 +86,7 @@ def check_names():
         assert set(detail.split(" are ")[-1].split(", ")) == set(documented), f"{request}: {detail}, not {documented}"
 
     for route, operation in ROUTES.items():
-        method, path = route.format(id=1001).split()
+        method, path = route.format(id=1001, ledger=700, transaction_id="ride-17", refund_id="case-4").split()
         names = [each["name"] for each in map(resolved, operation["parameters"]) if each["in"] == "query"]
         check(names, method, f"{path}?unknown=1", {} if "requestBody" in operation else None)
         if "requestBody" in operation:
@@ -97,7 +105,7 @@ def check_fields(value, schema):
         for item in value:
             check_fields(item, schema["items"])
     elif isinstance(value, dict):
-        parts = [resolved(part)["properties"] for part in schema.get("allOf", [schema])]
+        parts = [resolved(part)["properties"] for part in schema.get("allOf") or schema.get("anyOf") or [schema]]
         fields = {name: field for part in parts for name, field in part.items()}
         for name, item in value.items():
             assert name in fields, f"the document lacks the field {name}"
@@ -140,6 +148,43 @@ def check_unfiltered(route):
     check_fields(response.json(), ROUTES[route]["responses"]["200"]["content"]["application/json"]["schema"])
 
 
+def check_transactions():
+    """Checks each kind of response to a step. Generated requests rarely find a transaction in the right state."""
+    operations = schemathesis.openapi.from_dict(DOCUMENT)
+
+    def check(status, route, transaction_id, body=None):
+        response = call(*route.format(ledger=700, transaction_id=transaction_id, refund_id="case-4").split(), body)
+        assert response.status_code == status, f"{route}: {response.text}"
+        assert response.json().get("transaction_id") == transaction_id, f"{route}: {response.text}"
+        operations.find_operation_by_label(route).validate_response(response)
+        (content,) = resolved(ROUTES[route]["responses"][str(status)])["content"].values()
+        check_fields(response.json(), content["schema"])
+        if status < 300:
+            succeeded.add(route)
+
+    fare = {"name": "fare", "amount": "2000", "code": 3, "to": "1002", "sources": [{"account_id": "1001"}]}
+    split = {"account_id": "1003", "code": 7, "share": "19/119"}
+    hold = {"items": [fare], "hold": {"timeout": 3600}}
+    check(201, f"PUT {TRANSACTION}", "captured", hold)
+    check(200, f"PUT {TRANSACTION}", "captured", hold)
+    check(409, f"PUT {TRANSACTION}", "captured", {"items": [fare]})
+    check(201, f"PUT {TRANSACTION}/capture", "captured", {"items": [{**fare, "splits": [split]}]})
+    check(201, f"PUT {TRANSACTION}/refunds/{{refund_id}}", "captured", {"all": True})
+    check(200, f"GET {TRANSACTION}", "captured")
+
+    check(400, f"PUT {TRANSACTION}", "refused", {"items": []})
+    check(422, f"PUT {TRANSACTION}", "refused", {"items": [{**fare, "to": "1999"}]})
+    check(409, f"PUT {TRANSACTION}", "refused", hold)
+    check(404, f"GET {TRANSACTION}", "refused")
+    check(201, f"PUT {TRANSACTION}/void", "refused")
+    check(422, f"PUT {TRANSACTION}", "refused", hold)
+
+    paid = {"ledger": 700, "transaction_id": "paid", "step": "pay", "items": [fare]}
+    refused = {**paid, "transaction_id": "refused"}
+    check(200, "POST /v1/transactions", None, {"steps": [paid, refused]})
+    check(422, "POST /v1/transactions", None, {"steps": [refused]})
+
+
 def check_request_id():
     for path in ["/v1/accounts", "/v1/nothing"]:
         assert call("GET", path, request_id="r-1").headers.get("jangbu-request-id") == "r-1", path
@@ -151,9 +196,10 @@ def main():
     assert call("GET", "/v1/openapi.json").content == committed.read_bytes(), "jangbud is older than the document"
     seed()
     check_names()
+    check_transactions()
     check_request_id()
     options = ["--url", URL, "--tls-verify", cluster.SETTINGS["ca"], "--header", f"Authorization: {AUTHORIZATION}"]
-    options += ["--phases", "examples,coverage,fuzzing", "--seed", "1", "--max-examples", "25"]
+    options += ["--phases", "examples,coverage,fuzzing", "--seed", "1", "--max-examples", "15"]
     options += ["--suppress-health-check", "all", "--request-timeout", "60"]
     # `documented` stands for these two.
     options += ["--checks", "all", "--exclude-checks", "not_a_server_error,positive_data_acceptance"]

@@ -23,6 +23,8 @@ from datetime import datetime
 from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
+import steps
+
 DIRECTORY = Path(__file__).parent
 #: Covers a stall of over a second on a busy machine.
 STRETCH = 3
@@ -39,13 +41,17 @@ class Request:
         rest = urlencode([(name, canonical(value)) for name, value in query if name != "timeout"], safe=":")
         self.path = url.path + (f"?{rest}" if rest else "")
         self.timeout = dict(query).get("timeout")
-        id_in_path = re.match(r"/v1/\w+/(\d+)", url.path)
+        id_in_path = re.match(r"/v1/(?:accounts|transfers)/(\d+)", url.path)
         #: The fields with which a node's response names the id in the path.
         self.named = {"id": id_in_path[1]} if id_in_path else {}
+        if transaction_in_path := steps.PATH.fullmatch(url.path):
+            self.named = {"transaction_id": transaction_in_path[2]}
         content = json.loads(body or "{}")
+        self.steps = steps.of_request(method, url.path, content)
         self.ids, self.transfers = content.get("ids", []), content.get("transfers", [])
+        ids = [*dict.fromkeys(self.ids), *map(marked_id, self.transfers), *steps.names(content.get("steps", []))]
         #: What scripts call it: the method, the path, and the ids in the body, with `+` after those that are linked.
-        self.name = " ".join([method, self.path, *dict.fromkeys(self.ids), *map(marked_id, self.transfers)])
+        self.name = " ".join([method, self.path, *ids])
         if method == "PUT" and url.path.startswith("/v1/transfers/"):
             self.transfers = [{"id": url.path.split("/")[-1], **content}]
 
@@ -77,6 +83,10 @@ def expanded(answer, request):
         body = {**request.named, "status": answer["result"], "timestamp": "1766000000000000001", "log_index": "7"}
         body["amount"] = answer.get("amount", TRANSFER["amount"])
         return {**answer, "status": 201 if answer["result"] == "created" else 200, "json": body}
+    if "step" in answer:
+        return {**answer, **steps.response(request.steps[0], answer["step"])}
+    if "steps" in answer:
+        return {**answer, "status": 200, "json": {"results": list(map(steps.result, request.steps, answer["steps"]))}}
     if "statuses" in answer:
         pairs = zip(request.transfers, answer["statuses"])
         results = [{"id": transfer["id"], "status": status, "timestamp": "5"} for transfer, status in pairs]
@@ -100,6 +110,8 @@ def expanded(answer, request):
 def whole(call):
     """A call as the runner reads it: without its result, and without abbreviations."""
     call = {key: value for key, value in call.items() if key != "result"}
+    if "transaction_id" in call:
+        return steps.with_defaults(call)
     if "count" in call:
         ids = [str(id) for id in range(1, call.pop("count") + 1)]
         large = [{"id": id, "memo": "m" * 255} for id in ids]
@@ -111,6 +123,19 @@ def whole(call):
     if call["call"] == "together":
         call["calls"] = [whole(inner) for inner in call["calls"]]
     return call
+
+
+def repeated(value):
+    """Returns a part of a script, in whose lists each element with `"times": N` stands N times."""
+    if isinstance(value, dict):
+        return {name: repeated(field) for name, field in value.items() if name != "times"}
+    if not isinstance(value, list):
+        return value
+    elements = []
+    for element in value:
+        times = element.get("times", 1) if isinstance(element, dict) else 1
+        elements += [repeated(element)] * times
+    return elements
 
 
 def flattened(calls):
@@ -306,7 +331,7 @@ class Script:
             }
 
         self.requests, self.stretch = [], stretch
-        self.script = json.loads(path.read_bytes(), object_pairs_hook=stretched)
+        self.script = repeated(json.loads(path.read_bytes(), object_pairs_hook=stretched))
         self.calls = [whole(call) for call in self.script["calls"]]
         tls = credentials.node if self.script.get("tls") else None
         nodes = enumerate(deepcopy(self.script.get("nodes", [])))
@@ -356,6 +381,7 @@ class Script:
             wanted = sorted(f"{index} {name}" for index, node in nodes for name in node for _ in node[name])
             asked.sort()
             yield from self.altered_transfers()
+        yield from self.altered_steps()
         if not matches(wanted, asked):
             yield "it must ask\n      " + "\n      ".join(wanted) + "\n    and asked\n      " + "\n      ".join(asked)
         named = [request.headers.get("jangbu-cluster-id") for request in self.requests]
@@ -387,6 +413,13 @@ class Script:
             text = template.format(*(node.address for node in self.nodes))
             if text not in message:
                 yield f"call {index}: its error must say {text!r}, and says {message!r}"
+
+    def altered_steps(self):
+        given = [steps.of_call(call) for call in flattened(self.calls) if call["call"] in steps.BODIES]
+        for request in self.requests:
+            for step in request.steps:
+                if step not in given:
+                    yield f"{request} has a step that no call has: {json.dumps(step)}"
 
     def altered_transfers(self):
         calls = flattened(self.calls)

@@ -1,30 +1,88 @@
 #!/usr/bin/env python3
-"""Runs the `python` and `sh` blocks of docs/guides/recipes on the real cluster, as one program, in index order."""
+"""Runs each page of docs/guides/recipes, and the ride of the repository's README, on the real cluster.
+
+A page's `python` and `sh` blocks are a program of their own, which can import the index page's code as `common`. The
+rows of a page's tables of postings must be among the transfers that the page books, in the same order.
+"""
 
 import os
 import re
 import subprocess
+import sys
 from pathlib import Path
+from types import ModuleType
 
-from cluster import dev
+import jangbu
+from cluster import NODES, dev
 
-RECIPES = Path(__file__).resolve().parents[2] / "docs/guides/recipes"
+ROOT = Path(__file__).resolve().parents[2]
+INDEX = ROOT / "docs/guides/recipes/README.md"
 
-pages = ["README.md", *re.findall(r"^\d+\. \[.*?\]\((.*?)\)", (RECIPES / "README.md").read_text("utf-8"), re.M)]
-assert sorted(pages) == sorted(page.name for page in RECIPES.glob("*.md")), "the index must list each page once"
 
-# The shell of the tutorial, beside ./jangbu-dev.
-os.chdir(Path(os.environ["CLUSTER"]).parent)
-os.environ.update(dev("env"))
+def main():
+    pages = [INDEX.with_name(name) for name in re.findall(r"^- \[.*?\]\((.*?)\)", INDEX.read_text("utf-8"), re.M)]
+    assert sorted([INDEX, *pages]) == sorted(INDEX.parent.glob("*.md")), "the index must list each page once"
 
-program = {}
-for page in pages:
-    text = (RECIPES / page).read_text("utf-8")
-    for block in re.finditer(r"^```(python|sh)\n(.*?)^```", text, re.M | re.S):
+    # This is the shell of the tutorial, beside ./jangbu-dev. Its certificate is valid for all ledgers.
+    os.chdir(Path(os.environ["CLUSTER"]).parent)
+    shell = dev("env")
+    os.environ.update(shell)
+    client = jangbu.Client(NODES, ca=shell["JANGBU_CA"], certificate=shell["JANGBU_CERT"], key=shell["JANGBU_KEY"])
+
+    sys.modules["common"] = ModuleType("common")
+    run(INDEX, vars(sys.modules["common"]))
+    for page in pages:
+        newest = next(client.query_transfers(reversed=True, limit=1), None)
+        run(page, {})
+        check_postings(page, booked_after(client, newest.timestamp if newest else 0))
+        print("ok", page.name)
+
+    run_ride(client)
+    print("ok the README's ride")
+
+
+def run(page, variables, languages="python|sh"):
+    """Runs a page's blocks of code, with these global variables."""
+    text = page.read_text("utf-8")
+    for block in re.finditer(rf"^```({languages})\n(.*?)^```", text, re.M | re.S):
         if block[1] == "sh":
             subprocess.run(["sh", "-ec", block[2]], check=True, stdout=subprocess.DEVNULL)
         else:
             # Blank lines in the place of the prose give a traceback the page's line numbers.
             source = "\n" * text.count("\n", 0, block.start(2)) + block[2]
-            exec(compile(source, str(RECIPES / page), "exec"), program)
-    print("ok", page)
+            exec(compile(source, str(page), "exec"), variables)
+
+
+def booked_after(client, timestamp):
+    """Returns the later transfers as a table shows them: the names of both accounts, and the amount."""
+    names = {account.id: account.memo for account in client.query_accounts(since=timestamp + 1)}
+    return [
+        (names[transfer.debit_account_id], names[transfer.credit_account_id], f"{transfer.amount / 100:.2f}")
+        for transfer in client.query_transfers(since=timestamp + 1)
+    ]
+
+
+def check_postings(page, booked):
+    """Checks that the rows of a page's tables of postings are among the booked transfers, in their order."""
+    tables = re.findall(r"\| debit \| credit \| amount \|.*\n.*\n((?:\|.*\n)+)", page.read_text("utf-8"))
+    assert tables, f"{page.name} has no table of postings"
+    for row in "".join(tables).splitlines():
+        posting = tuple(cell.strip() for cell in row.split("|")[2:5])
+        assert posting in booked, f"{page.name} shows {posting}, but the transfers from there on are {booked}"
+        booked = booked[booked.index(posting) + 1 :]
+
+
+def run_ride(client):
+    """Creates the accounts that the README's ride takes for granted, runs the ride, and checks their balances."""
+    expected = {"promo": 0, "wallet": 3850, "clearing": 0, "tax": 232, "fees": 271, "driver": 1147, "bank": -5500}
+    ids = {name: client.next_id() for name in expected}
+    client.create_accounts([jangbu.Account(id, ledger=978, code=1) for id in ids.values()])
+    for name, amount in (("promo", 500), ("wallet", 5000)):
+        client.create_transfer(jangbu.Transfer(client.next_id(), ids["bank"], ids[name], amount, ledger=978, code=1))
+
+    run(ROOT / "README.md", {**vars(jangbu), **ids, "client": client}, languages="python")
+    balances = {name: client.get_account(id).balance for name, id in ids.items()}
+    assert balances == expected, balances
+
+
+main()

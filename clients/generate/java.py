@@ -20,7 +20,15 @@ MEMBERS = Path(__file__).resolve().parent.parent / "java/members"
 OUTER = {"Hold": "Transfer", "ChangeEvent": "Events"}
 
 #: The classes that a file imports if it names them.
-IMPORTS = ["java.math.BigInteger", "java.util.ArrayList", "java.util.LinkedHashSet", "java.util.List", "java.util.Map"]
+IMPORTS = [
+    "java.math.BigInteger",
+    "java.time.Instant",
+    "java.util.ArrayList",
+    "java.util.LinkedHashMap",
+    "java.util.LinkedHashSet",
+    "java.util.List",
+    "java.util.Map",
+]
 
 TYPES = {
     Kind.INTEGER: "long",

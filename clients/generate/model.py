@@ -39,6 +39,7 @@ SOURCES = [
     Source("Account", ("Account",), request="NewAccount", required=("id", "ledger", "code")),
     Source("BalanceAt", ("BalanceAt",), omitted=("read_at",)),
     Source("Hold", ("Pending",)),
+    Source("Leg", ("Leg",)),
     Source(
         "Transfer",
         ("Transfer", "FoundTransfer", "StatementLine"),
@@ -47,9 +48,18 @@ SOURCES = [
         omitted=("transfer", "read_at"),
     ),
     Source("Created", ("Result", "Created"), required=("id", "status"), omitted=("log_index",)),
+    Source("ItemAmount", ("ItemAmount",)),
+    Source("StepRefusal", ("StepRefusal",)),
+    Source("StepResult", ("StepResult",)),
+    Source("ItemTotal", ("ItemTotal",)),
+    Source("BookedStep", ("BookedStep",)),
+    Source("Transaction", ("Transaction",), omitted=("next", "read_at")),
     Source("ChangeEvent", ("ChangeEvent",)),
     Source("Events", ("Events",), omitted=("read_at",)),
 ]
+
+#: The schemas that together list all statuses.
+STATUS_SCHEMAS = ["AccountStatus", "TransferStatus", "StepStatus"]
 
 #: The groups of statuses that the libraries treat alike, and the schema of each group.
 STATUS_GROUPS = {
@@ -176,10 +186,10 @@ def read_api(document: Json) -> Api:
     check_types_agree(records)
 
     groups = [read_names(name, schemas[schema]) for name, schema in STATUS_GROUPS.items()]
-    statuses = sorted({*schemas["AccountStatus"]["enum"], *schemas["TransferStatus"]["enum"]})
+    statuses = sorted({status for name in STATUS_SCHEMAS for status in schemas[name]["enum"]})
     enumerations = [
         read_names("Reason", schemas["Reason"]),
-        Names("Status", "The statuses in the results of accounts and transfers.", statuses),
+        Names("Status", "The statuses in the results of accounts, transfers and steps.", statuses),
     ]
     return Api(records, request_limits(records), groups, enumerations)
 

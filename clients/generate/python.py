@@ -10,7 +10,7 @@ from model import Api, Field, Kind, Record, Type
 INDENT = "    "
 
 #: The base classes of the records that have methods of their own. All others inherit from `Record`.
-BASES = {"Transfer": "TransferBase", "Created": "CreatedBase"}
+BASES = {"Transfer": "TransferBase", "Created": "CreatedBase", "StepResult": "StepResultBase"}
 
 TYPES = {
     Kind.INTEGER: "int",
@@ -61,7 +61,8 @@ def record_class(record: Record) -> list[str]:
     """Returns a dataclass: its fields, and then the tables by which its base class converts them."""
     base = BASES.get(record.name, "Record")
     lines = ["@dataclass(frozen=True)", f"class {record.name}(_codec.{base}):", *docstring(record.description), ""]
-    for field in record.fields:
+    # In a dataclass, the fields without a default must come first.
+    for field in sorted(record.fields, key=lambda field: not field.is_required):
         lines += comment(field.description, INDENT)
         lines.append(INDENT + declaration(field))
     lines.append("")

@@ -3,7 +3,7 @@
 //! An amount has no `+` and no `-`: the caller must handle a sum that doesn't fit and a difference below zero.
 //!
 //! Invariants
-//! * Amounts neither wrap nor round.
+//! * Amounts never wrap, and only [`Amount::fraction`] rounds.
 
 use core::fmt;
 
@@ -39,6 +39,30 @@ impl Amount {
     /// Returns zero if the difference is below zero.
     pub fn saturating_sub(self, other: Amount) -> Amount {
         Amount(self.0.saturating_sub(other.0))
+    }
+
+    /// Returns this amount times `numerator / denominator`, rounded down. The product may exceed 128 bits.
+    ///
+    /// Panics unless the fraction is from 0 to 1.
+    pub fn fraction(self, numerator: u128, denominator: u128) -> Amount {
+        assert!(denominator != 0 && numerator <= denominator, "a fraction of an amount is from 0 to 1");
+        let (low, high) = self.0.carrying_mul(numerator, 0);
+        if high == 0 {
+            return Amount(low / denominator);
+        }
+
+        // Long division, one bit at a time. The quotient fits into 128 bits, so `high` is below the denominator.
+        let mut remainder = high;
+        let mut quotient = 0;
+        for bit in (0..u128::BITS).rev() {
+            let (doubled, has_overflowed) = remainder.overflowing_add(remainder);
+            remainder = doubled | ((low >> bit) & 1);
+            if has_overflowed || remainder >= denominator {
+                remainder = remainder.wrapping_sub(denominator);
+                quotient |= 1 << bit;
+            }
+        }
+        Amount(quotient)
     }
 }
 

@@ -9,7 +9,7 @@
 //! ```text
 //! unresolved_ids / unresolved_timestamps / due   returns what memory doesn't hold
 //!   -> load_*                                    the store reads that from disk and adds what exists
-//!   -> create_accounts / create_transfers / expire
+//!   -> create_accounts / create_transfers / create_steps / expire
 //!   -> unload
 //! seal -> (flush) -> forget_sealed               from time to time
 //! ```
@@ -24,6 +24,8 @@
 //! Not here: whether an event is accepted (`rules.rs`, with `create_accounts`, `create_transfers` and `expire`);
 //! anything that blocks.
 
+mod transactions;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -35,8 +37,8 @@ use crate::index::Index;
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
 use crate::{
     Account, AccountFlags, AccountId, AccountRecord, Amount, EventKind, EventNumber, HashKey, Head, IdHash, IdState,
-    Indexes, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, Text, Transfer, TransferFlags, TransferId,
-    Usage,
+    Indexes, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, StepKey, StepRecord, Text, Transfer,
+    TransferFlags, TransferId, Usage,
 };
 
 /// How many accounts are prefetched before the first of them is used: enough that their cache misses overlap, and few
@@ -56,6 +58,8 @@ pub struct Books {
     accounts: Vec<AccountRecord>,
     /// The overdraft limits that aren't zero.
     limits: BTreeMap<Slot, Amount>,
+    /// The time up to which the books are closed, for each ledger that has closed a period.
+    closed_until: BTreeMap<u32, u64>,
     /// The accounts' texts, indexed by slot. The list may end at the last account that has text.
     account_texts: Vec<Text>,
     /// The last event that changed each account since the books were restored, indexed by slot. That event may no
@@ -92,6 +96,7 @@ struct Loaded {
     transfer_timestamps: HashSet<u64, HashKey>,
     /// The sum of the refunds on disk, keyed by the event of their original.
     refunded: BTreeMap<EventNumber, Amount>,
+    steps: HashMap<StepKey, StepRecord, HashKey>,
 }
 
 /// A transfer that the store has read from disk.
@@ -117,6 +122,8 @@ enum Change {
     ExpiryRemoved((u64, EventNumber), u32),
     /// An account's overdraft limit was changed from this amount.
     Limit(Slot, Amount),
+    /// A period of this ledger was closed. The ledger was closed until this time before, if at all.
+    ClosedUntil(u32, Option<u64>),
     /// This key was added to the index of refunds.
     RefundAdded((EventNumber, EventNumber)),
     /// This entry was added to the index of references.
@@ -131,6 +138,7 @@ impl Books {
             key,
             accounts: Vec::new(),
             limits: BTreeMap::new(),
+            closed_until: BTreeMap::new(),
             account_texts: Vec::new(),
             last_events: Vec::new(),
             slots: Index::default(),
@@ -143,6 +151,7 @@ impl Books {
                 transfers: HashMap::with_hasher(key),
                 transfer_timestamps: HashSet::with_hasher(key),
                 refunded: BTreeMap::new(),
+                steps: HashMap::with_hasher(key),
             },
             expiries: BTreeSet::new(),
             usage: Usage::default(),
@@ -214,7 +223,7 @@ impl Books {
 
     fn push_unresolved(&self, id: TransferId, out: &mut Vec<(TransferId, IdHash)>) {
         let hash = self.hash(id);
-        if id != TransferId::ZERO && id != TransferId::MAX && self.find_recent(id, hash).is_none() {
+        if id.is_usable() && self.find_recent(id, hash).is_none() {
             out.push((id, hash));
         }
     }
@@ -237,8 +246,15 @@ impl Books {
     /// Adds to `out` the pending transfers that `expire(now, limit)` would expire, in order. The store must load those
     /// that are older than [`Self::recent_first`].
     pub fn due(&self, now: u64, limit: usize, out: &mut Vec<EventNumber>) {
-        let due = self.expiries.range(..=(now, EventNumber(u64::MAX)));
-        out.extend(due.take(limit).map(|(_, pending)| *pending));
+        // The legs of a hold are consecutive events that expire at the same instant. The limit never separates them.
+        let mut next_leg = None;
+        for (count, &(expires_at, pending)) in self.expiries.range(..=(now, EventNumber(u64::MAX))).enumerate() {
+            if count >= limit && next_leg != Some((expires_at, pending)) {
+                break;
+            }
+            out.push(pending);
+            next_leg = Some((expires_at, EventNumber(pending.0 + 1)));
+        }
     }
 
     /// Adds a transfer that the store has read from disk. A pending transfer has a `state`, and no other transfer has.
@@ -274,6 +290,7 @@ impl Books {
         self.loaded.transfers.clear();
         self.loaded.transfer_timestamps.clear();
         self.loaded.refunded.clear();
+        self.loaded.steps.clear();
     }
 }
 
@@ -283,7 +300,7 @@ impl Books {
     /// before keep their meaning; the store has loaded those that memory doesn't hold.
     pub fn burn_unused(&mut self, ids: impl IntoIterator<Item = TransferId>) {
         for id in ids {
-            if id != TransferId::ZERO && id != TransferId::MAX && self.find_transfer_id(id).is_none() {
+            if id.is_usable() && self.find_transfer_id(id).is_none() {
                 self.burn(id);
             }
         }
@@ -788,6 +805,8 @@ impl Books {
                 Change::ExpiryAdded(expiry, ledger) => self.unindex_expiry(expiry, ledger),
                 Change::ExpiryRemoved(expiry, ledger) => self.index_expiry(expiry, ledger),
                 Change::Limit(slot, before) => _ = self.store_limit(slot, before),
+                Change::ClosedUntil(ledger, Some(before)) => _ = self.closed_until.insert(ledger, before),
+                Change::ClosedUntil(ledger, None) => _ = self.closed_until.remove(&ledger),
                 Change::RefundAdded(events) => _ = self.recent.indexes.refunds.remove(&events),
                 Change::ReferenceAdded(entry) => _ = self.recent.indexes.references.remove(&entry),
             }

@@ -2,8 +2,8 @@
 //! always on.
 //!
 //! It is two sums modulo 2^128: one of the hashes of all accounts as they are now, one of the hashes of the whole
-//! history (change events with their numbers, burnt ids). When an account changes, its old hash is subtracted and its
-//! new one added. The sums can be recomputed from disk, in any order, to check them.
+//! history (change events with their numbers, burnt ids, refusals of steps). When an account changes, its old hash is
+//! subtracted and its new one added. The sums can be recomputed from disk, in any order, to check them.
 //!
 //! Invariants
 //! * The running digest equals the recomputed one (`tests/invariants/`).
@@ -11,24 +11,29 @@
 //! Not here: protection against forgery. The hash is fast, not cryptographic: it finds faults, not fraud. It chooses no
 //! bucket, and all replicas hash the same bytes, so no input makes it slow or raises a false alarm.
 
+use alloc::vec::Vec;
+
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use crate::bytes::{Reader, Writer};
 use crate::{
-    Account, AccountId, AccountRecord, Amount, Balances, EventNumber, JournalEvent, Side, Text, Transfer, TransferId,
+    Account, AccountId, AccountRecord, Amount, Balances, EventNumber, JournalEvent, Side, StepKey, StepRefusal, Text,
+    Transfer, TransferId,
 };
 
 /// The first field of the hashed bytes: it separates the kinds of summands.
 const EVENT: u16 = 1;
 const BURNT: u16 = 2;
 const LIMIT: u16 = 3;
+const STEP_REFUSAL: u16 = 4;
 
 /// The digest of all accounts and of the whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
     /// The sum of `of_account` over all accounts.
     pub accounts: u128,
-    /// The sum of `of_event` over all events and of `of_burnt` over all burnt ids.
+    /// The sum of `of_event` over all events, of `of_burnt` over all burnt ids, and of `of_step_refusal` over all
+    /// refused attempts of steps.
     pub journal: u128,
 }
 
@@ -74,6 +79,17 @@ impl Digest {
         out.u16(BURNT);
         out.u128(id.0);
         xxh3_128(&bytes)
+    }
+
+    pub fn of_step_refusal(key: &StepKey, refusal: &StepRefusal) -> u128 {
+        let mut bytes = Vec::from(STEP_REFUSAL.to_le_bytes());
+        key.encode(&mut bytes);
+        refusal.encode(&mut bytes);
+        xxh3_128(&bytes)
+    }
+
+    pub fn add_step_refusal(&mut self, key: &StepKey, refusal: &StepRefusal) {
+        self.journal = self.journal.wrapping_add(Digest::of_step_refusal(key, refusal));
     }
 
     pub fn add_account(&mut self, account: &Account) {
@@ -135,7 +151,7 @@ fn of_limit(account: AccountId, limit: Amount) -> u128 {
 /// them can't swap their texts unnoticed.
 #[inline]
 fn of_text(text: &Text, owner: u64) -> u128 {
-    text.as_bytes().map_or(0, |bytes| xxh3_128_with_seed(bytes, owner))
+    if text.is_empty() { 0 } else { xxh3_128_with_seed(&text.digested_bytes(), owner) }
 }
 
 fn of_balances(number: EventNumber, debit: &Balances, credit: &Balances) -> u128 {

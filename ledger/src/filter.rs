@@ -90,7 +90,7 @@ impl AccountFilter {
             && (!self.flags.contains(AccountFilterFlags::CONTROL) || transfer.flags.intersects(TransferFlags::CONTROL))
             && within(transfer.timestamp, self.timestamp_min, self.timestamp_max)
             && unset_or_equal(self.user_data_128, transfer.shared_fields().user_data_128)
-            && unset_or_equal(self.user_data_64, transfer.user_data_64)
+            && unset_or_equal(self.user_data_64, transfer.shared_fields().user_data_64)
             && unset_or_equal(self.user_data_32, transfer.user_data_32)
             && unset_or_equal(self.code, transfer.code)
     }
@@ -134,7 +134,7 @@ impl QueryFilter {
     pub fn matches(&self, transfer: &Transfer) -> bool {
         within(transfer.timestamp, self.timestamp_min, self.timestamp_max)
             && unset_or_equal(self.user_data_128, transfer.shared_fields().user_data_128)
-            && unset_or_equal(self.user_data_64, transfer.user_data_64)
+            && unset_or_equal(self.user_data_64, transfer.shared_fields().user_data_64)
             && unset_or_equal(self.user_data_32, transfer.user_data_32)
             && unset_or_equal(self.ledger, transfer.ledger)
             && unset_or_equal(self.code, transfer.code)

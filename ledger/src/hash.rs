@@ -9,15 +9,21 @@
 //!
 //! Not here: drawing the key, and keeping it with the files that depend on it (the store).
 
+use alloc::vec::Vec;
 use core::{fmt, hash::BuildHasher};
 
 use siphasher::sip::SipHasher13;
+
+use crate::{Name, StepKey};
+
+/// The number that keeps the lists of refunds apart from the [`RecordKind`]s in the index of references.
+const REFUNDS_LIST: u8 = 2;
 
 /// The secret key of the hash.
 #[derive(Clone, Copy)]
 pub struct HashKey(SipHasher13);
 
-/// The keyed hash of an account's or a transfer's id.
+/// The keyed hash of an account's or a transfer's id, or of a step's key.
 #[derive(Clone, Copy, Debug)]
 pub struct IdHash(pub u64);
 
@@ -48,8 +54,24 @@ impl HashKey {
     /// Returns the index key of the records that have this reference in this ledger. Ledger 0 means all ledgers. Each
     /// ledger has its own keys, so that a search in one ledger never scans the records of another.
     pub fn reference_key(&self, kind: RecordKind, ledger: u32, reference: &str) -> u64 {
-        let reference = self.0.hash(reference.as_bytes());
-        self.hash(u128::from(reference) << 64 | u128::from(ledger) << 32 | kind as u128).0
+        self.list_key(kind as u8, ledger, reference)
+    }
+
+    /// Returns the key under which the index of references lists the first event of each refund of a transaction.
+    pub fn refunds_key(&self, ledger: u32, transaction_id: &Name) -> u64 {
+        self.list_key(REFUNDS_LIST, ledger, transaction_id.as_str())
+    }
+
+    fn list_key(&self, list: u8, ledger: u32, name: &str) -> u64 {
+        let name = self.0.hash(name.as_bytes());
+        self.hash(u128::from(name) << 64 | u128::from(ledger) << 32 | u128::from(list)).0
+    }
+
+    /// Returns the hash of a step's key. With one hash key it is the same on every machine.
+    pub fn step_hash(&self, key: &StepKey) -> IdHash {
+        let mut bytes = Vec::with_capacity(2 * Name::BYTES_MAX);
+        key.encode(&mut bytes);
+        IdHash(self.0.hash(&bytes))
     }
 }
 

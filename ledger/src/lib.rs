@@ -17,9 +17,11 @@
 //! * The refunds of a transfer never exceed its amount.
 //! * A transfer id has at most one effect, ever. The same id with the same body always gets the same result, once it
 //!   has had an effect or was burnt.
-//! * A refused event leaves no trace, except a burnt id.
+//! * A refused event leaves no trace, except a burnt id. A refused step of a transaction leaves only its refusal.
+//! * A step of a transaction is booked whole or not at all, and at most once (`rules/step.rs`).
 //! * A pending transfer is posted, voided or expired: exactly one of them, and expiry depends on log time alone.
-//! * Amounts neither wrap nor round: no input makes a sum overflow, and none makes this crate panic.
+//! * Amounts never wrap: no input makes a sum overflow, and none makes this crate panic. Only the shares of a
+//!   transaction are rounded, and their remainder stays with one of its accounts.
 //! * The same requests at the same times give the same results, balances, change events and digest, on every machine
 //!   and whatever part of the history is in memory, and whatever the key of the hash tables (`hash.rs`).
 //!
@@ -47,7 +49,9 @@ mod recent;
 mod rules;
 mod shared_fields;
 mod status;
+mod step_index;
 mod text;
+mod transaction;
 mod transfer;
 mod usage;
 
@@ -66,7 +70,13 @@ pub use invariants::{Sum, Totals};
 pub use journal::{EventKind, EventNumber, IdState, JournalEvent, PendingState};
 pub use recent::{Indexes, Sealed};
 pub use shared_fields::SharedFields;
-pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus};
+pub use status::{CreateAccountStatus, CreateResult, CreateTransferStatus, StepStatus};
+pub use step_index::{StepEntry, StepIndex};
 pub use text::Text;
+pub use transaction::{
+    Action, BookedStep, EFFECTIVE_TIME_MIN, Fingerprint, Imported, InvalidStep, Item, ItemAmount, ItemTotal, LEGS_MAX,
+    Leg, LegRange, LegRole, Name, Portion, RefundItem, STEPS_MAX, Selection, Source, Split, Step, StepKey, StepKind,
+    StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup, TransactionState, item_amounts,
+};
 pub use transfer::{Transfer, TransferFlags, TransferId};
 pub use usage::{Counts, Usage};

@@ -18,7 +18,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::index::Index;
-use crate::{Amount, EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, TransferId};
+use crate::{
+    Amount, EventNumber, HashKey, Head, IdHash, IdState, JournalEvent, PendingState, Slot, StepIndex, TransferId,
+};
 
 /// A link to the previous event of the same account. It holds the event's number plus one, or 0 if there is no such
 /// event, so that `is_before` takes one comparison.
@@ -74,14 +76,16 @@ fn state_at(place: u32, first: EventNumber) -> IdState {
     }
 }
 
-/// The indexes of refunds and references between two seals. The store appends them to its own.
+/// The indexes of refunds, references and steps between two seals. The store appends them to its own.
 #[derive(Default)]
 pub struct Indexes {
     /// The running sum of each original's refunds. The key is the event of the original, and the event of the last
     /// refund that the sum includes.
     pub refunds: BTreeMap<(EventNumber, EventNumber), Amount>,
     /// Each entry is a [`HashKey::reference_key`], and the transfer's event number or the account's slot.
+    /// The refunds of a transaction are listed here too, under [`HashKey::refunds_key`].
     pub references: BTreeSet<(u64, u64)>,
+    pub steps: StepIndex,
 }
 
 /// The write buffer that holds all changes since the last seal.

@@ -10,7 +10,8 @@
 //!     move_or_reserve   an ordinary or a pending transfer
 //!     post_or_void      the post or void of a pending transfer
 //!     refund            the return of an earlier transfer
-//!     control           a freeze or an overdraft limit
+//!     control           a freeze, an overdraft limit, or the closing of a period
+//! step              a step of a transaction, which books its legs by the rules of transfers
 //! expire            pending transfers that timed out
 //! ```
 //!
@@ -24,7 +25,9 @@
 
 use alloc::vec::Vec;
 
-use crate::{Account, Books, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer};
+use crate::{
+    Account, Books, CreateAccountStatus, CreateResult, CreateTransferStatus, LEGS_MAX, Step, StepOutcome, Transfer,
+};
 
 mod control;
 mod create_account;
@@ -36,6 +39,7 @@ mod move_or_reserve;
 mod post_or_void;
 mod refund;
 mod request;
+mod step;
 
 impl Books {
     /// Executes a request to create accounts, and adds one result for each event to `results`, in order.
@@ -66,7 +70,32 @@ impl Books {
         self.end_request(time);
     }
 
-    /// Expires at most `limit` of the pending transfers that are due at `time`, and returns how many it expired.
+    /// Executes a request of independent steps, and adds one outcome for each step to `outcomes`, in order. Each step
+    /// must be [valid](Step::validate).
+    ///
+    /// Each step takes [`LEGS_MAX`] nanoseconds of log time, and the last step ends at `time`. Leg `i` of a step gets
+    /// the step's first nanosecond plus `i`.
+    pub fn create_steps(&mut self, time: u64, steps: &[Step], outcomes: &mut Vec<StepOutcome>) {
+        let nanoseconds = steps.len() * LEGS_MAX;
+        let is_request_imported = steps.first().is_some_and(|step| step.imported.is_some());
+        self.begin_request(time, nanoseconds);
+        for (index, step) in steps.iter().enumerate() {
+            let first = log_time(time, nanoseconds, index * LEGS_MAX);
+            outcomes.push(step::run(self, step, step::StepTime { first, request: time, is_request_imported }));
+        }
+        self.end_request(time);
+    }
+
+    /// Stores the refusal `skipped` for steps that are not executed, so that a retry can't execute them later. An
+    /// attempt that has an answer keeps it. The store has loaded what the disk has under each step's own key.
+    pub fn skip_steps(&mut self, steps: &[Step]) {
+        for step in steps {
+            step::skip(self, step);
+        }
+    }
+
+    /// Expires at most `limit` of the pending transfers that are due at `time`, and returns how many it expired. It
+    /// exceeds the limit only to complete the legs of a hold.
     ///
     /// They are ordered by their time of expiry, then by creation. The last expiry gets the log time `time`, and each
     /// other expiry is one nanosecond before the next.

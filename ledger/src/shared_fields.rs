@@ -1,11 +1,12 @@
-//! Maps the four fields of a transfer that share two places in its 128-byte record.
+//! Maps the six fields of a transfer that share three places in its 128-byte record.
 //!
 //! | place in the record | holds | in a transfer with the flag |
 //! |---|---|---|
 //! | `pending_id` | `original_id` | `refund` |
 //! | `user_data_128` | `limit` | `setting_limit` |
+//! | `user_data_64` | `closed_until` | `closing_period` |
 //!
-//! Protobuf, JSON and tables name all four fields, and convert through [`SharedFields`].
+//! Protobuf, JSON and tables name all six fields, and convert through [`SharedFields`].
 //!
 //! Invariants
 //! * No value is dropped: a field that has no place in a transfer is refused by name.
@@ -27,6 +28,10 @@ pub struct SharedFields {
     pub limit: Option<Amount>,
     /// The client's own number. It is zero in a transfer with `setting_limit`.
     pub user_data_128: u128,
+    /// The end of the closed period, which only a transfer with `closing_period` has.
+    pub closed_until: Option<u64>,
+    /// The client's own number. It is zero in a transfer with `closing_period`.
+    pub user_data_64: u64,
 }
 
 impl Transfer {
@@ -46,6 +51,26 @@ impl Transfer {
             flags: TransferFlags::SETTING_LIMIT,
             ..Transfer::default()
         }
+    }
+
+    /// Returns a control transfer that closes a ledger's books up to a past time, inclusive, in nanoseconds since the
+    /// Unix epoch. `account` and `against` are any two accounts of that ledger. The caller adds `ledger` and `code`,
+    /// and must not replace `user_data_64`, which holds the time.
+    pub fn closing_period(id: TransferId, account: AccountId, against: AccountId, closed_until: u64) -> Transfer {
+        Transfer {
+            id,
+            debit_account_id: account,
+            credit_account_id: against,
+            user_data_64: closed_until,
+            flags: TransferFlags::CLOSING_PERIOD,
+            ..Transfer::default()
+        }
+    }
+
+    /// Returns the time up to which this transfer closes its ledger's books, if it closes a period.
+    #[inline]
+    pub fn closed_until(&self) -> Option<u64> {
+        if self.flags.contains(TransferFlags::CLOSING_PERIOD) { Some(self.user_data_64) } else { None }
     }
 
     /// Returns the id of the transfer that this one refunds, if it is a refund.
@@ -78,6 +103,10 @@ impl Transfer {
             Some(limit) => fields.limit = Some(limit),
             None => fields.user_data_128 = self.user_data_128,
         }
+        match self.closed_until() {
+            Some(closed_until) => fields.closed_until = Some(closed_until),
+            None => fields.user_data_64 = self.user_data_64,
+        }
         fields
     }
 
@@ -106,6 +135,18 @@ impl Transfer {
             return refuse("limit", "needs the flag `setting_limit`; add the flag, or leave the field out");
         }
 
+        let closes_period = self.flags.contains(TransferFlags::CLOSING_PERIOD);
+        if closes_period && fields.user_data_64 != 0 {
+            return refuse("user_data_64", "must be 0 with the flag `closing_period`; give the time in `closed_until`");
+        }
+        if closes_period && fields.closed_until.is_none() {
+            return refuse("closed_until", "is not set; the flag `closing_period` needs it");
+        }
+        if !closes_period && fields.closed_until.is_some() {
+            return refuse("closed_until", "needs the flag `closing_period`; add the flag, or leave the field out");
+        }
+
+        self.user_data_64 = fields.closed_until.unwrap_or(fields.user_data_64);
         self.pending_id = if is_refund { fields.original_id } else { fields.pending_id };
         self.user_data_128 = match fields.limit {
             Some(limit) => limit.0,
@@ -132,7 +173,7 @@ mod tests {
     fn a_record_with_any_flags_converts_to_its_fields_and_back() {
         for bits in 0..=u16::MAX {
             let mut copy = Transfer { flags: TransferFlags(bits), ..Transfer::default() };
-            let record = Transfer { pending_id: TransferId(1), user_data_128: 2, ..copy.clone() };
+            let record = Transfer { pending_id: TransferId(1), user_data_128: 2, user_data_64: 3, ..copy.clone() };
             copy.set_shared_fields(record.shared_fields()).unwrap();
             assert_eq!(copy, record);
         }
@@ -148,6 +189,9 @@ mod tests {
             (TransferFlags::SETTING_LIMIT, SharedFields { user_data_128: 1, ..zero_limit }, "user_data_128"),
             (TransferFlags::SETTING_LIMIT, none, "limit"),
             (TransferFlags::FREEZING, zero_limit, "limit"),
+            (TransferFlags::CLOSING_PERIOD, none, "closed_until"),
+            (TransferFlags::CLOSING_PERIOD, SharedFields { user_data_64: 1, ..none }, "user_data_64"),
+            (TransferFlags::NONE, SharedFields { closed_until: Some(1), ..none }, "closed_until"),
         ] {
             let mut transfer = Transfer { flags, ..Transfer::default() };
             assert_eq!(transfer.set_shared_fields(fields).unwrap_err().field, name);

@@ -153,6 +153,7 @@ statuses! {
         ReservedFlag = 5 "reserved_flag" Refused,
         IdMustNotBeZero = 6 "id_must_not_be_zero" Refused,
         IdMustNotBeIntMax = 7 "id_must_not_be_int_max" Refused,
+        IdIsReserved = 1_018 "id_is_reserved" Refused,
         ExistsWithDifferentLedger = 19 "exists_with_different_ledger" Differs("ledger"),
         ExistsWithDifferentFlags = 15 "exists_with_different_flags" Differs("flags"),
         ExistsWithDifferentUserData128 = 16 "exists_with_different_user_data_128" Differs("user_data_128"),
@@ -185,6 +186,8 @@ statuses! {
         ReservedFlag = 4 "reserved_flag" Refused,
         IdMustNotBeZero = 5 "id_must_not_be_zero" Refused,
         IdMustNotBeIntMax = 6 "id_must_not_be_int_max" Refused,
+        IdIsReserved = 1_018 "id_is_reserved" Refused,
+        BelongsToTransaction = 1_019 "belongs_to_transaction" Refused,
         ExistsWithDifferentLedger = 67 "exists_with_different_ledger" Differs("ledger"),
         ExistsWithDifferentFlags = 36 "exists_with_different_flags" Differs("flags"),
         ExistsWithDifferentPendingId = 40 "exists_with_different_pending_id" Differs("pending_id"),
@@ -194,6 +197,7 @@ statuses! {
         ExistsWithDifferentCreditAccountId = 38 "exists_with_different_credit_account_id" Differs("credit_account_id"),
         ExistsWithDifferentAmount = 39 "exists_with_different_amount" Differs("amount"),
         ExistsWithDifferentLimit = 1_014 "exists_with_different_limit" Differs("limit"),
+        ExistsWithDifferentClosedUntil = 1_020 "exists_with_different_closed_until" Differs("closed_until"),
         ExistsWithDifferentUserData128 = 41 "exists_with_different_user_data_128" Differs("user_data_128"),
         ExistsWithDifferentUserData64 = 42 "exists_with_different_user_data_64" Differs("user_data_64"),
         ExistsWithDifferentUserData32 = 43 "exists_with_different_user_data_32" Differs("user_data_32"),
@@ -246,6 +250,8 @@ statuses! {
         ImportedEventTimestampMustPostdateCreditAccount = 62 "imported_event_timestamp_must_postdate_credit_account"
             Refused,
         ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero" Refused,
+        ClosedUntilMustBePast = 1_021 "closed_until_must_be_past" Transient,
+        ClosedUntilMustAdvance = 1_022 "closed_until_must_advance" Refused,
         DebitAccountAlreadyClosed = 65 "debit_account_already_closed" TransientFor(Debit),
         CreditAccountAlreadyClosed = 66 "credit_account_already_closed" TransientFor(Credit),
         DebitAccountFrozen = 1_009 "debit_account_frozen" TransientFor(Debit),
@@ -259,6 +265,69 @@ statuses! {
         OverflowsTimeout = 53 "overflows_timeout" Refused,
         ExceedsCredits = 54 "exceeds_credits" TransientFor(Debit),
         ExceedsDebits = 55 "exceeds_debits" TransientFor(Credit),
+    }
+}
+
+statuses! {
+    /// The status of one step of a transaction. A status that transfers have too has the same number here.
+    ///
+    /// The items of a step are checked one after the other, and then its legs, so the order of precedence holds within
+    /// one item or leg. Every refusal by the rules is stored for its attempt.
+    StepStatus {
+        ExistsWithDifferentBody = 2_000 "exists_with_different_body" Differs("body"),
+        Exists = 46 "exists" Same,
+        AttemptAlreadyRefused = 2_001 "attempt_already_refused" Refused,
+        Skipped = 2_002 "skipped" Refused,
+        EffectiveAtInFuture = 2_003 "effective_at_in_future" Refused,
+        PeriodClosed = 2_004 "period_closed" Refused,
+        TransactionNotFound = 2_005 "transaction_not_found" Refused,
+        TransactionHeld = 2_006 "transaction_held" Refused,
+        TransactionPosted = 2_007 "transaction_posted" Refused,
+        TransactionVoided = 2_008 "transaction_voided" Refused,
+        TransactionExpired = 2_009 "transaction_expired" Refused,
+        EffectiveAtBeforePayment = 2_010 "effective_at_before_payment" Refused,
+        ItemNotFound = 2_011 "item_not_found" Refused,
+        ExceedsRefundableAmount = 1_008 "exceeds_refundable_amount" Refused,
+        ItemsDiffer = 2_012 "items_differ" Refused,
+        AccountNotFound = 2_013 "account_not_found" Refused,
+        SourcesInsufficient = 2_014 "sources_insufficient" Refused,
+        SplitsExceedAmount = 2_015 "splits_exceed_amount" Refused,
+        TooManyLegs = 2_016 "too_many_legs" Refused,
+        ImportedEventExpected = 56 "imported_event_expected" Refused,
+        ImportedEventNotExpected = 57 "imported_event_not_expected" Refused,
+        ImportedEventTimestampOutOfRange = 58 "imported_event_timestamp_out_of_range" Refused,
+        ImportedEventTimestampMustNotAdvance = 59 "imported_event_timestamp_must_not_advance" Refused,
+        ImportedEventTimestampMustNotRegress = 60 "imported_event_timestamp_must_not_regress" Refused,
+        AccountsMustBeDifferent = 12 "accounts_must_be_different" Refused,
+        ImportedEventTimestampMustPostdateDebitAccount = 61 "imported_event_timestamp_must_postdate_debit_account"
+            Refused,
+        ImportedEventTimestampMustPostdateCreditAccount = 62 "imported_event_timestamp_must_postdate_credit_account"
+            Refused,
+        ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero" Refused,
+        DebitAccountAlreadyClosed = 65 "debit_account_already_closed" Refused,
+        CreditAccountAlreadyClosed = 66 "credit_account_already_closed" Refused,
+        DebitAccountFrozen = 1_009 "debit_account_frozen" Refused,
+        OverflowsDebitsPending = 47 "overflows_debits_pending" Refused,
+        OverflowsCreditsPending = 48 "overflows_credits_pending" Refused,
+        OverflowsDebitsPosted = 49 "overflows_debits_posted" Refused,
+        OverflowsCreditsPosted = 50 "overflows_credits_posted" Refused,
+        OverflowsDebits = 51 "overflows_debits" Refused,
+        OverflowsCredits = 52 "overflows_credits" Refused,
+        OverflowsTimeout = 53 "overflows_timeout" Refused,
+        ExceedsCredits = 54 "exceeds_credits" Refused,
+        ExceedsDebits = 55 "exceeds_debits" Refused,
+    }
+}
+
+impl StepStatus {
+    /// Returns whether a step is refused for a state that its transaction never leaves, so that no attempt can succeed.
+    pub const fn is_final_state(self) -> bool {
+        matches!(self, Self::TransactionPosted | Self::TransactionVoided | Self::TransactionExpired)
+    }
+
+    /// Returns the status with this code, or `Unknown` if this version has none.
+    pub fn from_any_code(code: u32) -> StepStatus {
+        StepStatus::from_code(code).unwrap_or(StepStatus::Unknown(code))
     }
 }
 
@@ -286,7 +355,7 @@ mod tests {
     #[test]
     fn each_number_names_one_account_status() {
         let all = CreateAccountStatus::ALL;
-        assert_eq!(all.len(), 26 + 1 + 1);
+        assert_eq!(all.len(), 26 + 2 + 1);
         for status in all {
             assert_eq!(CreateAccountStatus::from_code(status.code()), Some(*status));
         }
@@ -301,7 +370,7 @@ mod tests {
     #[test]
     fn each_number_names_one_transfer_status_and_18_is_retired() {
         let all = CreateTransferStatus::ALL;
-        assert_eq!(all.len(), 67 + 15 + 1);
+        assert_eq!(all.len(), 67 + 20 + 1);
         for status in all {
             assert_eq!(CreateTransferStatus::from_code(status.code()), Some(*status));
         }
@@ -316,7 +385,7 @@ mod tests {
     fn the_transient_statuses_are_those_that_time_may_heal() {
         let transient = CreateTransferStatus::ALL.iter().filter(|status| status.is_transient());
         let codes: alloc::vec::Vec<u32> = transient.map(|status| status.code()).collect();
-        assert_eq!(codes, [21, 22, 25, 1_005, 65, 66, 1_009, 1_010, 54, 55]);
+        assert_eq!(codes, [21, 22, 25, 1_005, 1_021, 65, 66, 1_009, 1_010, 54, 55]);
     }
 
     #[test]
@@ -328,6 +397,14 @@ mod tests {
         for status in CreateTransferStatus::ALL {
             assert_eq!(status.is_id_taken(), status.name().starts_with("exists"), "{status}");
             assert_eq!(status.differing_field(), status.name().strip_prefix("exists_with_different_"));
+        }
+    }
+
+    #[test]
+    fn a_status_of_steps_has_the_number_that_it_has_for_transfers() {
+        for status in StepStatus::ALL {
+            let by_name = CreateTransferStatus::ALL.iter().find(|other| other.name() == status.name());
+            assert_eq!(CreateTransferStatus::from_code(status.code()).as_ref(), by_name, "{status}");
         }
     }
 

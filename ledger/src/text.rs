@@ -1,5 +1,8 @@
 //! The text of an account or a transfer: a reference to find it by, and a memo for people.
 //!
+//! The text of a transaction's leg has a third part, which says where the leg belongs ([`Leg`]). So every cache, digest
+//! and reply that holds a transfer holds that part too.
+//!
 //! Invariants
 //! * A `Text` is within its bounds and has no control character: it can't be made otherwise.
 //! * Which characters are refused is listed here, not taken from a Unicode table: replicas of different builds agree.
@@ -7,26 +10,49 @@
 //!
 //! Not here: escaping for HTML or CSV (where those are written), the index by reference (`recent.rs`, then the store).
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{borrow::Cow, sync::Arc, vec::Vec};
 use core::fmt;
 
-use crate::Invalid;
+use crate::{Invalid, Leg};
+
+/// This bit of the reference's encoded length says that a [`Leg`] follows the memo.
+const HAS_LEG: u8 = 0x80;
 
 /// A reference and a memo, each of which may be empty. Immutable, and cheap to clone.
-#[derive(Clone, Default, PartialEq, Eq)]
-pub struct Text(
-    /// The string holds the reference's length as one ASCII character, then the reference, then the memo. There is no
-    /// string if both are empty.
-    Option<Arc<str>>,
-);
+#[derive(Clone, PartialEq, Eq)]
+pub struct Text(Content);
+
+/// What a text holds. With a third variant for the empty text, every transfer would take 16 bytes more.
+#[derive(Clone, PartialEq, Eq)]
+enum Content {
+    /// The string holds the reference's length as one ASCII character, then the reference, then the memo. The reference
+    /// and the memo are not both empty.
+    Plain(Arc<str>),
+    LegOrEmpty(Option<Arc<LegText>>),
+}
+
+#[derive(PartialEq, Eq)]
+struct LegText {
+    /// The reference and the memo, as in [`Content::Plain`], unless both are empty.
+    plain: Option<Arc<str>>,
+    leg: Leg,
+}
+
+impl Default for Text {
+    #[inline]
+    fn default() -> Text {
+        Text::NONE
+    }
+}
 
 impl Text {
-    pub const NONE: Text = Text(None);
+    pub const NONE: Text = Text(Content::LegOrEmpty(None));
     /// The longest reference is enough for a UUID with a prefix, or a SHA-256 in hexadecimal.
     pub const REFERENCE_BYTES_MAX: usize = 64;
     /// The longest memo has a length that fits in a byte. It holds 85 Korean characters.
     pub const MEMO_BYTES_MAX: usize = 255;
-    /// The most bytes that [`encode`](Self::encode) adds.
+    /// The most bytes that [`encode`](Self::encode) adds for the text of a request. A leg adds
+    /// [`Leg::ENCODED_BYTES_MAX`] to that.
     pub const ENCODED_BYTES_MAX: usize = 2 + Text::REFERENCE_BYTES_MAX + Text::MEMO_BYTES_MAX;
 
     /// Creates a text. Fails, naming the field, if the reference or the memo is too long in UTF-8 or has a control
@@ -41,7 +67,7 @@ impl Text {
         check(memo, "memo", Text::MEMO_BYTES_MAX, "must not be longer than 255 bytes of UTF-8")?;
         let mut length = [0];
         let length = char::from(reference.len() as u8).encode_utf8(&mut length);
-        Ok(Text(Some([length, reference, memo].concat().into())))
+        Ok(Text(Content::Plain([length, reference, memo].concat().into())))
     }
 
     /// Returns whether no text may have this character. These are the C0 and C1 controls; the line and paragraph
@@ -52,7 +78,36 @@ impl Text {
 
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.0.is_none()
+        matches!(self.0, Content::LegOrEmpty(None))
+    }
+
+    /// Returns the text of a leg, with this reference and memo. Fails, naming the field, if the leg contradicts itself.
+    pub fn with_leg(&self, leg: Leg) -> Result<Text, Invalid> {
+        leg.validate()?;
+        let text = LegText { plain: self.plain().cloned(), leg };
+        Ok(Text(Content::LegOrEmpty(Some(Arc::new(text)))))
+    }
+
+    /// Returns the reference and the memo alone.
+    pub fn without_leg(&self) -> Text {
+        self.plain().map_or(Text::NONE, |plain| Text(Content::Plain(plain.clone())))
+    }
+
+    /// Returns the transfer's place in its transaction, if the transfer is a leg.
+    #[inline]
+    pub fn leg(&self) -> Option<&Leg> {
+        match &self.0 {
+            Content::LegOrEmpty(Some(text)) => Some(&text.leg),
+            Content::LegOrEmpty(None) | Content::Plain(_) => None,
+        }
+    }
+
+    #[inline]
+    fn plain(&self) -> Option<&Arc<str>> {
+        match &self.0 {
+            Content::Plain(plain) => Some(plain),
+            Content::LegOrEmpty(text) => text.as_ref()?.plain.as_ref(),
+        }
     }
 
     /// Returns the client's own name for the record, such as an order number. It is indexed, and need not be unique.
@@ -67,21 +122,42 @@ impl Text {
 
     #[inline]
     fn parts(&self) -> (&str, &str) {
-        let Some(stored) = self.0.as_deref() else { return ("", "") };
+        let Some(stored) = self.plain() else { return ("", "") };
         let reference_bytes = usize::from(stored.as_bytes()[0]);
         stored[1..].split_at(reference_bytes)
     }
 
-    /// Appends the two lengths, a byte each, then the reference and the memo.
+    /// Appends the two lengths, a byte each, then the reference and the memo, and then the leg if there is one.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let (reference, memo) = self.parts();
-        out.extend_from_slice(&[reference.len() as u8, memo.len() as u8]);
+        let mark = if self.leg().is_some() { HAS_LEG } else { 0 };
+        out.extend_from_slice(&[reference.len() as u8 | mark, memo.len() as u8]);
         out.extend_from_slice(reference.as_bytes());
         out.extend_from_slice(memo.as_bytes());
+        if let Some(leg) = self.leg() {
+            leg.encode(out);
+        }
     }
 
-    /// Takes what `encode` wrote from the front of `bytes`.
+    /// Takes the text of a request or an account from the front of `bytes`. Refuses the text of a leg.
     pub fn decode(bytes: &mut &[u8]) -> Result<Text, Invalid> {
+        Text::decode_plain(bytes, 0)
+    }
+
+    /// Takes the text of a recorded transfer, which may be a leg, from the front of `bytes`.
+    #[inline]
+    pub fn decode_recorded(bytes: &mut &[u8]) -> Result<Text, Invalid> {
+        let has_leg = bytes.first().is_some_and(|length| length & HAS_LEG != 0);
+        if has_leg { Text::decode_leg(bytes) } else { Text::decode(bytes) }
+    }
+
+    fn decode_leg(bytes: &mut &[u8]) -> Result<Text, Invalid> {
+        Text::decode_plain(bytes, HAS_LEG)?.with_leg(Leg::decode(bytes)?)
+    }
+
+    /// Takes the reference and the memo. The bits of `mark` are no part of the reference's length.
+    #[inline]
+    fn decode_plain(bytes: &mut &[u8], mark: u8) -> Result<Text, Invalid> {
         let truncated = |field| Invalid { field, reason: "is truncated" };
         let [reference_bytes, memo_bytes] = *bytes.first_chunk().ok_or(truncated("reference"))?;
         *bytes = &bytes[2..];
@@ -89,15 +165,19 @@ impl Text {
             let part = bytes.split_off(..usize::from(count)).ok_or(truncated(field))?;
             str::from_utf8(part).map_err(|_| Invalid { field, reason: "is not UTF-8" })
         };
-        let reference = take(reference_bytes, "reference")?;
+        let reference = take(reference_bytes & !mark, "reference")?;
         let memo = take(memo_bytes, "memo")?;
         Text::new(reference, memo)
     }
 
     /// Returns the bytes that the digest covers.
-    #[inline]
-    pub(crate) fn as_bytes(&self) -> Option<&[u8]> {
-        self.0.as_deref().map(str::as_bytes)
+    pub(crate) fn digested_bytes(&self) -> Cow<'_, [u8]> {
+        if let Content::Plain(plain) = &self.0 {
+            return Cow::Borrowed(plain.as_bytes());
+        }
+        let mut bytes = Vec::with_capacity(Text::ENCODED_BYTES_MAX + Leg::ENCODED_BYTES_MAX);
+        self.encode(&mut bytes);
+        Cow::Owned(bytes)
     }
 }
 

@@ -5,7 +5,7 @@
 //! * A recorded transfer never changes. The state of a pending one is stored beside it (`PendingState`).
 //!
 //! Not here: which combinations of flags are valid (`rules.rs`), and the
-//! fields `original_id` and `limit` (`shared_fields.rs`).
+//! fields `original_id`, `limit` and `closed_until` (`shared_fields.rs`).
 
 use core::fmt;
 
@@ -21,6 +21,28 @@ pub struct TransferId(pub u128);
 impl TransferId {
     pub const ZERO: TransferId = TransferId(0);
     pub const MAX: TransferId = TransferId(u128::MAX);
+
+    /// The high half of the ids of legs. It spells `JBLEGS`. It is below all time-ordered ids, so that the store can
+    /// still recognize a new one of these by its being the highest.
+    const LEG_HIGH_HALF: u128 = 0x0000_4A42_4C45_4753;
+
+    /// Returns the id of the transaction's leg that has this timestamp.
+    pub fn of_leg(timestamp: u64) -> TransferId {
+        TransferId(TransferId::LEG_HIGH_HALF << 64 | u128::from(timestamp))
+    }
+
+    /// Returns whether the id is in the range of legs. A caller can neither create a transfer with such an id, nor
+    /// post, void or refund one.
+    #[inline]
+    pub fn is_reserved(self) -> bool {
+        self.0 >> 64 == TransferId::LEG_HIGH_HALF
+    }
+
+    /// Returns whether a caller's transfer can have this id.
+    #[inline]
+    pub(crate) fn is_usable(self) -> bool {
+        self != TransferId::ZERO && self != TransferId::MAX && !self.is_reserved()
+    }
 }
 
 impl fmt::Display for TransferId {
@@ -50,6 +72,8 @@ flags! {
         CLOSING_CREDIT = 7 "closing_credit",
         /// The timestamp is the client's.
         IMPORTED = 8 "imported",
+        /// A control transfer that closes its ledger's books up to [`Transfer::closed_until`].
+        CLOSING_PERIOD = 10 "closing_period",
         /// A control transfer that unfreezes the debit account.
         UNFREEZING = 11 "unfreezing",
         /// A control transfer that freezes the debit account: no new transfer can debit it.
@@ -62,9 +86,12 @@ flags! {
 }
 
 impl TransferFlags {
-    /// A transfer with one of these is a control transfer: it has the amount 0, and acts on its debit account.
-    pub const CONTROL: TransferFlags =
-        TransferFlags::UNFREEZING.with(TransferFlags::FREEZING).with(TransferFlags::SETTING_LIMIT);
+    /// A transfer with one of these is a control transfer: it has the amount 0, and acts on its debit account or
+    /// on its ledger.
+    pub const CONTROL: TransferFlags = TransferFlags::UNFREEZING
+        .with(TransferFlags::FREEZING)
+        .with(TransferFlags::SETTING_LIMIT)
+        .with(TransferFlags::CLOSING_PERIOD);
     /// A transfer with one of these resolves a pending transfer.
     pub const RESOLVING: TransferFlags =
         TransferFlags::POST_PENDING_TRANSFER.with(TransferFlags::VOID_PENDING_TRANSFER);
@@ -90,6 +117,7 @@ pub struct Transfer {
     /// The three `user_data` fields are for the client's use. The ledger only compares them and filters by them.
     /// A transfer that sets a limit stores the limit here: use [`Transfer::setting_limit`] and [`Transfer::limit`].
     pub user_data_128: u128,
+    /// A transfer that closes a period stores the time here: use [`Transfer::closing_period`].
     pub user_data_64: u64,
     pub user_data_32: u32,
     /// The number of seconds until a pending transfer expires. With zero it never expires.
@@ -155,8 +183,15 @@ impl Transfer {
         if self.timeout == 0 {
             return None;
         }
-        let expires_at = self.expires_at_if_recorded_at(self.timestamp);
+        // All legs of a hold expire at one instant, which is counted from the first leg.
+        let leg_index = self.text.leg().map_or(0, |leg| leg.index);
+        let expires_at = self.expires_at_if_recorded_at(self.timestamp.saturating_sub(leg_index.into()));
         Some(expires_at.expect("a pending transfer whose expiry does not fit is refused"))
+    }
+
+    /// Returns the time at which this transfer counts in reports: its step's effective time, or else its timestamp.
+    pub fn effective_at(&self) -> u64 {
+        self.text.leg().map_or(self.timestamp, |leg| leg.effective_at)
     }
 
     /// Returns whether a refund can name this recorded transfer: a single-phase transfer or a post, and no refund or

@@ -11,6 +11,9 @@
 //! * Each status has a script that is named after it and shows it.
 //! * Debits equal credits and no account exceeds its limit after each request.
 
+#[path = "script_commands/steps.rs"]
+mod steps;
+
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt::Write as _;
@@ -154,6 +157,12 @@ impl Script {
                 };
                 let linked = transfer.flags.contains(TransferFlags::LINKED);
                 self.ask(name, AskedEvent::Transfer(transfer), linked, timed)?
+            }
+            // step pay T "fare 5 from A to B": see `script_commands/steps.rs`.
+            "step" => self.step(words.step()?)?,
+            "skip" => {
+                self.books.skip_steps(&[words.step()?]);
+                String::new()
             }
             // request .. send: the events in between are one request.
             "request" => {
@@ -530,7 +539,7 @@ fn set_transfer_field(transfer: &mut Transfer, field: &str, value: &str) -> Resu
         "credit" => transfer.credit_account_id = AccountId(id(value)?),
         "pending_id" => transfer.pending_id = TransferId(id(value)?),
         "user_data_128" => transfer.user_data_128 = value.parse()?,
-        "user_data_64" => transfer.user_data_64 = value.parse()?,
+        "user_data_64" | "closed_until" => transfer.user_data_64 = value.parse()?,
         "user_data_32" => transfer.user_data_32 = value.parse()?,
         "timeout" => transfer.timeout = value.strip_suffix('s').ok_or("a timeout is in seconds")?.parse()?,
         "ledger" => transfer.ledger = value.parse()?,
@@ -599,8 +608,11 @@ fn show_text(line: &mut String, text: &Text) {
     }
 }
 
-/// A name is the number that its letters make; `zero` and `max` are those.
+/// A name is the number that its letters make; `zero` and `max` are those. `leg@5s` is the leg with that timestamp.
 fn id(word: &str) -> Result<u128> {
+    if let Some(timestamp) = word.strip_prefix("leg@") {
+        return Ok(TransferId::of_leg(time(timestamp)?).0);
+    }
     match word {
         "zero" => Ok(0),
         "max" => Ok(u128::MAX),
@@ -610,6 +622,9 @@ fn id(word: &str) -> Result<u128> {
 }
 
 fn name(id: u128) -> String {
+    if TransferId(id).is_reserved() {
+        return format!("leg@{}", show_time(id as u64));
+    }
     id.to_be_bytes().into_iter().skip_while(|letter| *letter == 0).map(char::from).collect()
 }
 

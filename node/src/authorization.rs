@@ -225,7 +225,7 @@ impl Authorization {
         for role in needed.iter() {
             let (action, sufficient) = match role {
                 Role::Freezer => ("freezing or unfreezing", Roles::of([Role::Freezer, Role::Controller])),
-                Role::Controller => ("setting a limit", Roles::of([role])),
+                Role::Controller => ("setting a limit or closing a period", Roles::of([role])),
                 _ => ("creating accounts or moving money", Roles::of([role])),
             };
             if !grant.roles.has_any_of(sufficient) {

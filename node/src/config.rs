@@ -574,6 +574,8 @@ pub struct Http2Overrides {
 pub struct StateOverrides {
     pub accounts_per_stripe: Option<usize>,
     pub page_text_bytes_max: Option<usize>,
+    pub expiries_per_entry_max: Option<usize>,
+    pub cached_pendings_max: Option<usize>,
 }
 
 /// Returns how many of a port's connections may be unauthenticated. It is at most half of them, so that unauthenticated
@@ -791,6 +793,12 @@ impl NodeConfig {
         }
         if let Some(bytes) = self.state_overrides.page_text_bytes_max {
             state.page_text_bytes_max = bytes;
+        }
+        if let Some(count) = self.state_overrides.expiries_per_entry_max {
+            state.expiries_per_entry_max = count;
+        }
+        if let Some(count) = self.state_overrides.cached_pendings_max {
+            state.cached_pendings_max = count;
         }
         state
     }

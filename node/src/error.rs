@@ -30,7 +30,7 @@ pub enum CallError {
     /// The request was proposed, and whether it was applied isn't known here. Retrying with the same ids resolves it.
     #[error("the outcome is unknown; retry with the same ids to resolve it")]
     OutcomeUnknown {
-        /// The ids of the request's accounts or transfers. The list is empty for an administrative action.
+        /// The ids of the request's accounts or transfers. The list is empty for steps and administrative actions.
         ids: Vec<u128>,
     },
     /// The caller has no valid credential.

@@ -25,7 +25,7 @@ pub struct Operation {
 #[derive(Debug)]
 pub struct Route {
     pub method: &'static str,
-    /// The path, in which `{id}` is the placeholder for an id.
+    /// The path, in which a name in braces, such as `{id}`, is the placeholder for a value.
     pub path: &'static str,
     pub endpoint: Endpoint,
 }
@@ -42,6 +42,8 @@ pub const OPERATIONS: &[Operation] = &[
     SUBMIT,
     LOOKUP_ACCOUNTS,
     GET_TRANSFER,
+    CREATE_TRANSACTION_STEPS,
+    GET_TRANSACTION,
     CREATE_ACCOUNTS,
     LOOKUP_TRANSFERS,
     LOOKUP_REFUSALS,
@@ -87,6 +89,46 @@ pub const GET_TRANSFER: Operation = Operation {
     routes: &[Route { method: "GET", path: "/v1/transfers/{id}", endpoint: Endpoint::GetTransfer }],
     roles: READ,
     metric: "get_transfer",
+};
+
+pub const CREATE_TRANSACTION_STEPS: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/CreateTransactionSteps",
+    routes: &[
+        Route {
+            method: "PUT",
+            path: "/v1/ledgers/{ledger}/transactions/{transaction_id}",
+            endpoint: Endpoint::CreateStep(StepEndpoint::PayOrHold),
+        },
+        Route {
+            method: "PUT",
+            path: "/v1/ledgers/{ledger}/transactions/{transaction_id}/capture",
+            endpoint: Endpoint::CreateStep(StepEndpoint::Capture),
+        },
+        Route {
+            method: "PUT",
+            path: "/v1/ledgers/{ledger}/transactions/{transaction_id}/void",
+            endpoint: Endpoint::CreateStep(StepEndpoint::Void),
+        },
+        Route {
+            method: "PUT",
+            path: "/v1/ledgers/{ledger}/transactions/{transaction_id}/refunds/{refund_id}",
+            endpoint: Endpoint::CreateStep(StepEndpoint::Refund),
+        },
+        Route { method: "POST", path: "/v1/transactions", endpoint: Endpoint::CreateSteps },
+    ],
+    roles: WRITE,
+    metric: "create_transaction_steps",
+};
+
+pub const GET_TRANSACTION: Operation = Operation {
+    grpc_path: "/jangbu.v1.Ledger/GetTransaction",
+    routes: &[Route {
+        method: "GET",
+        path: "/v1/ledgers/{ledger}/transactions/{transaction_id}",
+        endpoint: Endpoint::GetTransaction,
+    }],
+    roles: READ,
+    metric: "get_transaction",
 };
 
 pub const CREATE_ACCOUNTS: Operation = Operation {
@@ -172,6 +214,9 @@ pub enum Endpoint {
     GetAccount,
     LookupAccounts,
     GetTransfer,
+    CreateStep(StepEndpoint),
+    CreateSteps,
+    GetTransaction,
     CreateAccount,
     CreateAccounts,
     LookupTransfers,
@@ -188,13 +233,35 @@ pub enum Endpoint {
     Page,
 }
 
+/// Which step of a transaction a route books.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StepEndpoint {
+    PayOrHold,
+    Capture,
+    Void,
+    Refund,
+}
+
 impl Endpoint {
     /// Returns whether a request to this endpoint has a body.
     pub fn has_body(self) -> bool {
         self.is_write() || matches!(self, Self::LookupAccounts | Self::LookupTransfers | Self::LookupRefusals)
     }
 
+    /// Returns whether the body may be left out, in which case the request needs no content type.
+    pub fn is_body_optional(self) -> bool {
+        self == Self::CreateStep(StepEndpoint::Void)
+    }
+
     pub fn is_write(self) -> bool {
-        matches!(self, Self::CreateAccount | Self::CreateAccounts | Self::CreateTransfer | Self::CreateTransfers)
+        matches!(
+            self,
+            Self::CreateAccount
+                | Self::CreateAccounts
+                | Self::CreateTransfer
+                | Self::CreateTransfers
+                | Self::CreateStep(_)
+                | Self::CreateSteps
+        )
     }
 }

@@ -16,6 +16,7 @@ mod change_events;
 mod event_status;
 mod repeated_chain;
 mod single_transfer;
+mod transactions;
 
 use std::sync::Arc;
 
@@ -33,7 +34,7 @@ use jangbu_proto::{
 use jangbu_raft_store::{Page, Read, StateReader, StoreError};
 use tokio_util::sync::CancellationToken;
 
-pub use self::{event_status::EventStatus, single_transfer::CreatedTransfer};
+pub use self::{event_status::EventStatus, single_transfer::CreatedTransfer, transactions::CreatedSteps};
 pub use crate::call::CallContext;
 use crate::{
     authorization::Authorization,
@@ -41,6 +42,7 @@ use crate::{
     error::CallError,
     group::{
         Group,
+        applied_index::AppliedIndex,
         read_index::{ReadAt, Reader},
         write::batcher::Batcher,
     },
@@ -53,6 +55,7 @@ use crate::{
 pub struct LedgerService {
     admission: Arc<Admission>,
     batcher: Batcher,
+    applied: AppliedIndex,
     reader: Arc<Reader>,
     state: StateReader,
     clock: Arc<ClockSkew>,
@@ -99,6 +102,7 @@ impl LedgerService {
         Self {
             admission: Arc::new(Admission::new(process, group)),
             batcher: group.batcher.clone(),
+            applied: group.applied.clone(),
             reader: group.reader.clone(),
             state: group.state.clone(),
             clock: process.clock_skew.clone(),

@@ -3,7 +3,7 @@
 //! ```text
 //! body     header 16   { version u8 = 1, kind u8, zero u16, requests_count u32, time u64 }
 //!          request 16  { operation u8, zero [u8; 3], events_count u32, texts_bytes u64 }
-//!                      then its records and texts (`Packed`)
+//!                      then its records and texts (`Packed`), or its steps (`batch/steps.rs`)
 //!          request …
 //! or       header 16, then an administrative action, a protobuf message
 //! ```
@@ -20,8 +20,10 @@
 
 mod packed;
 mod replies;
+mod steps;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use jangbu_ledger::{LEGS_MAX, Step};
 
 pub use jangbu_ledger::EVENTS_MAX;
 pub(crate) use packed::Packer;
@@ -53,6 +55,18 @@ const KIND_AT: usize = 1;
 pub enum Operation {
     CreateAccounts = 1,
     CreateTransfers = 2,
+    /// The request's events are steps of transactions.
+    CreateSteps = 3,
+}
+
+impl Operation {
+    /// Returns how much log time each event uses up. A step reserves a nanosecond for each leg that it may book.
+    fn nanoseconds_per_event(self) -> u64 {
+        match self {
+            Operation::CreateAccounts | Operation::CreateTransfers => 1,
+            Operation::CreateSteps => LEGS_MAX as u64,
+        }
+    }
 }
 
 /// What a body holds. The number is the stored value.
@@ -96,7 +110,12 @@ impl BatchBuilder {
     /// Adds one request. The caller has checked that `packed` holds 1 to [`EVENTS_MAX`] events and that the body stays
     /// within [`BODY_BYTES_MAX`].
     pub fn push(&mut self, operation: Operation, packed: &Packed) {
-        let events_count = events_count(packed.records.len()).expect("the records were checked when they arrived");
+        let events_count = match operation {
+            Operation::CreateAccounts | Operation::CreateTransfers => {
+                events_count(packed.records.len()).expect("the records were checked when they arrived")
+            }
+            Operation::CreateSteps => packed.steps_count(),
+        };
         assert!(self.bytes() + Self::bytes_of(packed.bytes()) <= BODY_BYTES_MAX, "a body stays within its limit");
 
         self.body.reserve(Self::bytes_of(packed.bytes()));
@@ -194,8 +213,23 @@ pub struct RequestView {
     pub packed: Packed,
 }
 
+impl RequestView {
+    /// Decodes the request's steps. A request of accounts or transfers has none.
+    pub fn steps(&self) -> Vec<Step> {
+        checked_steps(self.operation, &self.packed)
+    }
+}
+
+/// Decodes the steps of a request that was checked. A request of accounts or transfers has none.
+pub(crate) fn checked_steps(operation: Operation, packed: &Packed) -> Vec<Step> {
+    match operation {
+        Operation::CreateAccounts | Operation::CreateTransfers => Vec::new(),
+        Operation::CreateSteps => packed.decode_steps().expect("the steps were checked when they arrived"),
+    }
+}
+
 impl Batch {
-    /// Parses a body, and checks all its lengths and texts. Records and administrative actions are not decoded.
+    /// Parses a body, and checks all its lengths, texts and steps. Records and administrative actions are not decoded.
     pub fn parse(body: Bytes) -> Result<Self, Malformed> {
         let mut reader = Reader::new(body, "body");
         if reader.remaining() > BODY_BYTES_MAX {
@@ -268,11 +302,12 @@ impl Batch {
     /// Iterates over the requests, each with its log time, which is the time of its last event.
     ///
     /// The first event of the body happens at the body's time, or right after `last_timestamp` if that is later; the
-    /// others follow, a nanosecond apart. So log time never goes back, whatever the clocks of the leaders say.
+    /// others follow, a nanosecond apart. So log time never goes back, whatever the clocks of the leaders say. A step
+    /// takes [`LEGS_MAX`] nanoseconds, and the time of its request is the last nanosecond of the last step.
     pub fn stamped(&self, last_timestamp: u64) -> impl ExactSizeIterator<Item = (u64, &RequestView)> {
         let mut time = self.time.max(last_timestamp + 1) - 1;
         self.requests.iter().map(move |request| {
-            time += request.events_count as u64;
+            time += request.events_count as u64 * request.operation.nanoseconds_per_event();
             (time, request)
         })
     }
@@ -283,6 +318,7 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     let operation = match reader.u8("operation")? {
         1 => Operation::CreateAccounts,
         2 => Operation::CreateTransfers,
+        3 => Operation::CreateSteps,
         other => return Err(reader.malformed("operation", format!("unknown operation {other}"))),
     };
     reader.expect(0, 3, "reserved")?;
@@ -291,12 +327,25 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
     if events_count == 0 || events_count as usize > EVENTS_MAX {
         return Err(reader.malformed("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
     }
+    if operation == Operation::CreateSteps {
+        return read_steps(reader, events_count, texts_bytes);
+    }
 
     let records = reader.take(events_count as usize * RECORD_BYTES, "records")?;
     let texts = reader.take(texts_bytes, "texts")?;
     let packed = Packed { records, texts };
     packed.check().map_err(|malformed| malformed.within("body"))?;
     Ok(RequestView { operation, events_count, packed })
+}
+
+/// Takes what follows the header of a request of steps, and checks each step.
+fn read_steps(reader: &mut Reader, events_count: u32, steps_bytes: usize) -> Result<RequestView, Malformed> {
+    let packed = Packed { records: Bytes::new(), texts: reader.take(steps_bytes, "steps")? };
+    let steps = packed.decode_steps().map_err(|malformed| malformed.within("body"))?;
+    if steps.len() != events_count as usize {
+        return Err(reader.malformed("events_count", format!("is {events_count}, but {} steps follow", steps.len())));
+    }
+    Ok(RequestView { operation: Operation::CreateSteps, events_count, packed })
 }
 
 /// Returns the number of records in this many bytes. Fails, naming the field `records`, unless there are 1 to

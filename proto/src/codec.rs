@@ -3,9 +3,12 @@
 //! An empty element takes two bytes in a message, and up to 250 when it is decoded. So the elements are counted first.
 //!
 //! Invariants
-//! * Every list in a request of `jangbu.v1.Ledger` is in [`list_of`]; a test compares that with the descriptors.
+//! * Every list in a request of `jangbu.v1.Ledger` is in [`list_of`]; a test compares that with the descriptors. The
+//!   exception is a request of steps, whose nested lists `codec/steps.rs` counts.
 //!
 //! Not here: requests of operators, which are limited to a few KiB (`node/src/ports.rs`).
+
+mod steps;
 
 use std::{any::TypeId, marker::PhantomData};
 
@@ -54,7 +57,7 @@ impl<U: Message + Default + 'static> Decoder for CheckedDecoder<U> {
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         // tonic's buffer is contiguous.
-        check_lists::<U>(message.chunk()).map_err(|malformed| reason::malformed(&malformed))?;
+        check_message::<U>(message.chunk()).map_err(|malformed| reason::malformed(&malformed))?;
         self.0.decode(message)
     }
 }
@@ -75,8 +78,11 @@ fn list_of(message: TypeId) -> Option<&'static str> {
     Some(name)
 }
 
-/// Refuses an encoded message of type `M` whose list has more than [`EVENTS_MAX`] elements.
-fn check_lists<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
+/// Refuses an encoded message of type `M` whose list has more than [`EVENTS_MAX`] elements. Steps have stricter rules.
+fn check_message<M: 'static>(message: &[u8]) -> Result<(), Malformed> {
+    if TypeId::of::<M>() == TypeId::of::<v1::CreateTransactionStepsRequest>() {
+        return steps::check(message);
+    }
     let Some(name) = list_of(TypeId::of::<M>()) else { return Ok(()) };
     // An element takes two bytes at least.
     if message.len() > 2 * EVENTS_MAX && count_elements(message) > EVENTS_MAX {
@@ -128,6 +134,7 @@ mod tests {
                 "LookupAccounts" => TypeId::of::<v1::LookupAccountsRequest>(),
                 "LookupTransfers" => TypeId::of::<v1::LookupTransfersRequest>(),
                 "LookupRefusals" => TypeId::of::<v1::LookupRefusalsRequest>(),
+                "CreateTransactionSteps" => continue,
                 _ => TypeId::of::<()>(),
             };
             let counted = Vec::from_iter(list_of(request).map(|_| vec![LIST_FIELD]));
@@ -137,7 +144,7 @@ mod tests {
 
     #[test]
     fn a_list_that_is_too_long_is_refused_however_it_is_encoded() {
-        let check = check_lists::<v1::CreateTransfersRequest>;
+        let check = check_message::<v1::CreateTransfersRequest>;
         // Plain; with overlong varints; between unknown fields and groups.
         for element in [&[0x0a, 0][..], &[0x8a, 0, 0x80, 0], &[0x0a, 0, 0x78, 1, 0x7b, 0x0a, 0, 0x7c]] {
             let full = element.repeat(EVENTS_MAX);

@@ -14,8 +14,10 @@ mod read;
 mod record;
 mod reply;
 mod request;
+mod step;
 #[cfg(test)]
 mod tests;
+mod transaction;
 
 pub use node::{bytes_16, node_from_wire, node_to_wire};
 pub use number::{u128_from_wire, u128_to_wire};
@@ -24,7 +26,8 @@ pub use read::{
     change_events_filter_to_wire, consistency, consistency_to_wire, ids, ids_to_wire, query_filter,
     query_filter_to_wire,
 };
-pub use record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
+pub use record::{account_from_wire, account_to_wire, name_from_wire, transfer_from_wire, transfer_to_wire};
+pub(crate) use reply::read_list;
 pub use reply::{
     ChangeEvent, ChangeEvents, CreateStatus, PendingOutcome, PostedBalance, REFUNDS_LISTED_MAX, Refusal,
     TransferDetails, account_transfers_reply, accounts, applied, applied_at, balance_at, balance_at_reply, balances,
@@ -33,5 +36,8 @@ pub use reply::{
     query_transfers_reply, refusals, refusals_reply, results, results_of, statement, statement_reply, transfer_details,
     transfer_details_reply, transfers, view_of_applied,
 };
-pub(crate) use request::check_amount_set;
 pub use request::{accounts_to_wire, pack_accounts, pack_transfer, pack_transfers, submitted, transfers_to_wire};
+pub(crate) use request::{check_amount_set, check_closed_until};
+pub(crate) use step::{portion, selection};
+pub use step::{steps, steps_to_wire};
+pub use transaction::transaction_reply;

@@ -33,8 +33,8 @@ pub const LEDGERS_MAX: usize = 100;
 pub enum Role {
     /// A reader reads accounts, transfers and balances.
     Reader,
-    /// A writer creates accounts and transfers, but no control transfers. It may read too, because resolving an unknown
-    /// outcome requires that.
+    /// A writer creates accounts, transfers and transactions, but no control transfers. It may read too, because
+    /// resolving an unknown outcome requires that.
     Writer,
     /// An operator runs the cluster: its members, its leader, snapshots.
     Operator,
@@ -44,7 +44,7 @@ pub enum Role {
     Admin,
     /// A freezer freezes and unfreezes accounts, and reads. It moves no money.
     Freezer,
-    /// A controller sets overdraft limits, and does what a freezer does. It moves no money.
+    /// A controller sets overdraft limits, closes periods, and does what a freezer does. It moves no money.
     Controller,
 }
 
@@ -58,7 +58,7 @@ impl Role {
     pub fn weakest_for(flags: TransferFlags) -> Role {
         if !flags.intersects(TransferFlags::CONTROL) {
             Role::Writer
-        } else if flags.contains(TransferFlags::SETTING_LIMIT) {
+        } else if flags.intersects(TransferFlags::SETTING_LIMIT.with(TransferFlags::CLOSING_PERIOD)) {
             Role::Controller
         } else {
             Role::Freezer

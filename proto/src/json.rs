@@ -1,4 +1,4 @@
-//! The JSON form of accounts, transfers and change events, for the HTTP API and for `jangbu -o json`.
+//! The JSON form of accounts, transfers, transactions and change events, for the HTTP API and for `jangbu -o json`.
 //!
 //! Numbers of 64 and 128 bits are decimal strings, because most JSON libraries read numbers as floating point and would
 //! round them. Numbers of 32 and 16 bits are numbers; flags and statuses are names.
@@ -12,12 +12,16 @@
 //! Not here: what the rules of the ledger check. An id of zero passes, and gets a status.
 
 mod read;
+mod step;
+mod transaction;
 mod value;
 mod write;
 
 pub use read::{ACCOUNT_FIELDS, TRANSFER_FIELDS, read_account, read_accounts, read_ids, read_transfer, read_transfers};
+pub use step::{StepRoute, read_step, read_steps};
+pub use transaction::{BookedStepView, ItemView, StepRefusalView, StepResultView, TransactionView};
 pub use value::{format_time, parse_id, parse_number, parse_time, parse_time_bound};
 pub use write::{
-    AccountView, BalanceAtView, BalanceView, ChangeEventView, PendingView, TransferView, difference, event_kind_name,
-    pending_state_name,
+    AccountView, BalanceAtView, BalanceView, ChangeEventView, LegView, PendingView, TransferView, difference,
+    event_kind_name, pending_state_name,
 };

@@ -39,6 +39,7 @@ pub mod reason;
 pub mod request;
 mod secret;
 pub mod token;
+mod uint128;
 
 use std::time::Duration;
 
@@ -49,7 +50,8 @@ pub use secret::Secret;
 /// third of this size without text.
 pub const CLIENT_MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// The largest reply message: 8,189 change events take up to 4 MiB without text, and 12 MiB with the longest.
+/// The largest reply message: 8,189 change events take up to 4 MiB without text, and 14 MiB as legs with the
+/// longest texts and names.
 pub const CLIENT_REPLY_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The largest message between nodes: several full entries in one append.
@@ -65,6 +67,8 @@ pub fn less_answer_margin(left: Duration) -> Duration {
 /// The API for clients.
 pub mod jangbu {
     pub mod v1 {
+        pub use crate::uint128::Uint128;
+
         tonic::include_proto!("jangbu.v1");
     }
 }

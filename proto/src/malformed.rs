@@ -15,14 +15,24 @@ impl Malformed {
         Self { field: field.into(), reason: reason.into() }
     }
 
-    /// Returns this error with `outer`, the name of the enclosing message, at the start of the field's path.
+    /// Returns this error with `outer`, the name of the enclosing message, at the start of the field's path. An
+    /// empty path stands for that message as a whole.
     pub fn within(self, outer: &str) -> Self {
+        if self.field.is_empty() {
+            return Self::new(outer, self.reason);
+        }
         Self { field: format!("{outer}.{}", self.field), reason: self.reason }
     }
 }
 
 impl From<jangbu_ledger::Invalid> for Malformed {
     fn from(invalid: jangbu_ledger::Invalid) -> Self {
+        Self::new(invalid.field, invalid.reason)
+    }
+}
+
+impl From<jangbu_ledger::InvalidStep> for Malformed {
+    fn from(invalid: jangbu_ledger::InvalidStep) -> Self {
         Self::new(invalid.field, invalid.reason)
     }
 }

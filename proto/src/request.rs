@@ -1,11 +1,11 @@
-//! A client's request to create accounts or transfers: its packed records, and a summary for authorisation and
-//! admission.
+//! A client's request to create accounts, transfers or steps of transactions: its packed bytes, and a summary for
+//! authorisation and admission.
 //!
 //! The summary is made once, when the request arrives, so that no later step has to decode the records again.
 
 use std::collections::BTreeMap;
 
-use jangbu_ledger::{Account, AccountFlags, Transfer, TransferFlags};
+use jangbu_ledger::{Account, AccountFlags, Action, Step, Transfer, TransferFlags};
 
 use crate::{
     Malformed,
@@ -17,7 +17,7 @@ use crate::{
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackedRequest {
     pub operation: Operation,
-    /// The number of events, from 1 to [`EVENTS_MAX`](batch::EVENTS_MAX).
+    /// The number of events, from 1 to [`EVENTS_MAX`](batch::EVENTS_MAX). A step counts as one event.
     pub events_count: u32,
     pub packed: Packed,
     /// The roles that the request needs: for each event, the weakest role that may send it.
@@ -25,10 +25,12 @@ pub struct PackedRequest {
     /// The priority of the request's least urgent event.
     pub priority: Priority,
     pub ledgers: RequestLedgers,
-    /// The number of events that count against a quota: accounts, and pending transfers with a timeout.
+    /// The number of events that count against a quota: accounts, and pending transfers with a timeout. Here and in
+    /// `pendings_count`, each source of a hold counts as a pending transfer.
     pub counted_count: u32,
     /// The number of pending transfers, with or without a timeout. Each needs disk space for its post, void or expiry.
     pub pendings_count: u32,
+    weight: u32,
 }
 
 /// Which requests are admitted first under overload. Lower is sooner.
@@ -66,6 +68,18 @@ impl Priority {
             Self::Start
         }
     }
+
+    fn of_step(step: &Step) -> Self {
+        if step.imported.is_some() {
+            return Self::Import;
+        }
+        // A capture with sources may draw money that isn't held. Each new item has sources.
+        let has_sources = step.items().iter().any(|item| !item.sources.is_empty());
+        match step.action {
+            Action::Capture { .. } | Action::Void if !has_sources => Self::PostOrVoid,
+            _ => Self::Start,
+        }
+    }
 }
 
 /// The ledgers that a request's events name. Nearly all requests name one ledger, which takes no allocation.
@@ -96,11 +110,32 @@ impl RequestLedgers {
 }
 
 impl PackedRequest {
-    /// Fails unless `packed` holds 1 to [`EVENTS_MAX`](batch::EVENTS_MAX) whole records, and valid texts.
+    /// Fails unless `packed` holds 1 to [`EVENTS_MAX`](batch::EVENTS_MAX) whole records and valid texts, or else the
+    /// steps of a valid request.
     pub fn new(operation: Operation, packed: Packed) -> Result<Self, Malformed> {
+        if operation == Operation::CreateSteps {
+            return Ok(summarize_steps(&packed.decode_steps()?, packed));
+        }
         let events_count = batch::events_count(packed.records.len())?;
         packed.check()?;
         Ok(RequestView { operation, events_count, packed }.into())
+    }
+
+    /// Packs the steps of transactions. Fails, naming the field, unless there are 1 to 127 valid steps, which are all
+    /// imported or none.
+    pub fn of_steps(steps: &[Step]) -> Result<Self, Malformed> {
+        Ok(summarize_steps(steps, Packed::of_steps(steps)?))
+    }
+
+    /// Decodes the request's steps. A request of accounts or transfers has none.
+    pub fn steps(&self) -> Vec<Step> {
+        batch::checked_steps(self.operation, &self.packed)
+    }
+
+    /// Returns the most records that the request can create: one for each account or transfer, or its steps' legs.
+    #[inline]
+    pub fn weight(&self) -> u32 {
+        self.weight
     }
 }
 
@@ -109,6 +144,7 @@ impl From<RequestView> for PackedRequest {
         match request.operation {
             Operation::CreateAccounts => summarize(request, EventSummary::of_account),
             Operation::CreateTransfers => summarize(request, EventSummary::of_transfer),
+            Operation::CreateSteps => summarize_steps(&request.steps(), request.packed),
         }
     }
 }
@@ -176,12 +212,85 @@ fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES])
 
     let first = first_ledger.expect("a request has at least one event");
     let ledgers = RequestLedgers { first, others: other_ledgers };
-    PackedRequest { operation, events_count, packed, roles, priority, ledgers, counted_count, pendings_count }
+    let weight = events_count;
+    PackedRequest { operation, events_count, packed, roles, priority, ledgers, counted_count, pendings_count, weight }
+}
+
+/// Returns the request of these valid steps, whose bytes are `packed`, with its summary.
+fn summarize_steps(steps: &[Step], packed: Packed) -> PackedRequest {
+    let mut request = PackedRequest {
+        operation: Operation::CreateSteps,
+        events_count: steps.len() as u32,
+        packed,
+        roles: Roles::NONE.with(Role::Writer),
+        priority: Priority::PostOrVoid,
+        ledgers: RequestLedgers { first: steps[0].ledger, others: BTreeMap::new() },
+        counted_count: 0,
+        pendings_count: 0,
+        weight: 0,
+    };
+    for (index, step) in (0..).zip(steps) {
+        let legs_count = step.legs_count_max() as u32;
+        request.weight += legs_count;
+        request.priority = request.priority.max(Priority::of_step(step));
+        if let Action::Hold { timeout, .. } = step.action {
+            request.pendings_count += legs_count;
+            if timeout != 0 {
+                request.counted_count += legs_count;
+            }
+        }
+        if step.ledger != request.ledgers.first {
+            request.ledgers.others.entry(step.ledger).or_insert(index);
+        }
+    }
+    request
 }
 
 #[cfg(test)]
 mod tests {
+    use jangbu_ledger::{AccountId, Fingerprint, Imported, Item, ItemAmount, Name, Selection, Source};
+
     use super::*;
+
+    fn step(ledger: u32, action: Action) -> Step {
+        Step::new(ledger, "ride-17".parse().unwrap(), action)
+    }
+
+    /// Returns one item with this many sources.
+    fn items(sources_count: usize) -> Vec<Item> {
+        let sources = vec![Source::up_to_balance(AccountId(1)); sources_count];
+        let to = Some(AccountId(2));
+        vec![Item { name: Name::EMPTY, amount: ItemAmount::All, code: Some(1), to, sources, splits: Vec::new() }]
+    }
+
+    #[test]
+    fn steps_weigh_as_their_legs_and_holds_count_their_sources() {
+        let steps = [
+            step(700, Action::Pay { items: items(1) }),
+            step(700, Action::Hold { items: items(2), timeout: 60 }),
+            step(710, Action::Hold { items: items(4), timeout: 0 }),
+            step(710, Action::Void),
+        ];
+        let request = PackedRequest::of_steps(&steps).unwrap();
+        assert_eq!((request.events_count, request.weight()), (4, 1 + 2 + 4 + 64));
+        assert_eq!((request.counted_count, request.pendings_count), (2, 2 + 4));
+        assert_eq!(request.roles.to_string(), "writer");
+        assert_eq!(request.ledgers.first_outside(|ledger| ledger == 700), Some((2, 710)));
+        assert_eq!(request.steps(), steps);
+    }
+
+    #[test]
+    fn only_steps_that_draw_no_new_money_come_first() {
+        let priority = |step| PackedRequest::of_steps(&[step]).unwrap().priority;
+        let capture = |sources_count| step(1, Action::Capture { items: Selection::Listed(items(sources_count)) });
+        let refund = Action::Refund { refund_id: "case-4".parse().unwrap(), items: Selection::All };
+        let imported = Some(Imported { timestamp: 1, fingerprint: Fingerprint::default() });
+        assert_eq!(priority(step(1, Action::Void)), Priority::PostOrVoid);
+        assert_eq!(priority(capture(0)), Priority::PostOrVoid);
+        assert_eq!(priority(capture(1)), Priority::Start);
+        assert_eq!(priority(step(1, refund)), Priority::Start);
+        assert_eq!(priority(Step { imported, ..capture(0) }), Priority::Import);
+    }
 
     fn request(transfers: &[(TransferFlags, u32)]) -> PackedRequest {
         let transfer = |&(flags, ledger)| Transfer { flags, ledger, ..Transfer::default() };

@@ -146,8 +146,9 @@ impl<'a> Take<'a> {
         Some(taken)
     }
 
+    /// Reads the text of a recorded transfer, which may be a leg.
     pub fn text(&mut self) -> Option<Text> {
-        Text::decode(&mut self.rest).ok()
+        Text::decode_recorded(&mut self.rest).ok()
     }
 
     fn array<const N: usize>(&mut self) -> Option<[u8; N]> {

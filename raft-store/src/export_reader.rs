@@ -99,10 +99,8 @@ impl ExportReader {
         Ok(events)
     }
 
-    /// The burnt ids' part of the journal's digest.
-    pub fn burnt_digest(&self) -> Result<u128, StoreError> {
-        let mut sum = 0u128;
-        self.flushed.burnt_ids(&mut |id| sum = sum.wrapping_add(Digest::of_burnt(id)))?;
-        Ok(sum)
+    /// Returns the part of the journal's digest that no event has: that of the burnt ids and of the refused steps.
+    pub fn refused_digest(&self) -> Result<u128, StoreError> {
+        self.flushed.refused_digest()
     }
 }

@@ -25,8 +25,8 @@ use std::{
 
 pub use flusher::Flusher;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use jangbu_ledger::{Sealed, Slot};
-use jangbu_proto::cluster::v1::AuditRecord;
+use jangbu_ledger::{Sealed, Slot, Step, StepOutcome, StepRecord, StepStatus};
+use jangbu_proto::{batch::RECORD_BYTES, cluster::v1::AuditRecord};
 use jangbu_raft_log::{
     LogStore,
     blocking::{Blocking, Lane, run_blocking},
@@ -39,6 +39,10 @@ use crate::{
     state::{ReplicaState, SharedState, StateConfig},
     state_header::StateHeader,
 };
+
+/// What each step counts towards a flush, beside its own bytes. A step may take 15 bytes of the log, and yet read
+/// several keys from disk when a restart replays it.
+const STEP_BYTES: usize = 2 * RECORD_BYTES;
 
 /// A flush in progress; returns the flushed state, or the cause of the failure.
 pub(crate) type Flushing = Shared<BoxFuture<'static, Result<Arc<FlushedState>, Arc<StoreError>>>>;
@@ -75,11 +79,25 @@ impl Flushes {
         self.log_bytes += body_bytes as u64;
     }
 
+    /// Counts applied steps towards the next flush, and their new legs as if these were transfers in the log. Each leg
+    /// repeats its step's text, so the log's size alone wouldn't bound the size of the flush's batch.
+    pub(crate) fn count_steps(&mut self, steps: &[Step], outcomes: &[StepOutcome]) {
+        for (step, outcome) in steps.iter().zip(outcomes) {
+            self.count(STEP_BYTES);
+            if let (StepStatus::Created, Some(StepRecord::Booked(legs))) = (outcome.status, &outcome.record) {
+                let ids_bytes = step.transaction_id.as_str().len() + step.refund_id().as_str().len();
+                let text_bytes = step.text.reference().len() + step.text.memo().len();
+                self.count(usize::from(legs.count) * (RECORD_BYTES + ids_bytes + text_bytes));
+            }
+        }
+    }
+
     /// Starts a flush if enough has gathered. Waits for the previous flush, if that is still in progress.
     pub(crate) async fn start_if_due(&mut self, config: &StateConfig) -> Result<(), StoreError> {
         let gathered = {
             let books = &self.shared.read().books;
-            books.recent_events_count() + books.recent_burnt_count() + books.accounts_count() - self.accounts_sealed
+            let refused_count = books.recent_burnt_count() + books.recent_step_refusals_count();
+            books.recent_events_count() + refused_count + books.accounts_count() - self.accounts_sealed
         };
         if gathered >= config.flush_events || self.log_bytes >= config.flush_log_bytes {
             let _in_progress = self.start(config).await?;
@@ -97,7 +115,7 @@ impl Flushes {
         let input = {
             let mut state = self.shared.write();
             self.accounts_sealed = state.books.accounts_count();
-            FlushInput::seal(&mut state, config.accounts_per_stripe)
+            FlushInput::seal(&mut state, config)
         };
         self.log_bytes = 0;
 
@@ -160,12 +178,15 @@ pub struct FlushInput {
     /// The control state, once it has had a command, and its new records.
     control: Option<Vec<u8>>,
     audit: Vec<AuditRecord>,
+    /// The capacity of the cache of open pending transfers, which the flush renews.
+    cached_pendings_max: usize,
 }
 
 impl FlushInput {
     /// Seals the write buffers, and collects what their flush writes. This is quick enough for the write lock: it
     /// encodes at most some stripes of accounts (16 MiB each), and moves the rest.
-    fn seal(state: &mut ReplicaState, accounts_per_stripe: usize) -> FlushInput {
+    fn seal(state: &mut ReplicaState, config: &StateConfig) -> FlushInput {
+        let StateConfig { accounts_per_stripe, cached_pendings_max, .. } = *config;
         let sealed = state.books.seal();
         let accounts_count = state.books.accounts_count();
         let plan = accounts::plan(&state.flushed.header, accounts_count, sealed.head.next_event, accounts_per_stripe);
@@ -185,6 +206,6 @@ impl FlushInput {
         let audit = state.control.seal();
         // An empty control state isn't written, because binaries of version 1 don't know its row.
         let control = if state.control.records_count() > 0 { Some(state.control.encode()) } else { None };
-        FlushInput { sealed, accounts, account_texts, header, control, audit }
+        FlushInput { sealed, accounts, account_texts, header, control, audit, cached_pendings_max }
     }
 }

@@ -18,6 +18,7 @@ mod books;
 mod ids;
 mod open_pendings;
 pub mod rows;
+pub(crate) mod steps;
 
 use std::{
     ops::Range,
@@ -25,7 +26,7 @@ use std::{
 };
 
 use jangbu_control::ControlState;
-use jangbu_ledger::{EventNumber, HashKey, JournalEvent, PendingState, TransferId};
+use jangbu_ledger::{Digest, EventNumber, HashKey, JournalEvent, PendingState, TransferId};
 use jangbu_proto::cluster::v1::AuditRecord;
 use jangbu_raft_log::error::StoreError;
 use prost::Message as _;
@@ -353,6 +354,14 @@ impl FlushedState {
             visit(at, pending, ledger);
             Ok(())
         })
+    }
+
+    /// Returns the part of the journal's digest that no event has: that of the burnt ids and of the refused steps.
+    pub fn refused_digest(&self) -> Result<u128, StoreError> {
+        let mut digest = Digest::EMPTY;
+        self.burnt_ids(&mut |id| digest.add_burnt(id))?;
+        self.step_refusals(&mut |key, refusal| digest.add_step_refusal(key, refusal))?;
+        Ok(digest.journal)
     }
 
     /// Visits the ids that were burnt as of this flush. Later flushes add rows to the same engine, so each row has the

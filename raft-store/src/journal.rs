@@ -51,7 +51,7 @@ pub fn encode_page(events: &[JournalEvent], transfer_floor: u64) -> Vec<u8> {
     let events_at = out.len();
     for (index, event) in events.iter().enumerate() {
         put_event(&mut out, event, first_timestamp);
-        let end = u16::try_from(out.len() - events_at).expect("32 events of at most 730 bytes stay below 64 KiB");
+        let end = u16::try_from(out.len() - events_at).expect("32 events of at most 955 bytes stay below 64 KiB");
         out[ends_at + index * 2..][..2].copy_from_slice(&end.to_le_bytes());
     }
     out

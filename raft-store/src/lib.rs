@@ -37,6 +37,7 @@ pub mod snapshot;
 pub mod state;
 pub mod state_header;
 pub mod state_machine;
+mod step_lookup;
 pub mod testing;
 
 use std::{path::PathBuf, sync::Arc};

@@ -20,6 +20,7 @@
 
 mod references;
 mod scan;
+mod transactions;
 mod transfers;
 mod verify;
 

@@ -6,12 +6,13 @@
 //! | history     | account slot, 0 debit, 1 credit | event number               |
 //! | resolutions | event number of a pending       | its final state            |
 //! | references  | keyed hash of ledger, reference | event number, or slot      |
+//! | steps       | keyed hash of a step's key      | its legs, or "refused"     |
 //!
 //! Each flush writes one run of each kind; four runs of a level are merged into one of the next, a bounded step after
 //! each flush (`runs/merge.rs`). So there are few runs, and each covers consecutive events: those of an older run
 //! precede those of a newer one.
 //!
-//! The hashes of ids are spread evenly, so each page of a run of ids, and of its filter, takes an equal range of them.
+//! Hashes are spread evenly, so each page of a run of ids or of steps, and of its filter, takes an equal range of them.
 //! The row of a hash is then computed, not searched, and the rows of a whole request are read together. Pages of other
 //! kinds are full, and lie under their first pair.
 //!
@@ -56,19 +57,21 @@ pub enum RunKind {
     History = 1,
     Resolutions = 2,
     References = 3,
+    Steps = 4,
 }
 
 impl RunKind {
-    pub const ALL: [RunKind; 4] = [RunKind::Ids, RunKind::History, RunKind::Resolutions, RunKind::References];
+    pub const ALL: [RunKind; 5] =
+        [RunKind::Ids, RunKind::History, RunKind::Resolutions, RunKind::References, RunKind::Steps];
 
     fn from_u8(byte: u8) -> Option<RunKind> {
         RunKind::ALL.into_iter().find(|kind| *kind as u8 == byte)
     }
 
-    /// Returns whether runs of this kind address their pages by hash, and have a filter. Only runs of ids do, because
-    /// each new transfer looks up an id, and ids hardly ever share a key.
+    /// Returns whether runs of this kind address their pages by hash, and have a filter. Runs of ids and of steps do,
+    /// because each new transfer or step looks up a hash, and these hardly ever repeat.
     fn is_hashed(self) -> bool {
-        self == RunKind::Ids
+        matches!(self, RunKind::Ids | RunKind::Steps)
     }
 }
 

@@ -9,15 +9,18 @@
 //! | `meta`     | `tail`                                         | the last events, fewer than a page ([`crate::journal`])      |
 //! | `accounts` | page u32 = slot / 32                           | up to 32 accounts of 128 bytes, in slot order                |
 //! | `journal`  | page u64 = event number / 32                   | exactly 32 events                                            |
-//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | all kinds but ids: up to 512 sorted pairs                    |
-//! | `runs`     | run u64, 0 u8, page u64, 0 u64                 | ids: the pairs of a range of hashes, about 192               |
-//! | `runs`     | run u64, 1 u8, page u64, 0 u64                 | ids: the Bloom filter of a range of hashes, about 2,016      |
+//! | `runs`     | run u64, 0 u8, key u64, value u64 (first pair) | all kinds but ids and steps: up to 512 sorted pairs          |
+//! | `runs`     | run u64, 0 u8, page u64, 0 u64                 | ids, steps: the pairs of a range of hashes, about 192        |
+//! | `runs`     | run u64, 1 u8, page u64, 0 u64                 | ids, steps: a Bloom filter of a range of hashes, about 2,016 |
 //! | `rows`     | `e`, expires_at u64, event number u64          | ledger u32: an open pending transfer that expires            |
 //! | `rows`     | `b`, transfer id u128                          | applied log index u64 of its flush: an id that is burnt      |
 //! | `rows`     | `a`, number u64                                | a record of the audit trail                                  |
 //! | `rows`     | `l`, slot u32                                  | an overdraft limit u128, not zero                            |
 //! | `rows`     | `n`, first slot u32                            | the text of up to 256 consecutive accounts                   |
 //! | `rows`     | `r`, original's event u64, !refund's event u64 | the sum u128 of the original's refunds up to this one        |
+//! | `rows`     | `s`, leg's event u64                           | the leg's newest refund's event u64, and its whole sum u128  |
+//! | `rows`     | `t`, step's key, !attempt u32                  | applied log index u64 of its flush, and the step's refusal   |
+//! | `rows`     | `c`, ledger u32                                | the time u64 up to which the ledger's books are closed       |
 //!
 //! Invariants
 //! * Keys of `journal` and `runs` only ever ascend, and a value there is written once. Merged runs have ids in a range
@@ -29,10 +32,10 @@
 //!
 //! Not here: what the bytes of a value mean (`state_header.rs`, `journal.rs`, `runs.rs`).
 
-use jangbu_ledger::{EventNumber, Slot, TransferId};
+use jangbu_ledger::{EventNumber, Slot, StepKey, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 5;
+pub const FORMAT: u8 = 6;
 
 /// The number of accounts in one page, which then has 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;
@@ -125,6 +128,9 @@ const ROW_BURNT: u8 = b'b';
 const ROW_LIMIT: u8 = b'l';
 const ROW_TEXT: u8 = b'n';
 const ROW_REFUND: u8 = b'r';
+const ROW_LEG_SUM: u8 = b's';
+const ROW_STEP_REFUSAL: u8 = b't';
+const ROW_CLOSED: u8 = b'c';
 
 pub fn expiry_row(expires_at: u64, pending: EventNumber) -> [u8; 17] {
     let mut out = [ROW_EXPIRY; 17];
@@ -203,6 +209,51 @@ pub fn parse_refund_row(key: &[u8]) -> Option<EventNumber> {
     Some(EventNumber(!u64::from_be_bytes(key.get(9..)?.try_into().ok()?)))
 }
 
+/// Returns the key of a leg's refunded sum. The rows of a step's legs are neighbours.
+pub fn leg_sum_row(leg: EventNumber) -> [u8; 9] {
+    let mut out = [ROW_LEG_SUM; 9];
+    out[1..].copy_from_slice(&leg.0.to_be_bytes());
+    out
+}
+
+pub fn parse_leg_sum_row(key: &[u8]) -> Option<EventNumber> {
+    Some(EventNumber(u64::from_be_bytes(key.get(1..)?.try_into().ok()?)))
+}
+
+/// Returns the key of a step's refusal. The step's highest attempt sorts first.
+pub fn step_refusal_row(step: &StepKey, attempt: u32) -> Vec<u8> {
+    let mut out = vec![ROW_STEP_REFUSAL];
+    step.encode(&mut out);
+    out.extend_from_slice(&(!attempt).to_be_bytes());
+    out
+}
+
+/// Returns the start and the exclusive end of the keys of all refusals of steps.
+pub fn step_refusal_rows() -> ([u8; 1], [u8; 1]) {
+    ([ROW_STEP_REFUSAL], [ROW_STEP_REFUSAL + 1])
+}
+
+pub fn parse_step_refusal_row(key: &[u8]) -> Option<StepKey> {
+    StepKey::decode(&mut key.get(1..)?).ok()
+}
+
+/// Returns the key of a ledger's closed period.
+pub fn closed_row(ledger: u32) -> [u8; 5] {
+    let mut out = [ROW_CLOSED; 5];
+    out[1..].copy_from_slice(&ledger.to_be_bytes());
+    out
+}
+
+/// Returns the start and the exclusive end of the keys of all closed periods.
+pub fn closed_rows() -> ([u8; 1], [u8; 1]) {
+    ([ROW_CLOSED], [ROW_CLOSED + 1])
+}
+
+/// Returns the ledger of a closed period.
+pub fn parse_closed_row(key: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(key.get(1..)?.try_into().ok()?))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -224,6 +275,10 @@ mod tests {
         assert_eq!(hex(&limit_row(Slot(5))), "6c00000005");
         assert_eq!(hex(&text_row(Slot(5))), "6e00000005");
         assert_eq!(hex(&refund_row(EventNumber(1), EventNumber(2))), "720000000000000001fffffffffffffffd");
+        assert_eq!(hex(&leg_sum_row(EventNumber(5))), "730000000000000005");
+        assert_eq!(hex(&closed_row(5)), "6300000005");
+        let step = StepKey::new(7, "a".parse().unwrap(), jangbu_ledger::StepKind::Refund, "b".parse().unwrap());
+        assert_eq!(hex(&step_refusal_row(&step, 2)), "74070000000161050162fffffffd");
     }
 
     #[test]

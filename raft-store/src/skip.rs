@@ -26,8 +26,8 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, TryStreamExt as _};
-use jangbu_ledger::Transfer;
-use jangbu_proto::batch::{self, Batch, Kind, Operation};
+use jangbu_ledger::{Step, Transfer};
+use jangbu_proto::batch::{self, Batch, Kind, Operation, RequestView};
 use jangbu_raft_log::{
     log::replace_entry,
     manifest::hex,
@@ -68,6 +68,8 @@ pub struct FaultyEntry {
     pub transfers: Vec<Transfer>,
     /// The stored transfers whose ids the entry repeats. Skipping the entry doesn't affect them.
     pub existing: Vec<Transfer>,
+    /// The entry's steps of transactions. Skipping the entry refuses each attempt that has no answer yet.
+    pub steps: Vec<Step>,
     /// The entry's body, without the mark.
     body: Bytes,
     /// The state before the entry.
@@ -177,7 +179,8 @@ impl FaultyEntry {
         let mut listed: BTreeSet<_> = existing.iter().map(|transfer| transfer.id).collect();
         let mut transfers = transfers_of(&batch);
         transfers.retain(|transfer| listed.insert(transfer.id));
-        Ok(FaultyEntry { log_id, failure, accounts_count, transfers, existing, body, before })
+        let steps = batch.requests().flat_map(RequestView::steps).collect();
+        Ok(FaultyEntry { log_id, failure, accounts_count, transfers, existing, steps, body, before })
     }
 }
 

@@ -37,15 +37,15 @@ pub const DIGESTS_MAX: usize = 1_024;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateConfig {
-    /// A flush is due after this many events, burnt ids and new accounts. At the default they take about 50 MiB of
-    /// memory, and twice that during a flush.
+    /// A flush is due after this many events, burnt ids, refused steps and new accounts. At the default they take about
+    /// 50 MiB of memory, and twice that during a flush.
     pub flush_events: usize,
     /// A flush is due after this many bytes of applied log, which a restart has to replay. It limits refused and
     /// repeated events, which gather nothing but may each read the disk: the default is twice the log of `flush_events`
-    /// transfers.
+    /// transfers. The legs that steps book count as if they were in the log.
     pub flush_log_bytes: u64,
-    /// The memory budget of the Bloom filters over transfer ids, which take two bytes per id. Lookups and retries load
-    /// filters; new ids that grow with time don't. Filters beyond the budget are read from disk.
+    /// The memory budget of the Bloom filters, which take two bytes per transfer id and per step. Lookups, retries and
+    /// steps load filters; new ids that grow with time don't. Filters beyond the budget are read from disk.
     pub filter_bytes: usize,
     /// The newest cluster version that this replica takes part in; lower than [`VERSION_MAX`] only where an upgrade is
     /// rehearsed.
@@ -55,6 +55,13 @@ pub struct StateConfig {
     pub accounts_per_stripe: usize,
     /// A page of change events ends with this much text. It is above 0, and only a simulation changes it.
     pub page_text_bytes_max: usize,
+    /// The most pending transfers that one expiry entry expires: by default as many as a full request has. If more are
+    /// due, the leader proposes the next expiry entry at once. An entry exceeds this number only to complete the legs
+    /// of a hold. All replicas must use the same number, and only a simulation changes it.
+    pub expiries_per_entry_max: usize,
+    /// The capacity of the cache of open pending transfers. At the default it takes 24 MiB without text, and twice that
+    /// during a flush. Only a simulation changes it.
+    pub cached_pendings_max: usize,
 }
 
 impl Default for StateConfig {
@@ -66,6 +73,8 @@ impl Default for StateConfig {
             version_max: VERSION_MAX,
             accounts_per_stripe: ACCOUNTS_PER_STRIPE,
             page_text_bytes_max: PAGE_TEXT_BYTES_MAX,
+            expiries_per_entry_max: 8_189,
+            cached_pendings_max: 128 << 10,
         }
     }
 }

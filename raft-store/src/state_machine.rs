@@ -19,8 +19,8 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 use jangbu_control::{ControlError, VERSION_WITH_ADMIN};
 use jangbu_ledger::{
-    Account, Amount, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState,
-    Transfer, TransferFlags, TransferId,
+    Account, Amount, CreateAccountStatus, CreateResult, CreateTransferStatus, EventNumber, IdHash, PendingState, Step,
+    StepOutcome, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     batch::{Batch, Kind, Operation, RepliesBuilder, RequestView},
@@ -42,11 +42,8 @@ use crate::{
     flushed_state::{FlushedState, FoundId},
     snapshot::{Snapshot, SnapshotBuilder, SnapshotData, Snapshots, install},
     state::{ReplicaState, SharedState, StateConfig},
+    step_lookup::StepLookup,
 };
-
-/// The most pending transfers that one expiry entry expires: as many as a full request has. If more are due, the leader
-/// proposes the next expiry entry at once.
-pub const EXPIRIES_PER_ENTRY_MAX: usize = 8_189;
 
 /// The state machine yields after it has applied this many bytes, a millisecond or two of work, because Raft's
 /// heartbeats may need the same thread.
@@ -70,8 +67,10 @@ struct Scratch {
     /// The events of all requests of the entry, in order, by type.
     accounts: Vec<Account>,
     transfers: Vec<Transfer>,
+    steps: Vec<Step>,
     account_results: Vec<CreateResult<CreateAccountStatus>>,
     transfer_results: Vec<CreateResult<CreateTransferStatus>>,
+    step_outcomes: Vec<StepOutcome>,
 }
 
 /// What an entry needs that is not in memory.
@@ -159,6 +158,10 @@ impl StateMachine {
     /// applied. Returns the encoded replies.
     async fn apply_requests(&mut self, id: LogId, batch: &Batch) -> Result<Bytes, StoreError> {
         self.scratch.unpack(batch);
+        if !self.scratch.steps.is_empty() {
+            let lookup = StepLookup::of(&self.shared.read(), &self.scratch.steps);
+            self.load_steps(lookup).await?;
+        }
         let lookup = self.disk_lookup();
         let results = self.look_up_on_disk(lookup).await?;
 
@@ -169,6 +172,7 @@ impl StateMachine {
 
         let mut accounts = scratch.accounts.as_slice();
         let mut transfers = scratch.transfers.as_slice();
+        let mut steps = scratch.steps.as_slice();
         for (time, request) in batch.stamped(state.books.head().last_timestamp) {
             match request.operation {
                 Operation::CreateAccounts => {
@@ -183,6 +187,13 @@ impl StateMachine {
                     state.books.create_transfers(time, events, &mut scratch.transfer_results);
                     state.refusals.note(events, &scratch.transfer_results);
                     replies.push(time, scratch.transfer_results.iter().map(event_result));
+                }
+                Operation::CreateSteps => {
+                    let events = take_events(&mut steps, request);
+                    scratch.step_outcomes.clear();
+                    state.books.create_steps(time, events, &mut scratch.step_outcomes);
+                    self.flushes.count_steps(events, &scratch.step_outcomes);
+                    replies.push_steps(time, &scratch.step_outcomes);
                 }
             }
         }
@@ -200,7 +211,7 @@ impl StateMachine {
         let now = {
             let state = self.shared.read();
             let now = time.max(state.books.head().last_timestamp + 1);
-            state.books.due(now, EXPIRIES_PER_ENTRY_MAX, &mut due);
+            state.books.due(now, self.config.expiries_per_entry_max, &mut due);
             lookup.due.extend(due.iter().copied().filter(|number| *number < state.books.recent_first()));
             now
         };
@@ -225,8 +236,8 @@ impl StateMachine {
     }
 
     /// Applies an entry that an operator marked as skipped. Executes none of its requests, burns the unused ids of
-    /// their transfers, and records that in the audit trail. The entry's time is ignored, because it may have caused
-    /// the fault.
+    /// their transfers, refuses their steps, and records that in the audit trail. The entry's time is ignored, because
+    /// it may have caused the fault.
     async fn apply_skipped(&mut self, id: LogId, batch: &Batch) -> Result<Bytes, StoreError> {
         self.scratch.unpack(batch);
         self.scratch.accounts.clear();
@@ -234,12 +245,15 @@ impl StateMachine {
         for skipped in &mut self.scratch.transfers {
             *skipped = Transfer { id: skipped.id, ..Transfer::default() };
         }
+        let own_keys = StepLookup::of_keys(&self.shared.read(), self.scratch.steps.iter().map(Step::key));
+        self.load_steps(own_keys).await?;
 
         let lookup = self.disk_lookup();
         let results = self.look_up_on_disk(lookup).await?;
         let mut state = self.shared.write();
         load(&mut state, results);
         state.books.burn_unused(self.scratch.transfers.iter().map(|skipped| skipped.id));
+        state.books.skip_steps(&self.scratch.steps);
         state.books.unload();
 
         if state.control.version() < VERSION_WITH_ADMIN {
@@ -260,6 +274,18 @@ impl StateMachine {
         }
         let flushed = self.shared.read().flushed.clone();
         run_blocking(&*self.blocking, Lane::Apply, move || lookup.run(&flushed)).await
+    }
+
+    /// Loads the stored legs and refusals that an entry's steps need into the books, where only the rules see them.
+    /// Blocks on the disk, unless memory has them all.
+    async fn load_steps(&self, lookup: StepLookup) -> Result<(), StoreError> {
+        let flushed = self.shared.read().flushed.clone();
+        let results = match lookup.needs_disk() {
+            true => run_blocking(&*self.blocking, Lane::Apply, move || lookup.run(&flushed)).await?,
+            false => lookup.run(&flushed)?,
+        };
+        results.load(&mut self.shared.write().books);
+        Ok(())
     }
 
     /// Makes a snapshot the state. Blocks on the disk.
@@ -346,10 +372,12 @@ impl Scratch {
     fn unpack(&mut self, batch: &Batch) {
         self.accounts.clear();
         self.transfers.clear();
+        self.steps.clear();
         for request in batch.requests() {
             match request.operation {
                 Operation::CreateAccounts => self.accounts.extend(request.packed.accounts()),
                 Operation::CreateTransfers => self.transfers.extend(request.packed.transfers()),
+                Operation::CreateSteps => self.steps.extend(request.steps()),
             }
         }
     }
@@ -430,10 +458,7 @@ impl DiskLookup {
             if let Some(FoundId::Event(number, _)) = found.get(original)
                 && !refunded.contains_key(number)
             {
-                // Each refund is stored with the sum so far, so it is enough to read the newest one.
-                let newest_refund = flushed.refunds(*number, 1)?;
-                let sum = newest_refund.first().map_or(Amount::ZERO, |(_, sum)| *sum);
-                refunded.insert(*number, sum);
+                refunded.insert(*number, flushed.refunded(*number)?);
             }
         }
         let mut results = DiskLookupResults { open: self.cached, found, states, refunded, timestamps: Vec::new() };

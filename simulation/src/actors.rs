@@ -11,6 +11,7 @@ mod operator_api;
 pub mod quota;
 pub mod repeated_chains;
 pub mod shared_client;
+pub mod skipped_entry;
 
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 

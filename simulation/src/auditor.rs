@@ -12,7 +12,7 @@
 //! A request may have been applied by an attempt whose response was lost. Such an unacknowledged attempt shows by its
 //! effects (`unacknowledged.rs`): its request is replayed whole, and must have had exactly the effects that the state
 //! shows. If all of its events failed, it leaves at most a burnt id; that is assumed where a later response says so,
-//! and only if the call can have had such an attempt.
+//! and only if the call can have had such an attempt. `steps.rs` does the same for the steps of transactions.
 //!
 //! Invariants
 //! * Nothing of `ledger/` is used here: an oracle that shares code with the product shares its mistakes.
@@ -26,6 +26,8 @@ pub mod codes;
 pub mod model;
 mod real_time;
 pub mod records;
+mod steps;
+mod stored_legs;
 #[cfg(test)]
 mod tests;
 pub mod text;
@@ -90,15 +92,17 @@ pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>
         opened_at: books.accounts.iter().map(|account| (account.timestamp, account.id)).collect(),
         unburnt_until: unacknowledged::unburnt_until(history, books),
         told: Told::new(history),
+        sent_steps: steps::sent_steps(history),
         effects: Vec::new(),
         silent: Vec::new(),
         silent_until: 0,
         verdict: Verdict::default(),
         model: Model::new(page_text_bytes_max),
     };
-    let steps = judge.order();
-    for step in &steps {
-        judge.replay(step);
+    judge.verdict.violations.extend(stored_legs::check(&books.events));
+    let happenings = judge.order();
+    for happening in &happenings {
+        judge.replay(happening);
         if judge.verdict.violations.len() >= VIOLATIONS_MAX {
             break;
         }
@@ -114,7 +118,7 @@ pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>
 
 /// Something that happened, ordered by log time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Step {
+enum Happening {
     /// A request that was answered, applied at this time.
     Write {
         timestamp: u64,
@@ -124,6 +128,11 @@ enum Step {
     Effect {
         timestamp: u64,
         effect: usize,
+    },
+    /// The legs of a step that belong to no response, by the index of their first change event.
+    UnansweredStep {
+        timestamp: u64,
+        event: usize,
     },
     Expiry {
         timestamp: u64,
@@ -135,14 +144,15 @@ enum Step {
     },
 }
 
-impl Step {
+impl Happening {
     /// Reads come after the writes of the same time.
     fn key(&self) -> (u64, u8) {
         match *self {
-            Step::Write { timestamp, .. } | Step::Effect { timestamp, .. } | Step::Expiry { timestamp, .. } => {
-                (timestamp, 0)
-            }
-            Step::Read { timestamp, .. } => (timestamp, 1),
+            Happening::Write { timestamp, .. }
+            | Happening::Effect { timestamp, .. }
+            | Happening::UnansweredStep { timestamp, .. }
+            | Happening::Expiry { timestamp, .. } => (timestamp, 0),
+            Happening::Read { timestamp, .. } => (timestamp, 1),
         }
     }
 }
@@ -156,6 +166,7 @@ struct Judge<'a> {
     opened_at: HashMap<u64, u128>,
     unburnt_until: HashMap<u128, u64>,
     told: Told,
+    sent_steps: steps::SentSteps<'a>,
     effects: Vec<Effect>,
     /// Unacknowledged attempts found so far, in order: log time of the last event, and call.
     silent: Vec<(u64, usize)>,
@@ -170,39 +181,40 @@ impl Judge<'_> {
         self.verdict.violations.push(Violation { invariant, text, call });
     }
 
-    fn order(&mut self) -> Vec<Step> {
+    fn order(&mut self) -> Vec<Happening> {
         let mut writes = Vec::new();
-        let mut steps = Vec::new();
+        let mut happenings = Vec::new();
         for (call, Call { answer, .. }) in self.history.iter().enumerate() {
             match answer {
                 Answer::Written { timestamp, .. } => writes.push((*timestamp, call)),
-                Answer::Read { timestamp, .. } => steps.push(Step::Read { timestamp: *timestamp, call }),
+                Answer::Read { timestamp, .. } => happenings.push(Happening::Read { timestamp: *timestamp, call }),
                 _ => {}
             }
         }
         writes.sort_unstable();
         self.check_log_order(&writes);
-        steps.extend(self.find_effects(&writes));
-        steps.extend(writes.iter().map(|&(timestamp, call)| Step::Write { timestamp, call }));
-        steps.extend(
+        happenings.extend(self.find_effects(&writes));
+        happenings.extend(self.find_unanswered_steps(&writes));
+        happenings.extend(writes.iter().map(|&(timestamp, call)| Happening::Write { timestamp, call }));
+        happenings.extend(
             self.books
                 .events
                 .iter()
                 .enumerate()
                 .filter(|(_, event)| event.kind == EXPIRED)
-                .map(|(index, event)| Step::Expiry { timestamp: event.timestamp, event: index }),
+                .map(|(index, event)| Happening::Expiry { timestamp: event.timestamp, event: index }),
         );
-        steps.sort_by_key(Step::key);
-        steps
+        happenings.sort_by_key(Happening::key);
+        happenings
     }
 
     /// Checks that requests occupy disjoint ranges of log time, and that log time grows with the log index.
     fn check_log_order(&mut self, writes: &[(u64, usize)]) {
         for pair in writes.windows(2) {
             let [(earlier_at, earlier), (later_at, later)] = [pair[0], pair[1]];
-            let count = self.history[later].op.events_count() as u64;
+            let count = self.history[later].op.log_time_ns();
             if later_at - earlier_at < count {
-                let text = format!("two requests share log time: {earlier_at} and the {count} events up to {later_at}");
+                let text = format!("two requests share log time: {earlier_at} and the {count} ns up to {later_at}");
                 self.violate("log_time_is_unique", Some(later), text);
             }
             if self.log_index(earlier) > self.log_index(later) {
@@ -226,24 +238,28 @@ impl Judge<'_> {
 
 /// Replaying the history.
 impl Judge<'_> {
-    fn replay(&mut self, step: &Step) {
-        match *step {
-            Step::Write { timestamp, call } => self.replay_write(timestamp, call),
-            Step::Effect { effect, .. } => self.replay_effect(effect),
-            Step::Expiry { timestamp, event } => {
+    fn replay(&mut self, happening: &Happening) {
+        match *happening {
+            Happening::Write { timestamp, call } => self.replay_write(timestamp, call),
+            Happening::Effect { effect, .. } => self.replay_effect(effect),
+            Happening::UnansweredStep { timestamp, event } => self.replay_unanswered_step(timestamp, event),
+            Happening::Expiry { timestamp, event } => {
                 let id = self.books.events[event].transfer.id;
                 if let Err(text) = self.model.expire(id, timestamp) {
                     self.violate("expiry_by_log_time", None, text);
                 }
             }
-            Step::Read { call, .. } => self.replay_read(call),
+            Happening::Read { call, .. } => self.replay_read(call),
         }
     }
 
     fn replay_write(&mut self, timestamp: u64, call: usize) {
         let history = self.history;
-        let Answer::Written { results, .. } = &history[call].answer else { return };
+        let Answer::Written { results, steps: step_results, .. } = &history[call].answer else { return };
         self.verdict.writes += 1;
+        if let Op::CreateSteps(steps) = &history[call].op {
+            return self.replay_steps(timestamp, call, steps, step_results);
+        }
         self.verdict.events += results.len();
         if results.len() != history[call].op.events_count() {
             let text =
@@ -358,7 +374,10 @@ impl Judge<'_> {
         let Call { op, answer, .. } = &self.history[call];
         let Answer::Read { rows, scanned_to, log_index, timestamp, .. } = answer else { return };
         self.verdict.reads += 1;
-        let expected = self.model.answer(op, *scanned_to);
+        let expected = match op {
+            Op::GetTransaction(id) => self.expected_transaction(*timestamp, call, *id, rows),
+            _ => self.model.answer(op, *scanned_to),
+        };
         if *rows != expected {
             let text = format!(
                 "{} at log index {log_index}, log time {timestamp}: {}",
@@ -431,6 +450,10 @@ pub fn status_name(op: &Op, status: u32) -> &'static str {
 
 pub fn describe(answer: &Answer) -> String {
     match answer {
+        Answer::Written { log_index, timestamp, steps, .. } if !steps.is_empty() => {
+            let statuses = Vec::from_iter(steps.iter().map(|result| codes::step_status_name(result.status)));
+            format!("{} at log index {log_index}, log time {timestamp}", statuses.join(", "))
+        }
         Answer::Written { log_index, timestamp, results, .. } => {
             let created = results.iter().filter(|result| result.status == CREATED).count();
             format!("{created} of {} created at log index {log_index}, log time {timestamp}", results.len())
@@ -451,28 +474,31 @@ fn describe_event(op: &Op, index: usize) -> String {
 }
 
 fn describe_difference(actual: &Rows, expected: &Rows) -> String {
-    fn first<T: PartialEq + std::fmt::Debug>(actual: &[T], expected: &[T]) -> String {
-        let index = (0..actual.len().max(expected.len()))
-            .find(|&index| actual.get(index) != expected.get(index))
-            .unwrap_or_default();
-        format!(
-            "{} rows returned, expected {}; row {index} is {:?}, should be {:?}",
-            actual.len(),
-            expected.len(),
-            actual.get(index),
-            expected.get(index)
-        )
-    }
     match (actual, expected) {
-        (Rows::Accounts(actual), Rows::Accounts(expected)) => first(actual, expected),
-        (Rows::Transfers(actual), Rows::Transfers(expected)) => first(actual, expected),
-        (Rows::Details(actual), Rows::Details(expected)) => first(actual, expected),
-        (Rows::Balances(actual), Rows::Balances(expected)) => first(actual, expected),
+        (Rows::Accounts(actual), Rows::Accounts(expected)) => describe_rows(actual, expected),
+        (Rows::Transfers(actual), Rows::Transfers(expected)) => describe_rows(actual, expected),
+        (Rows::Details(actual), Rows::Details(expected)) => describe_rows(actual, expected),
+        (Rows::Balances(actual), Rows::Balances(expected)) => describe_rows(actual, expected),
         (Rows::Events(actual), Rows::Events(expected)) if actual.events == expected.events => format!(
             "cursor {:?} and has_more {}, should be {:?} and {}",
             actual.cursor, actual.has_more, expected.cursor, expected.has_more
         ),
-        (Rows::Events(actual), Rows::Events(expected)) => first(&actual.events, &expected.events),
+        (Rows::Events(actual), Rows::Events(expected)) => describe_rows(&actual.events, &expected.events),
+        (Rows::Transaction(actual), Rows::Transaction(expected)) => format!("{actual:?}, should be {expected:?}"),
         _ => "rows of another kind".into(),
     }
+}
+
+/// Describes the first row that differs.
+fn describe_rows<T: PartialEq + std::fmt::Debug>(actual: &[T], expected: &[T]) -> String {
+    let index = (0..actual.len().max(expected.len()))
+        .find(|&index| actual.get(index) != expected.get(index))
+        .unwrap_or_default();
+    format!(
+        "{} rows returned, expected {}; row {index} is {:?}, should be {:?}",
+        actual.len(),
+        expected.len(),
+        actual.get(index),
+        expected.get(index)
+    )
 }

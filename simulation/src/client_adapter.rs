@@ -5,6 +5,8 @@
 //!
 //! Not here: which requests are sent (`workload.rs`), and how answers are checked (`auditor.rs`).
 
+mod transactions;
+
 use std::time::Duration;
 
 use jangbu_client::{
@@ -13,6 +15,8 @@ use jangbu_client::{
 use jangbu_ledger as product;
 use jangbu_ledger::CreateResult;
 use jangbu_proto::convert::CreateStatus;
+pub use transactions::{labelled_step, step_out, step_result_in};
+use transactions::{leg_in, lookup_in, name_out};
 
 use crate::auditor::{
     records::{
@@ -42,6 +46,17 @@ pub async fn try_call(client: &Client, op: &Op, level: Level) -> Result<Answer, 
         Op::CreateTransfers(events) => {
             let events: Vec<_> = events.iter().map(transfer_out).collect();
             client.create_transfers(&events).await.map(|created| written(created.at, &created.results))
+        }
+        Op::CreateSteps(steps) => {
+            let steps: Vec<_> = steps.iter().map(step_out).collect();
+            let (at, results) = client.create_steps_with_position(&steps).await?;
+            let AppliedAt { log_index, term, timestamp } = at;
+            let steps = results.iter().map(step_result_in).collect();
+            Ok(Answer::Written { log_index, term, timestamp, results: Vec::new(), steps })
+        }
+        Op::GetTransaction(id) => {
+            let Read { at, value } = client.get_transaction(id.ledger, &name_out(id.name), None).await?;
+            Ok(read(Read { at, value: vec![value] }, |found| Rows::Transaction(lookup_in(&found[0]))))
         }
         Op::LookupAccounts(ids) => {
             let ids: Vec<_> = ids.iter().map(|&id| product::AccountId(id)).collect();
@@ -82,7 +97,13 @@ pub fn failed(error: ClientError) -> Answer {
 
 fn written<S: CreateStatus>(at: AppliedAt, results: &[CreateResult<S>]) -> Answer {
     let results = results.iter().map(|result| Outcome { status: result.status.code(), timestamp: result.timestamp });
-    Answer::Written { log_index: at.log_index, term: at.term, timestamp: at.timestamp, results: results.collect() }
+    Answer::Written {
+        log_index: at.log_index,
+        term: at.term,
+        timestamp: at.timestamp,
+        results: results.collect(),
+        steps: Vec::new(),
+    }
 }
 
 fn one<T>(Read { at, value }: Read<Option<T>>, rows: impl Fn(&[T]) -> Rows) -> Answer {
@@ -252,6 +273,7 @@ pub fn transfer_in(transfer: &product::Transfer) -> Transfer {
         flags: u16::from_le_bytes(from.take()),
         timestamp: u64::from_le_bytes(from.take()),
         text: text_in(&transfer.text),
+        leg: transfer.text.leg().map(|leg| leg_in(transfer.ledger, leg)),
     }
 }
 

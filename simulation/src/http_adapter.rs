@@ -80,5 +80,5 @@ fn answer(op: &Op, body: &Value) -> Answer {
     // Each event has a nanosecond of its own, and the request has that of its last.
     let timestamp = results.iter().rev().zip(0..).map(|(result, behind)| result.timestamp + behind).max();
     let timestamp = timestamp.expect("a request has events");
-    Answer::Written { log_index: number(&body["log_index"]), term: 0, timestamp, results }
+    Answer::Written { log_index: number(&body["log_index"]), term: 0, timestamp, results, steps: Vec::new() }
 }

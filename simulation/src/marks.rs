@@ -112,6 +112,14 @@ marks! {
     ANSWER_BOOKED = "the bank's answer to a payout file was booked" within 60;
     NOTE_EXPIRED = "a paper note was expired" within 60;
     EXPIRY_CLOSE = "a post came less than a second before its expiry" within 60;
+    STEP_REPEATED = "a step was repeated with another body" within 30;
+    ATTEMPT_LATE = "a step came after the refusal of its attempt or a higher one" within 30;
+    ATTEMPT_BOOKED = "a later attempt of a step was booked" within 30;
+    VOID_OVERTOOK = "a payment or hold came after its void" within 30;
+    HOLD_EXPIRED = "a hold of several legs expired" within 30;
+    SPLIT_REFUNDED = "a split returned its share of a refund" within 30;
+    PERIOD_CLOSED = "a step was refused for a closed period" within 30;
+    SKIPPED_RETRIED = "a step of a skipped entry was retried" within NEVER;
 }
 
 /// The marks that a node's status shows, next to its status before and the last ones of the others.
@@ -190,7 +198,32 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
         (&CHAIN_UNDONE, status(codes::transfer::LINKED_EVENT_FAILED)),
         (&EXPIRY_LATE, status(codes::transfer::PENDING_TRANSFER_EXPIRED)),
         (&EXPIRY_CLOSE, posts_close_to_expiry(books)),
+        (&STEP_REPEATED, count_steps(history, |_, result| result.status == codes::step::EXISTS_WITH_DIFFERENT_BODY)),
+        (&ATTEMPT_LATE, count_steps(history, |_, result| result.status == codes::step::ATTEMPT_ALREADY_REFUSED)),
+        (&ATTEMPT_BOOKED, count_steps(history, |step, result| step.attempt > 1 && result.status == CREATED)),
+        (&VOID_OVERTOOK, count_steps(history, |_, result| matches!(result.refusal, Some(Refusal::Final { .. })))),
+        (&PERIOD_CLOSED, count_steps(history, |_, result| result.status == codes::step::PERIOD_CLOSED)),
+        (&HOLD_EXPIRED, events(is_expiry_of_second_leg)),
+        (&SPLIT_REFUNDED, events(is_refund_of_split)),
     ]
+}
+
+fn count_steps(history: &[Call], is_so: fn(&Step, &StepResult) -> bool) -> u64 {
+    let mut count = 0;
+    for call in history {
+        if let (Op::CreateSteps(steps), Answer::Written { steps: results, .. }) = (&call.op, &call.answer) {
+            count += steps.iter().zip(results).filter(|(step, result)| is_so(step, result)).count() as u64;
+        }
+    }
+    count
+}
+
+fn is_expiry_of_second_leg(event: &ChangeEvent) -> bool {
+    event.kind == EXPIRED && event.transfer.leg.is_some_and(|leg| leg.index == 1)
+}
+
+fn is_refund_of_split(event: &ChangeEvent) -> bool {
+    matches!(event.transfer.leg, Some(Leg { step: StepKind::Refund(_), role: Role::Split, .. }))
 }
 
 fn is_post_while_frozen(event: &ChangeEvent) -> bool {

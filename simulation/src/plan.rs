@@ -19,7 +19,10 @@ pub use drill::{Crowd, LoadPhase, MEASURING_MS};
 pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
 use serde::{Deserialize, Serialize};
 
-use crate::{marks::Mark, random::Rng};
+use crate::{
+    marks::{self, Mark},
+    random::Rng,
+};
 
 /// The shipped terms of the voucher service.
 pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
@@ -93,6 +96,12 @@ pub struct Tuning {
     /// A page of change events ends with this much text. `None`: with as much as in production, which no page here has.
     #[serde(default)]
     pub page_text_bytes_max: Option<usize>,
+    /// How many pending transfers one entry expires. `None`: as many as in production, so one entry expires all.
+    #[serde(default)]
+    pub expiries_per_entry_max: Option<usize>,
+    /// How many flushed pending transfers are cached. `None`: as many as in production, so all are.
+    #[serde(default)]
+    pub cached_pendings_max: Option<usize>,
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
@@ -103,6 +112,13 @@ pub struct ClientPlan {
     pub think_ms: u64,
     /// The most events in one request.
     pub events_max: u64,
+}
+
+impl ClientPlan {
+    /// Creates a client that only works on transactions.
+    pub fn transacting(think_ms: u64) -> ClientPlan {
+        ClientPlan { habits: vec![Habit::Transact], think_ms, events_max: 4 }
+    }
 }
 
 /// A habit of a client.
@@ -136,6 +152,8 @@ pub enum Habit {
     Control,
     /// Refunds parts of the same old transfers as other clients, also in chains.
     Refund,
+    /// Sends the steps of transactions and reads them, between top-ups, freezes and closings, in ledgers of its own.
+    Transact,
 }
 
 pub const HABITS: &[Habit] = &[
@@ -155,6 +173,7 @@ pub const HABITS: &[Habit] = &[
     Habit::Stale,
     Habit::Control,
     Habit::Refund,
+    Habit::Transact,
 ];
 
 /// The node that a fault affects, resolved when the fault begins.
@@ -198,6 +217,8 @@ impl Plan {
                 wallets: 12,
                 accounts_per_stripe: None,
                 page_text_bytes_max: None,
+                expiries_per_entry_max: None,
+                cached_pendings_max: None,
             },
             clients: vec![
                 client(&[Habit::Pay, Habit::Repeat]),
@@ -227,6 +248,7 @@ impl Plan {
         plan.tuning.segment_bytes = 32 << 10;
         // So that a replica which was away is served from the disk.
         plan.tuning.cache_bytes = 8 << 10;
+        plan.clients.push(ClientPlan::transacting(80));
         for at_ms in [1_000, 4_500, 8_000] {
             let kind = Kind::draw(name, nodes, &mut rng);
             let again = !(kind.loses_memory() || matches!(kind, Kind::Replace { .. }) || kind.grows());
@@ -234,6 +256,9 @@ impl Plan {
             if !again {
                 break;
             }
+        }
+        if plan.faults[0].kind == Kind::EntrySkipped {
+            plan = plan.reaching(&marks::SKIPPED_RETRIED);
         }
         if plan.faults.iter().any(|fault| fault.kind.is_about_versions()) {
             plan.older = generate::older(nodes, &mut rng);

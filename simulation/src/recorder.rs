@@ -253,7 +253,7 @@ impl Recorder {
         let kind = coverage::outcome(&call.answer);
         let lane = format!("c{}", call.client);
         let digest = match &call.answer {
-            Answer::Written { results, .. } => format!("{results:?}"),
+            Answer::Written { results, steps, .. } => format!("{results:?} {steps:?}"),
             Answer::Read { rows, .. } => format!("{rows:?}"),
             _ => String::new(),
         };

@@ -12,7 +12,9 @@ use jangbu_vouchers::terms::Scheme;
 
 use crate::{
     marks,
-    plan::{Act, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Survival, TERMS, Target},
+    plan::{
+        Act, ClientPlan, Crowd, End, Engine, Habit, KINDS, Kind, LoadPhase, Place, Plan, Step, Survival, TERMS, Target,
+    },
     random::Rng,
 };
 
@@ -543,6 +545,27 @@ const STORIES: &[Story] = &[
             plan.clients[2].habits = vec![Habit::Query];
             plan.clients[2].think_ms = 5;
             plan.with(2_500, 500, Kind::Kill { node: Target::Leader })
+        },
+    },
+    Story {
+        name: "transactions-from-disk",
+        story: "Clients return to transactions whose legs and refusals were flushed, while a follower needs a \
+                snapshot, the leader crashes and all power fails. The cache of pending transfers and an expiry entry \
+                are smaller than some holds. Every answer is still right, and each hold ends whole.",
+        plan: |seed| {
+            let mut plan = Plan { clients: vec![ClientPlan::transacting(25); 3], ..Plan::quiet(seed, 3, 9_000) };
+            plan.tuning.flush_events = 20;
+            plan.tuning.segment_bytes = 32 << 10;
+            plan.tuning.snapshot_after_log_bytes = 32 << 10;
+            plan.tuning.log_entries_kept = 0;
+            plan.tuning.expiries_per_entry_max = Some(2);
+            plan.tuning.cached_pendings_max = Some(15);
+            plan.with(500, 4_000, Kind::Kill { node: Target::Follower(0) })
+                .with(5_500, 500, Kind::Kill { node: Target::Leader })
+                .with(7_000, 300, Kind::PowerCut)
+                .reaching(&marks::SNAPSHOT_INSTALLED)
+                .reaching(&marks::HOLD_EXPIRED)
+                .reaching(&marks::SPLIT_REFUNDED)
         },
     },
     Story {

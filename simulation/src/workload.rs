@@ -6,6 +6,9 @@
 //!
 //! Not here: how requests are sent (`client_adapter.rs`), and when clients stop (`cluster.rs`).
 
+mod items;
+mod transactions;
+
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
 use crate::{
@@ -54,6 +57,7 @@ pub struct Workload {
     /// Transfers of earlier requests.
     asked: VecDeque<Transfer>,
     requests: VecDeque<Op>,
+    transactions: transactions::Transactions,
     /// The newest log time in a response.
     told: u64,
     /// All clients repeat requests without pause while this is set.
@@ -123,17 +127,23 @@ impl Workload {
     pub fn learn(&mut self, op: &Op, answer: &Answer) {
         let (Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. }) = answer else { return };
         self.told = self.told.max(*timestamp);
-        let Answer::Written { results, .. } = answer else { return };
+        let Answer::Written { results, steps: step_results, .. } = answer else { return };
         let made = results.iter().enumerate().filter(|(_, result)| result.status == CREATED).map(|(index, _)| index);
         match op {
             Op::CreateTransfers(events) => {
-                let made = made.map(|index| events[index]);
+                let made = made.map(|index| events[index]).filter(|event| !items::LEDGERS.contains(&event.ledger));
                 self.originals.extend(made.clone().find(Transfer::is_refundable));
                 self.held.extend(made.filter(|event| event.flags & tf::PENDING != 0));
                 while self.held.len() > MEMORY {
                     self.held.pop_front();
                 }
             }
+            Op::CreateSteps(steps) => {
+                for (step, result) in steps.iter().zip(step_results) {
+                    self.transactions.learn_step(step, result);
+                }
+            }
+            Op::CreateAccounts(events) if *events == items::accounts() => self.transactions.has_accounts = true,
             Op::CreateAccounts(events) => self.opened.extend(made.map(|index| events[index].id)),
             _ => {}
         }
@@ -179,6 +189,8 @@ impl Generator {
             Habit::Chain => self.chains(Self::chained),
             Habit::Control => self.many_or_chains(Self::around_control),
             Habit::Refund => self.many_or_chains(Self::refund),
+            // The other habits neither repeat nor vary these requests, so they stay as dense as without them.
+            Habit::Transact => return self.around_transactions(),
             Habit::Balance => self.many(Self::balancing),
             Habit::Close => self.many(Self::closing),
             Habit::Import => self.imports(),
@@ -652,29 +664,44 @@ mod tests {
     use super::*;
     use crate::{
         auditor::model::Model,
-        client_adapter::{account_in, account_out, transfer_out},
+        client_adapter::{account_in, account_out, step_out, step_result_in, transfer_out},
         plan::{HABITS, Plan},
+        time::EPOCH_NS,
     };
 
     /// Compares the shipped rules with the auditor's model on the same requests, without a cluster.
-    fn compare(seed: u64, requests: usize, statuses: &mut BTreeSet<u32>) {
+    fn compare(seed: u64, habits: &[Habit], requests: usize, statuses: &mut BTreeSet<u32>) {
         let tuning = Plan::quiet(seed, 3, 0).tuning;
         let workload = Rc::new(RefCell::new(Workload::new(&tuning)));
-        let plan = ClientPlan { habits: HABITS.into(), think_ms: 1, events_max: 12 };
+        let plan = ClientPlan { habits: habits.into(), think_ms: 1, events_max: 12 };
         let mut generator = Generator::new(0, plan, seed, workload.clone());
         let mut rng = Rng::new(seed, "times");
         let (mut books, mut model) = (product::Books::new(product::HashKey::new([1; 16])), Model::default());
-        let mut time = 1_000_000_000_000u64;
+        let mut time = EPOCH_NS;
         let founding = workload.borrow().initial_requests();
         for index in 0..requests {
             let op = founding.get(index).cloned().unwrap_or_else(|| generator.request().0);
             if !op.is_write() {
                 continue;
             }
-            time += 10_000 + rng.below(*rng.clone().pick(&[1_000, 1_000_000_000]));
+            let earliest = time + 10_000;
+            time = earliest + rng.below(*rng.clone().pick(&[1_000, 1_000_000_000]));
+            // Some holds expire within the nanoseconds of a request of steps.
+            if let (Op::CreateSteps(_), Some(expiry)) = (&op, books.next_expiry())
+                && (earliest..time).contains(&expiry)
+            {
+                time = expiry + rng.below(op.log_time_ns());
+            }
             if books.next_expiry().is_some_and(|at| at <= time) && rng.percent(70) {
                 expire(&mut books, &mut model, time);
                 time += 10_000;
+            }
+            if let Op::CreateSteps(steps) = &op {
+                let steps = compare_steps(&mut books, &mut model, time, steps);
+                statuses.extend(steps.iter().map(|result| result.status));
+                let answer = Answer::Written { log_index: 0, term: 0, timestamp: time, results: Vec::new(), steps };
+                workload.borrow_mut().learn(&op, &answer);
+                continue;
             }
             let (actual, expected) = match &op {
                 Op::CreateAccounts(events) => {
@@ -697,10 +724,34 @@ mod tests {
             let expected: Vec<_> = expected.iter().map(|it| (it.status, it.timestamp)).collect();
             assert_eq!(actual, expected, "seed {seed}, request {index}: {op:?}");
             let results = expected.iter().map(|&(status, timestamp)| Outcome { status, timestamp }).collect();
-            workload.borrow_mut().learn(&op, &Answer::Written { log_index: 0, term: 0, timestamp: time, results });
+            let answer = Answer::Written { log_index: 0, term: 0, timestamp: time, results, steps: Vec::new() };
+            workload.borrow_mut().learn(&op, &answer);
         }
         let actual: Vec<Account> = books.accounts().map(|account| account_in(&account)).collect();
         assert_eq!(actual, model.accounts(), "seed {seed}");
+    }
+
+    fn compare_steps(books: &mut product::Books, model: &mut Model, time: u64, steps: &[Step]) -> Vec<StepResult> {
+        let sent = Vec::from_iter(steps.iter().map(step_out));
+        sent.iter().for_each(|step| step.validate().unwrap());
+        let mut outcomes = Vec::new();
+        books.create_steps(time, &sent, &mut outcomes);
+
+        let mut results = Vec::new();
+        for (index, product::StepOutcome { status, state, record }) in outcomes.into_iter().enumerate() {
+            let mut actual = product::StepResult { status, state, legs: Vec::new(), refusal: None };
+            match record {
+                Some(product::StepRecord::Booked(range)) => {
+                    actual.legs.extend(range.numbers().map(|leg| books.recent_event(leg).unwrap().transfer.clone()));
+                }
+                Some(product::StepRecord::Refused(refusal)) => actual.refusal = Some(refusal),
+                None => {}
+            }
+            let expected = model.create_step(time + 1 - ((steps.len() - index) * LEGS_MAX) as u64, &steps[index]);
+            assert_eq!(step_result_in(&actual), expected, "{:?}", steps[index]);
+            results.push(expected);
+        }
+        results
     }
 
     fn expire(books: &mut product::Books, model: &mut Model, time: u64) {
@@ -713,12 +764,21 @@ mod tests {
     }
 
     #[test]
+    fn the_rules_and_the_auditor_agree_on_every_step() {
+        let mut statuses = BTreeSet::new();
+        for seed in 0..30 {
+            compare(seed, &[Habit::Transact], 300, &mut statuses);
+        }
+        assert_eq!(statuses.range(2_000..CREATED).count(), 16, "all that only steps have, but `skipped`: {statuses:?}");
+    }
+
+    #[test]
     fn the_rules_and_the_auditor_agree_on_every_result() {
         let mut statuses = BTreeSet::new();
+        let habits = Vec::from_iter(HABITS.iter().copied().filter(|habit| *habit != Habit::Transact));
         for seed in 0..60 {
-            compare(seed, 400, &mut statuses);
+            compare(seed, &habits, 400, &mut statuses);
         }
-        // Of the 82 that there are.
         assert!(statuses.len() >= 62, "{} statuses were seen: {statuses:?}", statuses.len());
         assert_eq!(
             statuses.range(1_000..CREATED).count(),

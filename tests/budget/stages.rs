@@ -10,6 +10,7 @@
 //!     random_ids    the same with random ids and no memory for filters: each request reads their pages from RocksDB
 //!     repeated_ids  requests that repeat flushed transfers with random ids, likewise without memory for filters
 //!     text_…        four of these stages, on transfers with a reference of 20 bytes and a memo of 40
+//!     transaction   like state_write, for a payment with two splits; its three legs count as one transfer
 //! ```
 //!
 //! Calls shipped code in the way the node does. Not here: gRPC, Raft, the network, and RocksDB's own compactions: how
@@ -20,10 +21,14 @@ use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use jangbu_ledger::{Account, AccountId, Amount, Books, CreateTransferStatus, HashKey, Text, Transfer, TransferId};
+use jangbu_ledger::{
+    Account, AccountId, Action, Amount, Books, CreateTransferStatus, HashKey, Item, ItemAmount, Name, Portion,
+    STEPS_MAX, Source, Split, Step, Text, Transfer, TransferId,
+};
 use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Packed, Replies, RepliesBuilder};
 use jangbu_proto::convert;
 use jangbu_proto::jangbu::v1;
+use jangbu_proto::request::PackedRequest;
 use jangbu_raft_store::blocking::{Blocking, Lane, Lanes, Work};
 use jangbu_raft_store::engine::rocks::RocksEngines;
 use jangbu_raft_store::{
@@ -61,10 +66,11 @@ pub(crate) enum Stage {
     TextApply,
     TextLogRecord,
     TextStateWrite,
+    Transaction,
 }
 
 impl Stage {
-    pub(crate) const ALL: [Stage; 11] = [
+    pub(crate) const ALL: [Stage; 12] = [
         Stage::Decode,
         Stage::Apply,
         Stage::Encode,
@@ -76,6 +82,7 @@ impl Stage {
         Stage::TextApply,
         Stage::TextLogRecord,
         Stage::TextStateWrite,
+        Stage::Transaction,
     ];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -91,6 +98,7 @@ impl Stage {
             Stage::TextApply => "text_apply",
             Stage::TextLogRecord => "text_log_record",
             Stage::TextStateWrite => "text_state_write",
+            Stage::Transaction => "transaction",
         }
     }
 
@@ -104,6 +112,8 @@ impl Stage {
             // Four flushes, then eight: the difference is taken on top of several runs.
             Stage::RandomIds => 64,
             Stage::RepeatedIds => TWO_FLUSHES_ROUNDS,
+            // Four flushes, then eight.
+            Stage::Transaction => 24,
         }
     }
 
@@ -120,6 +130,7 @@ impl Stage {
             Stage::TextApply => apply(rounds, text_transfers),
             Stage::TextLogRecord => block_on(log_record(rounds, text_body)),
             Stage::TextStateWrite => block_on(state_write(rounds, text_body)),
+            Stage::Transaction => block_on(transaction(rounds)),
         }
     }
 }
@@ -206,6 +217,38 @@ async fn state_write(rounds: u64, body: impl Fn(u64) -> Bytes) {
     for round in 0..rounds {
         std::hint::black_box(apply_next(&mut store, body(round)).await);
     }
+}
+
+async fn transaction(rounds: u64) {
+    let directory = tempfile::tempdir().expect("a directory to write to");
+    let mut store = open(directory.path(), StateConfig::default().filter_bytes).await;
+    for round in 0..rounds {
+        let first = round * TRANSFERS_PER_ROUND;
+        let payments: Vec<Step> = (first..first + TRANSFERS_PER_ROUND).map(payment).collect();
+        let mut batch = BatchBuilder::new();
+        for steps in payments.chunks(STEPS_MAX) {
+            batch.push(Operation::CreateSteps, &PackedRequest::of_steps(steps).expect("they are valid").packed);
+        }
+        std::hint::black_box(apply_next(&mut store, batch.finish(TIME)).await);
+    }
+    assert_eq!(store.reader.head().next_event.0, 3 * rounds * TRANSFERS_PER_ROUND, "each payment books three legs");
+}
+
+/// Returns a payment through the clearing account 0, with a fee for the account 1, and the rest for a seller.
+fn payment(number: u64) -> Step {
+    let customer = |choice: u64| account_id(2 + mixed(choice) % (ACCOUNTS_COUNT - 2));
+    let fee = Split { account_id: account_id(1), code: 2, portion: Portion::Share { numerator: 3, denominator: 100 } };
+    let seller = Split { account_id: customer(!number), code: 3, portion: Portion::Rest };
+    let item = Item {
+        name: Name::EMPTY,
+        amount: ItemAmount::Exactly(Amount(u128::from(100 + number % 1_000))),
+        code: Some(1),
+        to: Some(account_id(0)),
+        sources: vec![Source::new(customer(number))],
+        splits: vec![fee, seller],
+    };
+    let id = Name::new(&format!("order-{number:014}")).expect("it is a valid name");
+    Step::new(1, id, Action::Pay { items: vec![item] })
 }
 
 async fn random_ids(rounds: u64) {

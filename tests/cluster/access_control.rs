@@ -40,7 +40,7 @@ const ROLES: [&str; 7] = ["reader", "writer", "freezer", "controller", "operator
 /// The documented roles of each call, written down independently of the node's table.
 fn promised(call: &str) -> Option<&'static [&'static str]> {
     Some(match call {
-        "jangbu.v1.Ledger/CreateAccounts" => &["writer"],
+        "jangbu.v1.Ledger/CreateAccounts" | "jangbu.v1.Ledger/CreateTransactionSteps" => &["writer"],
         "jangbu.v1.Ledger/CreateTransfers" | "jangbu.v1.Ledger/CreateTransfer" | "jangbu.v1.Ledger/Submit" => {
             &["writer", "freezer", "controller"]
         }
@@ -49,6 +49,7 @@ fn promised(call: &str) -> Option<&'static [&'static str]> {
         | "jangbu.v1.Ledger/GetAccountTransfers"
         | "jangbu.v1.Ledger/GetStatement"
         | "jangbu.v1.Ledger/GetTransfer"
+        | "jangbu.v1.Ledger/GetTransaction"
         | "jangbu.v1.Ledger/LookupRefusals"
         | "jangbu.v1.Ledger/GetAccountBalances"
         | "jangbu.v1.Ledger/GetBalanceAt"

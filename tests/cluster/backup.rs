@@ -29,7 +29,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::access_control::metrics;
 use crate::cli::{CONFLICT, DENIED, GENERAL, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits};
-use crate::export::{assert_wallet_rules_hold, wallet, write_wallet};
+use crate::export::{assert_wallet_rules_hold, transactions, wallet, write_wallet};
 use crate::interrupted_commands::{INTERRUPTED, interrupted};
 
 /// A cluster, and a directory for its backups.
@@ -279,6 +279,28 @@ async fn text_limits_freezes_and_refunds_are_restored_from_the_snapshot_and_from
     for base in [100, 200] {
         assert_eq!(wallet(&again, base).await, wallet(&bank.cluster, base).await);
         assert_wallet_rules_hold(&again, base).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn transactions_their_refusals_and_closings_are_restored_from_the_snapshot_and_from_the_log() {
+    let bank = Bank::open(1).await;
+    let in_snapshot = transactions::write(&bank.cluster, 7).await;
+    let _archiver = bank.follow("archiver.log");
+    until("the full backup is there", async || bank.place.join("full").is_dir().then_some(())).await;
+    let in_log = transactions::write(&bank.cluster, 8).await;
+    bank.archives(bank.status().await.applied_index).await;
+
+    // A time between two legs of the payment gives none of them: only ledger 7's legs are there.
+    let out = bank.place.with_file_name("cut").display().to_string();
+    let time = in_log.booked[0].1[1].timestamp.to_string();
+    let cut = json(&["export", &out, "--from", &bank.place(), "--time", &time]);
+    assert_eq!(cut["ledgers"][1]["transfers_count"], 1, "ledger 8 has only its funding: {cut}");
+
+    let again = restored(&bank).await;
+    for written in [in_snapshot, in_log] {
+        written.assert_refusals_stand(&again).await;
+        written.assert_goes_on(&again, Clone::clone).await;
     }
 }
 

@@ -1,5 +1,7 @@
 //! Export and import: an export is consistent as of one moment, and an empty cluster imports it with the same balances.
 
+pub(crate) mod transactions;
+
 use std::{fs, path::Path, time::Duration};
 
 use jangbu_ledger::{
@@ -123,10 +125,10 @@ async fn an_incomplete_or_altered_export_is_refused() {
     let (_, refused) = code(USAGE, &[&import[..], &["--scale", "2"]].concat());
     assert!(refused.contains("the options for reading CSV don't apply"), "{refused}");
     let manifest = fs::read_to_string(out.join("manifest.json")).expect("it was written");
-    let older = manifest.replace(r#""format_version": 3"#, r#""format_version": 2"#);
+    let older = manifest.replace(r#""format_version": 4"#, r#""format_version": 3"#);
     fs::write(out.join("manifest.json"), older).expect("it was there");
     let (_, refused) = code(CONFLICT, &import);
-    assert!(refused.contains("has format_version 2, and this binary reads 3"), "{refused}");
+    assert!(refused.contains("has format_version 3, and this binary reads 4"), "{refused}");
     fs::remove_file(out.join("manifest.json")).expect("it was written");
     let (_, refused) = code(USAGE, &import);
     assert!(refused.contains("manifest.json") && refused.contains("has completed"), "{refused}");

@@ -16,6 +16,7 @@ fn promised(method: &str, path: &str) -> Option<&'static [&'static str]> {
     match (method, path) {
         (_, "/v1/" | "/v1/openapi.json") => None,
         ("put", "/v1/accounts/{id}") | ("post", "/v1/accounts") => Some(&["writer"]),
+        ("put" | "post", _) if path.contains("/transactions") => Some(&["writer"]),
         ("put", _) | ("post", "/v1/transfers") => Some(&["writer", "freezer", "controller"]),
         _ => Some(&["reader", "writer", "freezer", "controller", "auditor"]),
     }
@@ -79,7 +80,9 @@ async fn each_route_is_open_to_exactly_the_roles_of_its_call() {
     callers.extend(tokens.into_iter().map(|(caller, token, role)| (caller, certs.transport_with_token(&token), role)));
     for (caller, transport, role) in &callers {
         for (method, path) in &routes {
-            let answer = call(transport, &address, method, &path.replace("{id}", "1"), "{}").await;
+            let segments: Vec<&str> =
+                path.split('/').map(|part| if part.starts_with('{') { "1" } else { part }).collect();
+            let answer = call(transport, &address, method, &segments.join("/"), "{}").await;
             let (status, body) = answer.unwrap_or_else(|error| panic!("{caller}: {method} {path}: {error}"));
             let is_let_in = !matches!(status, 401 | 403);
             let wanted = promised(method, path).is_none_or(|roles| role.is_some_and(|role| roles.contains(&role)));

@@ -34,6 +34,7 @@
 //!     balances               balances as of a time are exact while writes go on
 //!     bank_statement         every difference between an account and a bank's statement is named
 //!     wallet                 text, limits, freezes and refunds by command, each with the least privilege
+//!     transactions           a step is booked once and reported truly, also after a crash and in a failover
 //!     older_version          files that an older binary wrote are read as before
 //!     recover                after the loss of a majority, one survivor goes on with all that it has
 //!     skip_entry             requests that stop every node are skipped on all, and never executed
@@ -82,6 +83,7 @@ mod tenants;
 mod time;
 mod tlog;
 mod traces;
+mod transactions;
 mod two_clusters;
 mod verify;
 mod wallet;

@@ -34,7 +34,7 @@ impl Principal {
     /// The one who types `jangbu` with these arguments.
     pub(crate) fn of_command(arguments: &[&str]) -> Principal {
         match arguments.first() {
-            Some(&("account" | "transfer" | "import" | "migrate" | "load")) => Principal::Writer,
+            Some(&("account" | "transaction" | "transfer" | "import" | "migrate" | "load")) => Principal::Writer,
             Some(&"token") => Principal::Admin,
             _ => Principal::Operator,
         }

@@ -13,6 +13,7 @@ import re
 import shutil
 import signal
 import socket
+import ssl
 import subprocess
 import tempfile
 import time
@@ -154,6 +155,24 @@ class World(contextlib.ExitStack):
     def pay(self, count, ledger=700):
         load = ["--count", count, "--batch", min(count, 1000), "--clients", 1, "--duration", "10m", "--accounts", 10]
         assert json.loads(self.jangbu("load", *load, "--ledger", ledger))["transfers_acknowledged"] == count
+
+    def pay_with_splits(self, count, ledger, payer, payee, splits):
+        """Pays the transactions order-0, order-1, … of 100 each, in one request. Returns the legs of the first."""
+        self.jangbu("token", "create", "orders", "--role", "writer", "--ledgers", ledger, "--out", "orders.token")
+        token = (self.directory / "orders.token").read_text().strip()
+        item = dict(name="fare", amount="100", code=1, sources=[dict(account_id=str(payer))], to=str(payee))
+        item["splits"] = [dict(account_id=str(account), code=1, share="1/10") for account in splits]
+        steps = [dict(ledger=ledger, transaction_id=f"order-{n}", step="pay", items=[item]) for n in range(count)]
+
+        url = f"https://{self.api_addresses[0]}/v1/transactions?timeout=30s"
+        headers = {"content-type": "application/json", "authorization": f"Bearer {token}"}
+        request = urllib.request.Request(url, json.dumps({"steps": steps}).encode(), headers)
+        tls = ssl.create_default_context(cafile=self.directory / "jangbu-dev/certs/client-authority.crt")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+        with opener.open(request, timeout=PATIENCE_S) as response:
+            reply = json.load(response)
+        assert reply["refused_count"] == 0, reply
+        return reply["results"][0]["legs"]
 
     def restore(self, backup, node):
         """Replaces the cluster's only node by a node that is restored from a backup, at the same addresses."""

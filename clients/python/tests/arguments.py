@@ -13,7 +13,10 @@ sys.path.insert(0, str(Path(__file__).parent.parent / "src"))
 import jangbu
 
 client = jangbu.Client(["127.0.0.1:1"], timeout=0.05)
+orders = client.transactions(700)
 for field, call in [
+    ("ledger", client.transactions),
+    ("transaction_id", orders.get),
     ("id", client.get_account),
     ("id", client.get_transfer),
     ("id", client.account_transfers),
@@ -56,6 +59,14 @@ for field, call in [
     ("memo", lambda: client.void(8, 7, 700, memo="\u202e")),
     (r"transfers\[0\].memo", lambda: client.chain([jangbu.Transfer(7, amount=5, memo="가" * 86)])),
     ("ids", lambda: client.lookup_accounts([])),
+    ("closed_until", lambda: client.void(8, 7, 700, closed_until=10**18)),
+    ("closed_until", lambda: client.close_period(7, closed_until=10**9, account=1, against=2, ledger=700, code=1)),
+    ("timeout", lambda: orders.pay("a", [jangbu.Item(amount=5)], timeout=60)),
+    ("items", lambda: orders.capture("a", 700)),
+    ("items", lambda: orders.refund("a", "b", 700)),
+    (r"items\[0\].amount", lambda: orders.refund("a", "b", {"fare": 7.0})),
+    (r"items\[0\].sources", lambda: orders.pay("a", [jangbu.Item(amount=5, sources=[1])])),
+    ("key", lambda: jangbu.account_id(bytes(16), 700, "\ud800")),
     ("transfers", lambda: client.create_transfer(jangbu.Account(7, 700, 1))),
 ]:
     with TestCase().assertRaisesRegex(jangbu.InvalidRequest, f": {field}: "):

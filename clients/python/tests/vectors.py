@@ -111,9 +111,14 @@ async def report(client, call):
         return await make(client, call)
     except jangbu.Error as error:
         report = {"error": type(error).__name__}
-        for name in ("status", "reason", "field", "last_common"):
-            if hasattr(error, name):
+        for name in ("status", "reason", "field", "last_common", "cause", "item", "next_attempt", "state"):
+            if getattr(error, name, None) is not None:
                 report[name] = getattr(error, name)
+        for name in ("account_id", "transaction_id"):
+            if getattr(error, name, None) is not None:
+                report[name] = str(getattr(error, name))
+        if isinstance(error, jangbu.AlreadyBooked):
+            report["result"] = step_report(pickle.loads(pickle.dumps(error)).result)
         if isinstance(error, jangbu.Refused) and error.results:
             report["results"] = [result.status for result in error.results]
         if isinstance(error, jangbu.OutcomeUnknown):
@@ -128,6 +133,17 @@ async def report(client, call):
 
 async def make(client, call):
     name = call["call"]
+    if name == "get_transaction":
+        found = await done(client.transactions(call["ledger"]).get(call["transaction_id"]))
+        return transaction_report(found) if found else "absent"
+    if "transaction_id" in call:
+        return step_report(await done(step(client.transactions(call["ledger"]), call)))
+    if name == "account_id":
+        return str(jangbu.account_id(bytes.fromhex(call["secret"]), call["ledger"], call["key"]))
+    if name == "close_period":
+        numbers = {name: int(call[name]) for name in ("id", "account", "against", "ledger", "code")}
+        closed_until = datetime.fromisoformat(call["closed_until"])
+        return (await done(client.close_period(closed_until=closed_until, **numbers))).status
     if name == "get_account":
         found = await done(client.get_account(int(call["id"])))
         return str(found.balance) if found else "absent"
@@ -163,6 +179,47 @@ async def make(client, call):
     filters = {name: int(value) for name, value in call.get("filter", {}).items()}
     pages = await listed(client.events(call["cursor"], **filters), call["polls"])
     return [[[event(each) for each in page.events], page.cursor, page.has_more] for page in pages]
+
+
+def step(orders, call):
+    arguments = keywords(call["body"])
+    arguments.update(arguments.pop("hold", {}))
+    if arguments.pop("all", False):
+        arguments["items"] = jangbu.ALL
+    elif call["call"] == "refund":
+        # Scripts list a refund's items by name, and the library must restore that order.
+        arguments["items"] = {item.name: item.amount for item in reversed(arguments["items"])}
+    if "refund_id" in call:
+        arguments["refund_id"] = call["refund_id"]
+    return getattr(orders, call["call"])(call["transaction_id"], **arguments)
+
+
+def keywords(fields):
+    """Converts the JSON of a step, an item, a source or a split to the library's arguments."""
+    classes = {"items": jangbu.Item, "sources": jangbu.Source, "splits": jangbu.Split}
+    arguments = dict(fields)
+    for name, value in fields.items():
+        if name in classes:
+            arguments[name] = [classes[name](**keywords(element)) for element in value]
+        elif name in ("account_id", "amount", "effective_at", "max", "to"):
+            arguments[name] = jangbu.ALL if value == "all" else int(value)
+    return arguments
+
+
+def step_report(result):
+    report = {"status": result.status, "state": result.state}
+    if result.booked:
+        report["amounts"] = {name: f"{amount:d}" for name, amount in result.amounts.items()}
+        report["legs"] = [
+            f"{each.leg.item} {each.debit_account_id} {each.credit_account_id} {each.amount}" for each in result.legs
+        ]
+    return report
+
+
+def transaction_report(found):
+    items = [f"{item.name} {item.amount:d} {item.refunded:d}" for item in found.items]
+    steps = [[each.step, each.refund_id, len(each.legs)] for each in found.steps]
+    return {"state": found.state, "items": items, "steps": steps}
 
 
 def event(change):

@@ -3,6 +3,7 @@
 mod batching;
 mod event_stream;
 mod pages;
+mod steps;
 mod streamed;
 
 use std::{
@@ -15,7 +16,7 @@ use std::{
 
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, CreateAccountStatus, CreateResult,
-    CreateTransferStatus, Cursor, QueryFilter, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
+    CreateTransferStatus, Cursor, QueryFilter, Step, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     CLIENT_REPLY_BYTES_MAX, Malformed,
@@ -107,9 +108,9 @@ impl Default for ClientConfig {
 /// node again after about a second, or within 16 seconds if the failure lasts. If a node is silent for longer than
 /// usual (0.1 to 2 seconds), another node is asked as well, with the same ids, and the first reply counts.
 ///
-/// Concurrent calls that create a few transfers or look up a few accounts are batched while a request is in
-/// flight; each still gets its own results and errors. So an application should have one client, and a clone for each
-/// task.
+/// Concurrent calls that pay a transaction, create a few transfers or look up a few accounts are batched while a
+/// request is in flight; each still gets its own results and errors. So an application should have one client, and a
+/// clone for each task.
 #[derive(Clone)]
 pub struct Client {
     shared: Arc<Shared>,
@@ -125,6 +126,8 @@ struct Shared {
     /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
     posts_and_voids: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
+    /// The batcher for payments of transactions. It sends all other steps directly.
+    payments: Arc<Batcher<Step>>,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
     ids: IdGenerator,
@@ -178,6 +181,7 @@ impl Client {
             retrier: Retrier::new(endpoints, config.entropy.clone()),
             posts_and_voids: Batcher::new(Kind::PostOrVoid),
             other_transfers: Batcher::new(Kind::Write),
+            payments: Batcher::new(Kind::Write),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),

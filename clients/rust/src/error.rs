@@ -24,7 +24,7 @@ pub enum ClientError {
     Unavailable { reason: String, message: String },
 
     /// The request may or may not have been carried out. Retry with the same ids: that resolves it, and never moves
-    /// money twice.
+    /// money twice. `ids` lists the accounts or transfers of the call, and is empty for steps of transactions.
     #[error("the outcome is unknown ({message}): retry with the same id{}", if ids.len() == 1 { "" } else { "s" })]
     OutcomeUnknown { ids: Vec<u128>, message: String },
 

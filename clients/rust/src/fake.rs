@@ -16,7 +16,8 @@ use futures_util::{
     stream::{self, BoxStream},
 };
 use jangbu_ledger::{
-    Account, AccountId, Amount, Books, Cursor, EventNumber, EventsStart, HashKey, Transfer, TransferId,
+    Account, AccountId, Amount, Books, Cursor, EventNumber, EventsStart, HashKey, Step, StepOutcome, StepRecord,
+    StepResult, StepStatus, Transfer, TransferId,
 };
 use jangbu_proto::{
     batch::{Operation, Packed, Replies, RepliesBuilder, ReplyView},
@@ -27,6 +28,7 @@ use jangbu_proto::{
         submit_reply::Outcome,
     },
     reason,
+    request::PackedRequest,
 };
 use jangbu_transport::{Http2Settings, Io, Listener, Server, Transport, serve};
 use tokio::{
@@ -66,10 +68,10 @@ impl Transport for Network {
 
 // --- the cluster
 
-/// Nodes refuse requests with transfers in it.
+/// Nodes refuse requests with transfers or steps in this ledger.
 pub(crate) const LEDGER_NOT_GRANTED: u32 = 9;
 
-/// Transfers of this ledger get the status `quota_exceeded`.
+/// Transfers and steps of this ledger get the status `quota_exceeded`.
 pub(crate) const LEDGER_AT_ITS_QUOTA: u32 = 8;
 
 /// Transfers of this ledger get a status of a newer node.
@@ -344,6 +346,15 @@ impl Node {
                 books.create_accounts(time, &events, &mut results);
                 replies.push(time, results.iter().map(convert::event_result));
             }
+            Operation::CreateSteps => {
+                let steps = PackedRequest::new(operation, packed.clone()).unwrap().steps();
+                let mut outcomes = Vec::new();
+                books.create_steps(time, &steps, &mut outcomes);
+                for (_, outcome) in steps.iter().zip(&mut outcomes).filter(|(it, _)| it.ledger == LEDGER_AT_ITS_QUOTA) {
+                    *outcome = StepOutcome { status: StepStatus::QuotaExceeded, state: None, record: None };
+                }
+                replies.push_steps(time, &outcomes);
+            }
             Operation::CreateTransfers => {
                 let events: Vec<_> = packed.transfers().collect();
                 let mut results = Vec::new();
@@ -359,6 +370,19 @@ impl Node {
         }
         let reply = Replies::parse(replies.finish()).expect("it was built so").into_views().remove(0);
         (convert::applied_at(*log_index, 1, &reply), reply)
+    }
+
+    /// Returns a step's result, with the legs that its outcome refers to.
+    fn step_result(&self, outcome: StepOutcome) -> v1::StepResult {
+        let guard = self.books.lock().unwrap();
+        let leg = |number| guard.books.recent_event(number).expect("all are in memory").transfer.clone();
+        let mut result = StepResult { status: outcome.status, state: outcome.state, legs: Vec::new(), refusal: None };
+        match outcome.record {
+            Some(StepRecord::Booked(legs)) => result.legs = legs.numbers().map(leg).collect(),
+            Some(StepRecord::Refused(refusal)) => result.refusal = Some(refusal),
+            None => {}
+        }
+        v1::StepResult::from(&result)
     }
 
     /// A page of at most one event.
@@ -403,6 +427,27 @@ impl Ledger for Node {
         let packed = convert::pack_transfers(request.get_ref()).map_err(|malformed| reason::malformed(&malformed))?;
         let (at, reply) = self.create(packed.operation, received(&request, packed.packed)).await?;
         Ok(Response::new(convert::create_transfers_reply(at, &reply)))
+    }
+
+    async fn create_transaction_steps(
+        &self,
+        request: Request<v1::CreateTransactionStepsRequest>,
+    ) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
+        let steps: Vec<Step> = request.get_ref().steps.iter().map(|step| step.try_into().unwrap()).collect();
+        let packed = PackedRequest::of_steps(&steps).map_err(|malformed| reason::malformed(&malformed))?;
+        if steps.iter().any(|step| step.ledger == LEDGER_NOT_GRANTED) {
+            return Err(reason::status(Code::PermissionDenied, reason::LEDGER_NOT_GRANTED, "not your ledger"));
+        }
+        let (at, reply) = self.create(packed.operation, received(&request, packed.packed)).await?;
+        let results = reply.step_outcomes().into_iter().map(|outcome| self.step_result(outcome)).collect();
+        Ok(Response::new(v1::CreateTransactionStepsReply { applied_at: Some(at), results }))
+    }
+
+    async fn get_transaction(
+        &self,
+        _: Request<v1::GetTransactionRequest>,
+    ) -> Result<Response<v1::GetTransactionReply>, Status> {
+        Err(Status::unimplemented("the tests with real nodes read transactions"))
     }
 
     async fn lookup_accounts(

@@ -10,10 +10,12 @@
 //! | | |
 //! |---|---|
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
+//! | [`Transactions`] | pays, holds, captures, voids and refunds a whole order under the application's own id |
 //! | [`Pages`] | all results of a query, as a stream of pages |
 //! | [`Page`] | a part of a query's results, and the filter of the next part |
 //! | [`EventStream`] | an event stream: the change events, page by page, as they happen |
 //! | [`IdGenerator`], [`id`] | time-ordered ids |
+//! | [`account_id()`] | an account's id, derived from a name such as `rider:1` |
 //!
 //! A service chooses the id of a transfer, stores it, and only then sends the request. From then on a retry is always
 //! safe. This crate retries by itself until the call's deadline: with the same ids, on any node that answers. A job
@@ -31,6 +33,7 @@
 //!
 //! Not here: the meaning of accounts, transfers and statuses (`docs/reference/ledger.md`).
 
+mod account_id;
 mod attempts;
 mod client;
 mod cluster_pin;
@@ -45,15 +48,20 @@ mod response_time;
 mod retry;
 mod retry_timer;
 mod session;
+mod transactions;
 
+pub use account_id::account_id;
 pub use client::{Client, ClientConfig, Created, EventStream, Pages, Read, Resolution, has_gaps};
 pub use environment::{Clock, Entropy, system_clock, system_entropy};
 pub use error::ClientError;
 pub use id_generator::{IdGenerator, id};
 pub use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
-    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EventKind, EventsStart,
-    Invalid, PendingState, QueryFilter, QueryFilterFlags, SharedFields, Text, Transfer, TransferFlags, TransferId,
+    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, Balances,
+    BookedStep, ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EventKind,
+    EventsStart, Fingerprint, Imported, Invalid, Item, ItemAmount, ItemTotal, LEGS_MAX, Leg, LegRole, Name,
+    PendingState, Portion, QueryFilter, QueryFilterFlags, RefundItem, STEPS_MAX, Selection, SharedFields, Source,
+    Split, Step, StepKind, StepRefusal, StepResult, StepStatus, Text, Transaction, TransactionLookup, TransactionState,
+    Transfer, TransferFlags, TransferId, item_amounts,
 };
 pub use jangbu_proto::{
     Malformed, Secret,
@@ -69,3 +77,4 @@ pub use jangbu_transport::{
 pub use page::{Page, Timestamped};
 pub use retry_timer::RetryTimer;
 pub use session::SessionToken;
+pub use transactions::{StepError, Transactions};

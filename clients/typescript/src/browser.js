@@ -4,6 +4,10 @@ import { InvalidRequest } from "./errors.js";
 
 export const randomBytes = (count) => [...crypto.getRandomValues(new Uint8Array(count))];
 
+export function hmacSha256() {
+  throw new InvalidRequest("secret", "would be public in a browser: derive the ids of accounts on your server");
+}
+
 export class Connections {
   // If a reused connection breaks, a browser resends the request by itself, and reports only the second response.
   static mayResend = true;

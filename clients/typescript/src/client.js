@@ -5,17 +5,16 @@
 import { Absent, Cluster } from "./cluster.js";
 import { InvalidRequest, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { Queue, SEND_ALONE } from "./queue.js";
-import { ALL, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
+import { BATCHED_EVENTS_MAX, Queue, SEND_ALONE } from "./queue.js";
+import { ALL, CLOSING, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.js";
+import { Transactions } from "./transactions.js";
 
 // The most records of one request or response.
 const PAGE_MAX = 8189;
-// The most events of a call that is batched: a larger one gains little.
-const BATCHED_EVENTS_MAX = 16;
 // The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
 const SETTING_MAX = 2 ** 30;
-const CONTROL_FLAGS = ["freezing", "unfreezing", "setting_limit"];
+const CONTROL_FLAGS = ["freezing", "unfreezing", "setting_limit", "closing_period"];
 
 export class Client {
   #settings;
@@ -58,6 +57,10 @@ export class Client {
 
   nextId() {
     return this.#ids.next();
+  }
+
+  transactions(ledger) {
+    return new Transactions(ledger, this.#settings.read, (call, options) => this.#call(call, options));
   }
 
   #call(call, { timeoutMs = this.#settings.timeoutMs, signal, ...unknown } = {}) {
@@ -105,6 +108,13 @@ export class Client {
     if (!event.original_id) throw new InvalidRequest("original_id", "is missing");
     if (!event.amount) throw new InvalidRequest("amount", "is missing; to refund all that is left, pass ALL");
     return this.#createTransfer(withFlag(event, "refund"), options);
+  }
+
+  async closePeriod({ account, against, ...closing }, options) {
+    const event = toJson(closing, CLOSING);
+    event.debit_account_id = toDecimal("account", account);
+    event.credit_account_id = toDecimal("against", against);
+    return this.#createTransfer(withFlag(event, "closing_period"), options);
   }
 
   async chain(transfers, options) {

@@ -221,7 +221,7 @@ export class Cluster {
       clearTimeout(timer);
       signal.removeEventListener("abort", stop);
     }
-    return outcomeOf(node, path, payload.request, response);
+    return outcomeOf(node, payload.request, response);
   }
 }
 
@@ -229,14 +229,21 @@ export class Cluster {
  * Interprets a response as `{ value }`, a final `{ error, status }`, `Failed` or `WrongCluster`. After a value or a
  * final error of the node, the node is no longer avoided.
  */
-function outcomeOf(node, path, request, response) {
+function outcomeOf(node, request, response) {
   const { status, type, text } = response;
   let outcome;
   try {
     const body = JSON.parse(text);
     // A 422 with results means that every event was refused.
     const isResult = status === 200 || status === 201 || (status === 422 && "results" in body);
-    outcome = isResult ? request.parse(fromJson(body)) : errorOf(node, path, response, body);
+    if (isResult) {
+      outcome = request.parse(fromJson(body));
+    } else if (request.isStep && body.done === "not_by_this_call") {
+      // The problem of a refused step is also the step's result, whose status is in `reason`.
+      outcome = request.parse(fromJson({ ...body, status: body.reason }));
+    } else {
+      outcome = errorOf(node, request, response, body);
+    }
   } catch (cause) {
     // The response to this request may still come, and the next request would take it for its own.
     response.closeConnection();
@@ -251,11 +258,12 @@ function outcomeOf(node, path, request, response) {
 }
 
 /** Returns the error that a node reports: a final one, `Failed` or `WrongCluster`. Throws for any other response. */
-function errorOf(node, path, { status, type }, problem) {
+function errorOf(node, { path, transactionId }, { status, type }, problem) {
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
-  const idInPath = /^\/v1\/\w+\/(\d+)/.exec(path)?.[1];
-  if (problem.id !== idInPath) throw new TypeError("the error is of another request");
+  const idInPath = /^\/v1\/(?:accounts|transfers)\/(\d+)/.exec(path)?.[1];
+  const isOwn = problem.id === idInPath && problem.transaction_id === transactionId;
+  if (!isOwn) throw new TypeError("the error is of another request");
   const message = problem.detail ?? problem.title ?? reason;
 
   // `done` is `not_by_this_call` if the ledger's rules refuse the request, and `no` if the node did nothing.

@@ -2,6 +2,9 @@
 
 import { AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status } from "./schema.js";
 
+// These causes name a state that a transaction never leaves, so no attempt can succeed.
+const FINAL_STATES = [Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED];
+
 export class JangbuError extends Error {
   constructor(message, options) {
     super(message, options);
@@ -25,11 +28,44 @@ export class NotAllowed extends JangbuError {
 }
 
 export class Refused extends JangbuError {
-  constructor(status, message, results = []) {
-    super(`refused (${status}): ${message}; ${advice(status)}`);
+  constructor(status, message, results = [], whatToDo = advice(status)) {
+    super(`refused (${status}): ${message}; ${whatToDo}`);
     this.status = status;
     this.results = results;
   }
+}
+
+export class StepRefused extends Refused {
+  constructor(result, cause) {
+    const { item, accountId, nextAttempt } = result.refusal ?? {};
+    let message = described(result);
+    if (item) message += `, item ${item}`;
+    if (accountId) message += `, account ${accountId}`;
+    // The message names the cause, because the status may be `exists`.
+    super(cause, message, [], stepAdvice(result, cause));
+    Object.assign(this, { status: result.status, cause, item, accountId, nextAttempt, state: result.state });
+  }
+}
+
+export class HoldEnded extends StepRefused {}
+
+export class AlreadyBooked extends JangbuError {
+  constructor(result) {
+    super(`already booked with another body: ${described(result)}; don't book it again under a new id`);
+    this.result = result;
+  }
+}
+
+const described = ({ step, transactionId }) => `the step \`${step}\` of the transaction ${transactionId}`;
+
+/** Returns what the caller should do about a refused step. */
+function stepAdvice({ step, refusal: stored }, cause) {
+  if (step === "pay" && cause === Status.TRANSACTION_HELD) {
+    return "the id belongs to an open hold, and nothing is paid: capture or void it";
+  }
+  if (!stored?.nextAttempt || FINAL_STATES.includes(cause)) return "no further attempt can succeed";
+  return `the refusal is stored for attempt ${stored.attempt}: `
+    + `to try again on purpose, keep the id and send the attempt ${stored.nextAttempt}`;
 }
 
 /** Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
@@ -90,5 +126,6 @@ export class OutcomeUnknown extends JangbuError {
   constructor(ids, message, options) {
     super(`the outcome is unknown (${message}): repeat the call with the same id, never with a new one`, options);
     this.ids = ids;
+    this.transactionId = options?.transactionId;
   }
 }

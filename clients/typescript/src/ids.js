@@ -1,8 +1,15 @@
-// Time-ordered ids: 48 bits of milliseconds, 80 random bits. Within a generator each is above the one before, even if
-// the clock jumps back.
+// Makes ids: time-ordered ones, and the ids of accounts from an application's own keys.
+//
+// A time-ordered id has 48 bits of milliseconds and 80 random bits. Within a generator each is above the one before,
+// even if the clock jumps back.
 
-import { randomBytes } from "#platform";
+import { hmacSha256, randomBytes } from "#platform";
 
+import { InvalidRequest } from "./errors.js";
+import { toWhole } from "./items.js";
+
+// A shorter secret could be guessed from an id whose key is known.
+const SECRET_BYTES_MIN = 16;
 const RANDOM_BITS = 80n;
 const MILLISECONDS_MAX = (1n << 48n) - 1n;
 
@@ -31,4 +38,22 @@ export class IdGenerator {
     }
     return this.#last;
   }
+}
+
+export function accountId(secret, ledger, key) {
+  if (!(secret instanceof Uint8Array) || secret.length < SECRET_BYTES_MIN) {
+    throw new InvalidRequest("secret", `must be a Uint8Array of at least ${SECRET_BYTES_MIN} bytes`);
+  }
+  const ledgerBytes = new Uint8Array(4);
+  new DataView(ledgerBytes.buffer).setUint32(0, toWhole("ledger", ledger, 32));
+  // Keys that differ only in an unpaired surrogate would get the same id.
+  if (typeof key !== "string" || /\p{Surrogate}/u.test(key)) {
+    throw new InvalidRequest("key", "must be a string without an unpaired surrogate");
+  }
+
+  const utf8 = new TextEncoder();
+  const message = new Uint8Array([...utf8.encode("jangbu account id v1\0"), ...ledgerBytes, ...utf8.encode(key)]);
+  const hashed = fromBigEndian(hmacSha256(secret, message).subarray(0, 16));
+  // With bit 127 set and bit 126 cleared, the id is neither 0, nor the maximum, nor reserved.
+  return (hashed | (1n << 127n)) & ~(1n << 126n);
 }

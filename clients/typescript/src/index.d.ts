@@ -1,16 +1,19 @@
 // The types of the client and its errors. Those of the records are generated, in types.d.ts.
 
-import type { Account, BalanceAt, Created, Events, NewAccount, NewTransfer, Transfer } from "./types.js";
+import type {
+  Account, BalanceAt, Created, Events, NewAccount, NewTransfer, StepResult as StepResultFields, Transaction, Transfer,
+} from "./types.js";
 
 export * from "./types.js";
 
-/** The amount that posts or refunds all that is left: 2^128 - 1. */
+/** The amount that posts, captures or refunds all that is left, or pays all that sources can give: 2^128 - 1. */
 export const ALL: bigint;
 
 /** What the calls below take of a transfer, beside their own fields. */
 export type Details = Omit<
   NewTransfer,
   "debitAccountId" | "creditAccountId" | "amount" | "pendingId" | "originalId" | "limit" | "timeout" | "timestamp"
+  | "closedUntil"
 >;
 
 export interface Hold extends Details {
@@ -42,6 +45,107 @@ export interface Refund extends Details {
   amount: bigint;
 }
 
+export interface Closing extends Details {
+  /** The past time up to which the books are closed, inclusive. A bigint is nanoseconds since 1970. */
+  closedUntil: Date | bigint;
+  /** `account` and `against` are any two accounts of the ledger, whose statements show the transfer. */
+  account: bigint;
+  against: bigint;
+  ledger: number;
+  code: number;
+}
+
+/**
+ * A part of a payment that can be refunded alone. The sources pay `to`, which pays the splits and keeps the rest. Only
+ * the capture of a held item may leave out `code`, `sources` and `to`.
+ */
+export interface Item {
+  /** The name is unique within the step, and empty if left out. */
+  name?: string;
+  /** `ALL` takes all that is held for the item, and all that its sources can give. */
+  amount: bigint;
+  /** The code of the legs from the sources. */
+  code?: number;
+  /** The accounts that pay, in order. In the capture of a held item, they pay only what exceeds the hold. */
+  sources?: readonly Source[];
+  /** The account that the sources pay. */
+  to?: bigint;
+  /** The accounts that `to` pays. A hold has none. */
+  splits?: readonly Split[];
+}
+
+/** An account that pays for an item. It gives what the sources before it have left unpaid, within its bounds. */
+export interface Source {
+  accountId: bigint;
+  /** The most that the account gives. */
+  max?: bigint;
+  /** Whether the account gives at most its available balance, and leaves the rest to the next source. */
+  upToBalance?: boolean;
+}
+
+/** An account that gets a part of an item. A split has exactly one of `amount`, `share` and `rest`. */
+export interface Split {
+  accountId: bigint;
+  /** The code of the split's leg. */
+  code: number;
+  amount?: bigint;
+  /** A fraction of the item's amount, such as `"19/119"`. The ledger rounds the product down. */
+  share?: string;
+  /** Whether the account gets what the other splits leave. Only the last split may take the rest. */
+  rest?: boolean;
+}
+
+export interface StepOptions extends CallOptions {
+  /** The attempt is 1 if left out. A refusal's `nextAttempt` has a refused step decided again. */
+  attempt?: number;
+  /** Each leg gets the reference and the memo. */
+  reference?: string;
+  memo?: string;
+}
+
+export interface PostingOptions extends StepOptions {
+  /** The past time at which the step counts in reports. A bigint is nanoseconds since 1970. */
+  effectiveAt?: Date | bigint;
+}
+
+export interface HoldOptions extends StepOptions {
+  /** The seconds until the hold expires. By default it never does. */
+  timeout?: number;
+}
+
+/** The result of one step of a transaction. */
+export interface StepResult extends StepResultFields {
+  /** The amount that the step has paid, held, captured, released or refunded, by the name of each item. */
+  amounts: Record<string, bigint>;
+}
+
+/**
+ * The transactions of one ledger. Each step is booked whole or not at all, and is safe to repeat. A step fails with
+ * `StepRefused` if the ledger refuses it, and with `AlreadyBooked` if an earlier call booked it with other arguments.
+ */
+export interface Transactions {
+  /** Moves the items' money at once. The id is the application's own, and is unique within the ledger. */
+  pay(transactionId: string, items: readonly Item[], options?: PostingOptions): Promise<StepResult>;
+  /** Reserves the items' money. Fails with `HoldEnded` if the transaction is voided or has expired. */
+  hold(transactionId: string, items: readonly Item[], options?: HoldOptions): Promise<StepResult>;
+  /** Posts a hold. `items` is `ALL`, or names every held item with its final amount, and may add new items. */
+  capture(transactionId: string, items: readonly Item[] | typeof ALL, options?: PostingOptions): Promise<StepResult>;
+  /** Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be. */
+  void(transactionId: string, options?: StepOptions): Promise<StepResult>;
+  /**
+   * Returns money of a payment or a capture. The refund's id is unique within the transaction. `amounts` has the amount
+   * for each item's name. `ALL`, for one amount or for all items, means all that is left.
+   */
+  refund(
+    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, options?: PostingOptions,
+  ): Promise<StepResult>;
+  /**
+   * Returns the transaction with all its steps, or `undefined` if it was never paid, held or voided. Its absence isn't
+   * final while a step may be in progress: only that step or a void resolves an unknown outcome.
+   */
+  get(transactionId: string, options?: CallOptions): Promise<Transaction | undefined>;
+}
+
 export interface EventsOptions extends CallOptions {
   /** Selects the events and chains that begin after this time. Continue a read by its cursor, never by a time. */
   after?: bigint | Date;
@@ -65,9 +169,9 @@ export interface Settings {
   attemptTimeoutMs?: number;
   /** The consistency of reads: `linearizable` (the default), `local`, or the greatest staleness, such as `500ms`. */
   read?: string;
-  /** Whether concurrent transfers, and concurrent lookups of accounts, share requests: true if left out. */
+  /** Whether concurrent payments, transfers or lookups of accounts share requests: true if left out. */
   batching?: boolean;
-  /** The most batched requests in flight, for transfers and for lookups each: 2 if left out. */
+  /** The most batched requests in flight, for payments, transfers and lookups each: 2 if left out. */
   batchesMax?: number;
   /** The most requests in flight, and connections to each node, long polls aside: 16 if left out. */
   connectionsMax?: number;
@@ -92,7 +196,7 @@ export interface AccountFilter {
   reversed?: boolean;
   /** Selects the account's debits or its credits; both if left out. */
   side?: "debit" | "credit";
-  /** Selects only freezes, unfreezes and changes of a limit. */
+  /** Selects only freezes, unfreezes, new limits and closed periods. */
   control?: boolean;
 }
 
@@ -114,6 +218,8 @@ export class Client {
   close(): void;
   /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
   nextId(): bigint;
+  /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
+  transactions(ledger: number): Transactions;
 
   /** Creates an account, or finds that it exists. */
   createAccount(account: NewAccount, options?: CallOptions): Promise<Created>;
@@ -135,6 +241,8 @@ export class Client {
   void(release: Void, options?: CallOptions): Promise<Created>;
   /** Pays back a transfer, or a part of it. All its refunds together never exceed its amount. */
   refund(refund: Refund, options?: CallOptions): Promise<Created>;
+  /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `controller`. */
+  closePeriod(closing: Closing, options?: CallOptions): Promise<Created>;
   /** Makes all of the transfers or none: sets `linked` on all but the last. */
   chain(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
 
@@ -173,6 +281,14 @@ export class IdGenerator {
   next(): bigint;
 }
 
+/**
+ * Returns the id of the account that an application calls `key`, such as `rider:1`, in every library alike.
+ *
+ * Without the secret, no other client can predict the id and take it first. The secret must have at least 16 random
+ * bytes, and must never change. In a browser the secret would be public, so this function throws there.
+ */
+export function accountId(secret: Uint8Array, ledger: number, key: string): bigint;
+
 /** The base of all errors of a call, divided by what the caller can do next. */
 export class JangbuError extends Error {}
 
@@ -198,6 +314,34 @@ export class Refused extends JangbuError {
   readonly results: Created[];
 }
 
+/** The ledger refuses a step of a transaction, and will refuse every repetition of this attempt. */
+export class StepRefused extends Refused {
+  /** Why the step is refused. With the status `attempt_already_refused`, this is the earlier refusal's status. */
+  readonly cause: string;
+  /** The name of the item, if the cause lies in one item. */
+  readonly item?: string;
+  /** The id of the account, if the cause lies in one account. */
+  readonly accountId?: bigint;
+  /** The `attempt` with which the step is decided again, unless the refusal is final. */
+  readonly nextAttempt?: number;
+  /** The transaction's state, unless it was never paid, held or voided. */
+  readonly state?: Transaction["state"];
+}
+
+/** A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id. */
+export class HoldEnded extends StepRefused {
+  readonly state: "voided" | "expired";
+}
+
+/**
+ * An earlier call has booked this step with other arguments, and `result` has what that call booked. This is no kind of
+ * `Refused`: an application that reported a failure would make its customer pay again.
+ * Take what was paid from `get`: the result may be that of a hold that was captured for less.
+ */
+export class AlreadyBooked extends JangbuError {
+  readonly result: StepResult;
+}
+
 /** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
 export class HistoryChanged extends JangbuError {
   /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
@@ -218,4 +362,6 @@ export class Unavailable extends JangbuError {}
  */
 export class OutcomeUnknown extends JangbuError {
   readonly ids: bigint[];
+  /** A step has the id of its transaction, and no `ids`. */
+  readonly transactionId?: string;
 }

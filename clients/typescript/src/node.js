@@ -1,9 +1,12 @@
 // HTTP for Node.js. `fetch` can't be used there: it takes no authority and no client certificate of its own.
 
+import { createHmac } from "node:crypto";
 import http from "node:http";
 import https from "node:https";
 
 export { randomBytes } from "node:crypto";
+
+export const hmacSha256 = (secret, message) => createHmac("sha256", secret).update(message).digest();
 
 const ignore = () => {};
 

@@ -17,6 +17,8 @@ import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./
 import { Payload } from "./payload.js";
 import { AT_LIMIT, Reason } from "./schema.js";
 
+/** The most events or legs of a call that is batched: a larger one gains little. */
+export const BATCHED_EVENTS_MAX = 16;
 // The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB.
 const BATCH_EVENTS_MAX = 1_000;
 // The delay that the client's own `Overloaded` advises: about as long as a few full batches take.
@@ -73,14 +75,15 @@ export class Queue {
 
   /**
    * Queues a call, and resolves to its result. `request` is what the call sends if it is alone, and `ids` are the ids
-   * that a write creates. A call that may be batched has three more properties:
+   * that a write creates. A call that may be batched has more properties:
    *
    * - `events` is what the call adds to a batch.
    * - `makeBatch(events)` returns the request of a batch. Calls with the same function share a lane.
+   * - `eventsMax`, which is optional, is the most events of such a batch.
    * - `share(response, offset)` picks the call's outcome from the batch's response: `{ value }`, `{ error }` or
    *   `SEND_ALONE`. `offset` is the position of the call's first event in the batch.
    */
-  call({ request, ids = [], makeBatch, events, share }, { timeoutMs, signal }) {
+  call({ request, ids = [], makeBatch, events, eventsMax = BATCH_EVENTS_MAX, share }, { timeoutMs, signal }) {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       if (this.#isClosed) throw new Unavailable("the client is closed");
@@ -93,7 +96,7 @@ export class Queue {
       this.#callCount += 1;
       const limitMs = timeoutMs + (request.waitMs ?? 0);
       const call = {
-        request, ids, events, share, timeoutMs, signal, resolve, reject, lane,
+        request, ids, events, eventsMax, share, timeoutMs, signal, resolve, reject, lane,
         // The call's position in the order of arrival.
         number: this.#callCount,
         endsAt: performance.now() + limitMs,
@@ -204,7 +207,7 @@ export class Queue {
       }
       if (lane.makeBatch) {
         eventCount += call.events.length;
-        if (eventCount > BATCH_EVENTS_MAX) break;
+        if (eventCount > call.eventsMax) break;
       } else if (calls.length === 1) {
         break;
       }
@@ -387,11 +390,11 @@ export class Queue {
   }
 }
 
-const isWriteInDoubt = (call) => call.inDoubt && call.ids.length > 0;
+const isWriteInDoubt = (call) => call.inDoubt && (call.ids.length > 0 || call.request.isStep);
 const hasResultAtLimit = (value) => Array.isArray(value) && value.some(({ status }) => AT_LIMIT.includes(status));
 
 /** Returns the error of a write in doubt, whose last attempt has ended with `error`. */
-function unknownOutcome({ ids, signal, wrongCluster }, error) {
+function unknownOutcome({ request, ids, signal, wrongCluster }, error) {
   // An error with a `detail` claims that nothing was done, so it must be neither the message nor the cause.
   let message = error.detail ?? error.message;
   let cause = error.detail ? error.cause : error;
@@ -400,5 +403,5 @@ function unknownOutcome({ ids, signal, wrongCluster }, error) {
     cause = signal.reason;
   }
   if (wrongCluster && !message.includes(wrongCluster)) message += `; ${wrongCluster}`;
-  return new OutcomeUnknown(ids, message, { cause });
+  return new OutcomeUnknown(ids, message, { cause, transactionId: request.transactionId });
 }

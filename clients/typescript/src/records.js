@@ -16,12 +16,16 @@ const LATEST_MS = Date.UTC(9999, 0, 1);
 // The unit that a present-day time since 1970 probably has, by its number of digits. Nanoseconds have 19 digits.
 const WRONG_UNITS = { 10: "seconds", 13: "milliseconds", 16: "microseconds" };
 
-const NOT_IN_REFUND = ["pending_id", "timeout", "timestamp", "limit"];
+const NOT_IN_REFUND = ["pending_id", "timeout", "timestamp", "limit", "closed_until"];
 /** The fields and the flags that `Client.refund` takes. */
 export const REFUND = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !NOT_IN_REFUND.includes(name)) };
 
+const NOT_IN_CLOSING = ["debit_account_id", "credit_account_id"];
+/** The fields and the flags that `Client.closePeriod` takes, beside `account` and `against`. */
+export const CLOSING = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !NOT_IN_CLOSING.includes(name)) };
+
 const CONTROL = /[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/;
-const WITHOUT_AMOUNT = ["void_pending_transfer", "freezing", "unfreezing", "setting_limit"];
+const WITHOUT_AMOUNT = ["void_pending_transfer", "freezing", "unfreezing", "setting_limit", "closing_period"];
 
 const isAboveZero = (decimal) => decimal !== undefined && decimal !== "0";
 const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
@@ -86,6 +90,10 @@ export function checkedTransfer(event) {
   } else if (event.limit !== undefined) {
     throw new InvalidRequest("limit", "needs the flag `setting_limit`");
   }
+
+  if (event.closed_until !== undefined && !event.flags?.includes("closing_period")) {
+    throw new InvalidRequest("closed_until", "needs the flag `closing_period`");
+  }
   return event;
 }
 
@@ -103,7 +111,7 @@ export function toQuery(filter) {
 }
 
 /** Returns the defined properties of an object, with names in snake_case and values from `convert(name, value)`. */
-function toFields(record, convert) {
+export function toFields(record, convert) {
   if (typeof record !== "object" || record === null) throw new InvalidRequest("", "an object is expected");
   const fields = new Map();
   for (const key of keysOf(record)) {
@@ -127,7 +135,7 @@ function toFlags(value, known) {
 }
 
 /** Returns a reference or a memo, or throws. The error doesn't quote the text, since errors are logged. */
-function toText(name, value) {
+export function toText(name, value) {
   if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
   // A URL would have U+FFFD in place of the surrogate.
   if (/\p{Surrogate}/u.test(value)) {
@@ -159,7 +167,7 @@ function keysOf(record) {
   return new Set([...Object.keys(record), ...keys]);
 }
 
-/** Returns a time for a URL. A Date is sent in RFC 3339, because the number 0 would mean that there is no bound. */
+/** Returns a time for a URL or a step. A Date is sent in RFC 3339, because the number 0 would mean no bound. */
 export function toTime(name, value) {
   const isValidDate = value instanceof Date && !Number.isNaN(value.getTime());
   if (!isValidDate) return toDecimal(name, value);

@@ -108,6 +108,28 @@ export interface Pending {
   expiresAt?: bigint;
 }
 
+/** The place of a transfer in its transaction. */
+export interface Leg {
+  /** The application's id for the transaction, which is unique within the ledger. */
+  transactionId: string;
+  /** The step is `pay`, `hold`, `capture`, `void` or `refund`. */
+  step: "pay" | "hold" | "capture" | "void" | "refund";
+  /** The application's id for the refund, which is unique within the transaction. Only a refund has it. */
+  refundId?: string;
+  /** The name of the item that the leg belongs to. */
+  item: string;
+  /** The role is `source` or `split`. A leg that posts, voids or refunds another leg has that leg's role. */
+  role: "source" | "split";
+  /** The leg's position among the legs of its step, from 0. */
+  index: number;
+  /** The number of legs of the step. */
+  count: number;
+  /** The time at which the step counts in reports, in nanoseconds since 1970. */
+  effectiveAt: bigint;
+  /** Only the first leg has the step's fingerprint. */
+  fingerprint?: string;
+}
+
 /** The flags that a request may set in a new `Transfer`. */
 export type TransferFlag =
   | "linked"
@@ -119,6 +141,7 @@ export type TransferFlag =
   | "closing_debit"
   | "closing_credit"
   | "imported"
+  | "closing_period"
   | "unfreezing"
   | "freezing"
   | "setting_limit"
@@ -143,7 +166,7 @@ export interface NewTransfer {
   code?: number;
   /**
    * What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A control
-   * transfer has `freezing`, `unfreezing` or `setting_limit`.
+   * transfer has `freezing`, `unfreezing`, `setting_limit` or `closing_period`.
    */
   flags?: readonly TransferFlag[];
   /** The pending transfer that a post or a void resolves. It must be 0 in other transfers. */
@@ -152,7 +175,7 @@ export interface NewTransfer {
   timeout?: number;
   /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`. */
   userData128?: bigint;
-  /** The client may use these 64 bits freely. 0 means none. */
+  /** The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`. */
   userData64?: bigint;
   /** The client may use these 32 bits freely. 0 means none. */
   userData32?: number;
@@ -172,6 +195,11 @@ export interface NewTransfer {
    * absent without that flag.
    */
   limit?: bigint;
+  /**
+   * The past time up to which the ledger's books are closed, inclusive. It is required with the flag `closing_period`,
+   * and must be absent without that flag.
+   */
+  closedUntil?: Date | bigint;
 }
 
 /** A transfer of money from the debit account to the credit account. */
@@ -193,7 +221,7 @@ export interface Transfer {
   code: number;
   /**
    * What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A control
-   * transfer has `freezing`, `unfreezing` or `setting_limit`.
+   * transfer has `freezing`, `unfreezing`, `setting_limit` or `closing_period`.
    */
   flags: readonly TransferFlag[];
   /** The pending transfer that a post or a void resolves. It must be 0 in other transfers. */
@@ -202,7 +230,7 @@ export interface Transfer {
   timeout: number;
   /** The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`. */
   userData128: bigint;
-  /** The client may use these 64 bits freely. 0 means none. */
+  /** The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`. */
   userData64: bigint;
   /** The client may use these 32 bits freely. 0 means none. */
   userData32: number;
@@ -222,6 +250,13 @@ export interface Transfer {
    * absent without that flag.
    */
   limit?: bigint;
+  /**
+   * The past time up to which the ledger's books are closed, inclusive. It is required with the flag `closing_period`,
+   * and must be absent without that flag.
+   */
+  closedUntil?: bigint;
+  /** The transfer's place in its transaction. It is present only if a step booked the transfer. */
+  leg?: Leg;
   /** What became of a pending transfer. It is present only if the transfer is looked up alone. */
   pending?: Pending;
   /** The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up alone. */
@@ -244,6 +279,86 @@ export interface Created {
   amount?: bigint;
 }
 
+/** What a step paid, held, captured, released or refunded for one item. */
+export interface ItemAmount {
+  /** The name of the item. */
+  name: string;
+  /** The amount in the ledger's smallest unit. */
+  amount: bigint;
+}
+
+/** The stored refusal of an attempt. No attempt up to this one will ever be booked. */
+export interface StepRefusal {
+  /** The status with which the attempt was refused. */
+  cause: string;
+  /** The attempt that was refused. It is absent if the refusal is final, because the transaction was voided first. */
+  attempt?: number;
+  /** The attempt to send to have the step decided again. It is absent if no attempt is left. */
+  nextAttempt?: number;
+  /** The name of the item, if the cause lies in one item. */
+  item?: string;
+  /** The account, if the cause lies in one account. */
+  accountId?: bigint;
+}
+
+/** The result of one step of a transaction. */
+export interface StepResult {
+  /** The ledger of the transaction and of all its accounts. */
+  ledger: number;
+  /** The application's id for the transaction, which is unique within the ledger. */
+  transactionId: string;
+  /** The step is `pay`, `hold`, `capture`, `void` or `refund`. */
+  step: "pay" | "hold" | "capture" | "void" | "refund";
+  /** The application's id for the refund, which is unique within the transaction. Only a refund has it. */
+  refundId?: string;
+  /** `created` and `exists` mean that the step took effect as it was sent. `StepStatus` lists the other statuses. */
+  status: string;
+  /** Whether the step's key has legs. They may be a hold's: money has moved only if `state` is posted. */
+  booked: boolean;
+  /** The transaction's present state. It is absent if the transaction is neither paid, held nor voided. */
+  state?: "held" | "posted" | "voided" | "expired";
+  /** What the legs paid, held, captured, released or refunded for each item. */
+  items: ItemAmount[];
+  /** The transfers that are booked under the step's key, by this request or by an earlier one. */
+  legs: Transfer[];
+  /** The stored refusal. With `attempt_already_refused` it is the earlier refusal. */
+  refusal?: StepRefusal;
+}
+
+/** An item's amount, and the sum of all its refunds. */
+export interface ItemTotal {
+  /** The name of the item. */
+  name: string;
+  /** The amount that was paid, captured or held. */
+  amount: bigint;
+  /** The sum of all refunds of the item. */
+  refunded: bigint;
+}
+
+/** A step that was booked. */
+export interface BookedStep {
+  /** The step is `pay`, `hold`, `capture`, `void` or `refund`. */
+  step: "pay" | "hold" | "capture" | "void" | "refund";
+  /** The application's id for the refund, which is unique within the transaction. Only a refund has it. */
+  refundId?: string;
+  /** The transfers that the step booked, in order. */
+  legs: Transfer[];
+}
+
+/** A transaction's state and sums, with its steps. */
+export interface Transaction {
+  /** The ledger of the transaction and of all its accounts. */
+  ledger: number;
+  /** The application's id for the transaction, which is unique within the ledger. */
+  transactionId: string;
+  /** The state is `held`, `posted`, `voided` or `expired`. */
+  state: "held" | "posted" | "voided" | "expired";
+  /** The items of the payment or capture, or else those of the hold. */
+  items: ItemTotal[];
+  /** The steps in the order of booking. */
+  steps: BookedStep[];
+}
+
 /** A change of balances, with both accounts as it left them. */
 export interface ChangeEvent {
   /** The position after this event. */
@@ -258,7 +373,10 @@ export interface ChangeEvent {
   debitAccount: Omit<Account, "limit">;
   /** The credit account after the change. */
   creditAccount: Omit<Account, "limit">;
-  /** Whether the next event that the caller may see belongs to the same linked chain. */
+  /**
+   * Whether the next event that the caller may see belongs to the same linked chain, step, or expiry of a held
+   * transaction.
+   */
   continues: boolean;
 }
 

@@ -283,3 +283,17 @@ test("a refused list says that its other transfers are in the ledger", async (t)
     await assert.rejects(call, ({ message }) => message.includes("are in the ledger") === isTold);
   }
 });
+
+test("an argument of a step that isn't understood is refused by name", async (t) => {
+  const { client } = await start(t, { timeoutMs: 100 });
+  const orders = client.transactions(700);
+  const items = [{ amount: 5n }];
+  const refuses = (field, call) => assert.rejects(call, { name: "InvalidRequest", field });
+  await refuses("options", orders.hold("a", items, 600));
+  await refuses("timeout", orders.pay("a", items, { timeout: 600 }));
+  await refuses("items", orders.capture("a", 700n));
+  await refuses("items", orders.refund("a", "b", 700n));
+  await refuses("items[0].amount", orders.refund("a", "b", { fare: undefined }));
+  await refuses("items[0].sources[0].maximum", orders.pay("a", [{ amount: 5n, sources: [{ maximum: 1n }] }]));
+  await refuses("closed_until", client.createTransfer({ ...payment(1n), closedUntil: new Date() }));
+});

@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Client, IdGenerator, JangbuError } from "../src/index.js";
+import { ALL, Client, IdGenerator, JangbuError, StepRefused, accountId } from "../src/index.js";
 import { fromJson } from "../src/records.js";
 
 /** What JSON can hold: a bigint as a string. */
@@ -17,7 +17,58 @@ const plain = (value) => JSON.parse(JSON.stringify(value, (_, each) => (typeof e
 /** Is false for a string or a number, which `plain` would let pass for a bigint. */
 const wide = (value) => typeof value === "bigint" && value;
 
+/** Converts the JSON of a step to the library's arguments. */
+function argumentsOf(body) {
+  const convert = (name, value) => {
+    if (name === "amount" && value === "all") return ALL;
+    return name === "to" || name === "max" ? BigInt(value) : value;
+  };
+  return fromJson(JSON.parse(JSON.stringify(body), convert));
+}
+
+async function step(client, { call, ledger, transaction_id: id, refund_id: refundId, body }, callOptions) {
+  const orders = client.transactions(ledger);
+  const { items, all, hold, ...details } = argumentsOf(body);
+  const options = { ...callOptions, ...hold, ...details };
+  if (call === "void") return stepReport(await orders.void(id, options));
+  if (call !== "refund") return stepReport(await orders[call](id, all ? ALL : items, options));
+  // Scripts list a refund's items by name, and the library must restore that order.
+  const amounts = all ? ALL : Object.fromEntries(items.map(({ name, amount }) => [name, amount]).reverse());
+  return stepReport(await orders.refund(id, refundId, amounts, options));
+}
+
+function stepReport({ status, state, booked, amounts, legs }) {
+  const line = (each) => `${each.leg.item} ${each.debitAccountId} ${each.creditAccountId} ${wide(each.amount)}`;
+  return booked ? { status, state, amounts, legs: legs.map(line) } : { status, state };
+}
+
+/** Returns what an error says about a step. */
+function stepFields(error) {
+  const { cause, item, accountId, nextAttempt, state, result, transactionId } = error;
+  if (error instanceof StepRefused) return { cause, item, account_id: accountId, next_attempt: nextAttempt, state };
+  return { result: result && stepReport(result), transaction_id: transactionId };
+}
+
 const calls = {
+  pay: step,
+  hold: step,
+  capture: step,
+  void: step,
+  refund: step,
+  async get_transaction(client, { ledger, transaction_id: id }, options) {
+    const found = await client.transactions(ledger).get(id, options);
+    if (!found) return "absent";
+    const items = found.items.map(({ name, amount, refunded }) => `${name} ${wide(amount)} ${wide(refunded)}`);
+    const steps = found.steps.map((each) => [each.step, each.refundId, each.legs.length]);
+    return { state: found.state, items, steps };
+  },
+  async account_id(_, { secret, ledger, key }) {
+    return accountId(Buffer.from(secret, "hex"), ledger, key);
+  },
+  async close_period(client, { id, closed_until: time, account, against, ledger, code }) {
+    const ids = { id: BigInt(id), account: BigInt(account), against: BigInt(against) };
+    return (await client.closePeriod({ ...ids, closedUntil: new Date(time), ledger, code })).status;
+  },
   async create_account(client, { account }, options) {
     return (await client.createAccount(fromJson(account), options)).status;
   },
@@ -116,7 +167,7 @@ async function report(client, call) {
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
     const renamed = { retry_after_ms: retryAfterMs, last_common: lastCommon, results: statuses };
     const message = call.says && error.message;
-    return plain({ error: name, status, reason, field, ids, message, ...renamed });
+    return plain({ error: name, status, reason, field, ids, message, ...renamed, ...stepFields(error) });
   }
 }
 

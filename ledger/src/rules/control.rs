@@ -1,10 +1,12 @@
-//! Creates a control transfer, which freezes or unfreezes its debit account, or sets that account's overdraft limit.
+//! Creates a control transfer, which freezes or unfreezes its debit account, sets that account's overdraft limit, or
+//! closes its ledger's books up to a past time.
 //!
 //! Invariants
 //! * It moves no money: a client that may send only control transfers can change no balance.
 //! * Its accounts may be closed. Any writer can close an account and reopen it, and must not escape a freeze that way.
 //! * A freeze stops debits. So an account that spends by being credited can't be frozen: it would only look safe.
 //! * A limit is never set below what is drawn, so no account exceeds its limit.
+//! * A closed period only grows, and ends before the transfer that closes it. So no later plain transfer falls into it.
 
 use super::event::EventTime;
 use super::move_or_reserve::{Resolved, check_fields, find_accounts};
@@ -14,7 +16,7 @@ use crate::{
     AccountFlags, AccountRecord, Amount, Books, CreateTransferStatus as Status, EventKind, Transfer, TransferFlags,
 };
 
-/// Checks a control transfer whose id is unused. If it is accepted, changes its debit account and records it.
+/// Checks a control transfer whose id is unused. If it is accepted, applies and records it.
 pub(super) fn control(books: &mut Books, event: &Transfer, resolved: Resolved, time: EventTime) -> Result<(), Status> {
     check_fields(event)?;
     refuse_if!(!event.amount.is_zero(), Status::AmountMustBeZero);
@@ -33,6 +35,11 @@ pub(super) fn control(books: &mut Books, event: &Transfer, resolved: Resolved, t
     if let Some(limit) = limit {
         check_drawn(account, limit)?;
         books.set_limit(debit, limit);
+    }
+    if let Some(closed_until) = event.closed_until() {
+        refuse_if!(closed_until >= time.recorded, Status::ClosedUntilMustBePast);
+        refuse_if!(closed_until <= books.closed_until(event.ledger).unwrap_or(0), Status::ClosedUntilMustAdvance);
+        books.close_period(event.ledger, closed_until);
     }
 
     let transfer = &Transfer { timestamp: time.recorded, ..event.clone() };

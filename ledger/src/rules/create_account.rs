@@ -45,11 +45,12 @@ fn create(books: &mut Books, event: &Account, time: EventTime) -> CreateResult<S
 
 /// Makes the checks that precede the lookup of the id.
 fn check_record(event: &Account) -> Result<(), Status> {
-    refuse_if!(event.reserved != 0 || !event.limit.is_zero(), Status::ReservedField);
+    refuse_if!(event.reserved != 0 || !event.limit.is_zero() || event.text.leg().is_some(), Status::ReservedField);
     let allowed_flags = AccountFlags::ALL.without(AccountFlags::FROZEN);
     refuse_if!(!allowed_flags.contains(event.flags), Status::ReservedFlag);
     refuse_if!(event.id == AccountId::ZERO, Status::IdMustNotBeZero);
     refuse_if!(event.id == AccountId::MAX, Status::IdMustNotBeIntMax);
+    refuse_if!(event.id.is_reserved(), Status::IdIsReserved);
     Ok(())
 }
 

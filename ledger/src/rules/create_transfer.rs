@@ -60,16 +60,26 @@ fn create(books: &mut Books, event: &Transfer, resolved: Resolved, time: EventTi
         None => {}
     }
 
-    let created = if event.flags.intersects(EXCLUSIVE) {
+    match create_new(books, event, resolved, time) {
+        Ok(()) => CreateResult { timestamp: time.recorded, status: Status::Created },
+        Err(status) => refused(status),
+    }
+}
+
+/// Passes a transfer whose id is unused to the rule for its kind, which checks and records it.
+#[inline(always)]
+pub(super) fn create_new(
+    books: &mut Books,
+    event: &Transfer,
+    resolved: Resolved,
+    time: EventTime,
+) -> Result<(), Status> {
+    if event.flags.intersects(EXCLUSIVE) {
         refund_or_control(books, event, resolved, time)
     } else if event.flags.intersects(TransferFlags::RESOLVING) {
         post_or_void::post_or_void(books, event, resolved.id_hash, time)
     } else {
         move_or_reserve(books, event, resolved, time)
-    };
-    match created {
-        Ok(()) => CreateResult { timestamp: time.recorded, status: Status::Created },
-        Err(status) => refused(status),
     }
 }
 
@@ -84,9 +94,10 @@ fn named_transfer<'a>(books: &'a Books, existing: &Transfer) -> &'a Transfer {
 fn refund_or_control(books: &mut Books, event: &Transfer, resolved: Resolved, time: EventTime) -> Result<(), Status> {
     match event.flags.without(TransferFlags::LINKED.with(TransferFlags::IMPORTED)) {
         TransferFlags::REFUND => refund::refund(books, event, resolved.id_hash, time),
-        TransferFlags::FREEZING | TransferFlags::UNFREEZING | TransferFlags::SETTING_LIMIT => {
-            control::control(books, event, resolved, time)
-        }
+        TransferFlags::FREEZING
+        | TransferFlags::UNFREEZING
+        | TransferFlags::SETTING_LIMIT
+        | TransferFlags::CLOSING_PERIOD => control::control(books, event, resolved, time),
         _ => Err(Status::FlagsAreMutuallyExclusive),
     }
 }
@@ -96,6 +107,8 @@ fn check_record(event: &Transfer) -> Result<(), Status> {
     refuse_if!(event.flags.0 & !TransferFlags::ALL.0 != 0, Status::ReservedFlag);
     refuse_if!(event.id == TransferId::ZERO, Status::IdMustNotBeZero);
     refuse_if!(event.id == TransferId::MAX, Status::IdMustNotBeIntMax);
+    refuse_if!(event.id.is_reserved(), Status::IdIsReserved);
+    refuse_if!(event.named_id().is_reserved() || event.text.leg().is_some(), Status::BelongsToTransaction);
     Ok(())
 }
 
@@ -127,7 +140,7 @@ impl Transfer {
     }
 }
 
-/// Compares an event with the existing transfer of its id, by accounts, amount, the overdraft limit that it sets, user
+/// Compares an event with the existing transfer of its id, by accounts, amount, the limit or time that it sets, user
 /// data, code and text. Returns the status of the first field that differs, or `exists`.
 fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
     if event.debit_account_id != existing.debit_account_id {
@@ -138,6 +151,8 @@ fn compare_fields(event: &Transfer, existing: &Transfer) -> Status {
         Status::ExistsWithDifferentAmount
     } else if event.limit() != existing.limit() {
         Status::ExistsWithDifferentLimit
+    } else if event.closed_until() != existing.closed_until() {
+        Status::ExistsWithDifferentClosedUntil
     } else if event.user_data_128 != existing.user_data_128 {
         Status::ExistsWithDifferentUserData128
     } else if event.user_data_64 != existing.user_data_64 {

@@ -7,7 +7,10 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use crate::SECOND;
-use crate::model::{FREEZING, FROZEN, REFUND, SETTING_LIMIT, UNFREEZING, is_refundable, reversed};
+use crate::model::{
+    CLOSING_PERIOD, FREEZING, FROZEN, REFUND, RESERVED_ACCOUNTS, RESERVED_TRANSFERS, SETTING_LIMIT, UNFREEZING,
+    is_refundable, reversed,
+};
 use crate::world::World;
 
 #[derive(Clone, Debug)]
@@ -285,6 +288,11 @@ impl NewTransfer {
         transfer.flags.0 = flag | if self.amount == 1 { self.flags } else { self.flags & 1 };
         transfer.amount = Amount(u128::from(self.amount == 2));
         transfer.timeout = u32::from(self.amount == 3);
+        if flag == CLOSING_PERIOD {
+            // The period ends a few nanoseconds before or after the transfer.
+            transfer.user_data_64 = (world.last_timestamp() + 5).saturating_sub(limit as u64);
+            return;
+        }
         transfer.user_data_128 = limit;
         let mut accounts = world.model.accounts.iter().map(|account| account.id);
         if flag == UNFREEZING
@@ -384,7 +392,7 @@ fn bits(probabilities: &'static [(u16, f64)]) -> impl Strategy<Value = u16> {
 }
 
 fn account() -> impl Strategy<Value = RandomAccount> {
-    let id = prop_oneof![20 => 1..12u128, 1 => Just(0), 1 => Just(u128::MAX)];
+    let id = prop_oneof![20 => 1..12u128, 1 => Just(0), 1 => Just(RESERVED_ACCOUNTS << 64), 1 => Just(u128::MAX)];
     let flags = bits(&[(1, 0.3), (2, 0.3), (4, 0.2), (8, 0.3), (32, 0.1)]);
     let ledger = prop_oneof![1 => Just(0u32), 20 => Just(1), 3 => Just(2)];
     let code = prop_oneof![1 => Just(0u16), 20 => Just(1), 2 => Just(2)];
@@ -415,7 +423,7 @@ fn new_transfer() -> impl Strategy<Value = NewTransfer> {
     let id = prop_oneof![
         30 => Just(Id::Fresh),
         2 => any::<Index>().prop_map(Id::Used),
-        1 => prop_oneof![Just(0), Just(u128::MAX)].prop_map(Id::Given),
+        1 => prop_oneof![Just(0), Just(u128::MAX), Just(RESERVED_TRANSFERS << 64)].prop_map(Id::Given),
     ];
     let limit = prop_oneof![2 => Just(0u128), 5 => 1..60u128, 1 => (0..10u128).prop_map(|less| u128::MAX - less)];
     let kind = prop_oneof![
@@ -425,6 +433,7 @@ fn new_transfer() -> impl Strategy<Value = NewTransfer> {
         5 => target().prop_map(Kind::Refund),
         1 => Just(Kind::Control(FREEZING, 0)),
         1 => Just(Kind::Control(UNFREEZING, 0)),
+        2 => (0..40u128).prop_map(|age| Kind::Control(CLOSING_PERIOD, age)),
         3 => limit.prop_map(|limit| Kind::Control(SETTING_LIMIT, limit)),
     ];
     let account = || {
@@ -485,7 +494,7 @@ fn target() -> impl Strategy<Value = Target> {
         4 => any::<Index>().prop_map(Target::Any),
         2 => Just(Target::Previous),
         1 => Just(Target::Itself),
-        1 => prop_oneof![Just(0), Just(u128::MAX), Just(77)].prop_map(Target::Given),
+        1 => prop_oneof![Just(0), Just(u128::MAX), Just(77), Just(RESERVED_TRANSFERS << 64)].prop_map(Target::Given),
     ]
 }
 

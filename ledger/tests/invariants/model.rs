@@ -28,11 +28,16 @@ const BALANCING_CREDIT: u16 = 32;
 const CLOSING_DEBIT: u16 = 64;
 const CLOSING_CREDIT: u16 = 128;
 const TRANSFER_IMPORTED: u16 = 256;
+pub(crate) const CLOSING_PERIOD: u16 = 1 << 10;
 pub(crate) const UNFREEZING: u16 = 1 << 11;
 pub(crate) const FREEZING: u16 = 1 << 12;
 pub(crate) const SETTING_LIMIT: u16 = 1 << 13;
 pub(crate) const REFUND: u16 = 1 << 14;
-const CONTROL: u16 = UNFREEZING | FREEZING | SETTING_LIMIT;
+const CONTROL: u16 = CLOSING_PERIOD | UNFREEZING | FREEZING | SETTING_LIMIT;
+
+/// The high halves of the ids that no caller may use.
+pub(crate) const RESERVED_ACCOUNTS: u128 = 0x4A42_4E41_4D45;
+pub(crate) const RESERVED_TRANSFERS: u128 = 0x4A42_4C45_4753;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
@@ -164,6 +169,8 @@ impl Model {
             "id_must_not_be_zero"
         } else if id == u128::MAX {
             "id_must_not_be_int_max"
+        } else if id >> 64 == RESERVED_ACCOUNTS {
+            "id_is_reserved"
         } else if let Some(existing) = existing {
             if event.ledger != existing.ledger {
                 "exists_with_different_ledger"
@@ -217,6 +224,10 @@ impl Model {
             "id_must_not_be_zero"
         } else if id == u128::MAX {
             "id_must_not_be_int_max"
+        } else if id >> 64 == RESERVED_TRANSFERS {
+            "id_is_reserved"
+        } else if event.pending_id.0 >> 64 == RESERVED_TRANSFERS {
+            "belongs_to_transaction"
         } else if let Some(existing) = self.transfer(id) {
             match self.compare(event, existing) {
                 None => return ("exists", existing.timestamp),
@@ -292,6 +303,9 @@ impl Model {
         if event.flags.0 & SETTING_LIMIT != 0 && event.user_data_128 != existing.user_data_128 {
             return Some("exists_with_different_limit");
         }
+        if event.flags.0 & CLOSING_PERIOD != 0 && event.user_data_64 != existing.user_data_64 {
+            return Some("exists_with_different_closed_until");
+        }
         if differs(event.user_data_128, existing.user_data_128, |pending| pending.user_data_128) {
             return Some("exists_with_different_user_data_128");
         }
@@ -329,6 +343,7 @@ impl Model {
         first_of(&refusals)?;
         let debit = self.account(debit_id).ok_or("debit_account_not_found")?;
         let credit = self.account(credit_id).ok_or("credit_account_not_found")?;
+        let closes_period = flags & CLOSING_PERIOD != 0;
         let is_frozen = self.flags_of(debit_id) & FROZEN != 0;
         let imported = flags & TRANSFER_IMPORTED != 0;
         let refusals = [
@@ -340,9 +355,11 @@ impl Model {
             (imported && recorded <= debit.timestamp, "imported_event_timestamp_must_postdate_debit_account"),
             (imported && recorded <= credit.timestamp, "imported_event_timestamp_must_postdate_credit_account"),
             (imported && event.timeout != 0, "imported_event_timeout_must_be_zero"),
+            (closes_period && event.user_data_64 >= recorded, "closed_until_must_be_past"),
+            (closes_period && event.user_data_64 <= self.closed_until(event.ledger), "closed_until_must_advance"),
             (!is_control && self.flags_of(debit_id) & CLOSED != 0, "debit_account_already_closed"),
             (!is_control && self.flags_of(credit_id) & CLOSED != 0, "credit_account_already_closed"),
-            (is_frozen && flags & (UNFREEZING | SETTING_LIMIT) == 0, "debit_account_frozen"),
+            (is_frozen && flags & (UNFREEZING | SETTING_LIMIT | CLOSING_PERIOD) == 0, "debit_account_frozen"),
             (!is_frozen && flags & UNFREEZING != 0, "debit_account_not_frozen"),
         ];
         first_of(&refusals)?;
@@ -450,9 +467,23 @@ impl Model {
         due
     }
 
+    /// Returns the first `limit` due transfers, and more while they could be legs of one hold: consecutive events that
+    /// expire at the same instant.
+    pub(crate) fn due_within(&self, now: u64, limit: usize) -> Vec<Transfer> {
+        let number = |pending: &Transfer| {
+            self.happened.iter().position(|it| it.transfer.id == pending.id).expect("it is recorded")
+        };
+        let mut due = Vec::new();
+        for legs in self.due(now).chunk_by(|one, next| expiry(one) == expiry(next) && number(one) + 1 == number(next)) {
+            if due.len() < limit {
+                due.extend_from_slice(legs);
+            }
+        }
+        due
+    }
+
     pub(crate) fn expire(&mut self, time: u64, limit: usize) -> usize {
-        let mut due = self.due(time);
-        due.truncate(limit);
+        let due = self.due_within(time, limit);
         for (index, pending) in due.iter().enumerate() {
             self.fates.insert(pending.id.0, Fate::Expired);
             self.happen(time - due.len() as u64 + index as u64 + 1, 4, pending.clone(), Some(pending));
@@ -502,6 +533,11 @@ impl Model {
         let is_frozen = self.last_debit(id, FREEZING | UNFREEZING).is_some_and(|last| last.flags.0 & FREEZING != 0);
         let flags = if is_frozen { born | FROZEN } else { born };
         if self.open().iter().any(closes) { flags | CLOSED } else { flags }
+    }
+
+    fn closed_until(&self, ledger: u32) -> u64 {
+        let closes = |transfer: &&Transfer| transfer.ledger == ledger && transfer.flags.0 & CLOSING_PERIOD != 0;
+        self.transfers.iter().rfind(closes).map_or(0, |last| last.user_data_64)
     }
 
     pub(crate) fn limit_of(&self, id: u128) -> u128 {
@@ -616,6 +652,7 @@ fn is_transient(status: &str) -> bool {
         "debit_account_already_closed",
         "credit_account_already_closed",
         "original_not_found",
+        "closed_until_must_be_past",
         "debit_account_frozen",
         "debit_account_not_frozen",
         "exceeds_credits",

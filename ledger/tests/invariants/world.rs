@@ -78,6 +78,9 @@ impl Disk {
             if let Some(limit) = event.transfer.limit() {
                 books.restore_limit(event.debit.slot, limit);
             }
+            if let Some(closed_until) = event.transfer.closed_until() {
+                books.restore_closed_until(event.transfer.ledger, closed_until);
+            }
         }
         for (expires_at, pending) in &self.expiries {
             books.restore_expiry(*expires_at, *pending, self.events[pending.0 as usize].transfer.ledger);
@@ -178,7 +181,8 @@ impl World {
                 self.request(Request::Transfers(time, transfers));
             }
             Step::Expire(pause, limit) => {
-                let time = self.time(pause, *limit)?;
+                // Transfers that expire together may exceed the limit, and each needs a nanosecond.
+                let time = self.time(pause, self.model.open().len().max(*limit))?;
                 self.request(Request::Expire(time, *limit));
             }
             Step::Seal => self.seal(),

@@ -36,9 +36,11 @@ const GET_TRANSFER: &str = operations::GET_TRANSFER.grpc_path;
 const GET_ACCOUNT_TRANSFERS: &str = operations::GET_ACCOUNT_TRANSFERS.grpc_path;
 const GET_STATEMENT: &str = operations::GET_STATEMENT.grpc_path;
 const GET_ACCOUNT_BALANCES: &str = operations::GET_ACCOUNT_BALANCES.grpc_path;
+const CREATE_TRANSACTION_STEPS: &str = operations::CREATE_TRANSACTION_STEPS.grpc_path;
+const GET_TRANSACTION: &str = operations::GET_TRANSACTION.grpc_path;
 
 /// The calls that may be refused early.
-const PATHS: [&str; 9] = [
+const PATHS: [&str; 11] = [
     CREATE_TRANSFERS,
     CREATE_TRANSFER,
     LOOKUP_ACCOUNTS,
@@ -48,6 +50,8 @@ const PATHS: [&str; 9] = [
     GET_ACCOUNT_TRANSFERS,
     GET_STATEMENT,
     GET_ACCOUNT_BALANCES,
+    CREATE_TRANSACTION_STEPS,
+    GET_TRANSACTION,
 ];
 
 pub struct LedgerRefusal {
@@ -142,6 +146,15 @@ fn demand_of(call: &EarlyCall<'_>) -> Option<Demand> {
             let request = v1::GetAccountTransfersRequest::decode(message).ok()?;
             read_demand(call.client, request.read, QUERY_ITEMS)
         }
+        CREATE_TRANSACTION_STEPS => {
+            let request = v1::CreateTransactionStepsRequest::decode(message).ok()?;
+            let steps = convert::steps(&request).ok()?;
+            Some(write_demand(call.client, &PackedRequest::of_steps(&steps).ok()?))
+        }
+        GET_TRANSACTION => {
+            let request = v1::GetTransactionRequest::decode(message).ok()?;
+            read_demand(call.client, request.read, QUERY_ITEMS)
+        }
         _ => None,
     }
 }
@@ -161,12 +174,12 @@ fn read_demand(client: &ConnectionInfo, options: Option<v1::ReadOptions>, items_
 }
 
 fn is_write(path: usize) -> bool {
-    matches!(PATHS[path], CREATE_TRANSFERS | CREATE_TRANSFER)
+    matches!(PATHS[path], CREATE_TRANSFERS | CREATE_TRANSFER | CREATE_TRANSACTION_STEPS)
 }
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::Transfer;
+    use jangbu_ledger::{Action, Step, Transfer};
 
     use super::*;
 
@@ -192,8 +205,13 @@ mod tests {
     #[test]
     fn each_call_reserves_capacity_unless_its_connection_is_anonymous() {
         let one_transfer = convert::transfers_to_wire(&[Transfer::default()]).encode_to_vec();
-        for (index, path) in PATHS.into_iter().enumerate() {
-            let message: &[u8] = if is_write(index) { &one_transfer } else { &[] };
+        let one_step = convert::steps_to_wire(&[Step::new(700, "a".parse().unwrap(), Action::Void)]).encode_to_vec();
+        for path in PATHS {
+            let message: &[u8] = match path {
+                CREATE_TRANSFER | CREATE_TRANSFERS => &one_transfer,
+                CREATE_TRANSACTION_STEPS => &one_step,
+                _ => &[],
+            };
             assert!(demand(&connection(700), path, message).is_some(), "{path}");
             assert_eq!(demand(&ConnectionInfo::default(), path, message), None, "{path}");
         }

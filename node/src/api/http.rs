@@ -7,7 +7,7 @@
 //! Invariants
 //! * The body of a request that is refused by its headers, or for a full queue, is neither kept nor parsed.
 //! * Each error that a node sends has a `reason`, and says whether anything was done.
-//! * If a request's path has an id, its error names that id.
+//! * If a request's path has the id of a record or of a transaction, its error names that id.
 //! * A response repeats its request's header `jangbu-request-id`.
 //!
 //! Not here: connections and their limits (`transport`), what the operations do (`service.rs`), what a caller may do
@@ -34,7 +34,16 @@ use jangbu_proto::{Malformed, json::parse_id};
 use jangbu_transport::{ConnectionGate, ConnectionInfo, Handler, RequestBody};
 use tokio::time::Instant;
 
-use self::{operations::Call, overload::HandshakeGate, parameters::Parameters, problem::Problem, routes::Matched};
+use self::{
+    operations::{
+        Call,
+        transactions::{TransactionPath, name_in_path},
+    },
+    overload::HandshakeGate,
+    parameters::Parameters,
+    problem::Problem,
+    routes::Matched,
+};
 use super::{authentication::bearer_token, cluster_check::check_cluster, deadline_within, status::span_error};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
@@ -64,6 +73,7 @@ struct Accepted {
     endpoint: Endpoint,
     caller: Authorization,
     id: u128,
+    transaction: TransactionPath,
     parameters: Parameters,
     deadline: Instant,
 }
@@ -74,10 +84,7 @@ impl Handler for HttpApi {
             let (head, body) = request.into_parts();
             let mut response = match self.respond(&head, body).await {
                 Ok(response) => response,
-                Err(problem) => match id_in_path(&head) {
-                    Some(id) => problem.about(id).into_response(),
-                    None => problem.into_response(),
-                },
+                Err(problem) => with_id_in_path(problem, &head).into_response(),
             };
             if let Ok(Some(id)) = request_id(&head.headers) {
                 // A clone would keep the request's buffer for as long as the response is unread.
@@ -99,7 +106,7 @@ impl Handler for HttpApi {
 impl HttpApi {
     /// Checks a request's head, reads its body, and runs its operation with metrics and a trace.
     async fn respond(&self, head: &Parts, body: RequestBody) -> Result<Response<Bytes>, Problem> {
-        let Accepted { operation, endpoint, caller, id, parameters, deadline } = match self.accept(head) {
+        let Accepted { operation, endpoint, caller, id, transaction, parameters, deadline } = match self.accept(head) {
             Ok(accepted) => accepted,
             Err(refusal) => {
                 body.discard().await;
@@ -112,6 +119,9 @@ impl HttpApi {
             drop(body);
             Bytes::new()
         };
+        if endpoint.is_body_optional() && !body.is_empty() {
+            check_type(&head.headers).map_err(unsupported_type)?;
+        }
 
         let traces = &self.process.environment.traces;
         let span = traces.call(operation.metric, &traces.parent(&head.headers));
@@ -122,7 +132,7 @@ impl HttpApi {
             trace: measured.trace(),
             waits_for_capacity: head.version < Version::HTTP_2,
         };
-        let call = Call { endpoint, context, id, parameters, body };
+        let call = Call { endpoint, context, id, transaction, parameters, body };
         let answer = operations::answer(&self.service, call).await;
         measured.end(&answer, span_error);
         Ok(answer?)
@@ -131,23 +141,24 @@ impl HttpApi {
     /// Runs every check that needs only the URL and the headers. The refusal is boxed because it is large.
     fn accept(&self, head: &Parts) -> Result<Accepted, Box<Problem>> {
         let arrived_at = Instant::now();
-        let Matched { operation, endpoint, id } =
+        let Matched { operation, endpoint, placeholders } =
             routes::find(head.method.as_str(), head.uri.path()).map_err(Problem::from)?;
         let client = head.extensions.get::<ConnectionInfo>().cloned().unwrap_or_default();
         let caller = self.authorize(&client, operation, &head.headers).map_err(Problem::from)?;
-        let id = id.map(parse_id).transpose().map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
+        let id = placeholders.id.map(parse_id).transpose();
+        let id = id.map_err(|reason| Problem::from(Malformed::new("id", reason)))?;
+        let transaction = TransactionPath::parse(&placeholders).map_err(Problem::from)?;
         request_id(&head.headers).map_err(Problem::from)?;
         let mut parameters = Parameters::of(&head.uri).map_err(Problem::from)?;
         let timeout = parameters.duration("timeout").map_err(Problem::from)?;
         let deadline = deadline_within(arrived_at, timeout, &self.process.config.limits);
-        if endpoint.has_body() {
-            check_type(&head.headers)
-                .map_err(|refusal| Problem::malformed(StatusCode::UNSUPPORTED_MEDIA_TYPE, refusal))?;
+        if endpoint.has_body() && !endpoint.is_body_optional() {
+            check_type(&head.headers).map_err(unsupported_type)?;
         }
         if endpoint.is_write() {
             self.service.check_capacity().map_err(Problem::from)?;
         }
-        Ok(Accepted { operation, endpoint, caller, id: id.unwrap_or_default(), parameters, deadline })
+        Ok(Accepted { operation, endpoint, caller, id: id.unwrap_or_default(), transaction, parameters, deadline })
     }
 
     fn authorize(
@@ -176,16 +187,26 @@ fn request_id(headers: &HeaderMap) -> Result<Option<&HeaderValue>, Malformed> {
     }
 }
 
-/// Returns the id in a request's path, if the request has a route and the id is valid.
-fn id_in_path(head: &Parts) -> Option<u128> {
-    let matched = routes::find(head.method.as_str(), head.uri.path()).ok()?;
-    parse_id(matched.id?).ok()
+/// Adds the id in a request's path to its problem, if the request has a route and the id is valid.
+fn with_id_in_path(problem: Problem, head: &Parts) -> Problem {
+    let Ok(Matched { placeholders, .. }) = routes::find(head.method.as_str(), head.uri.path()) else { return problem };
+    if let Some(Ok(id)) = placeholders.id.map(parse_id) {
+        return problem.about(id);
+    }
+    match placeholders.transaction_id.map(|segment| name_in_path("transaction_id", segment)) {
+        Some(Ok(transaction_id)) => problem.about_transaction(&transaction_id),
+        _ => problem,
+    }
+}
+
+fn unsupported_type(refusal: Malformed) -> Problem {
+    Problem::malformed(StatusCode::UNSUPPORTED_MEDIA_TYPE, refusal)
 }
 
 /// Refuses a body that isn't declared as uncompressed JSON.
 ///
 /// This also prevents cross-site request forgery with a browser's client certificate: a browser sends JSON to another
-/// site only if that site allows it, and a node doesn't.
+/// site only if that site allows it, and a node doesn't. The same holds for any PUT, so a void needs no body.
 fn check_type(headers: &HeaderMap) -> Result<(), Malformed> {
     if headers.get_all(CONTENT_ENCODING).iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
         return Err(Malformed::new("content-encoding", "is not supported: send the body uncompressed"));

@@ -27,7 +27,7 @@ use crate::{
     group::read_index::ReadAt,
     operations::{self, Operation},
     process::Process,
-    service::{CallContext, Created, CreatedTransfer, LedgerService},
+    service::{CallContext, Created, CreatedSteps, CreatedTransfer, LedgerService},
     traces::Parent,
 };
 
@@ -82,6 +82,34 @@ impl Ledger for LedgerApi {
             Ok(convert::create_transfer_reply(applied_at(&created), &created.reply, amount))
         };
         self.answer(&operations::CREATE_TRANSFER, request, work).await
+    }
+
+    async fn create_transaction_steps(
+        &self,
+        request: Request<v1::CreateTransactionStepsRequest>,
+    ) -> Result<Response<v1::CreateTransactionStepsReply>, Status> {
+        let work = async |call: CallContext, asked: v1::CreateTransactionStepsRequest| {
+            let steps = converted(asked, convert::steps)?;
+            let CreatedSteps { log_index, term, timestamp, results } = self.service.create_steps(&call, &steps).await?;
+            Ok(v1::CreateTransactionStepsReply {
+                applied_at: Some(v1::AppliedAt { log_index, term, timestamp }),
+                results: results.iter().map(v1::StepResult::from).collect(),
+            })
+        };
+        self.answer(&operations::CREATE_TRANSACTION_STEPS, request, work).await
+    }
+
+    async fn get_transaction(
+        &self,
+        request: Request<v1::GetTransactionRequest>,
+    ) -> Result<Response<v1::GetTransactionReply>, Status> {
+        let work = async |call: CallContext, asked: v1::GetTransactionRequest| {
+            let consistency = consistency(asked.read.as_ref())?;
+            let id = convert::name_from_wire("transaction_id", &asked.transaction_id)?;
+            let (at, lookup) = self.service.get_transaction(&call, consistency, asked.ledger, id, asked.cursor).await?;
+            Ok(convert::transaction_reply(at.into(), &lookup))
+        };
+        self.answer(&operations::GET_TRANSACTION, request, work).await
     }
 
     async fn lookup_accounts(

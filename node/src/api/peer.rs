@@ -280,7 +280,7 @@ impl PeerApi {
         self.process.peers.send_commit(from);
         let mut replies = RepliesBuilder::new();
         for reply in &applied.replies {
-            replies.push(reply.timestamp, reply.results());
+            replies.push_view(reply);
         }
         Ok(ForwardReply { replies: replies.finish(), log_index: applied.log_index, term: applied.term })
     }

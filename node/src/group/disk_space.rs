@@ -50,7 +50,8 @@ const FREE_BYTES_ADVISED: u64 = 256 << 20;
 
 /// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with
 /// full text. The event also has five pairs of 16 bytes in index runs, which exist twice during a merge. The event's
-/// log entry needs no reserve, because the log is purged.
+/// log entry needs no reserve, because the log is purged. The margin covers a leg's long names beside a full text.
+/// The splits of a capture have no reserve, so such a capture is refused while disk space is low.
 const RESERVE_BYTES_PER_PENDING: u64 = 1 << 10;
 
 pub struct DiskSpace {

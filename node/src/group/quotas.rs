@@ -1,7 +1,8 @@
 //! Refuses new accounts and transfers, before they are proposed, if they exceed a quota or no quorum has disk space.
 //!
 //! An *event* is one account or transfer in a request. A retried event creates nothing, and must get its usual reply
-//! even at a limit. So the ids of a request that may exceed a limit are looked up first.
+//! even at a limit. So the ids of a request that may exceed a limit are looked up first. The same holds for the
+//! steps of transactions and their keys (`quotas/steps.rs`).
 //!
 //! ```text
 //! request ─► fits as a whole? ─ yes ─────────────────────────────────────────────────► proposed
@@ -29,6 +30,7 @@
 //! are in docs/internals/decisions/0030-quotas.md.
 
 mod selection;
+mod steps;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -140,19 +142,18 @@ impl QuotaCheck {
         is_disk_low: bool,
         deadline: Instant,
     ) -> Result<Refused, CallError> {
-        let events = Event::all_of(request);
         // No limit refuses an event whose id is used, because it creates nothing. An id that is used on this replica is
         // used on the leader too. So a retry is admitted without asking a quorum.
-        if self.is_fresh() && self.find_refused(request, &events, is_disk_low, deadline).await?.is_empty() {
+        if self.is_fresh() && self.find_refused(request, is_disk_low, deadline).await?.is_empty() {
             return Ok(Refused::default());
         }
 
         // This catches up with the leader, where an id may be used that is still unused here.
         self.reader.check(deadline).await?;
-        let refused = self.find_refused(request, &events, is_disk_low, deadline).await?;
+        let refused = self.find_refused(request, is_disk_low, deadline).await?;
         if let Some(limit) = refused.first_limit() {
             self.metrics.not_admitted(limit.reason());
-            if refused.len() == events.len() {
+            if refused.len() == request.events_count as usize {
                 return Err(CallError::precondition(limit.reason(), limit.to_string()));
             }
         }
@@ -164,12 +165,17 @@ impl QuotaCheck {
     async fn find_refused(
         &self,
         request: &PackedRequest,
-        events: &[Event],
         is_disk_low: bool,
         deadline: Instant,
     ) -> Result<Refused, CallError> {
         // The usage is read before the ids, or an event that is created in between would count as both used and new.
         let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, is_disk_low));
+        if request.operation == Operation::CreateSteps {
+            let refused = timeout_at(deadline, steps::select(&self.state, &request.steps(), room)).await;
+            return Ok(refused.map_err(|_| CallError::NotProposed)??);
+        }
+
+        let events = &Event::all_of(request);
         let lookups = async {
             if room.is_disk_low {
                 room.closed_pendings = self.closed_pendings(events).await?;
@@ -206,6 +212,7 @@ impl QuotaCheck {
                 let used = self.state.used_transfer_ids(&ids).await?;
                 used.into_iter().map(|(id, state)| (id.0, state != IdState::Burnt)).collect()
             }
+            Operation::CreateSteps => unreachable!("steps have keys, and no ids"),
         })
     }
 
@@ -244,7 +251,7 @@ impl QuotaCheck {
 fn resource_of(operation: Operation) -> Resource {
     match operation {
         Operation::CreateAccounts => Resource::Accounts,
-        Operation::CreateTransfers => Resource::Pendings,
+        Operation::CreateTransfers | Operation::CreateSteps => Resource::Pendings,
     }
 }
 

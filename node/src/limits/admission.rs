@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use jangbu_ledger::LEGS_MAX;
 use jangbu_proto::{
-    batch::{BatchBuilder, Operation},
+    batch::Operation,
     convert::Consistency,
     identity::{Role, Roles},
     reason,
@@ -17,7 +18,7 @@ use super::{
     per_identity::{IdentityLimit, OpenCall},
     tenant::{Scope, Tenant},
     tenant_reads::{ReadQueue, TenantReads},
-    write_capacity::{QueueSlot, WriteCapacity},
+    write_capacity::{QueueSlot, WriteCapacity, queued_bytes},
 };
 use crate::{
     call::CallContext,
@@ -102,7 +103,7 @@ impl Admission {
     /// Admits a write, or refuses it. May block on the disk, and at a quota on a quorum.
     ///
     /// If only some events exceed a quota or the disk space, they are blanked in `request`, and their statuses are
-    /// returned beside the permit.
+    /// returned beside the permit. Steps of transactions are removed instead.
     pub async fn admit_write(
         &self,
         call: &CallContext,
@@ -112,7 +113,7 @@ impl Admission {
 
         // Without this exemption, a writer could use up its tenant's limits and keep out the freeze that stops it.
         let scope = if is_single_control(request) { Scope::AllLedgers } else { call.caller.scope() };
-        let bytes = BatchBuilder::bytes_of(request.packed.bytes());
+        let bytes = queued_bytes(request);
         let queue_slot = self.write_capacity.admit(request.priority, scope, bytes)?;
 
         if let Scope::Tenant(tenant) = scope {
@@ -152,6 +153,20 @@ impl Admission {
         Ok((self.reader.read_at(&freshness, &at)?, value))
     }
 
+    /// Runs a query for a write that holds its permit. The query waits for its turn, but isn't refused for overload.
+    pub async fn run_query<T>(
+        &self,
+        call: &CallContext,
+        cost: ReadCost,
+        query: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, CallError> {
+        let queue = read_queue(call.caller.scope(), cost);
+        let result = timeout_at(call.deadline, self.tenant_reads.run(queue, query)).await;
+        let value = result.map_err(|_| read_timed_out())??;
+        call.caller.check_credential()?;
+        Ok(value)
+    }
+
     /// Returns an error if the write queue would refuse even an empty request of the highest priority.
     pub fn check_write_capacity(&self) -> Result<(), CallError> {
         self.write_capacity.admit(Priority::PostOrVoid, Scope::AllLedgers, 0)?;
@@ -182,6 +197,8 @@ impl Admission {
         let (mut lookups_count, undecided_ids) = match request.operation {
             Operation::CreateAccounts => self.state.disk_lookups(&Vec::from_iter(request.packed.accounts()), &[]),
             Operation::CreateTransfers => self.state.disk_lookups(&[], &Vec::from_iter(request.packed.transfers())),
+            // The future is boxed, so that other writes don't carry its state.
+            Operation::CreateSteps => (Box::pin(self.step_lookups(call, tenant, request)).await?, Vec::new()),
         };
         let free_count = request.events_count as usize / EVENTS_PER_FREE_LOOKUP;
 
@@ -199,6 +216,31 @@ impl Admission {
             lookups_count += stored_count.await.map_err(|_| read_timed_out())??;
         }
         self.write_capacity.admit_lookups(request.priority, tenant, lookups_count.saturating_sub(free_count))
+    }
+
+    /// Returns the lookups that a request's steps are charged. Blocks on the disk if a key may be stored there.
+    async fn step_lookups(
+        &self,
+        call: &CallContext,
+        tenant: Tenant,
+        request: &PackedRequest,
+    ) -> Result<usize, CallError> {
+        let steps = request.steps();
+        // A few steps needn't wait for their tenant's queries, as a few transfers don't. But a tenant that is over its
+        // rate could occupy all read threads with requests that are then refused.
+        let must_wait = steps.len() > UNCHECKED_IDS_MAX || self.write_capacity.is_over_lookup_rate(tenant);
+        let queue = if must_wait { ReadQueue::Tenant(tenant) } else { ReadQueue::Bypass };
+        let counted = timeout_at(call.deadline, self.tenant_reads.run(queue, self.state.step_lookups(&steps))).await;
+        Ok(counted.map_err(|_| read_timed_out())??)
+    }
+
+    /// Charges a tenant one lookup for each leg of earlier requests that a reply repeats, or refuses a tenant that is
+    /// over its rate. A small request could otherwise draw a reply of megabytes, again and again.
+    ///
+    /// The legs of one full step are free, so the retry of a single step always gets its reply.
+    pub fn admit_repeated_legs(&self, call: &CallContext, legs_count: usize) -> Result<(), CallError> {
+        let Scope::Tenant(tenant) = call.caller.scope() else { return Ok(()) };
+        self.write_capacity.admit_lookups(Priority::Start, tenant, legs_count.saturating_sub(LEGS_MAX))
     }
 }
 

@@ -22,7 +22,7 @@ use std::{
 };
 
 use jangbu_proto::{
-    batch::BatchBuilder,
+    batch::{BatchBuilder, RECORD_BYTES},
     request::{PackedRequest, Priority},
 };
 use jangbu_raft_store::panics::poisoned;
@@ -48,6 +48,13 @@ fn share_tenths(priority: Priority) -> usize {
 
 /// A tenant may use its allowance of lookups for this much time in one burst, and one request beyond that.
 const LOOKUPS_BURST: Duration = Duration::from_secs(1);
+
+/// Returns the bytes that a request counts as in the queue. A step of a few bytes can book many legs, so it counts at
+/// least as much as these legs would as transfers.
+pub fn queued_bytes(request: &PackedRequest) -> usize {
+    let records_bytes = request.weight() as usize * RECORD_BYTES;
+    BatchBuilder::bytes_of(request.packed.bytes().max(records_bytes))
+}
 
 /// The capacity for writes.
 pub struct WriteCapacity {
@@ -195,6 +202,11 @@ impl WriteCapacity {
         self.check_lookup_rate_in(&self.usage(), priority, tenant)
     }
 
+    /// Returns whether a tenant may cause no more lookups on disk for now.
+    pub fn is_over_lookup_rate(&self, tenant: Tenant) -> bool {
+        self.usage().lookups.get(&tenant).is_some_and(|limiter| limiter.check(Instant::now(), LOOKUPS_BURST).is_err())
+    }
+
     fn check_lookup_rate_in(&self, usage: &Usage, priority: Priority, tenant: Tenant) -> Result<(), CallError> {
         let Some(limiter) = usage.lookups.get(&tenant) else { return Ok(()) };
         let Err(delay) = limiter.check(Instant::now(), LOOKUPS_BURST) else { return Ok(()) };
@@ -207,7 +219,7 @@ impl WriteCapacity {
     /// Reserves a place for requests that another node has admitted and forwarded. They are never refused for overload:
     /// their callers would have waited in vain, and each node forwards only a few entries at a time.
     pub fn admit_forwarded(self: &Arc<Self>, requests: &[PackedRequest]) -> Result<QueueSlot, CallError> {
-        let bytes = requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum();
+        let bytes = requests.iter().map(queued_bytes).sum();
         let mut usage = self.usage();
         if usage.closed {
             return Err(shutting_down());
@@ -264,7 +276,7 @@ impl WriteCapacity {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_proto::batch::{EVENTS_MAX, RECORD_BYTES, REQUEST_BYTES_MAX};
+    use jangbu_proto::batch::{EVENTS_MAX, REQUEST_BYTES_MAX};
 
     use super::*;
     use crate::{Environment, config::REQUESTS_BYTES_MIN};

@@ -18,6 +18,7 @@ impl EventStatus {
         match operation {
             Operation::CreateAccounts => Self::Account(CreateAccountStatus::from_wire(code)),
             Operation::CreateTransfers => Self::Transfer(CreateTransferStatus::from_wire(code)),
+            Operation::CreateSteps => unreachable!("the reply to steps has outcomes, and no results of events"),
         }
     }
 

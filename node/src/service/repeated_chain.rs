@@ -64,6 +64,7 @@ impl LedgerService {
             _ if unresolved.is_empty() => Vec::new(),
             Operation::CreateAccounts => self.compare_accounts(call, packed, &unresolved).await?,
             Operation::CreateTransfers => self.compare_transfers(call, packed, &unresolved).await?,
+            Operation::CreateSteps => unreachable!("steps are never linked"),
         };
         for (index, repetition) in unresolved.into_iter().zip(repetitions) {
             // The lookup reads a later state, which may have records that were created after this event.
@@ -132,6 +133,7 @@ fn find_doubtful(operation: Operation, packed: &Packed, results: &[EventResult])
         Operation::CreateTransfers => {
             packed.transfers().map(|event| event.flags.contains(TransferFlags::LINKED)).collect()
         }
+        Operation::CreateSteps => unreachable!("steps are never linked"),
     };
 
     let mut doubtful = Doubtful::default();
@@ -167,6 +169,10 @@ fn compare_account(event: &Account, found: &BTreeMap<AccountId, Account>) -> Opt
 /// Compares a transfer with the stored one of the same id, if there is one. `found` also has the transfer that a post,
 /// void or refund names, from which the event inherits its unset fields.
 fn compare_transfer(event: &Transfer, found: &BTreeMap<TransferId, Transfer>) -> Option<Repetition> {
+    // The ledger refuses such an event before it compares anything, although a lookup finds the leg.
+    if event.id.is_reserved() || event.named_id().is_reserved() {
+        return None;
+    }
     let existing = found.get(&event.id)?;
     let has_pending = event.named_id() != TransferId::ZERO && event.named_id() == existing.named_id();
     let pending = if has_pending { found.get(&event.named_id())? } else { existing };
@@ -215,6 +221,12 @@ mod tests {
             changed,
             Some(Repetition { status: CreateAccountStatus::ExistsWithDifferentCode.code(), timestamp: 5 })
         );
+    }
+
+    #[test]
+    fn an_event_with_the_id_of_a_leg_is_not_compared_with_that_leg() {
+        let event = Transfer { id: TransferId::of_leg(5), ..Transfer::default() };
+        assert_eq!(compare_transfer(&event, &BTreeMap::from([(event.id, event.clone())])), None);
     }
 
     #[test]

@@ -18,12 +18,14 @@ use jangbu_proto::{
     reason::{GONE_BY, LOW_DISK_SPACE},
 };
 use jangbu_raft_store::vfs::{OpenMode, Space, StdVfs, Vfs, VfsFile};
+use serde_json::json;
 use tokio::time::timeout;
 use tonic::{Status, Streaming};
 
 use crate::{
     harness::{Cluster, PATIENCE, payment, reason, slow_elections, until},
     quotas::{Outcome, hold, post},
+    transactions::{legs_of_one, step},
 };
 
 const MARGIN_BYTES: u64 = 1 << 20;
@@ -154,6 +156,36 @@ async fn the_disk_is_low_when_its_free_space_is_needed_for_open_holds() {
 
     assert_eq!(cluster.transfers(1, &[post(3, 2)]).await.unwrap(), ["created"]);
     until(async || cluster.transfers(1, &probe).await, |outcome: &Outcome| outcome.is_ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_low_disk_a_step_can_only_end_a_hold_or_be_repeated() {
+    let disk = Disk::with_room(100 * HOLD_BYTES);
+    let cluster = node_on(&disk, frequent_reports).await;
+    let open = |id, kind| step(id, kind, legs_of_one(1));
+    let void = |id| step(id, "void", json!({}));
+    let booked = [open("a", "hold"), open("b", "hold"), open("paid", "pay"), void("early")];
+    assert_eq!(cluster.steps(1, &booked).await.unwrap(), ["created"; 4]);
+    assert_eq!(cluster.steps(1, &[open("c", "hold"), open("d", "hold")]).await.unwrap(), ["created"; 2]);
+
+    disk.free_bytes.store(0, Ordering::Relaxed);
+    let probe = [Transfer { code: 0, ..payment(99, 1) }];
+    until(async || cluster.transfers(1, &probe).await, is_refused_for_disk_space).await;
+
+    assert_eq!(cluster.steps(1, &booked).await.unwrap(), ["exists"; 4]);
+    let refund = step("paid", "refund", json!({"refund_id": "r", "all": true}));
+    for new in [open("new", "pay"), void("new"), void("paid"), refund, step("a", "capture", legs_of_one(1))] {
+        assert!(is_refused_for_disk_space(&cluster.steps(1, &[new]).await));
+    }
+    let steps = [step("a", "capture", json!({"all": true})), open("new", "hold"), void("b")];
+    assert_eq!(cluster.steps(1, &steps).await.unwrap(), ["created", "low_disk_space", "created"]);
+
+    let bad_capture =
+        |attempt: u32| step("c", "capture", json!({"attempt": attempt, "items": [{"name": "absent", "amount": "1"}]}));
+    let split = json!({"account_id": "1", "code": 1, "amount": "1"});
+    let with_split = step("d", "capture", json!({"items": [{"amount": "1", "splits": [split]}]}));
+    let statuses = cluster.steps(1, &[bad_capture(1), bad_capture(2), with_split]).await.unwrap();
+    assert_eq!(statuses[1..], ["low_disk_space"; 2], "the reserve covers neither a second refusal nor a split");
 }
 
 #[tokio::test(flavor = "multi_thread")]

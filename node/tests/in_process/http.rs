@@ -37,7 +37,7 @@ impl Cluster {
         self.send(id, &format!("{head}\r\n{body}")).await
     }
 
-    async fn send(&self, id: u64, request: &str) -> Option<Answer> {
+    pub async fn send(&self, id: u64, request: &str) -> Option<Answer> {
         let address = self.nodes[&id].api_address.as_deref().expect("it has an HTTP API");
         let mut stream = TcpStream::connect(address).await.ok()?;
         stream.write_all(request.as_bytes()).await.ok()?;

@@ -29,4 +29,5 @@ mod refusals;
 mod service;
 mod shutdown;
 mod snapshots;
+mod transactions;
 mod wallet;

@@ -10,13 +10,18 @@ use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, TransferFlags};
 use jangbu_node::{Environment, NodeConfig};
 use jangbu_proto::{
     cluster::v1::{ListQuotasRequest, Quota, Resource, SetQuotaRequest, TakeSnapshotRequest},
+    convert,
     jangbu::v1::{Account, CreateAccountsRequest, CreateTransfersRequest, Transfer},
-    reason::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
+    reason::{LOW_DISK_SPACE, OUTCOME_UNKNOWN, QUOTA_EXCEEDED},
 };
 use jangbu_raft_store::blocking::{Lane, Work};
+use serde_json::json;
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, intercepted, payment, reason, slow_elections, uint, until};
+use crate::{
+    harness::{Cluster, intercepted, payment, reason, slow_elections, uint, until},
+    transactions::{legs_of_one, step},
+};
 
 /// The names of the statuses, or the reason of the error.
 pub type Outcome = Result<Vec<&'static str>, String>;
@@ -123,6 +128,27 @@ async fn the_pending_quota_refuses_only_new_pending_transfers_also_after_a_resta
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_counts_its_sources_against_the_quota_and_its_retry_counts_nothing() {
+    let cluster = Cluster::with_accounts(1).await;
+    cluster.set_quota(Resource::Pendings, Some(1), 3).await;
+    let hold = |id, sources_count| {
+        let mut body = legs_of_one(sources_count);
+        body["hold"] = json!({"timeout": 3_600});
+        step(id, "hold", body)
+    };
+    let capture = |id| step(id, "capture", json!({"all": true}));
+
+    let statuses = cluster.steps(1, &[hold("a", 2), hold("b", 2), hold("a", 2), capture("b"), hold("c", 1)]).await;
+    assert_eq!(statuses.unwrap(), ["created", "quota_exceeded", "exists", "quota_exceeded", "created"]);
+    assert_eq!(cluster.steps(1, &[hold("b", 2)]).await.unwrap_err(), QUOTA_EXCEEDED);
+    let statuses = cluster.steps(1, &[hold("a", 2), hold("c", 9), capture("a")]).await;
+    assert_eq!(statuses.unwrap(), ["exists", "exists_with_different_body", "created"]);
+
+    let statuses = cluster.steps(1, &[hold("b", 2), capture("b")]).await;
+    assert_eq!(statuses.unwrap(), ["created", "created"], "the quota has used up no attempt");
+}
+
 /// Holds back the disk reads of a state machine while it has a queue.
 fn hold_back(held: &Mutex<Option<Vec<Work>>>, lane: Lane, work: Work) -> Option<Work> {
     match &mut *held.lock().unwrap() {
@@ -160,6 +186,17 @@ async fn a_lagging_follower_does_not_refuse_an_id_that_exists() {
     retry.set_timeout(Duration::from_millis(300));
     let unanswered = cluster.ledger(follower).await.create_transfers(retry).await.unwrap_err();
     assert_ne!(reason(&unanswered), QUOTA_EXCEEDED);
+
+    // The leader books this step, but the follower can't read its legs.
+    let steps = [step("a", "pay", legs_of_one(1))];
+    let mut payment = Request::new(convert::steps_to_wire(&steps));
+    payment.set_timeout(Duration::from_millis(500));
+    let unanswered = cluster.ledger(follower).await.create_transaction_steps(payment).await.unwrap_err();
+    if cluster.steps(leader, &steps).await.unwrap() == ["exists"] {
+        // On a busy machine the client's own timer may end the call first.
+        assert!(reason(&unanswered) == OUTCOME_UNKNOWN || unanswered.code() == Code::Cancelled, "{unanswered}");
+    }
+
     let held = gate.lock().unwrap().take();
     held.into_iter().flatten().for_each(|work| work());
     assert_eq!(cluster.transfers(follower, &[hold(2)]).await.unwrap(), ["exists"]);

@@ -2,36 +2,54 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::BoxFuture;
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, ChangeEventsFilter,
-    CreateAccountStatus, CreateTransferStatus, QueryFilter, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, ChangeEventsFilter,
+    CreateAccountStatus, CreateTransferStatus, Name, QueryFilter, Step, StepStatus, TransactionLookup, Transfer,
+    TransferFlags, TransferId,
 };
 use jangbu_node::{
     Environment, NodeConfig,
-    authorization::Authorization,
+    authorization::{Authorization, ClientAuthorizer},
+    credentials::{Credentials, Tokens},
+    error::CallError,
     group::Group,
     identity::Identity,
+    operations::GET_TRANSACTION,
     process::Process,
     service::{CallContext, LedgerService},
     traces::TraceContext,
 };
 use jangbu_proto::{
     batch::{Operation, Packed, RECORD_BYTES},
+    cluster::v1::{Role, Token},
     convert::{Consistency, CreateStatus, results_of},
     entry::NodeInfo,
+    reason,
     request::PackedRequest,
+    token::BearerToken,
 };
 use jangbu_raft_store::{Keys, StoreConfig};
+use serde_json::json;
 use tempfile::TempDir;
 use tokio::{sync::mpsc, time::Instant};
 
+use crate::transactions::{legs_of_one, step};
+
 /// A cluster of one node that listens nowhere.
 async fn service_in(directory: &TempDir) -> (Arc<Process>, LedgerService) {
+    let (process, group) = group_in(directory, |_| {}).await;
+    let service = LedgerService::new(&process, &group);
+    (process, service)
+}
+
+async fn group_in(directory: &TempDir, adjust: fn(&mut NodeConfig)) -> (Arc<Process>, Group) {
     let toml = format!(
         "node_id = 1\ndata_dir = \"{}\"\n[listen]\nclient = \"127.0.0.1:1\"\npeer = \"127.0.0.1:1\"\n[tls]\nmode = \"off\"\n",
         directory.path().display()
     );
-    let config = NodeConfig::read(&toml, [], []).expect("the configuration is good");
+    let mut config = NodeConfig::read(&toml, [], []).expect("the configuration is good");
+    adjust(&mut config);
     let environment = Environment::production();
     let store_config = StoreConfig {
         data_dir: config.data_dir.clone(),
@@ -57,8 +75,7 @@ async fn service_in(directory: &TempDir) -> (Arc<Process>, LedgerService) {
     let group = Group::open(&process, store, notices).await.expect("it opens");
     group.raft.run();
     group.raft.initialize(BTreeMap::from([(1, info)])).await.expect("a fresh node makes a cluster");
-    let service = LedgerService::new(&process, &group);
-    (process, service)
+    (process, group)
 }
 
 async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, record: [u8; RECORD_BYTES]) -> S {
@@ -152,5 +169,116 @@ async fn a_balance_as_of_a_time_follows_imported_timestamps() {
         let read = service.get_balance_at(&call(), Consistency::Linearizable, AccountId(1), at).await;
         assert_eq!(read.expect("it is read").1.map(|posted| posted.debits_posted.0), debits, "at {at}");
     }
+    process.background.stop.cancel();
+}
+
+/// A replica's tokens, of which there is one.
+struct OneToken(Token);
+
+impl Tokens for OneToken {
+    fn token(&self, _id: &str) -> Option<Token> {
+        Some(self.0.clone())
+    }
+
+    fn log_time_ns(&self) -> u64 {
+        0
+    }
+
+    fn has_caught_up(&self) -> bool {
+        true
+    }
+
+    fn catch_up(&self, _deadline: Instant) -> BoxFuture<'_, Result<(), CallError>> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+/// Returns a call by a client that has this role in only this ledger.
+fn tenant_call(process: &Process, role: Role, ledger: u32) -> CallContext {
+    let bearer = BearerToken::new("shop", Default::default()).expect("the id is valid");
+    let secret_hash = bearer.hash().to_vec().into();
+    let tokens =
+        Arc::new(OneToken(Token { secret_hash, role: role.into(), ledgers: vec![ledger], ..Token::default() }));
+    let credentials = Credentials { cluster: "test".into(), clock: process.environment.clock.clone(), tokens };
+    let authorizer = ClientAuthorizer::new(Some(credentials), 0);
+    let caller = authorizer.authorize(&Default::default(), GET_TRANSACTION.grpc_path, || Ok(Some(bearer)));
+    CallContext { caller: caller.expect("the token is valid"), ..call() }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_neither_books_nor_sees_the_transactions_of_another_ledger() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, service) = service_in(&directory).await;
+    let owner = tenant_call(&process, Role::Writer, 700);
+    let stranger = tenant_call(&process, Role::Writer, 710);
+    let controller = tenant_call(&process, Role::Controller, 700);
+    let id: Name = "ride-17".parse().unwrap();
+    let steps = [Step::new(700, id.clone(), Action::Void)];
+
+    for (call, expected) in [(&stranger, reason::LEDGER_NOT_GRANTED), (&controller, reason::ROLE_MISSING)] {
+        let error = service.create_steps(call, &steps).await.unwrap_err();
+        assert!(matches!(error, CallError::Denied { reason, .. } if reason == expected), "{error}");
+    }
+    assert_eq!(service.create_steps(&owner, &steps).await.unwrap().results[0].status, StepStatus::Created);
+
+    let get = |call| service.get_transaction(call, Consistency::Linearizable, 700, id.clone(), None);
+    assert!(matches!(get(&owner).await.unwrap().1, TransactionLookup::Found(_)));
+    assert_eq!(get(&stranger).await.unwrap().1, TransactionLookup::Absent);
+    process.background.stop.cancel();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_that_floods_refunds_of_old_transactions_is_refused_and_its_payments_go_on() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, group) = group_in(&directory, |config| config.limits.tenant_lookups_per_second = 1).await;
+    let service = LedgerService::new(&process, &group);
+    let tenant = tenant_call(&process, Role::Writer, 1);
+    let accounts = [1, 2].map(|id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() });
+    let request = PackedRequest::new(Operation::CreateAccounts, Packed::of_accounts(&accounts)).unwrap();
+    service.create(&tenant, request).await.unwrap();
+
+    let steps = |prefix: &str, kind: &str, body: serde_json::Value| {
+        Vec::from_iter((0..32).map(|index| step(&format!("{prefix}-{index}"), kind, body.clone())))
+    };
+    service.create_steps(&tenant, &steps("old", "pay", legs_of_one(64))).await.unwrap();
+    group.snapshots.take(tenant.deadline).await.expect("it flushes");
+    service.create_steps(&tenant, &steps("recent", "pay", legs_of_one(1))).await.unwrap();
+
+    let refunds = |id: &str| steps("old", "refund", json!({"refund_id": id, "items": [{"amount": "1"}]}));
+    let first = service.create_steps(&tenant, &refunds("first")).await.expect("the tenant has no debt yet");
+    assert!(first.results.iter().all(|result| result.status == StepStatus::Created));
+    let second = service.create_steps(&tenant, &refunds("second")).await;
+    assert!(matches!(second, Err(CallError::TenantLookups { .. })));
+
+    service.create_steps(&tenant, &steps("new", "pay", legs_of_one(1))).await.expect("new keys need no lookup");
+    service.create_steps(&call(), &refunds("second")).await.expect("a writer of all ledgers has no limit");
+    process.background.stop.cancel();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_that_draws_large_replies_with_repeated_steps_is_throttled_and_its_payments_go_on() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, group) = group_in(&directory, |config| config.limits.tenant_lookups_per_second = 1).await;
+    let service = LedgerService::new(&process, &group);
+    let tenant = tenant_call(&process, Role::Writer, 1);
+    let accounts = [1, 2].map(|id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() });
+    let request = PackedRequest::new(Operation::CreateAccounts, Packed::of_accounts(&accounts)).unwrap();
+    service.create(&tenant, request).await.unwrap();
+
+    let pay = |id, legs_count| step(id, "pay", legs_of_one(legs_count));
+    let large = [pay("a", 64), pay("b", 64)];
+    service.create_steps(&tenant, &large).await.unwrap();
+    service.create_steps(&tenant, &vec![pay("a", 1); 32]).await.expect("the tenant has no debt yet");
+
+    let of_booked_keys = vec![pay("a", 1), pay("b", 1)];
+    let of_new_key = vec![pay("c", 64), pay("c", 1), pay("c", 1)];
+    let padded = vec![pay("a", 63), pay("b", 63)];
+    for steps in [of_booked_keys, of_new_key, padded] {
+        assert!(matches!(service.create_steps(&tenant, &steps).await, Err(CallError::OutcomeUnknown { .. })));
+    }
+
+    service.create_steps(&tenant, &[pay("d", 1), pay("e", 1)]).await.expect("new payments are free");
+    service.create_steps(&tenant, &vec![pay("f", 1); 4]).await.expect("a few small duplicates are free");
+    service.create_steps(&tenant, &[pay("a", 1)]).await.expect("the legs of one step are free");
     process.background.stop.cancel();
 }

@@ -60,8 +60,14 @@ async fn a_repeated_chain_is_compared_with_its_text_and_with_the_originals_of_it
 
     let chain = |memo: &str| {
         let (flags, memo) = (TransferFlags::REFUND.0.into(), memo.to_owned());
-        let refund =
-            Transfer { id: uint(3), original_id: uint(1), amount: uint(4), flags, memo, ..Transfer::default() };
+        let refund = Transfer {
+            id: uint(3),
+            original_id: uint(1).map(Box::new),
+            amount: uint(4),
+            flags,
+            memo,
+            ..Transfer::default()
+        };
         [Transfer { flags: TransferFlags::LINKED.0.into(), ..payment(2, 1) }, refund]
     };
     assert_eq!(cluster.transfers(1, &chain("bruised")).await.unwrap(), ["created", "created"]);

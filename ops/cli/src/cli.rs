@@ -16,7 +16,7 @@ use crate::{
     cluster_admin::{cluster, leader, member, node, quota, upgrade},
     common::connection::Global,
     development::{demo, dev, load},
-    ledger::{account, balances, events, export, transfer},
+    ledger::{account, balances, close_period, events, export, transaction, transfer},
     monitoring::{console, inspect, support_bundle, top, verify},
     recovery::{backup, recover, skip_entry},
     security::{audit, cert, token},
@@ -25,7 +25,7 @@ use crate::{
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.
 const GROUPS: &[(&str, &[&str])] = &[
     ("Development", &["dev", "demo", "load"]),
-    ("Ledger", &["account", "transfer", "balances", "events", "export"]),
+    ("Ledger", &["account", "transaction", "transfer", "balances", "close-period", "events", "export"]),
     ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
     ("Security", &["cert", "token", "audit"]),
@@ -93,11 +93,16 @@ pub enum Command {
     /// Create, read and control accounts: create, show, history, list, freeze, unfreeze, set-limit.
     #[command(subcommand)]
     Account(account::Command),
+    /// Book and read whole payments: pay, hold, capture, void, refund, get.
+    #[command(subcommand)]
+    Transaction(transaction::Command),
     /// Create and read transfers: create, show, post, void, refund, list.
     #[command(subcommand)]
     Transfer(transfer::Command),
     /// Show all balances as of a time, or the trial balance.
     Balances(balances::Arguments),
+    /// Close a ledger's books up to a past time, so that nothing can be backdated into the period.
+    ClosePeriod(close_period::Arguments),
     /// List or follow change events, in order and without gaps.
     Events(events::Arguments),
     /// Import accounts and transfers from CSV or an export.
@@ -153,8 +158,10 @@ impl Cli {
             Command::SkipEntry(arguments) => arguments.run(&global).await,
             Command::Leader(command) => command.run(&global).await,
             Command::Account(command) => command.run(&global).await,
+            Command::Transaction(command) => command.run(&global).await,
             Command::Transfer(command) => command.run(&global).await,
             Command::Balances(arguments) => arguments.run(&global).await,
+            Command::ClosePeriod(arguments) => arguments.run(&global).await,
             Command::Events(arguments) => arguments.run(&global).await,
             Command::Import(arguments) => arguments.run(&global).await,
             Command::Migrate(command) => command.run(&global).await,

@@ -224,7 +224,7 @@ groups:
       - alert: JangbuPaymentsSlow
         expr: |
           histogram_quantile(0.99, sum by (job, le) (
-            rate(jangbu_call_duration_seconds_bucket{method=~"create_transfers|submit"}[5m]))) > 0.5
+            rate(jangbu_call_duration_seconds_bucket{method=~"create_transfers|create_transaction_steps|submit"}[5m]))) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -43,8 +43,9 @@ pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Fie
     };
 
     // A row may leave its amount or user data for the ledger to fill in. The rule for repeated transfers allows for
-    // that.
-    let status = row.status_of_repetition(&Transfer { flags: row.flags, ..found.clone() }, || found);
+    // that. A source has a leg as a plain transfer.
+    let as_row = Transfer { flags: row.flags, text: found.text.without_leg(), ..found.clone() };
+    let status = row.status_of_repetition(&as_row, || found);
     if status == jangbu_ledger::CreateTransferStatus::Exists && plain(row).flags == plain(found).flags {
         return Vec::new();
     }
@@ -74,9 +75,12 @@ fn fields<R: Record>(
     let numbers = R::COLUMNS.iter().filter(|column| (column.get)(row) != (column.get)(found));
     let numbers =
         numbers.map(|column| Field { name: column.name, source: show(column, row), ledger: show(column, found) });
-    let texts = R::TEXT_COLUMNS.iter().zip(row.texts().into_iter().zip(found.texts()));
-    let texts = texts.filter(|(_, (source, ledger))| source != ledger);
-    let texts = texts.map(|(name, (source, ledger))| Field { name, source: source.into(), ledger: ledger.into() });
+    let texts = R::TEXT_COLUMNS.iter().filter(|column| (column.get)(row) != (column.get)(found));
+    let texts = texts.map(|column| Field {
+        name: column.name,
+        source: (column.get)(row).into(),
+        ledger: (column.get)(found).into(),
+    });
     numbers.chain(texts).filter(|field| is_stated(field.name)).collect()
 }
 

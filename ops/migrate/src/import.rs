@@ -4,7 +4,7 @@
 //!     archive/src/import   CSV to an extract: the rows, and what is wrong with them
 //!     plan                 which rows are new, and in which order the ledger accepts them
 //!     rehearsal            tries rows with the ledger's rules, on a copy of their accounts
-//!     controls             whether the credential may create the freezes and limits among the rows
+//!     controls             whether the credential may create the control transfers among the rows
 //!     run                  creates what is planned, through failovers
 //!     report               the result
 //!     from_export          a directory of `jangbu export`
@@ -45,7 +45,7 @@ use crate::{
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id original_id limit user_data_128 user_data_64 user_data_32 timeout flags
-                          reference memo timestamp debit_balance_after credit_balance_after journal
+                          reference memo timestamp debit_balance_after credit_balance_after journal closed_until
 CSV columns of accounts:  id ledger code
   optional:               user_data_128 user_data_64 user_data_32 flags balance reference memo
 Text is UTF-8; cells are separated by commas, semicolons, tabs or |.

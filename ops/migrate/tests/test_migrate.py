@@ -1277,6 +1277,14 @@ class Back(Case):
         transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
         self.assertEqual(transactions, ["498", "498", "204", "8189"])
 
+    def test_the_legs_of_a_step_come_back_together_and_are_reconciled(self):
+        bank = self.write_blocked_bank()
+        bank.pay_with_splits(100, LEDGER, payer=2, payee=3, splits=[4, 5, 6, 7, 8])
+        bank.migrate("back", "--finish")
+        transactions = bank.sql("SELECT count(*) FROM payments WHERE id > 100 GROUP BY xmin::text ORDER BY min(seq)")
+        self.assertEqual(transactions, ["498", "102"])
+        bank.assert_equal()
+
     def test_no_part_of_a_chain_comes_back_if_it_lacks_a_statement(self):
         bank = self.write_blocked_bank()
         bank.create(["101,2,3,100,", "102,2,3,100,linked", "103,2,3,100,pending"], ",flags")

@@ -5,7 +5,7 @@
 //! texts     { index u16, reference_bytes u8, memo_bytes u8, reference, memo } …      ascending by index; none is empty
 //! ```
 //!
-//! Not here: an account's limit, which no request can set.
+//! Not here: an account's limit, which no request can set; the steps of transactions (`steps.rs`).
 
 use std::fmt;
 
@@ -73,7 +73,8 @@ impl Packed {
         self.records.len() + self.texts.len()
     }
 
-    /// Fails, naming the field, unless the records are whole and each text is valid and belongs to one of them.
+    /// Fails, naming the field, unless the records are whole and each text is valid and belongs to one of them. The
+    /// text of a leg is refused, because only the rules make legs.
     pub fn check(&self) -> Result<(), Malformed> {
         if !self.records.len().is_multiple_of(RECORD_BYTES) {
             let reason = format!("{} bytes are not a whole number of {RECORD_BYTES}-byte records", self.records.len());
@@ -90,7 +91,11 @@ impl Packed {
             texts = &texts[INDEX_BYTES..];
 
             let within = |invalid| Malformed::from(invalid).within(&format!("texts[{index}]"));
-            if Text::decode(&mut texts).map_err(within)?.is_empty() {
+            let text = Text::decode_recorded(&mut texts).map_err(within)?;
+            if text.leg().is_some() {
+                return Err(Malformed::new(format!("texts[{index}].leg"), "must not be set: only a step books legs"));
+            }
+            if text.is_empty() {
                 return Err(Malformed::new(format!("texts[{index}]"), "is empty; leave it out"));
             }
             allowed_indexes.start = index + 1;
@@ -106,7 +111,7 @@ impl Packed {
                 return (record, Text::NONE);
             }
             texts = &texts[INDEX_BYTES..];
-            (record, Text::decode(&mut texts).expect("the texts were checked when they arrived"))
+            (record, Text::decode_recorded(&mut texts).expect("the texts were checked when they arrived"))
         })
     }
 }
@@ -155,6 +160,8 @@ impl Packer {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_ledger::{Leg, LegRole, Name, StepKind};
+
     use super::*;
 
     fn transfers() -> [Transfer; 3] {
@@ -174,6 +181,25 @@ mod tests {
     fn an_account_with_a_limit_is_packed_as_one_that_the_ledger_refuses() {
         let packed = Packed::of_accounts(&[Account { limit: jangbu_ledger::Amount::MAX, ..Account::default() }]);
         assert_eq!(packed.accounts().next().unwrap().reserved, 1);
+    }
+
+    #[test]
+    fn a_leg_can_be_packed_and_is_refused_in_a_request() {
+        let leg = Leg {
+            transaction_id: "ride-17".parse().unwrap(),
+            step: StepKind::Pay,
+            refund_id: Name::EMPTY,
+            item: Name::EMPTY,
+            role: LegRole::Split,
+            index: 1,
+            count: 2,
+            effective_at: 1,
+            fingerprint: None,
+        };
+        let legs = [Transfer { text: Text::NONE.with_leg(leg).unwrap(), ..Transfer::default() }];
+        let packed = Packed::of_transfers(&legs);
+        assert!(packed.transfers().eq(legs));
+        assert_eq!(packed.check().unwrap_err().field, "texts[0].leg");
     }
 
     #[test]

@@ -3,17 +3,22 @@
 //! ```text
 //! reply 16      { timestamp u64, events_count u32, exceptions_count u32 }, then its exceptions, 16 bytes each
 //! exception 16  { index u32, status u32, timestamp u64 }
+//! or, to steps  { timestamp u64, steps_count u32, 0xFFFFFFFF, outcomes_bytes u32 }, then each `StepOutcome`
 //! ```
 //!
 //! An event that was created at its own time costs no bytes: its result follows from the reply's timestamp and the
 //! event's index.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use jangbu_ledger::{STEPS_MAX, StepOutcome};
 
 use crate::{Malformed, batch::EVENTS_MAX, reader::Reader};
 
 /// The status of a created event, for accounts and transfers alike.
 const CREATED: u32 = u32::MAX;
+
+/// This value in the place of `exceptions_count` marks the reply to a request of steps.
+const OUTCOMES_FOLLOW: u32 = u32::MAX;
 
 /// The result of one event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,6 +79,28 @@ impl RepliesBuilder {
         self.replies[count_at..count_at + 4].copy_from_slice(&exceptions_count.to_le_bytes());
     }
 
+    /// Adds the reply to a request of steps: its time, and the outcome of each step, in order.
+    pub fn push_steps(&mut self, timestamp: u64, outcomes: &[StepOutcome]) {
+        assert!((1..=STEPS_MAX).contains(&outcomes.len()), "a request has 1 to {STEPS_MAX} steps");
+        let mut encoded = Vec::new();
+        for outcome in outcomes {
+            outcome.encode(&mut encoded);
+        }
+        self.replies.put_u64_le(timestamp);
+        self.replies.put_u32_le(outcomes.len() as u32);
+        self.replies.put_u32_le(OUTCOMES_FOLLOW);
+        self.replies.put_u32_le(encoded.len() as u32);
+        self.replies.put_slice(&encoded);
+    }
+
+    /// Adds a copy of the reply to any kind of request.
+    pub fn push_view(&mut self, reply: &ReplyView) {
+        match &reply.outcomes {
+            Some(outcomes) => self.push_steps(reply.timestamp, outcomes),
+            None => self.push(reply.timestamp, reply.results()),
+        }
+    }
+
     pub fn finish(self) -> Bytes {
         self.replies.freeze()
     }
@@ -93,6 +120,11 @@ impl Replies {
             let timestamp = reader.u64("timestamp")?;
             let events_count = reader.u32("events_count")?;
             let exceptions_count = reader.u32("exceptions_count")? as usize;
+            if exceptions_count == OUTCOMES_FOLLOW as usize {
+                let outcomes = Some(read_outcomes(&mut reader, events_count)?);
+                views.push(ReplyView { timestamp, events_count, exceptions: Bytes::new(), outcomes });
+                continue;
+            }
             let exceptions = reader.take(exceptions_count.saturating_mul(EXCEPTION_BYTES), "exceptions")?;
             views.push(ReplyView::new(timestamp, events_count, exceptions)?);
         }
@@ -116,6 +148,23 @@ impl Replies {
     }
 }
 
+/// Takes the outcomes of one request's steps from the front of `reader`.
+fn read_outcomes(reader: &mut Reader, steps_count: u32) -> Result<Box<[StepOutcome]>, Malformed> {
+    if !(1..=STEPS_MAX).contains(&(steps_count as usize)) {
+        return Err(reader.malformed("steps_count", format!("{steps_count} is not within 1 to {STEPS_MAX}")));
+    }
+    let outcomes_bytes = reader.u32("outcomes_bytes")? as usize;
+    let encoded = reader.take(outcomes_bytes, "outcomes")?;
+
+    let mut rest = &encoded[..];
+    let outcomes: Result<Box<[StepOutcome]>, _> = (0..steps_count).map(|_| StepOutcome::decode(&mut rest)).collect();
+    let outcomes = outcomes.map_err(|invalid| Malformed::from(invalid).within("replies.outcomes"))?;
+    if !rest.is_empty() {
+        return Err(reader.malformed("outcomes", format!("have {} extra bytes at their end", rest.len())));
+    }
+    Ok(outcomes)
+}
+
 /// The reply to one request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ReplyView {
@@ -123,6 +172,8 @@ pub struct ReplyView {
     pub timestamp: u64,
     pub events_count: u32,
     exceptions: Bytes,
+    /// Only the reply to a request of steps has outcomes. It has no results and no exceptions.
+    outcomes: Option<Box<[StepOutcome]>>,
 }
 
 impl ReplyView {
@@ -140,7 +191,7 @@ impl ReplyView {
             return Err(Malformed::new("exceptions", reason));
         }
 
-        let view = Self { timestamp, events_count, exceptions };
+        let view = Self { timestamp, events_count, exceptions, outcomes: None };
         let mut index_min = 0;
         for exception in view.exceptions() {
             if exception.index < index_min || exception.index >= events_count {
@@ -166,10 +217,16 @@ impl ReplyView {
         &self.exceptions
     }
 
-    /// Iterates over the result of each event, in order.
+    /// Returns the outcome of each step, in order. The reply to accounts or transfers has none.
+    pub fn step_outcomes(&self) -> Vec<StepOutcome> {
+        self.outcomes.as_deref().unwrap_or_default().to_vec()
+    }
+
+    /// Iterates over the result of each account or transfer, in order. The reply to steps has none.
     pub fn results(&self) -> impl ExactSizeIterator<Item = EventResult> + '_ {
         let mut exceptions = self.exceptions().peekable();
-        (0..self.events_count).map(move |index| match exceptions.next_if(|exception| exception.index == index) {
+        let results_count = if self.outcomes.is_some() { 0 } else { self.events_count };
+        (0..results_count).map(move |index| match exceptions.next_if(|exception| exception.index == index) {
             Some(exception) => exception.result,
             None => created(self.timestamp, self.events_count, index),
         })

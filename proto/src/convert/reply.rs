@@ -51,8 +51,9 @@ pub struct ChangeEvent {
     /// The log time of the event, which is unique and increasing over all events.
     pub timestamp: u64,
     pub kind: EventKind,
-    /// Whether the reader's next event belongs to the same linked chain. Events of ledgers that the reader doesn't get
-    /// are not counted. A consumer that must never show half a chain commits only after an event where this is false.
+    /// Whether the reader's next event belongs to the same linked chain, step, or expiry of a held transaction. Events
+    /// of ledgers that the reader doesn't get are not counted. A consumer that must never show half a chain commits
+    /// only after an event where this is false.
     pub continues: bool,
     /// The transfer that the event recorded. An expiry has the pending transfer that expired.
     pub transfer: Transfer,
@@ -386,7 +387,11 @@ pub fn change_events(reply: &v1::GetChangeEventsReply) -> Result<ChangeEvents, M
 }
 
 /// Decodes each element of a list. An error's path begins with the list's name and the element's index.
-fn read_list<W, T>(list: &str, wire: &[W], read: impl Fn(&W) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
+pub(crate) fn read_list<W, T>(
+    list: &str,
+    wire: &[W],
+    read: impl Fn(&W) -> Result<T, Malformed>,
+) -> Result<Vec<T>, Malformed> {
     let read = |(index, item)| read(item).map_err(|malformed| malformed.within(&format!("{list}[{index}]")));
     wire.iter().enumerate().map(read).collect()
 }

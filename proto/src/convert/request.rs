@@ -2,12 +2,13 @@
 //!
 //! A typed request is packed when it arrives, without a list of structs in between; from then on it is bytes.
 
-use jangbu_ledger::{Account, Transfer, TransferFlags};
+use jangbu_ledger::{Account, EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
 
-use super::record::{account_from_wire, account_to_wire, transfer_from_wire, transfer_to_wire};
+use super::record::{account_from_wire, account_to_wire, transfer_to_wire, transfer_without_leg};
 use crate::{
     Malformed,
     batch::{EVENTS_MAX, Operation, Packed, Packer, RequestView},
+    identity::{Role, Roles},
     jangbu::v1,
     request::PackedRequest,
 };
@@ -35,8 +36,13 @@ pub fn pack_transfer(request: &v1::CreateTransferRequest) -> Result<PackedReques
     Ok(RequestView { operation: Operation::CreateTransfers, events_count: 1, packed: packer.finish() }.into())
 }
 
+#[inline(always)]
 fn push_transfer(wire: &v1::Transfer, packer: &mut Packer) -> Result<(), Malformed> {
-    let transfer = transfer_from_wire(wire)?;
+    if wire.leg.is_some() {
+        return Err(Malformed::new("leg", "must not be set; only a step of a transaction books legs"));
+    }
+    let transfer = transfer_without_leg(wire)?;
+    check_closed_until(&transfer)?;
     check_amount_set(transfer.flags, wire.amount.is_some())?;
     transfer.encode(packer.push(&transfer.text));
     Ok(())
@@ -58,6 +64,17 @@ pub(crate) fn check_amount_set(flags: TransferFlags, has_amount: bool) -> Result
             "amount",
             "is not set; set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)",
         ));
+    }
+    Ok(())
+}
+
+/// Refuses the closing of a period whose end is most likely in the wrong unit, and would then close nothing.
+#[inline(always)]
+pub(crate) fn check_closed_until(transfer: &Transfer) -> Result<(), Malformed> {
+    let is_implausible = transfer.closed_until().is_some_and(|closed_until| closed_until < EFFECTIVE_TIME_MIN);
+    if is_implausible && !transfer.flags.contains(TransferFlags::IMPORTED) {
+        let reason = "is before March 1973; its unit is nanoseconds since the Unix epoch";
+        return Err(Malformed::new("closed_until", reason));
     }
     Ok(())
 }
@@ -94,7 +111,15 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
             return Err(Malformed::new("operation", format!("unknown operation {}", request.operation)));
         }
     };
-    PackedRequest::new(operation, Packed { records: request.records, texts: request.texts })
+    let request = PackedRequest::new(operation, Packed { records: request.records, texts: request.texts })?;
+
+    // Closing a period needs this role, so the records of other requests aren't decoded again.
+    if request.roles.has_any_of(Roles::of([Role::Controller])) {
+        for (index, transfer) in request.packed.transfers().enumerate() {
+            check_closed_until(&transfer).map_err(|malformed| malformed.within(&format!("records[{index}]")))?;
+        }
+    }
+    Ok(request)
 }
 
 pub fn accounts_to_wire(accounts: &[Account]) -> v1::CreateAccountsRequest {

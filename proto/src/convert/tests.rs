@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
-    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EventKind, EventsStart,
-    QueryFilter, QueryFilterFlags, Text, Transfer, TransferFlags, TransferId,
+    ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EFFECTIVE_TIME_MIN, EventKind,
+    EventsStart, Fingerprint, Leg, LegRole, Name, QueryFilter, QueryFilterFlags, StepKind, Text, Transfer,
+    TransferFlags, TransferId,
 };
 use proptest::{collection::vec, prelude::*};
 
@@ -57,6 +58,8 @@ fn transfer() -> impl Strategy<Value = Transfer> {
     let numbers = [number(), number(), number(), number(), number(), number()];
     (numbers, any::<(u64, u32, u32, u32, u16, u16, u64)>(), text()).prop_map(|(numbers, rest, text)| {
         let (user_data_64, user_data_32, timeout, ledger, code, flags, timestamp) = rest;
+        let closes_period = TransferFlags(flags).contains(TransferFlags::CLOSING_PERIOD);
+        let user_data_64 = if closes_period { user_data_64.max(EFFECTIVE_TIME_MIN) } else { user_data_64 };
         Transfer {
             id: TransferId(numbers[0]),
             debit_account_id: AccountId(numbers[1]),
@@ -286,7 +289,7 @@ fn the_largest_messages_stay_within_their_bounds() {
         number: u64::MAX,
         timestamp: u64::MAX,
         kind: EventKind::Expired,
-        transfer,
+        transfer: as_largest_leg(transfer),
         debit_account: account.clone(),
         credit_account: account,
     };
@@ -295,7 +298,58 @@ fn the_largest_messages_stay_within_their_bounds() {
     assert!(reply.encoded_len() < CLIENT_REPLY_BYTES_MAX, "{}", reply.encoded_len());
 }
 
+fn as_largest_leg(transfer: Transfer) -> Transfer {
+    let name = |letter: &str| Name::new(&letter.repeat(Name::BYTES_MAX)).unwrap();
+    let leg = Leg {
+        transaction_id: name("t"),
+        step: StepKind::Refund,
+        refund_id: name("r"),
+        item: name("i"),
+        role: LegRole::Split,
+        index: 0,
+        count: 64,
+        effective_at: 5,
+        fingerprint: Some(Fingerprint([7; 16])),
+    };
+    Transfer { text: transfer.text.with_leg(leg).unwrap(), ..transfer }
+}
+
 // --- each refusal
+
+#[test]
+fn a_reply_may_have_a_leg_and_a_request_may_not() {
+    let legs = [as_largest_leg(Transfer::default())];
+    let wire = over_the_wire(transfers_to_wire(&legs));
+    assert_eq!(transfers(&wire.transfers).unwrap(), legs);
+    assert_eq!(refused(pack_transfers(&wire)), "transfers[0].leg");
+}
+
+#[test]
+fn the_end_of_a_period_in_the_wrong_unit_is_refused_unless_it_is_imported() {
+    let closing = |time| Transfer::closing_period(TransferId(1), AccountId(1), AccountId(2), time);
+    let typed = |transfer| pack_transfers(&transfers_to_wire(&[transfer]));
+    assert_eq!(typed(closing(EFFECTIVE_TIME_MIN)).unwrap().roles.to_string(), "controller");
+    assert_eq!(refused(typed(closing(EFFECTIVE_TIME_MIN - 1))), "transfers[0].closed_until");
+    let flags = TransferFlags::CLOSING_PERIOD.with(TransferFlags::IMPORTED);
+    assert!(typed(Transfer { flags, ..closing(5) }).is_ok());
+
+    let records = Packed::of_transfers(&[closing(5)]).records;
+    let packed = v1::SubmitRequest { operation: v1::Operation::CreateTransfers.into(), records, ..Default::default() };
+    assert_eq!(refused(submitted(packed)), "records[0].closed_until");
+}
+
+#[test]
+fn a_step_needs_an_action_and_each_item_exactly_one_amount() {
+    let field = |action| {
+        let step = v1::Step { action, ..Default::default() };
+        refused(steps(&v1::CreateTransactionStepsRequest { steps: vec![step] }))
+    };
+    let pay = |item| Some(v1::step::Action::Pay(v1::step::Pay { items: vec![item] }));
+    assert_eq!(field(None), "steps[0].action");
+    assert_eq!(field(pay(v1::Item::default())), "steps[0].items[0].amount");
+    let both = v1::Item { amount: u128_to_wire(1), all: true, ..Default::default() };
+    assert_eq!(field(pay(both)), "steps[0].items[0].all");
+}
 
 /// The field that is named.
 fn refused<T: std::fmt::Debug>(outcome: Result<T, crate::Malformed>) -> String {
@@ -361,7 +415,10 @@ fn an_amount_that_is_not_set_is_refused_in_all_but_voids_and_control_transfers()
             transfer.amount = None;
             transfer.flags = flags.0.into();
             if flags.contains(TransferFlags::SETTING_LIMIT) {
-                transfer.limit = Some(v1::Uint128::default());
+                transfer.limit = Some(Box::default());
+            }
+            if flags.contains(TransferFlags::CLOSING_PERIOD) {
+                transfer.closed_until = Some(EFFECTIVE_TIME_MIN);
             }
         };
         let packed = pack_transfers(&three_transfers(unset));
@@ -383,7 +440,8 @@ fn an_amount_of_zero_in_the_reply_of_an_older_node_is_zero() {
 #[test]
 fn conversion_leaves_validation_to_the_ledgers_rules() {
     let strange = |transfer: &mut v1::Transfer| {
-        (transfer.flags, transfer.timestamp, transfer.limit) = (0xffff, u64::MAX, u128_to_wire(1));
+        (transfer.flags, transfer.timestamp, transfer.limit) = (0xffff, u64::MAX, u128_to_wire(1).map(Box::new));
+        transfer.closed_until = Some(u64::MAX);
     };
     assert!(pack_transfers(&three_transfers(strange)).is_ok());
 }

@@ -17,7 +17,7 @@ use super::value::{Value, shortened};
 use crate::{
     Malformed,
     batch::{EVENTS_MAX, Operation, Packer},
-    convert::check_amount_set,
+    convert::{check_amount_set, check_closed_until},
     request::PackedRequest,
 };
 
@@ -44,6 +44,7 @@ pub const TRANSFER_FIELDS: &[&str] = &[
     "pending_id",
     "original_id",
     "limit",
+    "closed_until",
     "user_data_128",
     "user_data_64",
     "user_data_32",
@@ -163,7 +164,7 @@ impl Record for TransferEvent {
             "original_id" => self.shared.original_id = TransferId(value.id()?),
             "limit" => self.shared.limit = Some(Amount(value.decimal_string()?)),
             "user_data_128" => self.shared.user_data_128 = value.id()?,
-            "user_data_64" => transfer.user_data_64 = value.decimal_string()?,
+            "user_data_64" => self.shared.user_data_64 = value.decimal_string()?,
             "user_data_32" => transfer.user_data_32 = value.number()?,
             "timeout" => transfer.timeout = value.number()?,
             "ledger" => transfer.ledger = value.number()?,
@@ -172,6 +173,7 @@ impl Record for TransferEvent {
             "timestamp" => transfer.timestamp = value.decimal_string()?,
             "reference" => transfer.text = new_text(value.text()?, transfer.text.memo())?,
             "memo" => transfer.text = new_text(transfer.text.reference(), value.text()?)?,
+            "closed_until" => self.shared.closed_until = Some(value.time()?),
             _ => return Err(unknown(TRANSFER_FIELDS)),
         }
         Ok(())
@@ -179,6 +181,7 @@ impl Record for TransferEvent {
 
     fn finish(&mut self) -> Result<(), Malformed> {
         self.transfer.set_shared_fields(self.shared)?;
+        check_closed_until(&self.transfer)?;
         check_amount_set(self.transfer.flags, self.has_amount)
     }
 
@@ -192,33 +195,33 @@ fn new_text(reference: &str, memo: &str) -> Result<Text, String> {
     Text::new(reference, memo).map_err(|invalid| invalid.reason.to_owned())
 }
 
-fn unknown(fields: &[&str]) -> String {
+pub(super) fn unknown(fields: &[&str]) -> String {
     format!("is unknown here; the fields are {}", fields.join(", "))
 }
 
 /// Holds the error of a refused field, with its path, while serde returns from the parsing.
 #[derive(Default)]
-struct Refusal(Cell<Option<Malformed>>);
+pub(super) struct Refusal(Cell<Option<Malformed>>);
 
 impl Refusal {
     /// Stores the error, and returns a serde error that ends the parsing.
-    fn raise<E: de::Error>(&self, malformed: Malformed) -> E {
+    pub(super) fn raise<E: de::Error>(&self, malformed: Malformed) -> E {
         self.0.set(Some(malformed));
         E::custom("refused")
     }
 
     /// Extends the path of a refused field by the element that holds it.
     fn within(&self, list: &str, index: usize) {
-        let extended = self.0.take().map(|malformed| match malformed.field.as_str() {
-            "" => Malformed::new(format!("{list}[{index}]"), malformed.reason),
-            _ => malformed.within(&format!("{list}[{index}]")),
-        });
+        let extended = self.0.take().map(|malformed| malformed.within(&format!("{list}[{index}]")));
         self.0.set(extended);
     }
 }
 
-/// An element of a list, or a whole body: an account, a transfer or an id.
-trait Item: Sized {
+/// An element of a list, or a whole body: an account, a transfer, a step or an id.
+pub(super) trait Item: Sized {
+    /// The most elements of one list.
+    const COUNT_MAX: usize = EVENTS_MAX;
+
     fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Self, D::Error>;
 }
 
@@ -295,13 +298,13 @@ impl<'de, T: Item> Visitor<'de> for BodyVisitor<'_, T> {
         }
         let items: Vec<T> = items.unwrap_or_default();
         if items.is_empty() {
-            return Err(refusal.raise(Malformed::new(list, format!("holds none; 1 to {EVENTS_MAX} are allowed"))));
+            return Err(refusal.raise(Malformed::new(list, format!("holds none; 1 to {} are allowed", T::COUNT_MAX))));
         }
         Ok(items)
     }
 }
 
-/// Reads a list of at most [`EVENTS_MAX`] items, and adds an item's index to the path of its error.
+/// Reads a list of at most [`Item::COUNT_MAX`] items, and adds an item's index to the path of its error.
 struct ListSeed<'r, T> {
     list: &'static str,
     refusal: &'r Refusal,
@@ -333,8 +336,8 @@ impl<'de, T: Item> Visitor<'de> for ListSeed<'_, T> {
             }
             match item? {
                 None => return Ok(items),
-                Some(_) if items.len() == EVENTS_MAX => {
-                    let reason = format!("holds more than {EVENTS_MAX}");
+                Some(_) if items.len() == T::COUNT_MAX => {
+                    let reason = format!("holds more than {}", T::COUNT_MAX);
                     return Err(refusal.raise(Malformed::new(list, reason)));
                 }
                 Some(item) => items.push(item),
@@ -361,14 +364,14 @@ fn read_item<T: Item>(body: &[u8]) -> Result<T, Malformed> {
     read(body, |json, refusal| T::read(json, refusal))
 }
 
-fn read_list<T: Item>(body: &[u8], list: &'static str) -> Result<Vec<T>, Malformed> {
+pub(super) fn read_list<T: Item>(body: &[u8], list: &'static str) -> Result<Vec<T>, Malformed> {
     read(body, |json, refusal| json.deserialize_map(BodyVisitor { list, refusal, items: PhantomData }))
 }
 
 type Json<'de> = serde_json::Deserializer<serde_json::de::SliceRead<'de>>;
 
 /// Parses the whole of `body` with `read`. The error is that of a refused field if there is one, and otherwise serde's.
-fn read<'de, T>(
+pub(super) fn read<'de, T>(
     body: &'de [u8],
     read: impl FnOnce(&mut Json<'de>, &Refusal) -> serde_json::Result<T>,
 ) -> Result<T, Malformed> {
@@ -464,6 +467,9 @@ mod tests {
         assert_eq!(more(r#""flags": ["setting_limit"]"#), "limit");
         assert_eq!(more(r#""user_data_128": "5", "flags": ["setting_limit"]"#), "user_data_128");
         assert_eq!(more(r#""limit": "0""#), "limit");
+        assert_eq!(more(r#""closed_until": "2026-02-01T00:00:00Z""#), "closed_until");
+        assert_eq!(more(r#""closed_until": "1790000000", "flags": ["closing_period"]"#), "closed_until");
+        assert_eq!(more(r#""leg": {}"#), "leg");
         assert_eq!(more(r#""pending_id": "1", "flags": ["refund"]"#), "pending_id");
         assert_eq!(more(r#""original_id": "1""#), "original_id");
         assert_eq!(more(r#""timeout": "5""#), "timeout");

@@ -16,6 +16,7 @@ const TEXTS_MAX: usize = 16;
 pub(super) enum Value<'a> {
     Text(Cow<'a, str>),
     Number(u64),
+    Boolean(bool),
     Texts(Vec<Cow<'a, str>>),
     Other(&'static str),
 }
@@ -26,7 +27,7 @@ impl<'de> Deserialize<'de> for Value<'de> {
     }
 }
 
-struct AnyValue;
+pub(super) struct AnyValue;
 
 impl<'de> Visitor<'de> for AnyValue {
     type Value = Value<'de>;
@@ -55,8 +56,8 @@ impl<'de> Visitor<'de> for AnyValue {
         Ok(Value::Other("a fraction, or a number too large for JSON"))
     }
 
-    fn visit_bool<E>(self, _: bool) -> Result<Value<'de>, E> {
-        Ok(Value::Other("true or false"))
+    fn visit_bool<E>(self, value: bool) -> Result<Value<'de>, E> {
+        Ok(Value::Boolean(value))
     }
 
     fn visit_unit<E>(self) -> Result<Value<'de>, E> {
@@ -101,6 +102,18 @@ impl Value<'_> {
         }
     }
 
+    /// Parses a string with a time in RFC 3339 or in nanoseconds since 1970.
+    pub(super) fn time(&self) -> Result<u64, String> {
+        parse_time(self.text()?)
+    }
+
+    pub(super) fn boolean(&self) -> Result<bool, String> {
+        match self {
+            Self::Boolean(value) => Ok(*value),
+            other => Err(format!("must be true or false, and is {}", other.kind())),
+        }
+    }
+
     /// Returns a number of at most 32 bits, which must be written as a JSON number.
     pub(super) fn number<T: TryFrom<u64>>(&self) -> Result<T, String> {
         match self {
@@ -127,6 +140,7 @@ impl Value<'_> {
         match self {
             Self::Text(_) => "a string",
             Self::Number(_) => "a number",
+            Self::Boolean(_) => "true or false",
             Self::Texts(_) => "a list",
             Self::Other(kind) => kind,
         }

@@ -1,6 +1,6 @@
 //! Serializes accounts, transfers and change events to JSON.
 
-use jangbu_ledger::{Account, AccountBalance, AccountId, EventKind, PendingState, Transfer};
+use jangbu_ledger::{Account, AccountBalance, AccountId, EventKind, Leg, Name, PendingState, Transfer};
 use serde::Serialize;
 
 use crate::convert::{ChangeEvent, PendingOutcome, PostedBalance};
@@ -114,6 +114,9 @@ pub struct TransferView {
     /// The new overdraft limit, which only a transfer with `setting_limit` has.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<String>,
+    /// The end of the closed period, which only a transfer with `closing_period` has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub closed_until: Option<String>,
     pub user_data_128: String,
     pub user_data_64: String,
     pub user_data_32: u32,
@@ -124,6 +127,9 @@ pub struct TransferView {
     pub timestamp: String,
     pub reference: String,
     pub memo: String,
+    /// The transfer's place in its transaction, if a step booked it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leg: Option<Box<LegView>>,
 }
 
 impl From<&Transfer> for TransferView {
@@ -137,8 +143,9 @@ impl From<&Transfer> for TransferView {
             pending_id: shared.pending_id.to_string(),
             original_id: shared.original_id.to_string(),
             limit: shared.limit.map(|limit| limit.to_string()),
+            closed_until: shared.closed_until.map(|time| time.to_string()),
             user_data_128: shared.user_data_128.to_string(),
-            user_data_64: transfer.user_data_64.to_string(),
+            user_data_64: shared.user_data_64.to_string(),
             user_data_32: transfer.user_data_32,
             timeout: transfer.timeout,
             ledger: transfer.ledger,
@@ -147,8 +154,46 @@ impl From<&Transfer> for TransferView {
             timestamp: transfer.timestamp.to_string(),
             reference: transfer.text.reference().to_owned(),
             memo: transfer.text.memo().to_owned(),
+            leg: transfer.text.leg().map(|leg| Box::new(leg.into())),
         }
     }
+}
+
+/// The JSON form of a transfer's place in its transaction.
+#[derive(Debug, Default, Serialize)]
+pub struct LegView {
+    pub transaction_id: String,
+    pub step: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refund_id: Option<String>,
+    pub item: String,
+    pub role: &'static str,
+    pub index: u8,
+    pub count: u8,
+    pub effective_at: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fingerprint: Option<String>,
+}
+
+impl From<&Leg> for LegView {
+    fn from(leg: &Leg) -> LegView {
+        LegView {
+            transaction_id: leg.transaction_id.to_string(),
+            step: leg.step.name(),
+            refund_id: unless_empty(&leg.refund_id),
+            item: leg.item.to_string(),
+            role: leg.role.name(),
+            index: leg.index,
+            count: leg.count,
+            effective_at: leg.effective_at.to_string(),
+            fingerprint: leg.fingerprint.map(|fingerprint| fingerprint.to_string()),
+        }
+    }
+}
+
+/// Returns a refund's id for JSON, which leaves out the empty id of other steps.
+pub(super) fn unless_empty(refund_id: &Name) -> Option<String> {
+    if refund_id.is_empty() { None } else { Some(refund_id.to_string()) }
 }
 
 /// The outcome of a pending transfer.

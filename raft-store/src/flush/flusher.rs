@@ -12,7 +12,7 @@ use super::FlushInput;
 use crate::{
     codec,
     engine::WriteBatch,
-    flushed_state::{FlushedState, rows},
+    flushed_state::{FlushedState, rows, steps},
     journal::{self, raise_floor},
     runs::{
         BURNT, Catalogue, Pair, RunKind, RunWriter, SideKey, history_key,
@@ -76,7 +76,7 @@ impl Flusher {
             tail: tail.events,
             tail_floor: tail.floor,
             filter_page_reads: before.filter_page_reads.clone(),
-            open_pendings: before.open_pendings.after(&input.sealed),
+            open_pendings: before.open_pendings.after(&input.sealed, before.hash_key, input.cached_pendings_max),
         });
         Ok(self.flushed.clone())
     }
@@ -151,6 +151,7 @@ fn write_runs(
         (RunKind::History, history, (0, 0)),
         (RunKind::Resolutions, resolutions, (0, 0)),
         (RunKind::References, references, (0, 0)),
+        (RunKind::Steps, steps::step_pairs(sealed), (0, 0)),
     ]
     .map(|(kind, pairs, ids)| write_run(kind, pairs, ids, catalogue, batch))
 }
@@ -181,10 +182,13 @@ fn write_run(
     pairs.len() as u64
 }
 
-/// Adds the changed rows to the batch: overdraft limits, sums of refunds, expiries, audit records and burnt ids.
+/// Adds the changed rows to the batch: overdraft limits, closed periods, sums of refunds, refusals of steps, expiries,
+/// audit records and burnt ids.
 fn write_rows(input: &FlushInput, batch: &mut WriteBatch) {
     let sealed = &input.sealed;
-    rows::write_limits_and_refunds(sealed, batch);
+    rows::write_limits_and_closed_periods(sealed, batch);
+    rows::write_refunds(sealed, batch);
+    steps::write_step_refusals(sealed, input.header.applied_index(), batch);
     for (at, pending) in &sealed.expiries_removed {
         batch.delete(Family::Rows, &schema::expiry_row(*at, *pending));
     }

@@ -28,8 +28,9 @@ use crate::{
 const HUGE_PAGES_BYTES_MIN: usize = 32 << 20;
 
 impl FlushedState {
-    /// Rebuilds the books as of the flush: the accounts with their balances, limits and text, the open expiries, and
-    /// the head. Reads all accounts, and at most [`accounts::STRIPE_AGE_FLUSHES_MAX`] flush intervals of events.
+    /// Rebuilds the books as of the flush: the accounts with their balances, limits and text, the open expiries, the
+    /// closed periods, and the head. Reads all accounts, and at most [`accounts::STRIPE_AGE_FLUSHES_MAX`] flush
+    /// intervals of events.
     pub fn restore_books(&self) -> Result<Books, StoreError> {
         let (mut accounts, ids) = self.stored_accounts()?;
         let (rolled, mut books) =
@@ -40,6 +41,7 @@ impl FlushedState {
         self.limits(slots.clone(), &mut |slot, limit| books.restore_limit(slot, limit))?;
         self.account_texts(slots, &mut |slot, text| books.restore_account_text(slot, text))?;
         self.expiries(&mut |at, pending, ledger| books.restore_expiry(at, pending, ledger))?;
+        self.closed_periods(&mut |ledger, closed_until| books.restore_closed_until(ledger, closed_until))?;
         books.restore_head(self.header.head.clone());
         Ok(books)
     }

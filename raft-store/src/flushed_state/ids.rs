@@ -30,7 +30,7 @@ pub enum FoundId {
     Burnt,
 }
 
-/// The Bloom filters over transfer ids, for the metrics.
+/// The Bloom filters over transfer ids and the keys of steps, for the metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FilterUsage {
     /// The size of all filters on disk.
@@ -115,7 +115,7 @@ impl FlushedState {
     }
 
     pub fn filter_usage(&self) -> FilterUsage {
-        let filters = || self.catalogue.of(RunKind::Ids).iter().map(|run| &run.filter);
+        let filters = || self.catalogue.all().map(|run| &run.filter);
         FilterUsage {
             total_bytes: filters().map(|filter| filter.total_bytes()).sum(),
             memory_bytes: filters().map(|filter| filter.memory_bytes()).sum(),

@@ -5,11 +5,10 @@
 //!
 //! Invariants
 //! * It answers what the disk would, or nothing. It is empty after a start.
+//! * It returns all legs of a hold, or none. They are resolved together, and a hold is found by its first leg, which
+//!   is the first to be dropped when the cache is full.
 
-use jangbu_ledger::{EventKind, EventNumber, Sealed, Transfer, TransferId};
-
-/// The capacity of the cache. It takes 24 MiB without text, and twice that during a flush.
-const COUNT_MAX: usize = 128 << 10;
+use jangbu_ledger::{EventKind, EventNumber, HashKey, IdHash, LegRange, Sealed, StepKey, Transfer, TransferId};
 
 #[derive(Default)]
 pub struct OpenPendings {
@@ -17,6 +16,8 @@ pub struct OpenPendings {
     transfers: Vec<(EventNumber, Transfer)>,
     /// The index of each transfer in `transfers`, sorted by id.
     places: Vec<(TransferId, u32)>,
+    /// The index of each hold's first leg in `transfers`, sorted by the hash of the hold's key.
+    holds: Vec<(u64, u32)>,
 }
 
 impl OpenPendings {
@@ -25,9 +26,28 @@ impl OpenPendings {
         Some(self.transfers[self.places[found].1 as usize].clone())
     }
 
+    /// Returns the place and the legs of the open hold that has this key.
+    pub fn hold<'c>(
+        &'c self,
+        key: &StepKey,
+        IdHash(hash): IdHash,
+    ) -> Option<(LegRange, impl Iterator<Item = &'c Transfer> + use<'c>)> {
+        let from = self.holds.partition_point(|(other, _)| *other < hash);
+        for (_, place) in self.holds[from..].iter().take_while(|(other, _)| *other == hash) {
+            let from_first_leg = &self.transfers[*place as usize..];
+            let (first, transfer) = &from_first_leg[0];
+            let leg = transfer.text.leg().expect("a hold's transfers are legs");
+            if leg.step_key(transfer.ledger) == *key {
+                let legs = from_first_leg[..usize::from(leg.count)].iter().map(|(_, transfer)| transfer);
+                return Some((LegRange { first: *first, count: leg.count }, legs));
+            }
+        }
+        None
+    }
+
     /// Returns the cache for the state after a flush: adds the new pending transfers, drops the resolved transfers, and
-    /// keeps the newest that fit.
-    pub fn after(&self, sealed: &Sealed) -> OpenPendings {
+    /// keeps the newest `count_max`.
+    pub fn after(&self, sealed: &Sealed, hash_key: HashKey, count_max: usize) -> OpenPendings {
         let events = (sealed.first.0..).map(EventNumber).zip(&sealed.events);
         let new = events
             .filter(|(_, event)| event.kind == EventKind::Pending)
@@ -39,10 +59,24 @@ impl OpenPendings {
             resolved.peek() != Some(number)
         };
         let mut transfers: Vec<_> = self.transfers.iter().cloned().chain(new).filter(is_open).collect();
-        transfers.drain(..transfers.len().saturating_sub(COUNT_MAX));
+        transfers.drain(..transfers.len().saturating_sub(count_max));
         transfers.shrink_to_fit();
         let mut places: Vec<_> = transfers.iter().map(|(_, transfer)| transfer.id).zip(0..).collect();
         places.sort_unstable();
-        OpenPendings { transfers, places }
+        let holds = index_holds(&transfers, hash_key);
+        OpenPendings { transfers, places, holds }
     }
+}
+
+/// Returns the hash of each hold's key with the index of its first leg, sorted.
+fn index_holds(transfers: &[(EventNumber, Transfer)], hash_key: HashKey) -> Vec<(u64, u32)> {
+    let mut holds = Vec::new();
+    for ((_, transfer), place) in transfers.iter().zip(0..) {
+        let Some(leg) = transfer.text.leg() else { continue };
+        if leg.index == 0 {
+            holds.push((hash_key.step_hash(&leg.step_key(transfer.ledger)).0, place));
+        }
+    }
+    holds.sort_unstable();
+    holds
 }

@@ -1,20 +1,22 @@
 //! Writes and reads the sparse tables beside the accounts and the journal: overdraft limits, accounts' text, sums of
-//! refunds.
+//! refunds, closed periods.
 //!
 //! Invariants
-//! * Rows of text and of refunds are written once, and a reader ignores those of later flushes. A limit's row is
-//!   overwritten, as pages of accounts are: it is read only while no flush runs.
+//! * Rows of text and of refunds are written once, and a reader ignores those of later flushes. The rows of limits and
+//!   of closed periods are overwritten, as pages of accounts are: they are read only while no flush runs.
+//! * A leg's row of its refunded sum is a copy of its newest refund's row, so that one seek finds all sums of a step,
+//!   however many refunds it has had. The copy is overwritten. A reader that finds it too new reads the refund's row.
 //!
 //! Not here: their keys (`schema.rs`), and the same tables since the last flush (`ledger`'s Books).
 
 use std::ops::Range;
 
-use jangbu_ledger::{Amount, Books, EventNumber, Sealed, Slot, Text};
+use jangbu_ledger::{Amount, Books, EventNumber, LegRange, Sealed, Slot, Text, TransferFlags};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
 use crate::{
-    codec::{self, Take},
+    codec::{self, Put, Take},
     engine::WriteBatch,
     schema::{self, Family, TEXTS_PER_ROW},
 };
@@ -35,18 +37,37 @@ pub fn account_text_rows(books: &Books, mut slots: Range<u32>) -> Vec<(Slot, Vec
     rows
 }
 
-/// Writes the overdraft limits that the sealed events set, and the sums of their refunds. An account's last limit wins.
-pub fn write_limits_and_refunds(sealed: &Sealed, batch: &mut WriteBatch) {
-    for event in &sealed.events {
-        let Some(limit) = event.transfer.limit() else { continue };
-        let key = schema::limit_row(event.debit.slot);
-        match limit {
-            Amount::ZERO => batch.delete(Family::Rows, &key),
-            Amount(limit) => batch.put_checksummed(Family::Rows, &key, limit.to_le_bytes().to_vec()),
+/// Writes the overdraft limits and the closed periods that the sealed events set. The last event wins.
+pub fn write_limits_and_closed_periods(sealed: &Sealed, batch: &mut WriteBatch) {
+    for event in sealed.events.iter().filter(|event| event.transfer.flags.intersects(TransferFlags::CONTROL)) {
+        if let Some(limit) = event.transfer.limit() {
+            let key = schema::limit_row(event.debit.slot);
+            match limit {
+                Amount::ZERO => batch.delete(Family::Rows, &key),
+                Amount(limit) => batch.put_checksummed(Family::Rows, &key, limit.to_le_bytes().to_vec()),
+            }
+        }
+        if let Some(closed_until) = event.transfer.closed_until() {
+            let key = schema::closed_row(event.transfer.ledger);
+            batch.put_checksummed(Family::Rows, &key, closed_until.to_le_bytes().to_vec());
         }
     }
-    for ((original, refund), sum) in &sealed.indexes.refunds {
+}
+
+/// Writes a row for each sealed refund, and the new sum of each leg that was refunded.
+pub fn write_refunds(sealed: &Sealed, batch: &mut WriteBatch) {
+    let mut refunds = sealed.indexes.refunds.iter().peekable();
+    while let Some(((original, refund), sum)) = refunds.next() {
         batch.put_checksummed(Family::Rows, &schema::refund_row(*original, *refund), sum.0.to_le_bytes().to_vec());
+
+        let is_newest = refunds.peek().is_none_or(|((next_original, _), _)| next_original != original);
+        let is_leg = sealed.events[(refund.0 - sealed.first.0) as usize].transfer.text.leg().is_some();
+        if is_newest && is_leg {
+            let mut payload = Vec::new();
+            payload.put_u64(refund.0);
+            payload.put_u128(sum.0);
+            batch.put_checksummed(Family::Rows, &schema::leg_sum_row(*original), payload);
+        }
     }
 }
 
@@ -82,6 +103,45 @@ impl FlushedState {
             }
             Ok(())
         })
+    }
+
+    /// Visits each ledger that has closed a period, with the time up to which its books are closed.
+    pub fn closed_periods(&self, visit: &mut dyn FnMut(u32, u64)) -> Result<(), StoreError> {
+        let (from, to) = schema::closed_rows();
+        self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
+            let damaged = || codec::corrupt(Family::Rows, key, "is not the row of a closed period");
+            let mut payload = Take::new(codec::verify_checksum(Family::Rows, key, value)?);
+            let ledger = schema::parse_closed_row(key).ok_or_else(damaged)?;
+            visit(ledger, payload.u64().ok_or_else(damaged)?);
+            Ok(())
+        })
+    }
+
+    /// Reads the sum of the refunds of each leg of a step from disk, with one seek.
+    pub fn refunded_sums(&self, legs: LegRange) -> Result<Vec<Amount>, StoreError> {
+        let mut sums = vec![Amount::ZERO; legs.count.into()];
+        let from = schema::leg_sum_row(legs.first);
+        let to = schema::leg_sum_row(EventNumber(legs.first.0 + u64::from(legs.count)));
+        let mut rows = self.engine.rows(Family::Rows, &from, &to, 0);
+        while let Some((key, value)) = rows.next()? {
+            let damaged = || codec::corrupt(Family::Rows, key, "is not the row of a leg's refunded sum");
+            let mut payload = Take::new(codec::verify_checksum(Family::Rows, key, value)?);
+            let leg = schema::parse_leg_sum_row(key).ok_or_else(damaged)?;
+            let newest_refund = EventNumber(payload.u64().ok_or_else(damaged)?);
+            let is_of_later_flush = newest_refund >= self.header.head.next_event;
+            sums[(leg.0 - legs.first.0) as usize] = match is_of_later_flush {
+                true => self.refunded(leg)?,
+                false => Amount(payload.u128().ok_or_else(damaged)?),
+            };
+        }
+        Ok(sums)
+    }
+
+    /// Reads the sum of an original's refunds from disk. Each refund is stored with the sum so far, so it is enough to
+    /// read the newest one.
+    pub fn refunded(&self, original: EventNumber) -> Result<Amount, StoreError> {
+        let newest_refund = self.refunds(original, 1)?;
+        Ok(newest_refund.first().map_or(Amount::ZERO, |(_, sum)| *sum))
     }
 
     /// Reads at most `limit` refunds of an original from disk, newest first. Returns each refund's event number, with

@@ -2,6 +2,7 @@
 //!
 //! Invariants
 //! * A page of change events ends between two linked chains, unless its first chain has more text than a page holds.
+//!   The legs of a step are a chain, and so are the expiries of the legs of one hold.
 
 use jangbu_ledger::{
     Amount, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,
@@ -273,9 +274,13 @@ fn first_where(first: EventNumber, end: EventNumber, matches: impl Fn(EventNumbe
     EventNumber(low)
 }
 
-/// Returns whether the journal's next event belongs to the same chain. An expiry only repeats the flags of its hold.
+/// Returns whether the journal's next event belongs to the same chain.
 fn is_linked(event: &JournalEvent) -> bool {
-    event.kind.records_transfer() && event.transfer.flags.contains(TransferFlags::LINKED)
+    if event.kind.records_transfer() {
+        return event.transfer.flags.contains(TransferFlags::LINKED);
+    }
+    // An expiry only repeats the flags of its pending transfer. But the legs of a hold expire together, in their order.
+    event.transfer.text.leg().is_some_and(|leg| !leg.is_last())
 }
 
 /// The order in which a scan examines events.
@@ -386,7 +391,7 @@ impl Scan {
     }
 }
 
-/// Returns the change events, up to the event with which they have `text_bytes_max` of text.
+/// Returns the change events, up to the event with which they have `text_bytes_max` of text. A leg's names are text.
 fn with_accounts(state: &ReplicaState, found: &[Found], text_bytes_max: usize) -> Vec<ChangeEvent> {
     let mut events = Vec::with_capacity(found.len());
     let mut text_bytes = 0;
@@ -397,6 +402,9 @@ fn with_accounts(state: &ReplicaState, found: &[Found], text_bytes_max: usize) -
         let event = change_event(state, found);
         let texts = [&event.transfer.text, &event.debit_account.text, &event.credit_account.text];
         text_bytes += texts.iter().map(|text| text.reference().len() + text.memo().len()).sum::<usize>();
+        if let Some(leg) = event.transfer.text.leg() {
+            text_bytes += leg.transaction_id.as_str().len() + leg.refund_id.as_str().len() + leg.item.as_str().len();
+        }
         events.push(event);
     }
     events

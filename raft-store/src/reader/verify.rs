@@ -21,7 +21,7 @@ const RECOUNT_EVENTS: u64 = 32_768;
 pub struct VerifyReport {
     /// The point that was verified, with the digest that was maintained while entries were applied.
     pub at: AppliedPoint,
-    /// The digest that was recomputed from all accounts, all pages of the journal and all burnt ids.
+    /// The digest that was recomputed from all accounts, all pages of the journal, all burnt ids and refused steps.
     pub digest_recount: [u8; 16],
     pub totals: BTreeMap<u32, Totals>,
     pub accounts_over_limit: u64,
@@ -53,15 +53,11 @@ impl StateReader {
         }
 
         let flushed = input.flushed.clone();
-        let burnt = self.in_turn(&self.recounting, Lane::Read, move || {
-            let mut sum = 0u128;
-            flushed.burnt_ids(&mut |id| sum = sum.wrapping_add(Digest::of_burnt(id)))?;
-            Ok(sum)
-        });
-        // Ids burnt since the last flush are taken from the digest itself: there is no second list of them in memory.
-        let burnt_since =
+        let refused = self.in_turn(&self.recounting, Lane::Read, move || flushed.refused_digest());
+        // Ids that were burnt and steps that were refused since the last flush are taken from the digest itself.
+        let refused_since =
             input.head.digest.journal.wrapping_sub(header.head.digest.journal).wrapping_sub(input.recent_digest);
-        journal = journal.wrapping_add(burnt.await?).wrapping_add(burnt_since);
+        journal = journal.wrapping_add(refused.await?).wrapping_add(refused_since);
 
         Ok(Some(VerifyReport {
             at: input.at,

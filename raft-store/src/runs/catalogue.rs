@@ -44,9 +44,12 @@ impl Catalogue {
         self.runs.iter().flatten()
     }
 
-    /// Divides the memory for filters, newest run first: every run is probed as often, and the newer ones are smaller.
+    /// Divides the memory for filters, lowest level and newest run first: every run of a kind is probed as often, and
+    /// the newer ones are smaller.
     pub fn keep_filters_within(&mut self, mut budget_bytes: usize) {
-        for run in self.of_mut(RunKind::Ids).iter_mut().rev() {
+        let mut runs: Vec<_> = self.runs.iter_mut().flatten().rev().filter(|run| run.info.kind.is_hashed()).collect();
+        runs.sort_by_key(|run| run.info.level);
+        for run in runs {
             *run = run.with_filter_within(&mut budget_bytes);
         }
     }

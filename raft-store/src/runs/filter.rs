@@ -1,5 +1,5 @@
-//! The Bloom filter of a run of ids: rules out most keys that the run doesn't have, with two bytes per key and one
-//! cache line per probe.
+//! The Bloom filter of a run of ids or steps: rules out most keys that the run doesn't have, with two bytes per key and
+//! one cache line per probe.
 //!
 //! ```text
 //! pages on disk   ■■■■■■■■ ■■■■■■■■ ■■■■■■■■ ■■■■■■■■      each for an equal range of hashes

@@ -289,7 +289,7 @@ mod tests {
         engine.write(batch).unwrap();
         engine.flush().unwrap();
         merges.delete_retired(engine, catalogue).unwrap();
-        merges.step(engine, catalogue, [0, FLUSHED, 0, 0]).unwrap();
+        merges.step(engine, catalogue, [0, FLUSHED, 0, 0, 0]).unwrap();
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Data of format 6 opens: an unintended change of the format shows here.
+//! Data of format 7 opens: an unintended change of the format shows here.
 //!
 //! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state
 //! its digest below.
@@ -13,7 +13,7 @@ use crate::harness::*;
 const DIGEST: &str = "c1c2a8be43f443a965b0ced8ae999141";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/format-6")
+    PathBuf::from("tests/fixtures/format-7")
 }
 
 fn write_fixture() {

@@ -73,6 +73,7 @@ pub(crate) fn tiny() -> StateConfig {
 pub(crate) struct Replica {
     pub(crate) dir: tempfile::TempDir,
     pub(crate) engines: Arc<dyn EngineFactory>,
+    blocking: Arc<dyn Blocking>,
     pub(crate) config: StateConfig,
     pub(crate) store: Option<Store>,
     pub(crate) log: Vec<Entry>,
@@ -82,15 +83,26 @@ pub(crate) struct Replica {
 
 impl Replica {
     pub(crate) fn new(kind: Kind, config: StateConfig) -> Replica {
+        Replica::with_blocking(kind, config, Arc::new(Inline))
+    }
+
+    pub(crate) fn with_blocking(kind: Kind, config: StateConfig, blocking: Arc<dyn Blocking>) -> Replica {
         let dir = tempfile::tempdir().unwrap();
-        let mut replica =
-            Replica { dir, engines: engines(kind), config, store: None, log: Vec::new(), replies: Vec::new() };
+        let mut replica = Replica {
+            dir,
+            engines: engines(kind),
+            blocking,
+            config,
+            store: None,
+            log: Vec::new(),
+            replies: Vec::new(),
+        };
         replica.store = Some(replica.try_open().unwrap());
         replica
     }
 
     pub(crate) fn try_open(&self) -> Result<Store, StoreError> {
-        open(self.dir.path(), self.engines.clone(), self.config.clone())
+        open_with(self.dir.path(), self.engines.clone(), self.config.clone(), self.blocking.clone())
     }
 
     pub(crate) fn store(&mut self) -> &mut Store {
@@ -137,8 +149,17 @@ impl Replica {
 }
 
 pub(crate) fn open(dir: &Path, engines: Arc<dyn EngineFactory>, state: StateConfig) -> Result<Store, StoreError> {
+    open_with(dir, engines, state, Arc::new(Inline))
+}
+
+fn open_with(
+    dir: &Path,
+    engines: Arc<dyn EngineFactory>,
+    state: StateConfig,
+    blocking: Arc<dyn Blocking>,
+) -> Result<Store, StoreError> {
     let vfs = Arc::new(StdVfs);
-    let env = StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines, blocking: Arc::new(Inline) };
+    let env = StoreEnv { log_vfs: vfs.clone(), state_vfs: vfs, engines, blocking };
     now(jangbu_raft_store::open(store_config(dir, state), env))
 }
 

@@ -12,3 +12,5 @@ mod recover;
 mod restart;
 mod skipped;
 mod snapshots;
+mod transactions;
+mod transactions_model;

@@ -10,22 +10,28 @@ use jangbu_proto::{
 };
 use jangbu_raft_store::{
     testing::Dice,
-    {MissingStart, StateConfig, StateReader, state_machine::EXPIRIES_PER_ENTRY_MAX},
+    {MissingStart, StateConfig, StateReader},
 };
 use openraft::{EntryPayload, storage::RaftStateMachine};
 
 use crate::{harness::*, snapshots::transfer_and_install};
 
 /// The same requests on books that keep everything in memory.
-struct Model {
-    books: Books,
+pub(crate) struct Model {
+    pub(crate) books: Books,
 }
 
 impl Model {
-    fn apply(&mut self, body: &Bytes) -> Bytes {
+    pub(crate) fn apply(&mut self, body: &Bytes) -> Bytes {
         let batch = Batch::parse(body.clone()).unwrap();
         if batch.kind() == BodyKind::Expiry {
             self.expire(batch.time());
+            return Bytes::new();
+        }
+        if batch.kind() == BodyKind::Skipped {
+            for request in batch.requests() {
+                self.books.skip_steps(&request.steps());
+            }
             return Bytes::new();
         }
         let mut replies = RepliesBuilder::new();
@@ -41,6 +47,11 @@ impl Model {
                     self.books.create_transfers(time, &events, &mut results);
                     replies.push(time, results.iter().map(event_result));
                 }
+                Operation::CreateSteps => {
+                    let mut outcomes = Vec::new();
+                    self.books.create_steps(time, &request.steps(), &mut outcomes);
+                    replies.push_steps(time, &outcomes);
+                }
             }
         }
         replies.finish()
@@ -49,14 +60,14 @@ impl Model {
     fn expire(&mut self, time: u64) {
         let now = time.max(self.books.head().last_timestamp + 1);
         let mut due = Vec::new();
-        self.books.due(now, EXPIRIES_PER_ENTRY_MAX, &mut due);
+        self.books.due(now, StateConfig::default().expiries_per_entry_max, &mut due);
         match due.len() as u64 {
             0 => self.books.advance(now),
             count => drop(self.books.expire(now + count - 1, due.len())),
         }
     }
 
-    fn events(&self) -> impl DoubleEndedIterator<Item = &JournalEvent> {
+    pub(crate) fn events(&self) -> impl DoubleEndedIterator<Item = &JournalEvent> {
         (0..self.books.head().next_event.0).map(|number| self.books.recent_event(EventNumber(number)).unwrap())
     }
 

@@ -32,20 +32,26 @@ use openraft::{
 
 use crate::harness::*;
 
-/// Counts the rows that are read.
+/// Counts the rows that are read, and the seeks. A range of rows takes one seek.
 struct Counting {
     inner: Arc<dyn EngineFactory>,
     rows: Arc<AtomicU64>,
+    seeks: Arc<AtomicU64>,
 }
 
 struct CountingEngine {
     inner: Arc<dyn Engine>,
     rows: Arc<AtomicU64>,
+    seeks: Arc<AtomicU64>,
 }
 
 impl EngineFactory for Counting {
     fn open(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
-        Ok(Arc::new(CountingEngine { inner: self.inner.open(dir)?, rows: self.rows.clone() }))
+        Ok(Arc::new(CountingEngine {
+            inner: self.inner.open(dir)?,
+            rows: self.rows.clone(),
+            seeks: self.seeks.clone(),
+        }))
     }
     fn open_read_only(&self, dir: &Path) -> Result<Arc<dyn Engine>, StoreError> {
         self.inner.open_read_only(dir)
@@ -58,6 +64,7 @@ impl EngineFactory for Counting {
 impl CountingEngine {
     fn count(&self) {
         self.rows.fetch_add(1, Ordering::Relaxed);
+        self.seeks.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -68,7 +75,7 @@ struct CountingRows<'e> {
 
 impl Rows for CountingRows<'_> {
     fn next(&mut self) -> Result<Option<RowRef<'_>>, StoreError> {
-        self.engine.count();
+        self.engine.rows.fetch_add(1, Ordering::Relaxed);
         self.inner.next()
     }
 }
@@ -87,6 +94,7 @@ impl Engine for CountingEngine {
         self.inner.at_or_after(family, key)
     }
     fn rows<'e>(&'e self, family: Family, from: &[u8], to: &[u8], ahead_bytes: usize) -> Box<dyn Rows + 'e> {
+        self.seeks.fetch_add(1, Ordering::Relaxed);
         Box::new(CountingRows { inner: self.inner.rows(family, from, to, ahead_bytes), engine: self })
     }
     fn write(&self, batch: WriteBatch) -> Result<(), StoreError> {
@@ -127,11 +135,19 @@ fn counting_replica() -> (Replica, Arc<AtomicU64>) {
     let memory = Arc::new(MemoryEngines::new(Arc::new(StdVfs)));
     replica.store = None;
     replica.dir = tempfile::tempdir().unwrap();
-    replica.engines = Arc::new(Counting { inner: memory, rows: rows.clone() });
+    replica.engines = Arc::new(Counting { inner: memory, rows: rows.clone(), seeks: Arc::default() });
     replica.store = Some(replica.try_open().unwrap());
     let accounts: Vec<_> = (1..=40).map(account).collect();
     replica.apply_body(accounts_body(SECOND, &accounts));
     (replica, rows)
+}
+
+/// Restarts a replica, and returns the number of its seeks from then on.
+pub(crate) fn count_seeks(replica: &mut Replica) -> Arc<AtomicU64> {
+    let seeks = Arc::new(AtomicU64::new(0));
+    replica.engines = Arc::new(Counting { inner: replica.engines.clone(), rows: Arc::default(), seeks: seeks.clone() });
+    replica.crash_and_replay();
+    seeks
 }
 
 fn history(account: u128) -> AccountFilter {

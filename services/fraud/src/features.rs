@@ -441,7 +441,7 @@ fn ratio(part: f64, whole: f64) -> f64 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use jangbu_client::Amount;
+    use jangbu_client::{Amount, ChangeEvent, EventKind, Leg, LegRole, Name, StepKind, Text, TransferId};
 
     use super::*;
 
@@ -582,6 +582,43 @@ mod tests {
         }
         let posted = ledger.observe(1, [WALLET, SHOP], 70, PAYMENT, TransferFlags::POST_PENDING_TRANSFER);
         check(&posted, "payee.count_30d=1 payee.sum_30d=70");
+    }
+
+    #[test]
+    fn the_code_of_a_leg_decides_whether_it_is_a_payment() {
+        let mut ledger = Ledger::new();
+        let mut is_payment = |role, ids: [u16; 2], transfer: Transfer| {
+            let leg = Leg {
+                transaction_id: "ride-17".parse().unwrap(),
+                step: StepKind::Pay,
+                refund_id: Name::EMPTY,
+                item: Name::EMPTY,
+                role,
+                index: 1,
+                count: 2,
+                effective_at: 1,
+                fingerprint: None,
+            };
+            let text = Text::NONE.with_leg(leg).unwrap();
+            let account = |id: u16| Account { id: AccountId(id.into()), code: id / 10, ..Account::default() };
+            let changes = [ChangeEvent {
+                number: 0,
+                timestamp: timestamp(0),
+                kind: EventKind::SinglePhase,
+                transfer: Transfer { timestamp: timestamp(0), text, ..transfer },
+                debit_account: account(ids[0]),
+                credit_account: account(ids[1]),
+                continues: false,
+            }];
+            let event = crate::history::events(&changes).next().unwrap();
+            ledger.windows.observe(&ledger.config, &ledger.verdicts, event).is_some()
+        };
+        let paid = |id, code| Transfer { id: TransferId(id), amount: Amount(100), code, ..Transfer::default() };
+        let refund = Transfer { code: PAYMENT, ..Transfer::refund(TransferId(3), TransferId(2), Amount(30)) };
+        assert!(!is_payment(LegRole::Source, [OWN, WALLET], paid(1, FUNDING)));
+        assert!(is_payment(LegRole::Split, [WALLET, SHOP], paid(2, PAYMENT)));
+        assert!(!is_payment(LegRole::Split, [SHOP, WALLET], refund));
+        check(&ledger.pay(1, [WALLET, SHOP], 1), "payer.sum_1h=71 payee.sum_1h=71 payee.count_1h=2 trade.count_1h=0");
     }
 
     #[test]

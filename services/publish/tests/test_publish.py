@@ -410,6 +410,16 @@ class LinkedChains(Case):
             self.assertEqual(len(batch) % 3, 0)
             self.assertEqual([message["continues"] for message in batch], [True, True, False] * (len(batch) // 3))
 
+    def test_messages_have_their_legs_and_no_batch_ends_within_a_step(self):
+        for account in (1, 2, 3, 4):
+            self.world.jangbu("account", "create", "--id", account, "--ledger", 700, "--code", 1)
+        legs = self.world.pay_with_splits(50, 700, payer=1, payee=2, splits=[3, 4])
+        batches = self.webhook_batches()
+        self.assertGreater(len(batches), 1)
+        self.assertEqual([message["transfer"] for message in batches[0][:3]], legs)
+        for batch in batches:
+            self.assertEqual([message["transfer"]["leg"]["index"] for message in batch], [0, 1, 2] * (len(batch) // 3))
+
     def test_the_largest_chain_is_cut_and_the_guides_consumer_shows_it_only_whole(self):
         world = self.world
         world.pay_chains(1, length=3)

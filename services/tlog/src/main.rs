@@ -29,7 +29,7 @@ use std::{
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use clap::{Args, Parser, Subcommand};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TransferId};
+use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Leg, TransferId};
 use jangbu_proto::json::{TransferView, event_kind_name};
 use jangbu_shared::{
     Failure, Output,
@@ -444,11 +444,15 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
         cosigned = "not checked: the policy names no auditor".to_owned();
     }
     let TransferView { id, amount, debit_account_id: from, credit_account_id: to, ledger, code, .. } = &transfer;
+    let leg = record.transfer.text.leg();
     let rows = [
         ("transfer", format!("{id}: {amount} from account {from} to account {to}, in ledger {ledger}, code {code}")),
         ("type", format!("{kind}: {}", meaning(record))),
         ("flags", transfer.flags.join(", ")),
         ("refers to", Some(record.transfer.named_id().to_string()).filter(|id| id != "0").unwrap_or_default()),
+        ("leg", leg.map(leg_text).unwrap_or_default()),
+        ("effective", leg.map(|leg| text::timestamp_text(leg.effective_at)).unwrap_or_default()),
+        ("closes to", record.transfer.closed_until().map(text::timestamp_text).unwrap_or_default()),
         ("reference", transfer.reference.clone()),
         ("memo", transfer.memo.clone()),
         ("recorded", format!("{}, as event {number} of {}", text::timestamp_text(record.timestamp), checkpoint.origin)),
@@ -461,6 +465,19 @@ fn show(path: &Path, Proven { number, record, checkpoint }: &Proven) -> Result<(
         }
     }
     print(&view, &table)
+}
+
+/// Describes a leg's place in its transaction. The count tells the reader how many receipts prove the whole step.
+fn leg_text(leg: &Leg) -> String {
+    let Leg { transaction_id, step, refund_id, item, role, index, count, .. } = leg;
+    let mut text = format!("{} of {count} in transaction {transaction_id}, step {}", index + 1, step.name());
+    if !refund_id.is_empty() {
+        text += &format!(" {refund_id}");
+    }
+    if !item.is_empty() {
+        text += &format!(", item {item}");
+    }
+    format!("{text}, role {}", role.name())
 }
 
 /// Says what has happened to a record's amount. A hold and a void have an amount too, and must not pass for payments.

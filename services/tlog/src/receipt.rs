@@ -39,7 +39,7 @@ pub(crate) fn verify(receipt: &[u8], policy: &Policy) -> Result<Proven, String> 
     let (head, note) = text.split_once("\n\n").ok_or(MALFORMED)?;
     let extra = parse_extra(head).ok_or(MALFORMED)?;
     if Record::has_other_text(&extra) {
-        return Err("it was altered: its reference or memo doesn't match the hash in its record".to_owned());
+        return Err("it was altered: its reference, memo or leg doesn't match the hash in its record".to_owned());
     }
     let Head { record, number, proof } = Head::parse(head, &extra).ok_or(MALFORMED)?;
 
@@ -84,7 +84,7 @@ impl Head {
     }
 }
 
-/// Decodes a head's line `extra`, which holds the encoded record with the transfer's reference and memo.
+/// Decodes a head's line `extra`, which holds the encoded record with the transfer's text.
 fn parse_extra(text: &str) -> Option<Vec<u8>> {
     BASE64_STANDARD.decode(text.split('\n').nth(1)?.strip_prefix("extra ")?).ok()
 }

@@ -7,7 +7,7 @@
 //! | 16 | salt: without it, an entry could be found by guessing a payment |
 //! | 8 | the event's timestamp |
 //! | 128 | the transfer |
-//! | 32 | SHA-256 of the transfer's reference and memo |
+//! | 32 | SHA-256 of the transfer's text: its reference and memo, and for a leg its place in its transaction |
 
 use std::path::Path;
 
@@ -59,7 +59,7 @@ impl Record {
         sha256(&[&self.encode()[..RECORD_BYTES]])
     }
 
-    /// Returns the record's bytes, followed by the transfer's reference and memo, whose hash the record holds.
+    /// Returns the record's bytes, followed by the transfer's text, whose hash the record holds.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut transfer = [0; Transfer::BYTES];
         self.transfer.encode(&mut transfer);
@@ -79,7 +79,7 @@ impl Record {
         let ([_version, kind], rest) = bytes.split_first_chunk()?;
         let (salt, rest) = rest.split_first_chunk()?;
         let (timestamp, rest) = rest.split_first_chunk()?;
-        let text = Text::decode(&mut bytes.get(RECORD_BYTES..)?).ok()?;
+        let text = Text::decode_recorded(&mut bytes.get(RECORD_BYTES..)?).ok()?;
         let transfer = Transfer { text, ..Transfer::decode(rest.first_chunk()?) };
         let kind = EventKind::from_code(*kind)?;
         let record = Record { kind, salt: *salt, timestamp: u64::from_le_bytes(*timestamp), transfer };
@@ -91,12 +91,27 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_client::Account;
+    use jangbu_client::{Account, Leg, LegRole, StepKind};
     use jangbu_proto::json::{TransferView, event_kind_name};
     use jangbu_shared::text::hex;
     use serde_json::Value;
 
     use super::*;
+
+    fn leg_of(json: &Value) -> Leg {
+        let field = |name: &str| json[name].as_str().unwrap_or_default();
+        Leg {
+            transaction_id: field("transaction_id").parse().unwrap(),
+            step: StepKind::named(field("step")).unwrap(),
+            refund_id: field("refund_id").parse().unwrap(),
+            item: field("item").parse().unwrap(),
+            role: LegRole::named(field("role")).unwrap(),
+            index: json["index"].as_u64().unwrap() as u8,
+            count: json["count"].as_u64().unwrap() as u8,
+            effective_at: field("effective_at").parse().unwrap(),
+            fingerprint: field("fingerprint").parse().ok(),
+        }
+    }
 
     #[test]
     fn records_match_the_published_vectors() {
@@ -106,7 +121,10 @@ mod tests {
             let field = |name: &str| vector[name].as_str().unwrap();
             let byte = |index: usize| u8::from_str_radix(&field("transfer_record")[2 * index..][..2], 16).unwrap();
             let [reference, memo] = ["reference", "memo"].map(|name| vector["transfer"][name].as_str().unwrap());
-            let text = Text::new(reference, memo).unwrap();
+            let mut text = Text::new(reference, memo).unwrap();
+            if let Some(leg) = vector["transfer"].get("leg") {
+                text = text.with_leg(leg_of(leg)).unwrap();
+            }
             let event = ChangeEvent {
                 number: field("number").parse().unwrap(),
                 timestamp: field("timestamp").parse().unwrap(),

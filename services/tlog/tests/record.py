@@ -6,6 +6,8 @@ import hmac
 import json
 
 TYPES = ["single_phase", "two_phase_pending", "two_phase_posted", "two_phase_voided", "two_phase_expired"]
+STEPS = {"pay": 1, "hold": 2, "capture": 3, "void": 4, "refund": 5}
+ROLES = {"source": 1, "split": 2}
 FLAG_BITS = {
     "linked": 0,
     "pending": 1,
@@ -16,6 +18,7 @@ FLAG_BITS = {
     "closing_debit": 6,
     "closing_credit": 7,
     "imported": 8,
+    "closing_period": 10,
     "unfreezing": 11,
     "freezing": 12,
     "setting_limit": 13,
@@ -52,11 +55,28 @@ def transfer_record(transfer):
         fields["pending_id"] = transfer["original_id"]
     if "setting_limit" in transfer["flags"]:
         fields["user_data_128"] = transfer["limit"]
+    if "closing_period" in transfer["flags"]:
+        fields["user_data_64"] = transfer["closed_until"]
     return b"".join([little_endian(fields[name], length) for name, length in FIELD_BYTES.items()])
+
+
+def with_length(name):
+    return bytes([len(name)]) + name.encode()
+
+
+def leg_part(leg):
+    part = bytes([1]) + with_length(leg["transaction_id"]) + bytes([STEPS[leg["step"]]])
+    part += with_length(leg.get("refund_id", "")) + with_length(leg["item"])
+    part += bytes([ROLES[leg["role"]], leg["index"], leg["count"]]) + little_endian(leg["effective_at"], 8)
+    if "fingerprint" in leg:
+        return part + bytes([1]) + bytes.fromhex(leg["fingerprint"])
+    return part + bytes([0])
 
 
 def text(transfer):
     reference, memo = transfer["reference"].encode(), transfer["memo"].encode()
+    if "leg" in transfer:
+        return bytes([0x80 | len(reference), len(memo)]) + reference + memo + leg_part(transfer["leg"])
     return bytes([len(reference), len(memo)]) + reference + memo
 
 
@@ -108,6 +128,19 @@ def vectors():
     distinct |= {"flags": ["linked", "post_pending_transfer", "imported"], "reference": "r" * 64, "memo": "가" * 85}
     distinct["original_id"] = "0"
 
+    def leg(timestamp, **fields):
+        place = {"transaction_id": "ride-17", "item": "fare", "count": 3, "effective_at": "1799999999000000000"}
+        return {"id": str(0x00004A424C454753 << 64 | timestamp), "timestamp": str(timestamp), "leg": place | fields}
+
+    paid_leg = plain | leg(1800000060000000102, step="pay", role="split", index=2)
+    fingerprint = bytes(range(16)).hex()
+    refund_leg = refund | {"original_id": paid_leg["id"], "flags": ["linked", "refund"], "reference": "A-17"}
+    refund_leg |= leg(
+        1800000060000000200, step="refund", refund_id="case-4", role="split", index=0, fingerprint=fingerprint
+    )
+    closing = plain | {"id": "83", "timestamp": "1800000060000000300", "flags": ["closing_period"]}
+    closing |= {"amount": "0", "closed_until": "1799999999999999999"}
+
     secret, other_secret = bytes(range(32)), bytes(range(255, 223, -1))
     for key, number, timestamp, kind, transfer in [
         (secret, 0, plain["timestamp"], "single_phase", plain),
@@ -118,6 +151,9 @@ def vectors():
         (secret, 4, refund["timestamp"], "single_phase", refund),
         (secret, 5, limit["timestamp"], "single_phase", limit),
         (other_secret, 0x0A0B0C0D0E0F1011, str(0x9192939495969798), "two_phase_posted", distinct),
+        (secret, 8, paid_leg["timestamp"], "single_phase", paid_leg),
+        (secret, 9, refund_leg["timestamp"], "single_phase", refund_leg),
+        (secret, 12, closing["timestamp"], "single_phase", closing),
     ]:
         event = {"timestamp": timestamp, "type": kind, "transfer": transfer}
         encoded = record(key, number, event)

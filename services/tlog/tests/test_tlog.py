@@ -18,7 +18,7 @@ import record
 from documents import assert_metrics_documented, commands, read_guide
 from harness import PATIENCE_S, ROOT, Process, run, wait_for
 from record import sha256
-from world import AUDITOR, ORIGIN, OTHER_LEDGER, Cluster, Log, World
+from world import AUDITOR, LEDGER, ORIGIN, OTHER_LEDGER, Cluster, Log, World
 
 HERE = Path(__file__).parent
 NOT_FOUND, USAGE, TAMPERED, UNAVAILABLE, DENIED = 1, 2, 3, 4, 5
@@ -147,6 +147,21 @@ class Receipts(WithCluster):
             )
         self.log.run("receipt", "--account", 99, code=NOT_FOUND)
         self.log.run("receipt", "--transfer", 9999, code=NOT_FOUND)
+
+    def test_the_receipt_of_a_leg_proves_its_place_in_its_transaction(self):
+        legs = self.cluster.dev.pay_with_splits(1, LEDGER, payer=1, payee=2, splits=[3])
+        self.log.publish()
+        receipts = [self.log.receipts("--transfer", leg["id"])[0] for leg in legs]
+        self.assertEqual([proven["transfer"] for proven in self.world.verify(*receipts)], legs)
+        for receipt, encoded, leg in zip(receipts, self.cluster.records(), legs, strict=True):
+            self.assertEqual(extra(receipt), encoded + record.text(leg))
+
+        split = receipts[1]
+        shown = self.world.tlog("verify", "--policy", "policy", split).stdout
+        self.assertIn("2 of 2 in transaction order-0, step pay, item fare, role split", shown)
+        forged = extra(split).replace(b"order-0", b"order-1")
+        split.write_bytes(split.read_bytes().replace(base64.b64encode(extra(split)), base64.b64encode(forged)))
+        self.assertEqual(self.world.verify(split, code=TAMPERED), [])
 
     def test_a_receipt_needs_the_auditors_signature(self):
         self.cluster.pay(2)

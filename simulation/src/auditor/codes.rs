@@ -62,11 +62,28 @@ pub mod transfer {
         DEBIT_ACCOUNT_FROZEN = 1_009, DEBIT_ACCOUNT_NOT_FROZEN = 1_010, EXISTS_WITH_DIFFERENT_TEXT = 1_011,
         ACCOUNT_NOT_FREEZABLE = 1_012, EXISTS_WITH_DIFFERENT_ORIGINAL_ID = 1_013, EXISTS_WITH_DIFFERENT_LIMIT = 1_014,
         ORIGINAL_ID_MUST_NOT_BE_ZERO = 1_015, ORIGINAL_ID_MUST_NOT_BE_INT_MAX = 1_016,
-        ORIGINAL_ID_MUST_BE_DIFFERENT = 1_017,
+        ORIGINAL_ID_MUST_BE_DIFFERENT = 1_017, ID_IS_RESERVED = 1_018, BELONGS_TO_TRANSACTION = 1_019,
+        EXISTS_WITH_DIFFERENT_CLOSED_UNTIL = 1_020, CLOSED_UNTIL_MUST_BE_PAST = 1_021,
+        CLOSED_UNTIL_MUST_ADVANCE = 1_022,
     }
 
     /// Whether a transfer refused with this status burns its id.
     pub fn burns(code: u32) -> bool {
-        matches!(code, 21 | 22 | 25 | 54 | 55 | 65 | 66 | 1_005 | 1_009 | 1_010)
+        matches!(code, 21 | 22 | 25 | 54 | 55 | 65 | 66 | 1_005 | 1_009 | 1_010 | 1_021)
     }
+}
+
+/// The statuses that only steps have. A step also has those of the transfers that it books.
+pub mod step {
+    codes! {
+        EXISTS_WITH_DIFFERENT_BODY = 2_000, ATTEMPT_ALREADY_REFUSED = 2_001, SKIPPED = 2_002,
+        EFFECTIVE_AT_IN_FUTURE = 2_003, PERIOD_CLOSED = 2_004, TRANSACTION_NOT_FOUND = 2_005, TRANSACTION_HELD = 2_006,
+        TRANSACTION_POSTED = 2_007, TRANSACTION_VOIDED = 2_008, TRANSACTION_EXPIRED = 2_009,
+        EFFECTIVE_AT_BEFORE_PAYMENT = 2_010, ITEM_NOT_FOUND = 2_011, ITEMS_DIFFER = 2_012, ACCOUNT_NOT_FOUND = 2_013,
+        SOURCES_INSUFFICIENT = 2_014, SPLITS_EXCEED_AMOUNT = 2_015, TOO_MANY_LEGS = 2_016,
+    }
+}
+
+pub fn step_status_name(code: u32) -> &'static str {
+    if code < step::EXISTS_WITH_DIFFERENT_BODY { transfer::name(code) } else { step::name(code) }
 }

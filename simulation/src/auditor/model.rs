@@ -8,12 +8,15 @@
 
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+mod legs;
+mod transactions;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{
     codes::{account as ac, transfer as tc},
     records::{account_flags as af, transfer_flags as tf, *},
-    text::text_bytes,
+    text::{names_bytes, text_bytes},
 };
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -71,6 +74,9 @@ pub struct Model {
     /// Open pending transfers with a timeout: (expires at, index in `entries`).
     expiries: BTreeSet<(u64, usize)>,
     burnt: HashSet<u128>,
+    transactions: BTreeMap<TransactionId, transactions::Transaction>,
+    /// The transfers that have closed a period, of all ledgers.
+    closings: Vec<Transfer>,
     last_account_timestamp: u64,
     last_transfer_timestamp: u64,
     undo: Option<Vec<Undo>>,
@@ -287,6 +293,7 @@ impl Model {
                 if entry.transfer.flags & tf::REFUND != 0 {
                     self.refunds.get_mut(&entry.transfer.pending_id).map(Vec::pop);
                 }
+                self.closings.pop_if(|closing| closing.id == id);
                 self.pendings.remove(&id);
                 self.expiries.retain_last(place);
                 self.accounts[debit.0] = debit.1;
@@ -385,6 +392,12 @@ impl Model {
         if event.id == u128::MAX {
             return refuse(tc::ID_MUST_NOT_BE_INT_MAX);
         }
+        if is_leg_id(event.id) {
+            return refuse(tc::ID_IS_RESERVED);
+        }
+        if is_leg_id(event.pending_id) {
+            return refuse(tc::BELONGS_TO_TRANSACTION);
+        }
         if let Some(&place) = self.transfer_index.get(&event.id) {
             let existing = self.entries[place].transfer;
             let status = self.compare_with_existing(event, &existing);
@@ -393,16 +406,20 @@ impl Model {
         if self.burnt.contains(&event.id) {
             return refuse(tc::ID_ALREADY_FAILED);
         }
-        let made = match event.flags & !(tf::LINKED | tf::IMPORTED) {
+        match self.apply_transfer(now, event) {
+            Ok(timestamp) => Outcome { status: CREATED, timestamp },
+            Err(status) => refuse(status),
+        }
+    }
+
+    /// Applies a transfer whose id is unused by the rule for its flags, and returns its timestamp.
+    fn apply_transfer(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
+        match event.flags & !(tf::LINKED | tf::IMPORTED) {
             tf::REFUND => self.refund(now, event),
-            tf::FREEZING | tf::UNFREEZING | tf::SETTING_LIMIT => self.control(now, event),
+            tf::FREEZING | tf::UNFREEZING | tf::SETTING_LIMIT | tf::CLOSING_PERIOD => self.control(now, event),
             flags if flags & (tf::REFUND | tf::CONTROL) != 0 => Err(tc::FLAGS_ARE_MUTUALLY_EXCLUSIVE),
             flags if flags & (tf::POST | tf::VOID) != 0 => self.post_or_void(now, event),
             _ => self.move_or_reserve(now, event),
-        };
-        match made {
-            Ok(timestamp) => Outcome { status: CREATED, timestamp },
-            Err(status) => refuse(status),
         }
     }
 
@@ -449,6 +466,9 @@ impl Model {
         if event.flags & tf::SETTING_LIMIT != 0 && event.user_data_128 != existing.user_data_128 {
             return tc::EXISTS_WITH_DIFFERENT_LIMIT;
         }
+        if event.flags & tf::CLOSING_PERIOD != 0 && event.user_data_64 != existing.user_data_64 {
+            return tc::EXISTS_WITH_DIFFERENT_CLOSED_UNTIL;
+        }
         if or(event.user_data_128, held.user_data_128) != existing.user_data_128 {
             return tc::EXISTS_WITH_DIFFERENT_USER_DATA_128;
         }
@@ -491,7 +511,7 @@ impl Model {
         Ok((debit_index, credit_index))
     }
 
-    /// Freezes or unfreezes the debit account, or sets its limit. Either account may be closed.
+    /// Freezes or unfreezes the debit account, sets its limit, or closes a period. Either account may be closed.
     fn control(&mut self, now: u64, event: &Transfer) -> Result<u64, u32> {
         let (debit_index, credit_index) = self.accounts_of(event)?;
         let (mut debit, credit) = (self.accounts[debit_index], self.accounts[credit_index]);
@@ -508,6 +528,10 @@ impl Model {
             debit.limit = event.user_data_128;
             let limits_debits = debit.flags & af::DEBITS_MUST_NOT_EXCEED_CREDITS != 0;
             refuse_if(is_over_limit(&debit), if limits_debits { tc::EXCEEDS_CREDITS } else { tc::EXCEEDS_DEBITS })?;
+        } else if event.flags & tf::CLOSING_PERIOD != 0 {
+            refuse_if(event.user_data_64 >= timestamp, tc::CLOSED_UNTIL_MUST_BE_PAST)?;
+            refuse_if(event.user_data_64 <= self.closed_until(event.ledger), tc::CLOSED_UNTIL_MUST_ADVANCE)?;
+            self.closings.push(*event);
         } else {
             debit.flags ^= af::FROZEN;
         }
@@ -781,20 +805,26 @@ impl Model {
     }
 
     /// Returns whether no chain reaches from an earlier event to the event at `index`, which may be the next to come.
+    /// The legs of a step count as a chain, and so do the expiries of a hold's legs.
     fn begins_chain(&self, index: usize) -> bool {
-        self.entries[..index]
-            .last()
-            .is_none_or(|before| before.kind == EXPIRED || before.transfer.flags & tf::LINKED == 0)
+        let Some(before) = self.entries[..index].last() else { return true };
+        match before.transfer.leg {
+            Some(leg) => leg.index + 1 == leg.count,
+            None => before.kind == EXPIRED || before.transfer.flags & tf::LINKED == 0,
+        }
     }
 
     fn next_chain_from(&self, index: usize) -> usize {
-        (index..).find(|&index| self.begins_chain(index)).expect("the last event ends its chain")
+        (index..self.entries.len()).find(|&index| self.begins_chain(index)).unwrap_or(self.entries.len())
     }
 
     /// The rows of a complete response. `scanned_to`: how far the response says that it looked; 0: all the way.
     pub fn answer(&self, op: &Op, scanned_to: u64) -> Rows {
         match op {
-            Op::CreateAccounts(_) | Op::CreateTransfers(_) => unreachable!("a write is not a query"),
+            Op::CreateAccounts(_) | Op::CreateTransfers(_) | Op::CreateSteps(_) => {
+                unreachable!("a write is not a query")
+            }
+            Op::GetTransaction(_) => unreachable!("a transaction is read at a log time"),
             Op::LookupAccounts(ids) => Rows::Accounts(ids.iter().filter_map(|&id| self.account(id).copied()).collect()),
             Op::LookupTransfers(ids) => {
                 Rows::Transfers(ids.iter().filter_map(|&id| self.transfer(id).copied()).collect())
@@ -847,6 +877,7 @@ impl Model {
         for index in first..end {
             let Entry { transfer, debit, credit, .. } = &self.entries[index];
             bytes += text_bytes(transfer.text) + text_bytes(debit.text) + text_bytes(credit.text);
+            bytes += transfer.leg.map_or(0, names_bytes);
             if bytes >= bytes_max {
                 return index + 1;
             }
@@ -961,8 +992,14 @@ fn swapped(transfer: Transfer) -> Transfer {
     Transfer { debit_account_id: transfer.credit_account_id, credit_account_id: transfer.debit_account_id, ..transfer }
 }
 
+fn is_leg_id(id: u128) -> bool {
+    id >> 64 == LEG_IDS >> 64
+}
+
+/// Returns when a pending transfer expires. All legs of a hold expire when its first leg does.
 fn expires_at(transfer: &Transfer) -> u64 {
-    transfer.timestamp + u64::from(transfer.timeout) * SECOND_NS
+    let began_at = transfer.timestamp - transfer.leg.map_or(0, |leg| u64::from(leg.index));
+    began_at + u64::from(transfer.timeout) * SECOND_NS
 }
 
 fn seen(timestamp: u64, scanned_to: u64, reversed: bool) -> bool {
@@ -992,12 +1029,17 @@ fn user_data_128(transfer: &Transfer) -> u128 {
     if transfer.flags & tf::SETTING_LIMIT != 0 { 0 } else { transfer.user_data_128 }
 }
 
+/// Returns a transfer's user data. The end of a closed period is stored in the same place, but is no user data.
+fn user_data_64(transfer: &Transfer) -> u64 {
+    if transfer.flags & tf::CLOSING_PERIOD != 0 { 0 } else { transfer.user_data_64 }
+}
+
 fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
     let side = filter.debits && transfer.debit_account_id == filter.account_id
         || filter.credits && transfer.credit_account_id == filter.account_id;
     side && (!filter.control || transfer.flags & tf::CONTROL != 0)
         && (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
-        && (filter.user_data_64 == 0 || filter.user_data_64 == transfer.user_data_64)
+        && (filter.user_data_64 == 0 || filter.user_data_64 == user_data_64(transfer))
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
         && (filter.code == 0 || filter.code == transfer.code)
         && in_range(transfer.timestamp, filter.timestamp_min, filter.timestamp_max)
@@ -1005,7 +1047,7 @@ fn matches_account_filter(filter: &AccountFilter, transfer: &Transfer) -> bool {
 
 fn matches_query(filter: &QueryFilter, transfer: &Transfer) -> bool {
     (filter.user_data_128 == 0 || filter.user_data_128 == user_data_128(transfer))
-        && (filter.user_data_64 == 0 || filter.user_data_64 == transfer.user_data_64)
+        && (filter.user_data_64 == 0 || filter.user_data_64 == user_data_64(transfer))
         && (filter.user_data_32 == 0 || filter.user_data_32 == transfer.user_data_32)
         && (filter.ledger == 0 || filter.ledger == transfer.ledger)
         && (filter.reference == 0 || filter.reference == transfer.text.reference)

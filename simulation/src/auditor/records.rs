@@ -2,6 +2,10 @@
 //!
 //! Nothing here is shared with `ledger/`, so that one mistake can't hide in both.
 
+mod transactions;
+
+pub use transactions::*;
+
 /// The response `created`.
 pub const CREATED: u32 = u32::MAX;
 
@@ -69,6 +73,8 @@ pub struct Transfer {
     pub flags: u16,
     pub timestamp: u64,
     pub text: Text,
+    /// Only a transfer that a step has booked has this part.
+    pub leg: Option<Leg>,
 }
 
 impl Transfer {
@@ -89,11 +95,12 @@ pub mod transfer_flags {
     pub const CLOSING_DEBIT: u16 = 1 << 6;
     pub const CLOSING_CREDIT: u16 = 1 << 7;
     pub const IMPORTED: u16 = 1 << 8;
+    pub const CLOSING_PERIOD: u16 = 1 << 10;
     pub const UNFREEZING: u16 = 1 << 11;
     pub const FREEZING: u16 = 1 << 12;
     pub const SETTING_LIMIT: u16 = 1 << 13;
     pub const REFUND: u16 = 1 << 14;
-    pub const CONTROL: u16 = UNFREEZING | FREEZING | SETTING_LIMIT;
+    pub const CONTROL: u16 = UNFREEZING | FREEZING | SETTING_LIMIT | CLOSING_PERIOD;
     pub const ALL: u16 = ((1 << 9) - 1) | CONTROL | REFUND;
 }
 
@@ -124,7 +131,7 @@ pub struct ChangeEvent {
     pub number: u64,
     pub timestamp: u64,
     pub kind: u8,
-    /// Whether the reader's next event belongs to the same chain.
+    /// Whether the reader's next event belongs to the same chain, step, or expiry of a hold.
     pub continues: bool,
     pub transfer: Transfer,
     /// Right after the event, without its limit.
@@ -192,6 +199,8 @@ pub struct Outcome {
 pub enum Op {
     CreateAccounts(Vec<Account>),
     CreateTransfers(Vec<Transfer>),
+    CreateSteps(Vec<Step>),
+    GetTransaction(TransactionId),
     LookupAccounts(Vec<u128>),
     LookupTransfers(Vec<u128>),
     GetTransfer(u128),
@@ -208,6 +217,8 @@ impl Op {
         match self {
             Op::CreateAccounts(_) => "create_accounts",
             Op::CreateTransfers(_) => "create_transfers",
+            Op::CreateSteps(_) => "create_steps",
+            Op::GetTransaction(_) => "get_transaction",
             Op::LookupAccounts(_) => "lookup_accounts",
             Op::LookupTransfers(_) => "lookup_transfers",
             Op::GetTransfer(_) => "get_transfer",
@@ -221,10 +232,18 @@ impl Op {
     }
 
     pub fn is_write(&self) -> bool {
-        matches!(self, Op::CreateAccounts(_) | Op::CreateTransfers(_))
+        matches!(self, Op::CreateAccounts(_) | Op::CreateTransfers(_) | Op::CreateSteps(_))
     }
 
-    /// Events of a write; 0 for a read.
+    /// Returns the nanoseconds of log time that a request takes.
+    pub fn log_time_ns(&self) -> u64 {
+        match self {
+            Op::CreateSteps(steps) => (steps.len() * LEGS_MAX) as u64,
+            _ => self.events_count() as u64,
+        }
+    }
+
+    /// Returns the number of accounts or transfers to create. Steps and reads have none.
     pub fn events_count(&self) -> usize {
         match self {
             Op::CreateAccounts(events) => events.len(),
@@ -268,6 +287,7 @@ pub enum Rows {
     Details(Vec<Details>),
     Balances(Vec<Balance>),
     Events(EventsPage),
+    Transaction(TransactionLookup),
 }
 
 impl Rows {
@@ -278,6 +298,7 @@ impl Rows {
             Rows::Details(rows) => rows.len(),
             Rows::Balances(rows) => rows.len(),
             Rows::Events(page) => page.events.len(),
+            Rows::Transaction(lookup) => usize::from(*lookup != TransactionLookup::Absent),
         }
     }
 }
@@ -288,7 +309,10 @@ pub enum Answer {
         log_index: u64,
         term: u64,
         timestamp: u64,
+        /// The results of accounts or transfers.
         results: Vec<Outcome>,
+        /// The results of steps.
+        steps: Vec<StepResult>,
     },
     Read {
         log_index: u64,
@@ -316,4 +340,15 @@ pub struct Call {
     pub answer: Answer,
     /// Whether the client may have made more than one attempt.
     pub retried: bool,
+}
+
+impl Call {
+    /// Returns whether an attempt of this write may have been applied without a response to its client.
+    pub fn may_have_unanswered_attempt(&self) -> bool {
+        match self.answer {
+            Answer::Unknown(_) => true,
+            Answer::Written { .. } => self.retried,
+            _ => false,
+        }
+    }
 }

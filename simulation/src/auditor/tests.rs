@@ -1,5 +1,7 @@
 //! Hand-written histories: for each invariant, one that keeps it and one that violates it.
 
+mod transactions;
+
 use super::{
     codes::transfer as tc,
     records::{account_flags as af, transfer_flags as tf, *},
@@ -221,7 +223,7 @@ fn call(op: Op, at: u64, answer: Answer) -> Call {
 }
 
 fn written(log_index: u64, timestamp: u64, results: Vec<Outcome>) -> Answer {
-    Answer::Written { log_index, term: 1, timestamp, results }
+    Answer::Written { log_index, term: 1, timestamp, results, steps: Vec::new() }
 }
 
 /// Two accounts, one transfer of 5, a read of both balances; all correct.

@@ -1,6 +1,6 @@
-//! Spells the references and memos that the auditor knows by their numbers.
+//! Spells the references, memos and names that the auditor knows by their numbers.
 
-use super::records::Text;
+use super::records::{Leg, Name, StepKind, Text};
 
 pub const REFERENCE_BYTES_MAX: usize = 64;
 pub const MEMO_BYTES_MAX: usize = 255;
@@ -18,4 +18,19 @@ pub fn spell(number: u8, bytes_max: usize) -> String {
 /// Returns the length of a reference and its memo together, as they are spelt.
 pub fn text_bytes(text: Text) -> usize {
     spell(text.reference, REFERENCE_BYTES_MAX).len() + spell(text.memo, MEMO_BYTES_MAX).len()
+}
+
+/// Returns the length of a leg's names, which count as text in a page of change events.
+pub fn names_bytes(leg: Leg) -> usize {
+    let refund_id = if let StepKind::Refund(id) = leg.step { id } else { 0 };
+    [leg.transaction.name, refund_id, leg.item].into_iter().map(|name| spell_name(name).len()).sum()
+}
+
+/// Spells the id of a transaction or a refund, or the name of an item. Every fourth name is as long as a name may be.
+pub fn spell_name(name: Name) -> String {
+    match name {
+        0 => String::new(),
+        _ if name.is_multiple_of(4) => format!("{name:064}"),
+        _ => name.to_string(),
+    }
 }

@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Books, Judge, Step, codes, describe, records::*};
+use super::{Books, Happening, Judge, codes, describe, records::*};
 
 /// Something in the state that belongs to no response.
 #[derive(Debug, Clone)]
@@ -54,8 +54,8 @@ pub(super) fn unburnt_until(history: &[Call], books: &Books) -> HashMap<u128, u6
 }
 
 impl Judge<'_> {
-    /// Finds the effects without a response, as steps at their log time.
-    pub(super) fn find_effects(&mut self, writes: &[(u64, usize)]) -> Vec<Step> {
+    /// Finds the effects without a response, as happenings at their log time.
+    pub(super) fn find_effects(&mut self, writes: &[(u64, usize)]) -> Vec<Happening> {
         let (history, books) = (self.history, self.books);
         let mut transfers: HashMap<u128, Vec<(usize, usize)>> = HashMap::new();
         let mut accounts: HashMap<u128, Vec<(usize, usize)>> = HashMap::new();
@@ -65,12 +65,12 @@ impl Judge<'_> {
                 index.entry(op.event_id(place)).or_default().push((call, place));
             }
         }
-        let made = books.events.iter().filter(|event| event.kind != EXPIRED);
+        let made = books.events.iter().filter(|event| event.kind != EXPIRED && event.transfer.leg.is_none());
         let opened = books.accounts.iter().filter(|account| account.flags & account_flags::IMPORTED == 0);
         let happened = made
             .map(|event| (event.timestamp, event.transfer.id, false))
             .chain(opened.map(|account| (account.timestamp, account.id, true)));
-        let mut steps = Vec::new();
+        let mut happenings = Vec::new();
         for (happened_at, id, is_account) in happened {
             if is_told(history, writes, happened_at, id, is_account) {
                 continue;
@@ -87,11 +87,11 @@ impl Judge<'_> {
                 self.violate_phantom(writes, id, happened_at, named.first().map(|(call, _)| *call));
                 continue;
             }
-            steps.push(Step::Effect { timestamp: happened_at, effect: self.effects.len() });
+            happenings.push(Happening::Effect { timestamp: happened_at, effect: self.effects.len() });
             self.effects.push(Effect { happened_at, id, candidates });
         }
         self.drop_overlapping_candidates();
-        steps
+        happenings
     }
 
     /// Requests occupy disjoint ranges of log time: a call isn't behind an effect if all calls for the next one would
@@ -134,19 +134,14 @@ impl Judge<'_> {
     /// Whether an attempt of this call can have been applied so that event `place` happened at this time, whatever the
     /// rules would have answered.
     fn can_have(&self, writes: &[(u64, usize)], call: usize, place: usize, happened_at: u64) -> bool {
-        let Call { op, answer, retried, .. } = &self.history[call];
+        let op = &self.history[call].op;
         let last_at = happened_at + (op.events_count() - 1 - place) as u64;
         let first_at = first_of(last_at, op);
         let next = writes.partition_point(|(timestamp, _)| *timestamp < first_at);
         let is_free = writes
             .get(next)
-            .is_none_or(|(timestamp, told)| *timestamp >= last_at + self.history[*told].op.events_count() as u64);
-        let is_open = match answer {
-            Answer::Unknown(_) => true,
-            Answer::Written { .. } => *retried,
-            _ => false,
-        };
-        is_free && is_open
+            .is_none_or(|(timestamp, told)| *timestamp >= last_at + self.history[*told].op.log_time_ns());
+        is_free && self.history[call].may_have_unanswered_attempt()
     }
 
     /// Finds the call behind an effect, and replays it.

@@ -260,6 +260,8 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         state_overrides: StateOverrides {
             accounts_per_stripe: tuning.accounts_per_stripe,
             page_text_bytes_max: tuning.page_text_bytes_max,
+            expiries_per_entry_max: tuning.expiries_per_entry_max,
+            cached_pendings_max: tuning.cached_pendings_max,
         },
     }
 }

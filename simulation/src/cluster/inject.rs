@@ -33,6 +33,7 @@ impl Cluster<'_> {
             Kind::Kill { node } => self.kill(node),
             Kind::PowerOff { node } => self.power_off(node),
             Kind::PowerCut => self.power_cut(),
+            Kind::EntrySkipped => self.skip_entry(now_ms),
             Kind::QuorumLost => self.lose_quorum(),
             Kind::CrashLoop { node, times } => self.crash_again_and_again(node, times),
             Kind::Pause { node } => self.pause(node, now_ms + for_ms),

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use jangbu_raft_store::control::VERSION_MAX;
+use jangbu_raft_store::{ChecksumKey, LogSetup, control::VERSION_MAX};
 
 use super::{
     Cluster,
-    hosts::{NodeState, OLDER},
+    hosts::{NodeState, OLDER, durable_log},
     revert::{FollowUp, Revert},
 };
 use crate::{
+    actors::skipped_entry::{self, StoppedLog},
     marks,
     plan::{Survival, Target},
     recorder::Command,
@@ -35,6 +36,36 @@ impl Cluster<'_> {
         }
         self.recorder.mark(&marks::POWER_CUT);
         Revert::Up(members)
+    }
+
+    /// Stops all nodes. If a majority has the newest entry, lets an actor append a skipped entry to those logs.
+    pub(super) fn skip_entry(&mut self, now_ms: u64) -> Revert {
+        let members = self.members.borrow().clone();
+        for &place in &members {
+            self.take_down(place, Survival::Nothing);
+        }
+        let last_log_id = |place: &usize| {
+            let log = durable_log(&self.nodes[*place]).ok()??;
+            log.entries.last().map(|entry| entry.log_id)
+        };
+        let newest = members.iter().filter_map(last_log_id).max();
+        let up_to_date = members.iter().filter(|place| last_log_id(place) == newest);
+        let logs = Vec::from_iter(up_to_date.map(|place| self.stopped_log(*place)));
+        if let Some(last) = newest
+            && logs.len() > members.len() / 2
+        {
+            let acts = skipped_entry::skip_and_retry(self.recorder.clone(), self.plan.seed, logs, last);
+            self.actor(&format!("skipper{now_ms}"), acts);
+        }
+        Revert::Up(members)
+    }
+
+    fn stopped_log(&self, place: usize) -> StoppedLog {
+        let node = &self.nodes[place];
+        let config = node.config.borrow().log();
+        let new_key = ChecksumKey::new([0; 16]);
+        let setup = LogSetup { dir: node.log_dir(), group: 0, config, must_exist: true, new_key };
+        StoppedLog { node: place, setup, disk: node.disk.mount() }
     }
 
     pub(super) fn lose_quorum(&mut self) -> Revert {

@@ -103,7 +103,7 @@ mod tests {
     const S: u64 = 1_000_000_000;
 
     fn paid(at_s: u64) -> Call {
-        let answer = Answer::Written { log_index: 0, term: 0, timestamp: 0, results: Vec::new() };
+        let answer = Answer::Written { log_index: 0, term: 0, timestamp: 0, results: Vec::new(), steps: Vec::new() };
         Call {
             client: 0,
             op: Op::CreateTransfers(Vec::new()),

@@ -97,6 +97,8 @@ pub enum Kind {
     },
     /// All machines lose power at once.
     PowerCut,
+    /// All nodes stop, and their logs get an entry with a payment that is marked as skipped.
+    EntrySkipped,
     /// A node crashes several times in a row, also during its recovery.
     CrashLoop {
         node: Target,
@@ -377,6 +379,8 @@ pub const KINDS: &[Description] = &[
     // Not drawn: if another fault takes the leader away before it has reached that follower, no protocol can save the
     // entries.
     plain("disk-restored", "a follower's disk is restored from an earlier snapshot of it", 0),
+    // Not drawn: the nodes must stay down, and their disks must work, while their logs are changed.
+    plain("entry-skipped", "all nodes stop, and start with a skipped payment in their logs", 0),
     plain("retry-storm", "clients repeat their earlier requests", 2),
 ];
 
@@ -435,6 +439,7 @@ impl Kind {
             Kind::Grow => "grow",
             Kind::Wipe { .. } => "wipe",
             Kind::DiskRestored { .. } => "disk-restored",
+            Kind::EntrySkipped => "entry-skipped",
             Kind::RetryStorm => "retry-storm",
         }
     }

@@ -26,6 +26,8 @@ impl Plan {
             wallets: *rng.pick(&[3, 12, 60]),
             accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
             page_text_bytes_max: None,
+            expiries_per_entry_max: None,
+            cached_pendings_max: None,
         };
         let clients = clients(seed, &mut rng);
         let mut faults = faults(nodes, duration_ms, &mut rng);
@@ -38,8 +40,18 @@ impl Plan {
             false => 0,
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
+        plan.add_transactions();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
         plan.with_short_pages().with_further_callers().with_forger().with_depositions()
+    }
+
+    /// Adds two clients that send transactions, in some seeds. The other clients keep their habits and their pace.
+    fn add_transactions(&mut self) {
+        let mut rng = Rng::new(self.seed, "transactions");
+        if rng.percent(40) {
+            self.clients.extend([ClientPlan::transacting(60), ClientPlan::transacting(100)]);
+            self.tuning.cached_pendings_max = rng.percent(50).then(|| rng.range(3, 30) as usize);
+        }
     }
 
     /// RocksDB doesn't compact here, so each flush slows all later reads: the more the clients send, the larger a flush
@@ -129,7 +141,8 @@ fn clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
     // These make the transfers of other habits fail, so fewer seeds and clients have them.
     let (rare, mut rare_rng) = ([Habit::Control, Habit::Refund], Rng::new(seed, "rare habits"));
     let rare_on: Vec<Habit> = rare.into_iter().filter(|_| rare_rng.percent(50)).collect();
-    let mut on: Vec<Habit> = HABITS.iter().copied().filter(|habit| !rare.contains(habit) && rng.percent(60)).collect();
+    let common = HABITS.iter().copied().filter(|habit| !rare.contains(habit) && *habit != Habit::Transact);
+    let mut on: Vec<Habit> = common.filter(|_| rng.percent(60)).collect();
     // Without transfers there is nothing to lose.
     for needed in [Habit::Pay, Habit::Lookup] {
         if !on.contains(&needed) {
@@ -281,6 +294,7 @@ impl Kind {
             "grow" => Kind::Grow,
             "wipe" => Kind::Wipe { node },
             "disk-restored" => Kind::DiskRestored { node: Target::Follower(rng.below(nodes as u64 - 1) as usize) },
+            "entry-skipped" => Kind::EntrySkipped,
             "retry-storm" => Kind::RetryStorm,
             _ => unreachable!("{name} is not in the table of kinds"),
         }

@@ -3,6 +3,7 @@
 use jangbu_proto::{
     Malformed,
     batch::EVENTS_MAX,
+    convert,
     json::{self, ACCOUNT_FIELDS, AccountView, TransferView},
     request::PackedRequest,
 };
@@ -16,6 +17,11 @@ pub fn http_json(body: &[u8]) {
     }
     for accounts in [json::read_accounts(body), json::read_account(body, 7)].into_iter().filter_map(accepted) {
         assert_eq!(json::read_accounts(accounts_body(&accounts).as_bytes()), Ok(accounts));
+    }
+    if let Some(steps) = accepted(json::read_steps(body))
+        && let Some(request) = accepted(PackedRequest::of_steps(&steps))
+    {
+        assert_eq!(convert::steps(&convert::steps_to_wire(&steps)), Ok(request.steps()));
     }
     if let Some(ids) = accepted(json::read_ids(body)) {
         assert!((1..=EVENTS_MAX).contains(&ids.len()));

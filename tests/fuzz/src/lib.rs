@@ -14,6 +14,7 @@
 //! snapshot_manifest   the manifest of a snapshot
 //! import_csv          files that users import
 //! exported            tables of an export, taken back
+//! transaction_steps   steps of transactions, decoded, planned and booked
 //! ```
 //!
 //! Not here: what is only reached through a running node (`node/src/peers/envelope.rs`, HTTP/2 itself):
@@ -25,6 +26,7 @@ mod import;
 mod json;
 mod log;
 mod snapshot;
+mod steps;
 mod wire;
 
 pub use early_refusal::early_refusal;
@@ -33,4 +35,5 @@ pub use import::import_csv;
 pub use json::http_json;
 pub use log::{log_entry, log_record, log_recovery};
 pub use snapshot::snapshot_manifest;
+pub use steps::transaction_steps;
 pub use wire::{client_message, identity, packed_stream, peer_message};

@@ -1,18 +1,38 @@
 """A client of Jangbu, the ledger that stays available: payments that are safe to repeat.
 
-Choose a transfer's id and store it before the first attempt. From then on, the same call is always safe to repeat.
+Book a payment as a transaction under your own id, such as an order's number. For a single transfer, choose an id and
+store it before the first attempt. With the same id, the same call is always safe to repeat.
 """
 
 from ._async_client import AsyncClient
 from ._client import Client
 from ._codec import ALL
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
-from ._ids import IdGenerator
-from ._records import Account, BalanceAt, ChangeEvent, Created, Events, Hold, Transfer
-from ._refused import Refused
+from ._ids import IdGenerator, account_id
+from ._items import Item, Source, Split
+from ._records import (
+    Account,
+    BalanceAt,
+    BookedStep,
+    ChangeEvent,
+    Created,
+    Events,
+    Hold,
+    ItemAmount,
+    ItemTotal,
+    Leg,
+    StepRefusal,
+    StepResult,
+    Transaction,
+    Transfer,
+)
+from ._refused import AlreadyBooked, HoldEnded, Refused, StepRefused
+from ._transactions import AsyncTransactions, Transactions
 
 __all__ = [
-    "ALL", "Account", "AsyncClient", "BalanceAt", "ChangeEvent", "Client", "Created", "Error", "Events",
-    "HistoryChanged", "Hold", "IdGenerator", "InvalidRequest", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused",
-    "Transfer", "Unavailable",
+    "ALL", "Account", "AlreadyBooked", "AsyncClient", "AsyncTransactions", "BalanceAt", "BookedStep", "ChangeEvent",
+    "Client", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator", "InvalidRequest",
+    "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Source",
+    "Split", "StepRefusal", "StepRefused", "StepResult", "Transaction", "Transactions", "Transfer", "Unavailable",
+    "account_id",
 ]  # fmt: skip

@@ -13,6 +13,7 @@ from ._calls import Call, Filter
 from ._codec import ALL
 from ._records import Account, BalanceAt, Created, Events, Transfer
 from ._request import Ticket
+from ._transactions import AsyncTransactions
 
 T = TypeVar("T")
 
@@ -33,6 +34,9 @@ class AsyncClient(BaseClient):
 
     async def close(self) -> None:
         self._dispatcher().close()
+
+    def transactions(self, ledger: int) -> AsyncTransactions:
+        return AsyncTransactions(ledger, self._read, self._call)
 
     async def create_account(self, account: Account) -> Created:
         return await self._call(_calls.create("accounts", account))
@@ -64,6 +68,20 @@ class AsyncClient(BaseClient):
 
     async def chain(self, transfers: Sequence[Transfer]) -> list[Created]:
         return await self.create_transfers(_calls.chain(transfers))
+
+    async def close_period(
+        self,
+        id: int,
+        *,
+        closed_until: datetime | int,
+        account: int,
+        against: int,
+        ledger: int,
+        code: int,
+        **details: Any,
+    ) -> Created:
+        transfer = _calls.close_period(id, closed_until, account, against, ledger, code, details)
+        return await self.create_transfer(transfer)
 
     async def get_account(self, id: int) -> Account | None:
         return await self._call(_calls.get("account", Account, id, self._read))

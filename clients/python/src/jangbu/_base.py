@@ -46,8 +46,8 @@ class BaseClient:
         timeout: how long a call may take, in seconds, with its time in the queue.
         attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
         read: `linearizable`, `local`, or the greatest staleness that a read may have, such as `500ms`.
-        batching: whether concurrent transfers, and concurrent lookups of accounts, may share a request.
-        batches_max: the most requests in flight for each of these two kinds of calls.
+        batching: whether concurrent payments, transfers or lookups of accounts may share a request.
+        batches_max: the most requests in flight for each of these three kinds of calls.
         connections_max: the most requests in flight, and connections to each node, long polls aside.
         queue_max: the most calls that wait for a request or a retry; further ones raise `Overloaded`.
         """

@@ -1,6 +1,8 @@
 """The calls of the API as data: each one's request, and how its outcome is read from a response, alone or in a batch.
 
-Arguments are checked here, before anything is queued. Not here: I/O (`_dispatcher.py`, `_cluster.py`).
+Arguments are checked here, before anything is queued.
+
+Not here: the calls of transactions (`_steps.py`), and I/O (`_dispatcher.py`, `_cluster.py`).
 """
 
 from __future__ import annotations
@@ -14,7 +16,7 @@ from itertools import islice
 from typing import Any, Callable, Generic, TypeVar, Union
 from urllib.parse import urlencode
 
-from ._codec import ALL, checked_flags, checked_int, checked_text, checked_time
+from ._codec import ALL, checked_flags, checked_int, checked_nanoseconds, checked_text, checked_time
 from ._errors import Error, InvalidRequest
 from ._records import Account, BalanceAt, Created, Events, Transfer
 from ._refused import Refused
@@ -27,13 +29,13 @@ Body = Mapping[str, Any]
 
 #: The most events of a request, and the most records of a response.
 _EVENTS_MAX = 8189
-#: The most events of a call that is batched. A larger one gains little.
-_BATCHED_MAX = 16
+#: The most events or legs of a call that is batched. A larger one gains little.
+BATCHED_MAX = 16
 #: This value replaces a call's outcome in a batch if the call must be sent again, in a request of its own.
 SEND_ALONE = object()
 #: A transfer with one of these flags is never batched. A request's events are all imported or none is, and a node
 #: admits a control transfer before other requests.
-_NEVER_BATCHED = {"imported", "freezing", "unfreezing", "setting_limit"}
+_NEVER_BATCHED = {"imported", "freezing", "unfreezing", "setting_limit", "closing_period"}
 #: A transfer with one of these flags resolves a hold.
 _RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
 
@@ -41,6 +43,8 @@ _RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
 class Lane(str, Enum):
     """The queue in which a call waits. Each lane has its own limit on requests in flight."""
 
+    #: These calls pay transactions, and may share a request.
+    PAYMENTS = "payments"
     #: These calls create transfers, and may share a request.
     TRANSFERS = "transfers"
     #: These calls look up accounts, and may share a request.
@@ -58,13 +62,15 @@ class Call(Generic[T]):
 
     #: The ids that a write creates.
     ids: Sequence[int] = ()
+    #: The transaction in the path, which each error of a node names.
+    transaction_id: str | None = None
     #: How long the node may wait for change events before it responds, in seconds. Only a long poll waits.
     wait = 0.0
     #: Whether the result is `None` if the record isn't there.
     is_optional = False
 
     lane = Lane.ALONE
-    #: The transfers or the ids that the call adds to the request of a batch.
+    #: The step, the transfers or the ids that the call adds to the request of a batch.
     events: Sequence[Any] = ()
     #: Returns the call's outcome, given its own part of the batch's response.
     share: Callable[[list[Any]], T | Error]
@@ -79,14 +85,22 @@ class Call(Generic[T]):
     def is_long_poll(self) -> bool:
         return self.wait > 0
 
+    @property
+    def is_step(self) -> bool:
+        return self.transaction_id is not None and self.method == "PUT"
+
+    @property
+    def is_write(self) -> bool:
+        return bool(self.ids) or self.is_step
+
     def id_in_path(self) -> str | None:
         """Returns the id in the path, which each error of a node names."""
-        found = re.match(r"/v1/\w+/(\d+)", self.path)
+        found = re.match(r"/v1/(?:accounts|transfers)/(\d+)", self.path)
         return found[1] if found else None
 
 
 def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
-    """Joins calls of one lane into one call, whose result lists each call's outcome or `SEND_ALONE`."""
+    """Joins transfers, or lookups, into one call, whose result lists each call's outcome or `SEND_ALONE`."""
     events = [event for call in calls for event in call.events]
 
     def split_results(body: Body) -> list[Any]:
@@ -195,7 +209,7 @@ def _event(name: str, record: Account | Transfer, path: str = "") -> dict[str, A
 
 def _may_be_batched(events: Sequence[Body]) -> bool:
     """Returns whether a call's transfers have the same outcome in a batch as in a request of their own."""
-    if len(events) > _BATCHED_MAX:
+    if len(events) > BATCHED_MAX:
         return False
     flag_sets = [set(event.get("flags", ())) for event in events]
     if any(flags & _NEVER_BATCHED for flags in flag_sets):
@@ -267,6 +281,13 @@ def refund(id: int, original_id: int, ledger: int, amount: int, details: Body) -
     return Transfer(id, amount=amount, ledger=ledger, flags=["refund"], original_id=original_id, **details)
 
 
+def close_period(
+    id: int, closed_until: datetime | int, account: int, against: int, ledger: int, code: int, details: Body
+) -> Transfer:
+    until = checked_nanoseconds("closed_until", closed_until)
+    return Transfer(id, account, against, None, ledger, code, flags=["closing_period"], closed_until=until, **details)
+
+
 def chain(transfers: Iterable[Transfer]) -> list[Transfer]:
     chain = list(transfers)
     for index, transfer in enumerate(chain[:-1]):
@@ -300,7 +321,7 @@ def lookup(name: str, record: type[R], ids: Iterable[int], read: str) -> Call[li
 
     events: list[str] = [str(checked_int("ids", id)) for id in _checked_list("ids", ids)]
     call = Call("POST", f"/v1/{name}/lookup?read={read}", parse, {"ids": events})
-    if record is Account and len(events) <= _BATCHED_MAX:
+    if record is Account and len(events) <= BATCHED_MAX:
         call.lane = Lane.LOOKUPS
         call.events = events
         call.share = list

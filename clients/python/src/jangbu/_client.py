@@ -14,6 +14,7 @@ from ._calls import Call, Filter
 from ._codec import ALL
 from ._records import Account, BalanceAt, Created, Events, Transfer
 from ._request import Ticket
+from ._transactions import Transactions
 
 T = TypeVar("T")
 
@@ -32,6 +33,10 @@ class Client(BaseClient):
         later ones with `Unavailable`.
         """
         self._dispatcher().close()
+
+    def transactions(self, ledger: int) -> Transactions:
+        """Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger."""
+        return Transactions(ledger, self._read, self._call)
 
     def create_account(self, account: Account) -> Created:
         """Creates an account, or finds that it exists."""
@@ -79,6 +84,26 @@ class Client(BaseClient):
         """Makes all of the transfers or none: sets the flag `linked` on all but the last."""
         return self.create_transfers(_calls.chain(transfers))
 
+    def close_period(
+        self,
+        id: int,
+        *,
+        closed_until: datetime | int,
+        account: int,
+        against: int,
+        ledger: int,
+        code: int,
+        **details: Any,
+    ) -> Created:
+        """Closes a ledger's books up to a past time, inclusive: no later step can be effective at or before that time.
+
+        This is a control transfer, which needs the role `controller`, and moves no money.
+
+        closed_until: a `datetime` with a time zone, or nanoseconds since 1970.
+        account, against: any two accounts of the ledger, whose statements show the transfer.
+        """
+        return self.create_transfer(_calls.close_period(id, closed_until, account, against, ledger, code, details))
+
     def get_account(self, id: int) -> Account | None:
         """Returns the account with its balances, or `None`."""
         return self._call(_calls.get("account", Account, id, self._read))
@@ -111,7 +136,7 @@ class Client(BaseClient):
         """Yields an account's statement: its transfers, each with `balance_after`.
 
         The filters are `since` and `until` (a `datetime` with a time zone, or nanoseconds since 1970), `reversed`,
-        `side` (`debit` or `credit`), and `control` (only freezes, unfreezes and changes of a limit).
+        `side` (`debit` or `credit`), and `control` (only freezes, unfreezes, new limits and closed periods).
         """
         return self._list(_calls.statement(id, limit, filters, self._read))
 

@@ -239,7 +239,10 @@ def _outcome(node: Node, call: Call[Any], status: int, content_type: str, conten
     # 422 with results: every event was refused.
     if status in (200, 201) or (status == 422 and "results" in body):
         return call.parse(body)
-    if body.get("id") != call.id_in_path():
+    # The problem of a refused step is also the step's result, whose status is in `reason`.
+    if call.is_step and body.get("done") == "not_by_this_call":
+        return call.parse({**body, "status": body["reason"]})
+    if body.get("id") != call.id_in_path() or body.get("transaction_id") != call.transaction_id:
         raise ValueError("the error is of another request")
     return _error(node, status, content_type, body)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import fields
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from functools import cache
 from typing import Any, Callable, ClassVar, TypeVar
 
@@ -18,12 +18,12 @@ from ._schema import BITS, TEXT_BYTES_MAX, Status
 R = TypeVar("R", bound="Record")
 Decoders = Mapping[str, Callable[[Any], object]]
 
-#: This amount posts or refunds all that is left. In a balancing transfer, it moves as much as there is.
+#: This amount posts, captures or refunds all that is left. In an item or a balancing transfer, it moves all there is.
 ALL = 2**128 - 1
 
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 #: The flags of the transfers that need no amount.
-_WITHOUT_AMOUNT = {"void_pending_transfer", "freezing", "unfreezing", "setting_limit"}
+_WITHOUT_AMOUNT = {"void_pending_transfer", "freezing", "unfreezing", "setting_limit", "closing_period"}
 #: All timestamps lie between these times. A `datetime` beyond them may overflow when it is converted to UTC.
 _EARLIEST = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _LATEST = datetime(9999, 1, 1, tzinfo=timezone.utc)
@@ -98,6 +98,9 @@ class TransferBase(Record):
                 raise InvalidRequest("limit", "is not set; with `setting_limit`, set it even if it is 0")
         elif "limit" in body:
             raise InvalidRequest("limit", "needs the flag `setting_limit`")
+
+        if "closed_until" in body and "closing_period" not in flags:
+            raise InvalidRequest("closed_until", "needs the flag `closing_period`")
         return body
 
 
@@ -110,6 +113,17 @@ class CreatedBase(Record):
     def succeeded(self) -> bool:
         """Whether the account or the transfer is in the ledger: the status is `created` or `exists`."""
         return self.status in (Status.CREATED, Status.EXISTS)
+
+
+class StepResultBase(Record):
+    """The hand-written methods of `StepResult`."""
+
+    items: Sequence[Any]
+
+    @property
+    def amounts(self) -> dict[str, int]:
+        """The amount that the step has paid, held, captured, released or refunded, by the name of each item."""
+        return {item.name: item.amount for item in self.items}
 
 
 @cache
@@ -150,7 +164,7 @@ def checked_text(name: str, value: object) -> str:
 
 
 def checked_time(name: str, value: object) -> str:
-    """Returns a time for a URL. A `datetime` is sent in RFC 3339, because the number 0 would mean no bound."""
+    """Returns a time for a URL or a step. A `datetime` is sent in RFC 3339, because 0 would mean no bound."""
     if not isinstance(value, datetime):
         expected = "must be a datetime with a time zone, or an int of nanoseconds since 1970"
         if not isinstance(value, int) or isinstance(value, bool):
@@ -164,6 +178,14 @@ def checked_time(name: str, value: object) -> str:
         raise InvalidRequest(name, "must have a time zone")
     clamped = min(max(value, _EARLIEST), _LATEST)
     return clamped.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+
+
+def checked_nanoseconds(name: str, value: object) -> int:
+    """Returns a time as nanoseconds since 1970, for a field of a record."""
+    text = checked_time(name, value)
+    if isinstance(value, datetime):
+        return (value - _EARLIEST) // timedelta(microseconds=1) * 1000
+    return int(text)
 
 
 def decode_cursor(value: object) -> str:

@@ -32,12 +32,13 @@ from typing import Any
 from ._calls import SEND_ALONE, Lane
 from ._cluster import Absent, Cluster
 from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
-from ._refused import Refused
+from ._refused import AlreadyBooked, Refused
 from ._request import Request, Ticket
 from ._schema import AT_LIMIT, Reason
 
-#: The most events of a batch: with full text, its body stays far below the 4 MiB that a node takes.
-_BATCH_EVENTS_MAX = 1000
+#: The most events of a batch, in each lane that has batches. A node takes 127 steps, and a body of 4 MiB, which is far
+#: more than 1,000 transfers with full text.
+_BATCH_EVENTS_MAX = {Lane.PAYMENTS: 127, Lane.TRANSFERS: 1000, Lane.LOOKUPS: 1000}
 #: The `retry_after` of the client's own `Overloaded`, in seconds: the time of several requests.
 _RETRY_AFTER = 0.1
 #: How long an idle worker stays, in seconds, so that a client that is never closed leaves no threads.
@@ -62,6 +63,7 @@ class Dispatcher:
         self._connections_max = connections_max
         self._queue_max = queue_max
         self._requests_max = {
+            Lane.PAYMENTS: batches_max,
             Lane.TRANSFERS: batches_max,
             Lane.LOOKUPS: batches_max,
             Lane.ALONE: connections_max,
@@ -234,10 +236,10 @@ class Dispatcher:
         first, _ = waiting.popitem(last=False)
         tickets = [first]
         event_count = len(first.call.events)
-        is_batched = first.call.lane in (Lane.TRANSFERS, Lane.LOOKUPS)
+        is_batched = first.call.lane in _BATCH_EVENTS_MAX
         while is_batched and waiting:
             event_count += len(_first(waiting).call.events)
-            if event_count > _BATCH_EVENTS_MAX:
+            if event_count > _BATCH_EVENTS_MAX[first.call.lane]:
                 break
             ticket, _ = waiting.popitem(last=False)
             tickets.append(ticket)
@@ -378,10 +380,10 @@ def _final_outcome(ticket: Ticket, outcome: Any) -> Any:
     """Returns what the caller gets, given the last attempt's outcome and what earlier attempts may have done."""
     if isinstance(outcome, Absent) and ticket.call.is_optional:
         return None
-    if not isinstance(outcome, Error):
+    if not isinstance(outcome, Error) or isinstance(outcome, AlreadyBooked):
         return outcome
 
-    is_write_in_doubt = ticket.in_doubt and bool(ticket.call.ids)
+    is_write_in_doubt = ticket.in_doubt and ticket.call.is_write
     if not is_write_in_doubt:
         if ticket.wrong_cluster and isinstance(outcome, (Unavailable, Overloaded)):
             return NotAllowed(Reason.WRONG_CLUSTER, ticket.wrong_cluster)
@@ -395,7 +397,7 @@ def _final_outcome(ticket: Ticket, outcome: Any) -> Any:
     message = getattr(outcome, "detail", str(outcome))
     if ticket.wrong_cluster and ticket.wrong_cluster not in message:
         message += f"; {ticket.wrong_cluster}"
-    unknown = OutcomeUnknown(ticket.call.ids, message)
+    unknown = OutcomeUnknown(ticket.call.ids, message, ticket.call.transaction_id)
     unknown.__cause__ = outcome.__cause__
     return unknown
 

@@ -1,4 +1,4 @@
-"""Errors of a call, divided by what the caller can do next. Not here: `Refused` (`_refused.py`)."""
+"""Errors of a call, divided by what the caller can do next. Not here: those of the rules (`_refused.py`)."""
 
 from __future__ import annotations
 
@@ -65,9 +65,10 @@ class Unavailable(Error):
 
 class OutcomeUnknown(Error):
     """The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
-    money twice. A new id may.
+    money twice. A new id may. A step of a transaction has its `transaction_id`, and no `ids`.
     """
 
-    def __init__(self, ids: Sequence[int], message: str):
+    def __init__(self, ids: Sequence[int], message: str, transaction_id: str | None = None):
         super().__init__(f"the outcome is unknown ({message}): repeat the call with the same id, never with a new one")
         self.ids = ids
+        self.transaction_id = transaction_id

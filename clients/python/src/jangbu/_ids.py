@@ -1,13 +1,20 @@
-"""Time-ordered ids: 48 bits of milliseconds, 80 random bits.
+"""Makes ids: time-ordered ones, and the ids of accounts from an application's own keys.
 
-They sort by the time they were made. Within a generator each is above the one before, even if the clock jumps back.
+A time-ordered id has 48 bits of milliseconds and 80 random bits. Within a generator each is above the one before, even
+if the clock jumps back.
 """
 
+import hmac
 import os
 import threading
 import time
 from typing import Callable
 
+from ._codec import checked_int, checked_text
+from ._errors import InvalidRequest
+
+#: A shorter secret could be guessed from an id whose key is known.
+_SECRET_BYTES_MIN = 16
 _RANDOM_BITS = 80
 _MILLISECONDS_MAX = (1 << 48) - 1
 
@@ -41,3 +48,18 @@ class IdGenerator:
                 # A random step, so that the next id can't be guessed, and two generators with equal ids diverge.
                 self._last += 1 + int.from_bytes(self._randomness(4), "big")
             return self._last
+
+
+def account_id(secret: bytes, ledger: int, key: str) -> int:
+    """Returns the id of the account that an application calls `key`, such as `rider:1`, in every library alike.
+
+    Without the secret, no other client can predict the id and take it first. The secret must have at least 16 random
+    bytes, and must never change.
+    """
+    if not isinstance(secret, bytes) or len(secret) < _SECRET_BYTES_MIN:
+        raise InvalidRequest("secret", f"must be of the type bytes, and have at least {_SECRET_BYTES_MIN} of them")
+    ledger_bytes = checked_int("ledger", ledger, 32).to_bytes(4, "big")
+    message = b"jangbu account id v1\0" + ledger_bytes + checked_text("key", key).encode()
+    hashed = int.from_bytes(hmac.digest(secret, message, "sha256")[:16], "big")
+    # With bit 127 set and bit 126 cleared, the id is neither 0, nor the maximum, nor reserved.
+    return (hashed | (1 << 127)) & ~(1 << 126)

@@ -132,6 +132,42 @@ class Hold(_codec.Record):
 
 
 @dataclass(frozen=True)
+class Leg(_codec.Record):
+    """The place of a transfer in its transaction."""
+
+    #: The application's id for the transaction, which is unique within the ledger.
+    transaction_id: str
+    #: The step is `pay`, `hold`, `capture`, `void` or `refund`.
+    step: str
+    #: The name of the item that the leg belongs to.
+    item: str
+    #: The role is `source` or `split`. A leg that posts, voids or refunds another leg has that leg's role.
+    role: str
+    #: The leg's position among the legs of its step, from 0.
+    index: int
+    #: The number of legs of the step.
+    count: int
+    #: The time at which the step counts in reports, in nanoseconds since 1970.
+    effective_at: int
+    #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
+    refund_id: str | None = None
+    #: Only the first leg has the step's fingerprint.
+    fingerprint: str | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "transaction_id": str,
+        "step": str,
+        "refund_id": str,
+        "item": str,
+        "role": str,
+        "index": int,
+        "count": int,
+        "effective_at": int,
+        "fingerprint": str,
+    }
+
+
+@dataclass(frozen=True)
 class Transfer(_codec.TransferBase):
     """A transfer of money from the debit account to the credit account."""
 
@@ -149,7 +185,7 @@ class Transfer(_codec.TransferBase):
     #: The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave it out.
     code: int = 0
     #: What the transfer does, such as `pending`, `post_pending_transfer`, `void_pending_transfer` or `refund`. A
-    #: control transfer has `freezing`, `unfreezing` or `setting_limit`.
+    #: control transfer has `freezing`, `unfreezing`, `setting_limit` or `closing_period`.
     flags: Sequence[str] = ()
     #: The pending transfer that a post or a void resolves. It must be 0 in other transfers.
     pending_id: int = 0
@@ -157,7 +193,7 @@ class Transfer(_codec.TransferBase):
     timeout: int = 0
     #: The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
     user_data_128: int = 0
-    #: The client may use these 64 bits freely. 0 means none.
+    #: The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`.
     user_data_64: int = 0
     #: The client may use these 32 bits freely. 0 means none.
     user_data_32: int = 0
@@ -173,6 +209,11 @@ class Transfer(_codec.TransferBase):
     #: The debit account's new overdraft limit, which may be 0. It is required with the flag `setting_limit`, and must
     #: be absent without that flag.
     limit: int | None = None
+    #: The past time up to which the ledger's books are closed, inclusive. It is required with the flag
+    #: `closing_period`, and must be absent without that flag.
+    closed_until: int | None = None
+    #: The transfer's place in its transaction. It is present only if a step booked the transfer.
+    leg: Leg | None = None
     #: What became of a pending transfer. It is present only if the transfer is looked up alone.
     pending: Hold | None = None
     #: The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up alone.
@@ -183,6 +224,7 @@ class Transfer(_codec.TransferBase):
     balance_after: int | None = None
 
     _SET_BY_LEDGER = (
+        "leg",
         "pending",
         "refunded",
         "refunds",
@@ -198,6 +240,7 @@ class Transfer(_codec.TransferBase):
         "closing_debit",
         "closing_credit",
         "imported",
+        "closing_period",
         "unfreezing",
         "freezing",
         "setting_limit",
@@ -221,6 +264,8 @@ class Transfer(_codec.TransferBase):
         "timestamp": int,
         "original_id": int,
         "limit": int,
+        "closed_until": int,
+        "leg": Leg.from_json,
         "pending": Hold.from_json,
         "refunded": int,
         "refunds": lambda values: tuple(map(Transfer.from_json, values)),
@@ -250,6 +295,144 @@ class Created(_codec.CreatedBase):
 
 
 @dataclass(frozen=True)
+class ItemAmount(_codec.Record):
+    """What a step paid, held, captured, released or refunded for one item."""
+
+    #: The name of the item.
+    name: str
+    #: The amount in the ledger's smallest unit.
+    amount: int
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "name": str,
+        "amount": int,
+    }
+
+
+@dataclass(frozen=True)
+class StepRefusal(_codec.Record):
+    """The stored refusal of an attempt. No attempt up to this one will ever be booked."""
+
+    #: The status with which the attempt was refused.
+    cause: str
+    #: The attempt that was refused. It is absent if the refusal is final, because the transaction was voided first.
+    attempt: int | None = None
+    #: The attempt to send to have the step decided again. It is absent if no attempt is left.
+    next_attempt: int | None = None
+    #: The name of the item, if the cause lies in one item.
+    item: str | None = None
+    #: The account, if the cause lies in one account.
+    account_id: int | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "cause": str,
+        "attempt": int,
+        "next_attempt": int,
+        "item": str,
+        "account_id": int,
+    }
+
+
+@dataclass(frozen=True)
+class StepResult(_codec.StepResultBase):
+    """The result of one step of a transaction."""
+
+    #: The ledger of the transaction and of all its accounts.
+    ledger: int
+    #: The application's id for the transaction, which is unique within the ledger.
+    transaction_id: str
+    #: The step is `pay`, `hold`, `capture`, `void` or `refund`.
+    step: str
+    #: `created` and `exists` mean that the step took effect as it was sent. `StepStatus` lists the other statuses.
+    status: str
+    #: Whether the step's key has legs. They may be a hold's: money has moved only if `state` is posted.
+    booked: bool
+    #: What the legs paid, held, captured, released or refunded for each item.
+    items: Sequence[ItemAmount]
+    #: The transfers that are booked under the step's key, by this request or by an earlier one.
+    legs: Sequence[Transfer]
+    #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
+    refund_id: str | None = None
+    #: The transaction's present state. It is absent if the transaction is neither paid, held nor voided.
+    state: str | None = None
+    #: The stored refusal. With `attempt_already_refused` it is the earlier refusal.
+    refusal: StepRefusal | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "ledger": int,
+        "transaction_id": str,
+        "step": str,
+        "refund_id": str,
+        "status": str,
+        "booked": bool,
+        "state": str,
+        "items": lambda values: tuple(map(ItemAmount.from_json, values)),
+        "legs": lambda values: tuple(map(Transfer.from_json, values)),
+        "refusal": StepRefusal.from_json,
+    }
+
+
+@dataclass(frozen=True)
+class ItemTotal(_codec.Record):
+    """An item's amount, and the sum of all its refunds."""
+
+    #: The name of the item.
+    name: str
+    #: The amount that was paid, captured or held.
+    amount: int
+    #: The sum of all refunds of the item.
+    refunded: int
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "name": str,
+        "amount": int,
+        "refunded": int,
+    }
+
+
+@dataclass(frozen=True)
+class BookedStep(_codec.Record):
+    """A step that was booked."""
+
+    #: The step is `pay`, `hold`, `capture`, `void` or `refund`.
+    step: str
+    #: The transfers that the step booked, in order.
+    legs: Sequence[Transfer]
+    #: The application's id for the refund, which is unique within the transaction. Only a refund has it.
+    refund_id: str | None = None
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "step": str,
+        "refund_id": str,
+        "legs": lambda values: tuple(map(Transfer.from_json, values)),
+    }
+
+
+@dataclass(frozen=True)
+class Transaction(_codec.Record):
+    """A transaction's state and sums, with its steps."""
+
+    #: The ledger of the transaction and of all its accounts.
+    ledger: int
+    #: The application's id for the transaction, which is unique within the ledger.
+    transaction_id: str
+    #: The state is `held`, `posted`, `voided` or `expired`.
+    state: str
+    #: The items of the payment or capture, or else those of the hold.
+    items: Sequence[ItemTotal]
+    #: The steps in the order of booking.
+    steps: Sequence[BookedStep]
+
+    _DECODERS: ClassVar[_codec.Decoders] = {
+        "ledger": int,
+        "transaction_id": str,
+        "state": str,
+        "items": lambda values: tuple(map(ItemTotal.from_json, values)),
+        "steps": lambda values: tuple(map(BookedStep.from_json, values)),
+    }
+
+
+@dataclass(frozen=True)
 class ChangeEvent(_codec.Record):
     """A change of balances, with both accounts as it left them."""
 
@@ -265,7 +448,8 @@ class ChangeEvent(_codec.Record):
     debit_account: Account
     #: The credit account after the change.
     credit_account: Account
-    #: Whether the next event that the caller may see belongs to the same linked chain.
+    #: Whether the next event that the caller may see belongs to the same linked chain, step, or expiry of a held
+    #: transaction.
     continues: bool
 
     _DECODERS: ClassVar[_codec.Decoders] = {

@@ -1,6 +1,6 @@
-"""The error of a call that the ledger's rules refuse, and the advice for each status.
+"""The errors of a call that the ledger's rules refuse, and the advice for each status.
 
-This error carries records, so it is apart from `_errors.py`, which the records import.
+These errors carry records, so they are apart from `_errors.py`, which the records import.
 """
 
 from __future__ import annotations
@@ -8,8 +8,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ._errors import Error
-from ._records import Created
+from ._records import Created, StepResult
 from ._schema import AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status
+
+#: These causes name a state that a transaction never leaves, so no attempt can succeed.
+_FINAL_STATES = (Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED)
 
 
 class Refused(Error):
@@ -19,10 +22,65 @@ class Refused(Error):
     are in the ledger.
     """
 
-    def __init__(self, status: str, message: str, results: Sequence[Created] = ()):
-        super().__init__(f"refused ({status}): {message}; {_advice(status)}")
+    def __init__(self, status: str, message: str, results: Sequence[Created] = (), advice: str = ""):
+        super().__init__(f"refused ({status}): {message}; {advice or _advice(status)}")
         self.status = status
         self.results = results
+
+
+class StepRefused(Refused):
+    """The ledger refuses a step of a transaction, and will refuse every repetition of this attempt."""
+
+    def __init__(self, result: StepResult, cause: str):
+        stored = result.refusal
+        #: Why the step is refused. With the status `attempt_already_refused`, this is the earlier refusal's status.
+        self.cause = cause
+        #: The name of the item, if the cause lies in one item.
+        self.item = stored.item if stored else None
+        #: The id of the account, if the cause lies in one account.
+        self.account_id = stored.account_id if stored else None
+        #: The `attempt` with which the step is decided again, or `None` if the refusal is final.
+        self.next_attempt = stored.next_attempt if stored else None
+        #: The transaction's state, or `None` if it was never paid, held or voided.
+        self.state = result.state
+
+        message = _described(result)
+        if self.item:
+            message += f", item {self.item}"
+        if self.account_id:
+            message += f", account {self.account_id}"
+        if result.step == "pay" and cause == Status.TRANSACTION_HELD:
+            advice = "the id belongs to an open hold, and nothing is paid: capture or void it"
+        elif stored and self.next_attempt and cause not in _FINAL_STATES:
+            advice = (
+                f"the refusal is stored for attempt {stored.attempt}: "
+                f"to try again on purpose, keep the id and send the attempt {self.next_attempt}"
+            )
+        else:
+            advice = "no further attempt can succeed"
+        # The message names the cause, because the status may be `exists`.
+        super().__init__(cause, message, advice=advice)
+        self.status = result.status
+
+
+class HoldEnded(StepRefused):
+    """A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id."""
+
+
+class AlreadyBooked(Error):
+    """An earlier call has booked this step with other arguments, and `result` has what that call booked.
+
+    This is no kind of `Refused`: an application that reported a failure would make its customer pay again.
+    Take what was paid from `get`: the result may be that of a hold that was captured for less.
+    """
+
+    def __init__(self, result: StepResult):
+        super().__init__(f"already booked with another body: {_described(result)}; don't book it again under a new id")
+        self.result = result
+
+
+def _described(result: StepResult) -> str:
+    return f"the step `{result.step}` of the transaction {result.transaction_id}"
 
 
 def refusal(status: str, detail: str) -> Refused:

@@ -13,7 +13,8 @@ import time
 from collections import Counter
 from typing import Any, Protocol
 
-from ._calls import Call, batch
+from . import _steps
+from ._calls import Call, Lane, batch
 from ._errors import Error
 from ._node import Node
 
@@ -134,10 +135,17 @@ class Request:
                 ticket.error = None
             if not self._sealed:
                 self.tickets = tickets
-                calls = [ticket.call for ticket in tickets]
-                self._sealed = batch(calls, self._dispatcher.read) if len(calls) > 1 else calls[0]
+                self._sealed = self._joined([ticket.call for ticket in tickets])
             self._sent_count += 1
             return self._sealed
+
+    def _joined(self, calls: list[Call[Any]]) -> Call[Any]:
+        """Returns one call that carries all of these calls."""
+        if len(calls) == 1:
+            return calls[0]
+        if self.lane is Lane.PAYMENTS:
+            return _steps.batch(calls)
+        return batch(calls, self._dispatcher.read)
 
     def unseal(self) -> None:
         """Takes back the last `seal`, because the node has refused the request for its cluster id."""

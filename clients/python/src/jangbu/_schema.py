@@ -17,6 +17,7 @@ BITS = {
     "timeout": 32,
     "original_id": 128,
     "limit": 128,
+    "closed_until": 64,
 }
 
 #: The most bytes of UTF-8 in each text of a request.
@@ -37,6 +38,7 @@ BURNING = (
     "credit_account_not_found",
     "pending_transfer_not_found",
     "original_not_found",
+    "closed_until_must_be_past",
     "debit_account_already_closed",
     "credit_account_already_closed",
     "debit_account_frozen",
@@ -56,6 +58,7 @@ CONFLICTING = (
     "exists_with_different_credit_account_id",
     "exists_with_different_amount",
     "exists_with_different_limit",
+    "exists_with_different_closed_until",
     "exists_with_different_user_data_128",
     "exists_with_different_user_data_64",
     "exists_with_different_user_data_32",
@@ -104,13 +107,18 @@ class Reason:
 
 
 class Status:
-    """The statuses in the results of accounts and transfers."""
+    """The statuses in the results of accounts, transfers and steps."""
 
     ACCOUNT_HAS_NO_LIMIT = "account_has_no_limit"
+    ACCOUNT_NOT_FOUND = "account_not_found"
     ACCOUNT_NOT_FREEZABLE = "account_not_freezable"
     ACCOUNTS_MUST_BE_DIFFERENT = "accounts_must_be_different"
     ACCOUNTS_MUST_HAVE_THE_SAME_LEDGER = "accounts_must_have_the_same_ledger"
     AMOUNT_MUST_BE_ZERO = "amount_must_be_zero"
+    ATTEMPT_ALREADY_REFUSED = "attempt_already_refused"
+    BELONGS_TO_TRANSACTION = "belongs_to_transaction"
+    CLOSED_UNTIL_MUST_ADVANCE = "closed_until_must_advance"
+    CLOSED_UNTIL_MUST_BE_PAST = "closed_until_must_be_past"
     CLOSING_TRANSFER_MUST_BE_PENDING = "closing_transfer_must_be_pending"
     CODE_MUST_NOT_BE_ZERO = "code_must_not_be_zero"
     CREATED = "created"
@@ -128,12 +136,16 @@ class Status:
     DEBIT_ACCOUNT_NOT_FROZEN = "debit_account_not_frozen"
     DEBITS_PENDING_MUST_BE_ZERO = "debits_pending_must_be_zero"
     DEBITS_POSTED_MUST_BE_ZERO = "debits_posted_must_be_zero"
+    EFFECTIVE_AT_BEFORE_PAYMENT = "effective_at_before_payment"
+    EFFECTIVE_AT_IN_FUTURE = "effective_at_in_future"
     EXCEEDS_CREDITS = "exceeds_credits"
     EXCEEDS_DEBITS = "exceeds_debits"
     EXCEEDS_PENDING_TRANSFER_AMOUNT = "exceeds_pending_transfer_amount"
     EXCEEDS_REFUNDABLE_AMOUNT = "exceeds_refundable_amount"
     EXISTS = "exists"
     EXISTS_WITH_DIFFERENT_AMOUNT = "exists_with_different_amount"
+    EXISTS_WITH_DIFFERENT_BODY = "exists_with_different_body"
+    EXISTS_WITH_DIFFERENT_CLOSED_UNTIL = "exists_with_different_closed_until"
     EXISTS_WITH_DIFFERENT_CODE = "exists_with_different_code"
     EXISTS_WITH_DIFFERENT_CREDIT_ACCOUNT_ID = "exists_with_different_credit_account_id"
     EXISTS_WITH_DIFFERENT_DEBIT_ACCOUNT_ID = "exists_with_different_debit_account_id"
@@ -149,6 +161,7 @@ class Status:
     EXISTS_WITH_DIFFERENT_USER_DATA_64 = "exists_with_different_user_data_64"
     FLAGS_ARE_MUTUALLY_EXCLUSIVE = "flags_are_mutually_exclusive"
     ID_ALREADY_FAILED = "id_already_failed"
+    ID_IS_RESERVED = "id_is_reserved"
     ID_MUST_NOT_BE_INT_MAX = "id_must_not_be_int_max"
     ID_MUST_NOT_BE_ZERO = "id_must_not_be_zero"
     IMPORTED_EVENT_EXPECTED = "imported_event_expected"
@@ -159,6 +172,8 @@ class Status:
     IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_CREDIT_ACCOUNT = "imported_event_timestamp_must_postdate_credit_account"
     IMPORTED_EVENT_TIMESTAMP_MUST_POSTDATE_DEBIT_ACCOUNT = "imported_event_timestamp_must_postdate_debit_account"
     IMPORTED_EVENT_TIMESTAMP_OUT_OF_RANGE = "imported_event_timestamp_out_of_range"
+    ITEM_NOT_FOUND = "item_not_found"
+    ITEMS_DIFFER = "items_differ"
     LEDGER_MUST_NOT_BE_ZERO = "ledger_must_not_be_zero"
     LINKED_EVENT_CHAIN_OPEN = "linked_event_chain_open"
     LINKED_EVENT_FAILED = "linked_event_failed"
@@ -190,9 +205,19 @@ class Status:
     PENDING_TRANSFER_HAS_DIFFERENT_LEDGER = "pending_transfer_has_different_ledger"
     PENDING_TRANSFER_NOT_FOUND = "pending_transfer_not_found"
     PENDING_TRANSFER_NOT_PENDING = "pending_transfer_not_pending"
+    PERIOD_CLOSED = "period_closed"
     QUOTA_EXCEEDED = "quota_exceeded"
     RESERVED_FIELD = "reserved_field"
     RESERVED_FLAG = "reserved_flag"
+    SKIPPED = "skipped"
+    SOURCES_INSUFFICIENT = "sources_insufficient"
+    SPLITS_EXCEED_AMOUNT = "splits_exceed_amount"
     TIMEOUT_RESERVED_FOR_PENDING_TRANSFER = "timeout_reserved_for_pending_transfer"
     TIMESTAMP_MUST_BE_ZERO = "timestamp_must_be_zero"
+    TOO_MANY_LEGS = "too_many_legs"
+    TRANSACTION_EXPIRED = "transaction_expired"
+    TRANSACTION_HELD = "transaction_held"
+    TRANSACTION_NOT_FOUND = "transaction_not_found"
+    TRANSACTION_POSTED = "transaction_posted"
+    TRANSACTION_VOIDED = "transaction_voided"
     TRANSFER_MUST_HAVE_THE_SAME_LEDGER_AS_ACCOUNTS = "transfer_must_have_the_same_ledger_as_accounts"

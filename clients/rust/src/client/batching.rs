@@ -35,7 +35,9 @@ use std::{
     time::Duration,
 };
 
-use jangbu_ledger::{Account, AccountId, CreateTransferStatus, Transfer, TransferFlags};
+use jangbu_ledger::{
+    Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Step, StepKind, StepResult, Transfer, TransferFlags,
+};
 use jangbu_proto::{batch::EVENTS_MAX, reason};
 use tokio::{
     sync::{Semaphore, oneshot},
@@ -44,7 +46,7 @@ use tokio::{
 };
 
 use crate::{
-    Client, ClientError, Created, Read,
+    AppliedAt, Client, ClientError, Created, Read,
     attempts::Kind,
     retry::{Reply, overloaded},
 };
@@ -61,7 +63,7 @@ const LATE: Duration = Duration::from_millis(100);
 /// calls would save little.
 const CALL_ITEMS_MAX: usize = 16;
 
-/// The most calls of a batch, so that it fits into one request.
+/// The most calls of a batch of transfers or ids, so that it fits into one request.
 const CALLS_MAX: usize = EVENTS_MAX / CALL_ITEMS_MAX;
 
 /// The lowest limit on the calls of a batch. With fewer calls, a request costs more than its transfers.
@@ -79,15 +81,20 @@ const YIELDS_MAX: usize = 8;
 
 type Outcome<R> = Result<R, ClientError>;
 
-/// A transfer to create, or the id of an account to look up.
+/// A transfer to create, a step to book, or the id of an account to look up.
 pub(crate) trait Item: Clone + Send + Sync + 'static {
     /// The reply to a request.
     type Reply: Send + 'static;
 
-    fn id(&self) -> u128;
+    /// The most calls of a batch, so that it fits into one request.
+    const CALLS_MAX: usize = CALLS_MAX;
 
-    /// Whether the results of a call and those of the rest of its request don't depend on each other.
-    fn are_independent(items: &[Self]) -> bool;
+    /// Returns the id by which an unknown outcome names the item, if the item has a numeric id.
+    fn id(&self) -> Option<u128>;
+
+    /// Returns whether a small call may share a request. For that, the call's results and those of the rest of the
+    /// request must not depend on each other.
+    fn can_be_batched(items: &[Self]) -> bool;
 
     fn send(client: &Client, kind: Kind, items: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send;
 
@@ -98,11 +105,11 @@ pub(crate) trait Item: Clone + Send + Sync + 'static {
 impl Item for Transfer {
     type Reply = Reply<Created<CreateTransferStatus>>;
 
-    fn id(&self) -> u128 {
-        self.id.0
+    fn id(&self) -> Option<u128> {
+        Some(self.id.0)
     }
 
-    fn are_independent(transfers: &[Self]) -> bool {
+    fn can_be_batched(transfers: &[Self]) -> bool {
         // An open chain would go on in the next call.
         let is_chain_closed = transfers.last().is_some_and(|last| !last.flags.contains(TransferFlags::LINKED));
         // The first transfer of a request decides whether all of its transfers are imported.
@@ -126,14 +133,41 @@ impl Item for Transfer {
     }
 }
 
+impl Item for Step {
+    type Reply = Reply<(AppliedAt, Vec<StepResult>)>;
+
+    const CALLS_MAX: usize = STEPS_MAX;
+
+    fn id(&self) -> Option<u128> {
+        None
+    }
+
+    fn can_be_batched(steps: &[Self]) -> bool {
+        // Other steps have another priority, count against a quota, or read the disk, which would affect their batch.
+        matches!(steps, [step] if step.kind() == StepKind::Pay && step.imported.is_none())
+    }
+
+    fn send(client: &Client, _: Kind, steps: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
+        client.create_steps_now(steps)
+    }
+
+    fn split_off(reply: &mut Self::Reply, steps: &[Self]) -> Self::Reply {
+        let (at, results) = &mut reply.value;
+        let value = (*at, results.split_off(results.len() - steps.len()));
+        // The rest of the batch ends earlier by the nanoseconds that these steps take.
+        at.timestamp = at.timestamp.saturating_sub((steps.len() * LEGS_MAX) as u64);
+        Reply { value, in_doubt: reply.in_doubt }
+    }
+}
+
 impl Item for AccountId {
     type Reply = Read<Vec<Account>>;
 
-    fn id(&self) -> u128 {
-        self.0
+    fn id(&self) -> Option<u128> {
+        Some(self.0)
     }
 
-    fn are_independent(_: &[Self]) -> bool {
+    fn can_be_batched(_: &[Self]) -> bool {
         true
     }
 
@@ -213,7 +247,7 @@ impl<T: Item> Batcher<T> {
             slots,
             is_late: AtomicBool::new(false),
             has_excess: AtomicBool::new(false),
-            calls_max: AtomicUsize::new(CALLS_MAX),
+            calls_max: AtomicUsize::new(T::CALLS_MAX),
             queue: Mutex::new(queue),
         })
     }
@@ -223,7 +257,7 @@ impl<T: Item> Batcher<T> {
     /// A call that stays in the queue for too long fails with [`ClientError::Overloaded`], and is never sent.
     pub(crate) async fn call(self: &Arc<Self>, client: &Client, items: &[T]) -> Outcome<T::Reply> {
         let is_small = (1..=CALL_ITEMS_MAX).contains(&items.len());
-        if !is_small || !T::are_independent(items) || !client.is_batching() {
+        if !is_small || !T::can_be_batched(items) || !client.is_batching() {
             // Boxed, so that the future of a small call is small.
             return Box::pin(T::send(client, self.kind, items)).await;
         }
@@ -377,7 +411,7 @@ impl<T: Item> Batcher<T> {
     /// Yields, so that the callers that were just answered can join the next batch. Many of them call again at once.
     /// Without this wait, two batches of half the size would alternate.
     async fn let_callers_return(&self) {
-        let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= CALLS_MAX;
+        let is_complete = |queue: &Queue<T>| queue.returning_count == 0 || queue.calls.len() >= T::CALLS_MAX;
         for _ in 0..YIELDS_MAX {
             if is_complete(&self.lock()) || self.is_late.load(Ordering::Relaxed) {
                 return;
@@ -392,7 +426,7 @@ impl<T: Item> Batcher<T> {
         let in_time = (calls_count as f64 * limit.div_duration_f64(took)) as usize;
         // A batch that was in time never lowers the maximum: it may just have been small.
         let calls_max = if took > limit { in_time } else { in_time.max(self.calls_max.load(Ordering::Relaxed)) };
-        self.calls_max.store(calls_max.clamp(CALLS_MIN, CALLS_MAX), Ordering::Relaxed);
+        self.calls_max.store(calls_max.clamp(CALLS_MIN, T::CALLS_MAX), Ordering::Relaxed);
     }
 
     /// Takes the newest calls that can be sent together, in their order of arrival, and drops abandoned calls. If calls
@@ -437,7 +471,7 @@ fn may_be_caused_by_one_call(error: &ClientError) -> bool {
 }
 
 fn unknown<T: Item>(items: &[T], message: &str) -> ClientError {
-    ClientError::OutcomeUnknown { ids: items.iter().map(T::id).collect(), message: message.to_owned() }
+    ClientError::OutcomeUnknown { ids: items.iter().filter_map(T::id).collect(), message: message.to_owned() }
 }
 
 #[cfg(test)]

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_ledger::{AccountFlags, CreateAccountStatus, CreateTransferStatus, TransferFlags};
+use jangbu_ledger::{
+    AccountFlags, CreateAccountStatus, CreateTransferStatus, LegRole, StepKind, StepStatus, TransactionState,
+    TransferFlags,
+};
 use jangbu_proto::reason;
 use serde_json::Value;
 
@@ -42,6 +45,14 @@ fn transfer_statuses(is_selected: fn(CreateTransferStatus) -> bool) -> impl Iter
 fn the_document_lists_every_status() {
     assert_lists("AccountStatus", account_statuses(|_| true));
     assert_lists("TransferStatus", transfer_statuses(|_| true));
+    assert_lists("StepStatus", codes().filter_map(StepStatus::from_code).map(StepStatus::name));
+}
+
+#[test]
+fn the_document_lists_the_steps_states_and_roles_of_transactions() {
+    assert_lists("StepKind", StepKind::ALL.map(StepKind::name));
+    assert_lists("TransactionState", TransactionState::ALL.map(TransactionState::name));
+    assert_lists("Leg/properties/role", LegRole::ALL.map(LegRole::name));
 }
 
 #[test]

@@ -7,6 +7,8 @@
 //!
 //! Not here: what the operations do (`service.rs`), the records' JSON (`proto::json`).
 
+pub mod transactions;
+
 use bytes::Bytes;
 use http::{
     HeaderValue, Response, StatusCode,
@@ -24,6 +26,7 @@ use jangbu_proto::{
 };
 use serde::Serialize;
 
+use self::transactions::TransactionPath;
 use super::{
     parameters::{Parameters, Window},
     problem::Problem,
@@ -44,6 +47,8 @@ pub struct Call {
     pub context: CallContext,
     /// The id in the request's path. It is 0, and unused, if the route has no id.
     pub id: u128,
+    /// The transaction in the request's path. It is empty, and unused, if the route names no transaction.
+    pub transaction: TransactionPath,
     pub parameters: Parameters,
     pub body: Bytes,
 }
@@ -52,7 +57,7 @@ type Answer = Result<Response<Bytes>, CallError>;
 
 /// Runs the operation of a call's endpoint, and encodes the response. May block on a quorum or on the disk.
 pub async fn answer(service: &LedgerService, call: Call) -> Answer {
-    let Call { endpoint, context, id, parameters, body } = call;
+    let Call { endpoint, context, id, transaction, parameters, body } = call;
     match endpoint {
         Endpoint::CreateAccount => {
             parameters.end()?;
@@ -75,6 +80,18 @@ pub async fn answer(service: &LedgerService, call: Call) -> Answer {
             // The body is freed before the call waits, because it is larger than what admission counts.
             drop(body);
             create_many(service, &context, request).await
+        }
+        // These futures are boxed, so that other calls don't carry their state.
+        Endpoint::CreateStep(step) => {
+            parameters.end()?;
+            Box::pin(transactions::create_step(service, &context, step, transaction, body)).await
+        }
+        Endpoint::CreateSteps => {
+            parameters.end()?;
+            Box::pin(transactions::create_steps(service, &context, body)).await
+        }
+        Endpoint::GetTransaction => {
+            Box::pin(transactions::get_transaction(service, &context, parameters, transaction)).await
         }
         Endpoint::GetAccount => get_account(service, &context, parameters, id).await,
         Endpoint::GetTransfer => get_transfer(service, &context, parameters, id).await,
@@ -525,7 +542,12 @@ mod tests {
         let properties = |name: &str| fields(&schemas[name]["properties"]);
         let names = |known: &[&str]| known.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
         let account = AccountView::from(&Account::default());
-        let transfer = TransferView { limit: Some("0".into()), ..TransferView::from(&Transfer::default()) };
+        let transfer = TransferView {
+            limit: Some("0".into()),
+            closed_until: Some("0".into()),
+            leg: Some(Box::default()),
+            ..TransferView::from(&Transfer::default())
+        };
         assert_eq!(properties("NewAccount"), names(json::ACCOUNT_FIELDS));
         assert_eq!(properties("NewTransfer"), names(json::TRANSFER_FIELDS));
         assert_eq!(properties("Account"), fields(&serde_json::to_value(account).expect("JSON")));

@@ -81,7 +81,11 @@ impl Parameters {
 
     /// Returns a parameter as a number, or 0 if it isn't given.
     pub fn number<T: FromStr + Default>(&mut self, name: &'static str) -> Result<T, Malformed> {
-        Ok(self.parse(name, parse_number)?.unwrap_or_default())
+        Ok(self.optional_number(name)?.unwrap_or_default())
+    }
+
+    pub fn optional_number<T: FromStr>(&mut self, name: &'static str) -> Result<Option<T>, Malformed> {
+        self.parse(name, parse_number)
     }
 
     /// Returns a parameter as a 128-bit id, or 0 if it isn't given.
@@ -189,10 +193,15 @@ impl Parameters {
     /// Returns the URL of the next page, which is this request's URL with the window starting at `timestamp`.
     pub fn next(&self, window: &Window, timestamp: u64) -> String {
         let moved = if window.reversed { "until" } else { "since" };
+        self.url_with(moved, &bound_text(timestamp))
+    }
+
+    /// Returns this request's URL with the parameter `moved` set to a position that needs no escaping.
+    pub fn url_with(&self, moved: &str, position: &str) -> String {
         // A timeout belongs to one attempt, so it is left out. Clients add a new one.
         let others = self.read.iter().filter(|(name, _)| name != moved && name != "timeout");
         let others: String = others.map(|(name, value)| format!("{name}={}&", percent_encoded(value))).collect();
-        format!("{}?{others}{moved}={}", self.path, bound_text(timestamp))
+        format!("{}?{others}{moved}={position}", self.path)
     }
 }
 

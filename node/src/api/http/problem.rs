@@ -10,7 +10,7 @@ use http::{
     HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
-use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus};
+use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, StepResult, StepStatus, TransactionState};
 use jangbu_proto::{
     Malformed,
     reason::{self, IDS_MAX},
@@ -25,7 +25,7 @@ use crate::{
     service::{EventOutcome, EventStatus},
 };
 
-/// There is no such account, transfer or route.
+/// There is no such account, transfer, transaction or route.
 pub(super) const NOT_FOUND: &str = "NOT_FOUND";
 
 /// A client that finds no node ready may come back after this time.
@@ -92,6 +92,7 @@ fn explanation(status: EventStatus) -> &'static str {
         Transfer(Status::OriginalDiffers) => "; a refund has its original's ledger, and its accounts swapped",
         Transfer(Status::OriginalNotRefundable) => "; name a single-phase transfer, or the post of a pending one",
         Transfer(Status::ExceedsRefundableAmount) => "; GET the original for what is `refunded` already",
+        Transfer(Status::BelongsToTransaction) => "; capture, void or refund the transaction, and not one of its legs",
         Transfer(Status::DebitAccountFrozen) => "; after it is unfrozen, try with a new id",
         Account(CreateAccountStatus::ImportedEventTimestampMustNotRegress)
         | Transfer(Status::ImportedEventTimestampMustNotRegress) => {
@@ -99,6 +100,45 @@ fn explanation(status: EventStatus) -> &'static str {
         }
         _ => "",
     }
+}
+
+/// Returns a sentence that says why a step had no effect, and how to go on.
+fn step_explanation(result: &StepResult) -> String {
+    let Some(refusal) = &result.refusal else {
+        if result.is_booked()
+            && let Some(state) = result.state
+        {
+            let meaning = match state {
+                TransactionState::Posted => "GET it for what was paid and refunded",
+                TransactionState::Held => "nothing is paid yet, so capture or void it",
+                TransactionState::Voided | TransactionState::Expired => "nothing is paid or reserved",
+            };
+            return format!("another body was booked earlier, and the transaction is {}: {meaning}", state.name());
+        }
+        return format!("the step is refused: {}", result.status);
+    };
+    let mut detail = match result.status {
+        StepStatus::AttemptAlreadyRefused => {
+            format!("attempt {} was refused already: {}", refusal.attempt, refusal.cause)
+        }
+        status => format!("the rules of the ledger refuse the step: {status}"),
+    };
+    if let Some(item) = &refusal.item
+        && !item.is_empty()
+    {
+        detail += &format!(", in the item `{item}`");
+    }
+    if let Some(account_id) = refusal.account_id {
+        detail += &format!(", at the account {account_id}");
+    }
+    match refusal.next_attempt() {
+        Some(next) if !refusal.cause.is_final_state() => {
+            detail += &format!("; the refusal is stored for attempt {}", refusal.attempt);
+            detail += &format!(": to have the step decided again, send it with `attempt` {next}");
+        }
+        _ => detail += "; no further attempt can succeed",
+    }
+    detail
 }
 
 impl Problem {
@@ -155,15 +195,42 @@ impl Problem {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status.name(), detail, Done::NotByThisCall)
     }
 
+    /// Returns the problem for a step that had no effect: 409 if its key or attempt is used, and 422 otherwise.
+    pub fn step_refused(result: &StepResult) -> Self {
+        let code = match result.status {
+            StepStatus::ExistsWithDifferentBody | StepStatus::AttemptAlreadyRefused => StatusCode::CONFLICT,
+            _ => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        Self::new(code, result.status.name(), step_explanation(result), Done::NotByThisCall)
+    }
+
+    /// Returns the problem for a request in which no step had an effect. The first step's status becomes its reason.
+    pub fn all_steps_refused(first: &StepResult) -> Self {
+        let detail = format!("no step had an effect; steps[0]: {}", step_explanation(first));
+        Self::new(StatusCode::UNPROCESSABLE_ENTITY, first.status.name(), detail, Done::NotByThisCall)
+    }
+
+    pub fn transaction_not_found(ledger: u32, transaction_id: &Name) -> Self {
+        let detail = format!("there is no transaction {transaction_id} in ledger {ledger}");
+        Self::new(StatusCode::NOT_FOUND, NOT_FOUND, detail, Done::No).about_transaction(transaction_id)
+    }
+
+    /// Names the transaction in the request's path, as [`Problem::about`] names a record.
+    pub fn about_transaction(mut self, transaction_id: &Name) -> Self {
+        self.more.insert("transaction_id".to_owned(), transaction_id.as_str().into());
+        self
+    }
+
     /// Names the id in the request's path, so that a client can tell this error from that of another request.
     pub fn about(self, id: u128) -> Self {
         Self { id: Some(id.to_string()), ..self }
     }
 
-    /// Adds what the response would have held otherwise.
+    /// Adds what the response would have held otherwise, except `status`, which in a problem is the HTTP status code.
     pub fn with(mut self, more: &impl Serialize) -> Self {
         if let Ok(Value::Object(more)) = serde_json::to_value(more) {
-            self.more = more;
+            self.more.extend(more);
+            self.more.remove("status");
         }
         self
     }

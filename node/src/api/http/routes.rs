@@ -26,8 +26,16 @@ pub fn all() -> impl Iterator<Item = (&'static Operation, &'static Route)> {
 pub struct Matched<'a> {
     pub operation: &'static Operation,
     pub endpoint: Endpoint,
-    /// The text in the place of `{id}`, if the route has that placeholder.
+    pub placeholders: Placeholders<'a>,
+}
+
+/// The text of a path in the place of each placeholder that its route has.
+#[derive(Debug, Default)]
+pub struct Placeholders<'a> {
     pub id: Option<&'a str>,
+    pub ledger: Option<&'a str>,
+    pub transaction_id: Option<&'a str>,
+    pub refund_id: Option<&'a str>,
 }
 
 /// Why there is no route.
@@ -45,9 +53,9 @@ pub fn find<'a>(method: &str, path: &'a str) -> Result<Matched<'a>, NoRoute> {
     let method = if method == "HEAD" { "GET" } else { method };
     let mut allowed = Vec::new();
     for (operation, route) in all() {
-        let PathMatch::Yes { id } = match_path(route.path, path) else { continue };
+        let Some(placeholders) = match_path(route.path, path) else { continue };
         if route.method == method {
-            return Ok(Matched { operation, endpoint: route.endpoint, id });
+            return Ok(Matched { operation, endpoint: route.endpoint, placeholders });
         }
         allowed.push(if route.method == "GET" { "GET, HEAD" } else { route.method });
     }
@@ -58,24 +66,27 @@ pub fn find<'a>(method: &str, path: &'a str) -> Result<Matched<'a>, NoRoute> {
     Err(NoRoute::WrongMethod { allowed: allowed.join(", ") })
 }
 
-/// Whether a path fits a route's template, and if so, the text in the place of `{id}`.
-enum PathMatch<'a> {
-    No,
-    Yes { id: Option<&'a str> },
-}
-
-/// Compares a path with a route's template, segment by segment. The segment `lookup` is never an id.
-fn match_path<'a>(template: &str, path: &'a str) -> PathMatch<'a> {
+/// Compares a path with a route's template, segment by segment, and returns `None` if they differ. No placeholder
+/// matches an empty segment, and `{id}` doesn't match the segment `lookup`.
+fn match_path<'a>(template: &str, path: &'a str) -> Option<Placeholders<'a>> {
     let mut parts = path.split('/');
-    let mut id = None;
+    let mut placeholders = Placeholders::default();
     for expected in template.split('/') {
-        match parts.next() {
-            Some(part) if expected == "{id}" && !matches!(part, "" | "lookup") => id = Some(part),
-            Some(part) if part == expected => {}
-            _ => return PathMatch::No,
+        let part = parts.next()?;
+        let placeholder = match expected {
+            "{id}" if part != "lookup" => &mut placeholders.id,
+            "{ledger}" => &mut placeholders.ledger,
+            "{transaction_id}" => &mut placeholders.transaction_id,
+            "{refund_id}" => &mut placeholders.refund_id,
+            _ if part == expected => continue,
+            _ => return None,
+        };
+        if part.is_empty() {
+            return None;
         }
+        *placeholder = Some(part);
     }
-    if parts.next().is_some() { PathMatch::No } else { PathMatch::Yes { id } }
+    if parts.next().is_some() { None } else { Some(placeholders) }
 }
 
 #[cfg(test)]
@@ -89,7 +100,7 @@ mod tests {
             let path = route.path.replace("{id}", "7");
             let found = find(route.method, &path).expect("it is a route");
             assert_eq!(found.endpoint, route.endpoint, "{} {path}", route.method);
-            assert_eq!(found.id, route.path.contains("{id}").then_some("7"));
+            assert_eq!(found.placeholders.id, route.path.contains("{id}").then_some("7"));
         }
     }
 

@@ -28,7 +28,9 @@ use std::{
     fmt,
 };
 
-use jangbu_ledger::{Account, AccountFlags, CreateTransferStatus as Status, Transfer, TransferFlags, Usage};
+use jangbu_ledger::{
+    Account, AccountFlags, CreateTransferStatus as Status, StepResult, StepStatus, Transfer, TransferFlags, Usage,
+};
 use jangbu_proto::{
     batch::{EventResult, Operation, Packed, Replies, RepliesBuilder, ReplyView},
     cluster::v1::Resource,
@@ -61,6 +63,7 @@ impl Event {
         match request.operation {
             Operation::CreateAccounts => request.packed.accounts().map(Event::of_account).collect(),
             Operation::CreateTransfers => request.packed.transfers().map(Event::of_transfer).collect(),
+            Operation::CreateSteps => unreachable!("steps have a selection of their own"),
         }
     }
 
@@ -205,6 +208,17 @@ impl Room {
         Ok(())
     }
 
+    /// Takes the room for the `count` pending transfers of a hold, or returns the limit that refuses them all.
+    pub(super) fn take_pendings(&mut self, ledger: u32, count: u64) -> Result<(), Limit> {
+        let ledger_left = self.left_by_ledger.entry(ledger).or_default();
+        if *ledger_left < count {
+            return Err(Limit::Quota(self.resource, Some(ledger)));
+        }
+        self.total_left = self.total_left.checked_sub(count).ok_or(Limit::Quota(self.resource, None))?;
+        *ledger_left -= count;
+        Ok(())
+    }
+
     fn give_back_chain(&mut self) {
         for Taken { ledger, id, is_first } in self.taken_by_chain.drain(..) {
             self.taken.remove(&(ledger, id));
@@ -271,6 +285,10 @@ pub(super) fn select(events: &[Event], used: &UsedIds, mut room: Room) -> Refuse
 pub struct Refused(BTreeMap<usize, Option<Limit>>);
 
 impl Refused {
+    pub(super) fn insert(&mut self, index: usize, limit: Limit) {
+        self.0.insert(index, Some(limit));
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.len()
     }
@@ -284,7 +302,8 @@ impl Refused {
     }
 
     /// Replaces the refused events by records without an id and without text. The flag `imported` is kept, because the
-    /// first event's flag decides whether the whole request is an import.
+    /// first event's flag decides whether the whole request is an import. Refused steps are removed, and at least one
+    /// step must remain.
     pub(super) fn blank(&self, request: &mut PackedRequest) {
         request.packed = match request.operation {
             Operation::CreateAccounts => Packed::of_accounts(&self.replaced(request.packed.accounts(), |account| {
@@ -296,6 +315,14 @@ impl Refused {
                     ..Transfer::default()
                 }))
             }
+            Operation::CreateSteps => {
+                let mut steps = request.steps();
+                for index in self.0.keys().rev() {
+                    steps.remove(*index);
+                }
+                *request = PackedRequest::of_steps(&steps).expect("a part of a valid request is valid");
+                return;
+            }
         };
     }
 
@@ -304,6 +331,17 @@ impl Refused {
             .enumerate()
             .map(|(index, event)| if self.0.contains_key(&index) { blank(event) } else { event })
             .collect()
+    }
+
+    /// Inserts a result for each refused step among the `results` of the steps that were proposed.
+    pub fn insert_results(&self, results: &mut Vec<StepResult>) {
+        for (index, limit) in &self.0 {
+            let status = match limit.expect("a step is in no chain") {
+                Limit::Quota(..) => StepStatus::QuotaExceeded,
+                Limit::DiskSpace => StepStatus::LowDiskSpace,
+            };
+            results.insert(*index, StepResult { status, state: None, legs: Vec::new(), refusal: None });
+        }
     }
 
     /// Puts the statuses of these events into the reply to the blanked request. Their codes are the same for accounts

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A *submission* holds the requests of one caller, which is a client or a node that forwards them. An *event* is one
-//! account or transfer in a request. An entry is *in flight* from when it is sent until that attempt ends.
+//! account or transfer in a request, and a step of a transaction counts as the most legs that it can book. An entry is
+//! *in flight* from when it is sent until that attempt ends.
 //!
 //! **Batching.** If no entry is in flight, the queued submissions are sent at once, or after a short wait for the
 //! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions gather until that entry is
@@ -229,7 +230,7 @@ impl Size {
     fn of(requests: &[PackedRequest]) -> Self {
         Self {
             requests: requests.len(),
-            events: requests.iter().map(|request| request.events_count as usize).sum(),
+            events: requests.iter().map(|request| request.weight() as usize).sum(),
             bytes: requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum(),
         }
     }

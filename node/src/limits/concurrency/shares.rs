@@ -66,6 +66,8 @@ pub struct Demand {
     waits: bool,
     /// An estimate of the call's cost, where a single payment is 10.
     pub(super) work: u64,
+    /// Whether the call is a write of one event. A single step takes little memory, however many legs it may book.
+    is_single_event: bool,
 }
 
 impl Demand {
@@ -80,7 +82,8 @@ impl Demand {
             class,
             owner: Owner::Ledger(request.ledgers.first()),
             waits: false,
-            work: 9 + u64::from(request.events_count),
+            work: 9 + u64::from(request.weight()),
+            is_single_event: request.events_count == 1,
         }
     }
 
@@ -91,7 +94,7 @@ impl Demand {
             Scope::AllLedgers => Owner::AllLedgers,
             Scope::Tenant(Tenant(ledger)) => Owner::Ledger(ledger),
         };
-        Self { class, owner, waits: false, work: 7 + items_count as u64 / 2 }
+        Self { class, owner, waits: false, work: 7 + items_count as u64 / 2, is_single_event: false }
     }
 
     /// Returns this demand, counted against another ledger.
@@ -102,7 +105,8 @@ impl Demand {
     /// Returns this demand marked as waiting for capacity, or `None` if the call may not wait. An import would hold up
     /// other calls, and a large call would use memory that no limit covers.
     pub(super) fn waiting(self) -> Option<Self> {
-        if self.work > WAITING_WORK_MAX || self.class == Class::Import {
+        let is_large = self.work > WAITING_WORK_MAX && !self.is_single_event;
+        if is_large || self.class == Class::Import {
             return None;
         }
         Some(Self { waits: true, ..self })
@@ -112,7 +116,7 @@ impl Demand {
         ShareKey { owner: self.owner, waits: self.waits }
     }
 
-    /// Returns whether the call only posts and voids pending transfers, or freezes accounts.
+    /// Returns whether the call only ends pending transfers or holds, or freezes accounts.
     pub fn is_post_or_void(&self) -> bool {
         self.class == Class::PostOrVoid
     }

@@ -2,8 +2,11 @@
 //!
 //! Not here: how a file format writes them (`table/csv.rs`, `table/parquet.rs`).
 
+use std::borrow::Cow;
+
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Invalid, SharedFields, Text, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Invalid, Leg, LegRole, Name, SharedFields, StepKind, Text, Transfer,
+    TransferFlags, TransferId,
 };
 
 use crate::text;
@@ -12,15 +15,14 @@ use crate::text;
 pub trait Record: Clone + Default + Send + Sync + 'static {
     const TABLE: &'static str;
     const COLUMNS: &'static [Column<Self>];
-    /// The names of the text columns, which follow the numeric `COLUMNS`.
-    const TEXT_COLUMNS: &'static [&'static str] = &["reference", "memo"];
+    /// The text columns follow the numeric `COLUMNS`.
+    const TEXT_COLUMNS: &'static [TextColumn<Self>];
 
-    /// Returns the record's texts, in the order of `TEXT_COLUMNS`.
-    fn texts(&self) -> [&str; 2];
-    fn set_text(&mut self, text: Text);
+    /// Sets the record's text from the cells of its row. All other fields are set already.
+    fn set_text(&mut self, numbers: &[u128], texts: &[String]) -> Result<(), Invalid>;
 
-    /// Returns the record, without text, that has these numbers in the order of `COLUMNS`.
-    fn from_numbers(numbers: &[u128]) -> Result<Self, Invalid> {
+    /// Returns the record that has these numbers in the order of `COLUMNS`, and texts in that of `TEXT_COLUMNS`.
+    fn from_cells(numbers: &[u128], texts: &[String]) -> Result<Self, Invalid> {
         let mut record = Self::default();
         // The flags are set first, because they decide which other fields a transfer can have.
         if let Some(place) = Self::COLUMNS.iter().position(|column| matches!(column.kind, Kind::Flags(_))) {
@@ -29,11 +31,13 @@ pub trait Record: Clone + Default + Send + Sync + 'static {
         for (column, number) in Self::COLUMNS.iter().zip(numbers) {
             (column.set)(&mut record, *number)?;
         }
+        record.set_text(numbers, texts)?;
         Ok(record)
     }
 
     fn column_names() -> Vec<&'static str> {
-        Self::COLUMNS.iter().map(|column| column.name).chain(Self::TEXT_COLUMNS.iter().copied()).collect()
+        let texts = Self::TEXT_COLUMNS.iter().map(|column| column.name);
+        Self::COLUMNS.iter().map(|column| column.name).chain(texts).collect()
     }
 }
 
@@ -46,6 +50,12 @@ pub struct Column<R: 'static> {
     set: fn(&mut R, u128) -> Result<(), Invalid>,
 }
 
+/// A field of a record that is text.
+pub struct TextColumn<R: 'static> {
+    pub name: &'static str,
+    pub get: fn(&R) -> Cow<'_, str>,
+}
+
 /// The type of a numeric column, which decides how each file format writes it.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
@@ -53,7 +63,7 @@ pub enum Kind {
     Id,
     /// An amount of money, of 128 bits.
     Amount,
-    /// An unsigned integer with this number of bits: 16, 32 or 64.
+    /// An unsigned integer with this number of bits: 8, 16, 32 or 64.
     Number(u32),
     /// A set of flags in 16 bits, which is written as their names.
     Flags(Names),
@@ -142,12 +152,14 @@ impl Record for Account {
         column!(limit, Kind::Amount, Amount),
     ];
 
-    fn texts(&self) -> [&str; 2] {
-        [self.text.reference(), self.text.memo()]
-    }
+    const TEXT_COLUMNS: &'static [TextColumn<Account>] = &[
+        TextColumn { name: "reference", get: |row| row.text.reference().into() },
+        TextColumn { name: "memo", get: |row| row.text.memo().into() },
+    ];
 
-    fn set_text(&mut self, text: Text) {
-        self.text = text;
+    fn set_text(&mut self, _: &[u128], texts: &[String]) -> Result<(), Invalid> {
+        self.text = Text::new(&texts[0], &texts[1])?;
+        Ok(())
     }
 }
 
@@ -170,7 +182,12 @@ impl Record for Transfer {
             get: |row| row.shared_fields().user_data_128,
             set: |row, user_data_128| row.set_shared_fields(SharedFields { user_data_128, ..row.shared_fields() }),
         },
-        column!(user_data_64, Kind::Number(64)),
+        Column {
+            name: "user_data_64",
+            kind: Kind::Number(64),
+            get: |row| row.shared_fields().user_data_64.into(),
+            set: |row, cell| row.set_shared_fields(SharedFields { user_data_64: cell as u64, ..row.shared_fields() }),
+        },
         column!(user_data_32, Kind::Number(32)),
         column!(timeout, Kind::Number(32)),
         column!(ledger, Kind::Number(32)),
@@ -193,15 +210,91 @@ impl Record for Transfer {
                 row.set_shared_fields(SharedFields { limit, ..row.shared_fields() })
             },
         },
+        Column {
+            name: "closed_until",
+            kind: Kind::Number(64),
+            get: |row| row.closed_until().unwrap_or(0).into(),
+            set: |row, cell| {
+                let closed_until = if cell == 0 { None } else { Some(cell as u64) };
+                row.set_shared_fields(SharedFields { closed_until, ..row.shared_fields() })
+            },
+        },
+        leg_column("effective_at", 64, |row| row.effective_at().into()),
+        leg_column("leg_index", 8, |row| row.text.leg().map_or(0, |leg| leg.index.into())),
+        leg_column("leg_count", 8, |row| row.text.leg().map_or(0, |leg| leg.count.into())),
     ];
 
-    fn texts(&self) -> [&str; 2] {
-        [self.text.reference(), self.text.memo()]
+    const TEXT_COLUMNS: &'static [TextColumn<Transfer>] = &[
+        TextColumn { name: "reference", get: |row| row.text.reference().into() },
+        TextColumn { name: "memo", get: |row| row.text.memo().into() },
+        TextColumn { name: "transaction_id", get: |row| leg_text(row, |leg| leg.transaction_id.as_str()) },
+        TextColumn { name: "step", get: |row| leg_text(row, |leg| leg.step.name()) },
+        TextColumn { name: "refund_id", get: |row| leg_text(row, |leg| leg.refund_id.as_str()) },
+        TextColumn { name: "item", get: |row| leg_text(row, |leg| leg.item.as_str()) },
+        TextColumn { name: "role", get: |row| leg_text(row, |leg| leg.role.name()) },
+        TextColumn {
+            name: "fingerprint",
+            get: |row| match row.text.leg().and_then(|leg| leg.fingerprint) {
+                Some(fingerprint) => fingerprint.to_string().into(),
+                None => "".into(),
+            },
+        },
+    ];
+
+    fn set_text(&mut self, numbers: &[u128], texts: &[String]) -> Result<(), Invalid> {
+        self.text = Text::new(&texts[0], &texts[1])?;
+
+        let leg_numbers = numbers.last_chunk().expect("a row has a cell for each column");
+        let leg_texts = texts.last_chunk().expect("a row has a cell for each column");
+        if let Some(leg) = leg_in_cells(leg_numbers, leg_texts, self.timestamp)? {
+            self.text = self.text.with_leg(leg)?;
+        }
+        Ok(())
+    }
+}
+
+/// Defines a numeric column of a leg. It sets nothing, because `set_text` builds the leg from all its cells at once.
+const fn leg_column(name: &'static str, bits: u32, get: fn(&Transfer) -> u128) -> Column<Transfer> {
+    Column { name, kind: Kind::Number(bits), get, set: |_, _| Ok(()) }
+}
+
+/// Returns a field of a leg, or empty text if the transfer is no leg.
+fn leg_text(row: &Transfer, field: fn(&Leg) -> &str) -> Cow<'_, str> {
+    row.text.leg().map_or("", field).into()
+}
+
+/// Returns the leg that the cells of a transfer with this timestamp describe, or `None` for a plain transfer.
+fn leg_in_cells(numbers: &[u128; 3], texts: &[String; 6], timestamp: u64) -> Result<Option<Leg>, Invalid> {
+    let [effective_at, index, count] = *numbers;
+    let [transaction_id, step, refund_id, item, role, fingerprint] = texts;
+    if index == 0 && count == 0 && texts.iter().all(String::is_empty) {
+        if effective_at != u128::from(timestamp) {
+            return Err(Invalid {
+                field: "effective_at",
+                reason: "must be the timestamp in a transfer that is no leg",
+            });
+        }
+        return Ok(None);
     }
 
-    fn set_text(&mut self, text: Text) {
-        self.text = text;
-    }
+    let name = |field, cell: &str| Name::new(cell).map_err(|reason| Invalid { field, reason });
+    let no_step = Invalid { field: "step", reason: "must be pay, hold, capture, void or refund in a leg" };
+    let no_role = Invalid { field: "role", reason: "must be source or split in a leg" };
+    let fingerprint = match fingerprint.as_str() {
+        "" => None,
+        digits => Some(digits.parse().map_err(|reason| Invalid { field: "fingerprint", reason })?),
+    };
+    Ok(Some(Leg {
+        transaction_id: name("transaction_id", transaction_id)?,
+        step: StepKind::named(step).ok_or(no_step)?,
+        refund_id: name("refund_id", refund_id)?,
+        item: name("item", item)?,
+        role: LegRole::named(role).ok_or(no_role)?,
+        index: index as u8,
+        count: count as u8,
+        effective_at: effective_at as u64,
+        fingerprint,
+    }))
 }
 
 /// Returns the limit that a number in the column `limit` stands for. A transfer that sets no limit has 0 there.
@@ -213,13 +306,11 @@ impl Record for Expiry {
     const TABLE: &'static str = "expiries";
     const COLUMNS: &'static [Column<Expiry>] =
         &[column!(pending_id, Kind::Id, TransferId), column!(timestamp, Kind::Number(64))];
-    const TEXT_COLUMNS: &'static [&'static str] = &[];
+    const TEXT_COLUMNS: &'static [TextColumn<Expiry>] = &[];
 
-    fn texts(&self) -> [&str; 2] {
-        ["", ""]
+    fn set_text(&mut self, _: &[u128], _: &[String]) -> Result<(), Invalid> {
+        Ok(())
     }
-
-    fn set_text(&mut self, _: Text) {}
 }
 
 #[cfg(test)]
@@ -244,7 +335,10 @@ pub mod tests {
             kind => (u128::MAX / (seed + place + 2)) & kind.max(),
         });
         let memo = ["", " 사과; \"3\", =1 ", "'"][seed as usize % 3];
-        record.set_text(Text::new(&format!("-{seed}"), memo).unwrap());
+        let numbers = Vec::from_iter(R::COLUMNS.iter().map(|column| (column.get)(&record)));
+        let mut texts = vec![format!("-{seed}"), memo.to_owned()];
+        texts.resize(R::TEXT_COLUMNS.len(), String::new());
+        record.set_text(&numbers, &texts).unwrap();
         record
     }
 
@@ -259,7 +353,7 @@ pub mod tests {
             assert_eq!(R::COLUMNS.len(), fields_count);
         }
         covered::<Account>(13);
-        covered::<Transfer>(15);
+        covered::<Transfer>(19);
         covered::<Expiry>(2);
     }
 

@@ -159,7 +159,7 @@ mod tests {
         file::reader::{FileReader as _, SerializedFileReader},
         record::Field,
     };
-    use jangbu_ledger::{Account, AccountId, Amount, Text, Transfer, TransferId};
+    use jangbu_ledger::{Account, AccountId, Amount, Fingerprint, Leg, LegRole, StepKind, Text, Transfer, TransferId};
 
     use super::*;
     use crate::export::columns::{
@@ -210,18 +210,18 @@ mod tests {
                     (ColumnKind::Number(64), Field::ULong(number)) => (*number).into(),
                     (ColumnKind::Number(32), Field::UInt(number)) => (*number).into(),
                     (ColumnKind::Number(16), Field::UShort(number)) => (*number).into(),
+                    (ColumnKind::Number(8), Field::UByte(number)) => (*number).into(),
                     (ColumnKind::Flags(names), Field::Str(text)) => (names.from_text)(text).unwrap(),
                     (_, field) => panic!("{name}: {field:?}"),
                 };
                 numbers.push(number);
             }
-            let mut record = R::from_numbers(&numbers).unwrap();
             assert!(row.get_column_iter().map(|(name, _)| name.as_str()).eq(R::column_names()));
-            let texts: Vec<&Field> = row.get_column_iter().skip(R::COLUMNS.len()).map(|(_, field)| field).collect();
-            if let [Field::Str(reference), Field::Str(memo)] = texts[..] {
-                record.set_text(Text::new(reference, memo).unwrap());
-            }
-            record
+            let texts = row.get_column_iter().skip(R::COLUMNS.len()).map(|(name, field)| match field {
+                Field::Str(text) => text.clone(),
+                field => panic!("{name}: {field:?}"),
+            });
+            R::from_cells(&numbers, &Vec::from_iter(texts)).unwrap()
         };
         file.get_row_iter(None).unwrap().map(|row| read(row.unwrap())).collect()
     }
@@ -259,11 +259,24 @@ mod tests {
     }
 
     #[test]
-    fn an_original_and_a_limit_have_columns_of_their_own() {
+    fn an_original_a_limit_a_closing_and_a_leg_have_columns_of_their_own() {
         let directory = Directory::new("shared");
+        let leg = Leg {
+            transaction_id: "ride-17".parse().unwrap(),
+            step: StepKind::Refund,
+            refund_id: "case-4".parse().unwrap(),
+            item: "fare".parse().unwrap(),
+            role: LegRole::Split,
+            index: 0,
+            count: 3,
+            effective_at: 44,
+            fingerprint: Some(Fingerprint([10; 16])),
+        };
         let rows = [
             Transfer::refund(TransferId(7), TransferId(6), Amount(5)),
             Transfer::setting_limit(TransferId(8), AccountId(1), AccountId(2), Amount(9)),
+            Transfer::closing_period(TransferId(9), AccountId(1), AccountId(2), 33),
+            Transfer { text: Text::new("r", "m").unwrap().with_leg(leg).unwrap(), ..Transfer::default() },
         ];
         for format in Format::ALL {
             write(format, &directory.0, &rows).unwrap();
@@ -271,7 +284,13 @@ mod tests {
         }
         let file = std::fs::read_to_string(directory.0.join("transfers.csv")).unwrap();
         let lines = Vec::from_iter(file.lines().skip(1));
-        assert_eq!(lines, ["7,0,0,5,0,0,0,0,0,0,0,refund,0,6,0,,", "8,1,2,0,0,0,0,0,0,0,0,setting_limit,0,0,9,,"]);
+        let expected = [
+            "7,0,0,5,0,0,0,0,0,0,0,refund,0,6,0,0,0,0,0,,,,,,,,",
+            "8,1,2,0,0,0,0,0,0,0,0,setting_limit,0,0,9,0,0,0,0,,,,,,,,",
+            "9,1,2,0,0,0,0,0,0,0,0,closing_period,0,0,0,33,0,0,0,,,,,,,,",
+            "0,0,0,0,0,0,0,0,0,0,0,,0,0,0,0,44,0,3,r,m,ride-17,refund,case-4,fare,split,0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a",
+        ];
+        assert_eq!(lines, expected);
     }
 
     #[test]
@@ -295,7 +314,7 @@ mod tests {
     #[test]
     fn a_row_that_cannot_be_read_is_named_with_its_field() {
         let directory = Directory::new("bad");
-        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5,0,0,A-x,apples";
+        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5,0,0,0,5,0,0,A-x,apples,,,,,,";
         write::<Transfer>(Format::Csv, &directory.0, &[]).unwrap();
         let path = directory.0.join("transfers.csv");
         let header = std::fs::read_to_string(&path).unwrap();
@@ -309,9 +328,12 @@ mod tests {
                 "id: `340282366920938463463374607431768211456`",
             ),
             (good.replace("apples", "a\tb"), "memo: must not have control characters"),
-            (good.replace("5,0,0", "5,9,0"), "original_id: needs the flag `refund`"),
-            (good.replace("5,0,0", "5,0,9"), "limit: needs the flag `setting_limit`"),
+            (good.replace("d,5,0,0", "d,5,9,0"), "original_id: needs the flag `refund`"),
+            (good.replace("d,5,0,0", "d,5,0,9"), "limit: needs the flag `setting_limit`"),
             (good.replace("30,0", "30,9").replace("pending", "refund"), "pending_id: must be 0 in a refund"),
+            (good.replace("0,5,0,0,A", "4,5,0,0,A"), "closed_until: needs the flag `closing_period`"),
+            (good.replace("5,0,0,A", "4,0,0,A"), "effective_at: must be the timestamp"),
+            (good.replace("apples,", "apples,ride-17"), "step: must be pay, hold"),
             ("7,1,2".into(), "line:"),
         ] {
             std::fs::write(&path, format!("{header}{good}\n{row}\n")).unwrap();

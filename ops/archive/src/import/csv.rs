@@ -2,7 +2,7 @@
 //!
 //! | table | required columns | optional columns |
 //! |---|---|---|
-//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `original_id` `limit` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `journal` `debit_balance_after` `credit_balance_after` |
+//! | transfers | `id` `debit_account_id` `credit_account_id` `amount` `ledger` `code` | `pending_id` `original_id` `limit` `closed_until` `user_data_128` `user_data_64` `user_data_32` `timeout` `flags` `reference` `memo` `timestamp` `position` `journal` `debit_balance_after` `credit_balance_after` |
 //! | accounts | `id` `ledger` `code` | `user_data_128` `user_data_64` `user_data_32` `flags` `balance` `reference` `memo` |
 //!
 //! Ids are numbers from 1 to 2^128 - 2, in decimal, or UUIDs. Amounts are described in `amount.rs`, and timestamps in
@@ -132,6 +132,7 @@ const FIELDS: &[&str] = &[
     "pending_id",
     "original_id",
     "limit",
+    "closed_until",
     "user_data_128",
     "user_data_64",
     "user_data_32",
@@ -178,6 +179,7 @@ enum Field {
     PendingId,
     OriginalId,
     Limit,
+    ClosedUntil,
     UserData128,
     UserData64,
     UserData32,

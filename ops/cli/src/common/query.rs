@@ -9,7 +9,7 @@ use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
 };
 use jangbu_migrate::records::parse_id;
-use jangbu_proto::json::{TransferView, difference};
+use jangbu_proto::json::{LegView, TransferView, difference};
 use jangbu_shared::{
     failure::Failure,
     output::{self, Output},
@@ -230,6 +230,7 @@ pub fn transfers_text(transfers: &[TransferView]) -> String {
 pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)>) -> String {
     let rows = lines.map(|(transfer, balance)| {
         let if_flag = |flag, value: &str| if transfer.flags.contains(&flag) { value.to_owned() } else { String::new() };
+        let of_leg = |cell: fn(&LegView) -> String| transfer.leg.as_deref().map(cell).unwrap_or_default();
         [
             transfer.id.clone(),
             transfer.debit_account_id.clone(),
@@ -238,18 +239,56 @@ pub fn statement_text<'a>(lines: impl Iterator<Item = (&'a TransferView, String)
             transfer.ledger.to_string(),
             transfer.code.to_string(),
             transfer.flags.join("|"),
-            text::timestamp_text(transfer.timestamp.parse().unwrap_or(0)),
+            time_text(&transfer.timestamp),
             balance,
             if_flag("post_pending_transfer", &transfer.pending_id)
                 + &if_flag("void_pending_transfer", &transfer.pending_id),
             if_flag("refund", &transfer.original_id),
             transfer.limit.clone().unwrap_or_default(),
+            transfer.closed_until.as_deref().map(time_text).unwrap_or_default(),
+            of_leg(|leg| leg.transaction_id.clone()),
+            of_leg(step_text),
+            of_leg(|leg| leg.item.clone()),
+            backdated_to(transfer).map(time_text).unwrap_or_default(),
             transfer.reference.clone(),
             transfer.memo.clone(),
         ]
     });
     let always = ["id", "debit", "credit", "amount", "ledger", "code", "flags", "time"];
-    sparse_table(&always, &["balance", "hold", "original", "new limit", "reference", "memo"], rows.collect())
+    let optional = [
+        "balance",
+        "hold",
+        "original",
+        "new limit",
+        "closed until",
+        "transaction",
+        "step",
+        "item",
+        "effective",
+        "reference",
+        "memo",
+    ];
+    sparse_table(&always, &optional, rows.collect())
+}
+
+fn time_text(nanoseconds: &str) -> String {
+    text::timestamp_text(nanoseconds.parse().unwrap_or(0))
+}
+
+fn step_text(leg: &LegView) -> String {
+    match &leg.refund_id {
+        Some(refund_id) => format!("{} {refund_id}", leg.step),
+        None => leg.step.to_owned(),
+    }
+}
+
+/// Returns the effective time of a leg, unless that is the time at which its step was booked.
+fn backdated_to(transfer: &TransferView) -> Option<&str> {
+    let leg = transfer.leg.as_deref()?;
+    let timestamp: u64 = transfer.timestamp.parse().ok()?;
+    let effective_at: u64 = leg.effective_at.parse().ok()?;
+    let step_booked_at = timestamp.saturating_sub(leg.index.into());
+    if effective_at < step_booked_at { Some(&leg.effective_at) } else { None }
 }
 
 /// Returns a table with the columns `always`, then those of `optional` in which some row has a value.

@@ -160,7 +160,7 @@ pub struct HistoryArgs {
     /// Only transfers that credit the account.
     #[arg(long)]
     credits: bool,
-    /// Only control transfers: freezes, unfreezes and limits.
+    /// Only control transfers: freezes, unfreezes, limits, and closings of periods.
     #[arg(long)]
     control: bool,
     #[command(flatten)]

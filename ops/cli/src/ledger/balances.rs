@@ -8,11 +8,12 @@
 //! Not here: the computation (`balances/as_of.rs`, `balances/trial_balance.rs`).
 
 pub mod as_of;
+mod backdated;
 pub mod trial_balance;
 
 use std::io::{self, Write};
 
-use as_of::{BalancesAsOf, LedgerChoice, PostedAccount};
+use as_of::{BalancesAsOf, LedgerChoice, PostedAccount, TimeBasis};
 use clap::{Args, ValueEnum};
 use jangbu_proto::json::difference;
 use jangbu_shared::{
@@ -37,6 +38,8 @@ const COLUMNS_MAX: usize = 7;
   jangbu balances
   # the trial balance at the end of November in Seoul
   jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --by code
+  # the same, with the transactions that were booked later but are effective in November
+  jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --by code --effective
   # one ledger's accounts, for a spreadsheet
   jangbu balances --at 2026-11-30T23:59:59.999999999+09:00 --ledger 700 --csv > november.csv
 
@@ -46,6 +49,9 @@ pub struct Arguments {
     /// As of this past time, inclusive (RFC 3339, or nanoseconds since 1970). Default: that of the last log entry.
     #[arg(long, value_name = "TIME", value_parser = text::timestamp)]
     at: Option<u64>,
+    /// Count each step of a transaction from its effective time, instead of the time at which it was booked.
+    #[arg(long, requires = "at")]
+    effective: bool,
     /// Only this ledger. Required with a credential that is limited to some ledgers.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     ledger: Option<u32>,
@@ -69,27 +75,36 @@ impl Arguments {
         }
         let balances = self.read(global).await?;
         let trial = TrialBalance::of(&balances.accounts);
-        let report = Report { balances: &balances, trial: &trial, by: self.by };
+        let report = Report { balances: &balances, trial: &trial, by: self.by, basis: self.basis() };
         output::stream(|out| match global.output {
             Output::Json => report.write_json(out),
             Output::Table if self.csv => report.write_csv(out),
             Output::Table => report.write_table(out),
         })?;
         if self.at.is_some() && !balances.is_closed {
-            output::note(
-                "these figures are exact; only an import with earlier timestamps could still change them (docs/guides/month-end.md)",
-            );
+            output::note(match self.basis() {
+                TimeBasis::Booking => {
+                    "these figures are exact; only an import with earlier timestamps could still change them (docs/guides/month-end.md)"
+                }
+                TimeBasis::Effective => {
+                    "a backdated transaction can still change these figures; to make them final: jangbu close-period"
+                }
+            });
         }
         let Some(ledger) = trial.unbalanced_ledger() else { return Ok(()) };
         Err(Failure::new(Kind::Unhealthy, format!("the debits of ledger {ledger} differ from its credits"))
             .advise("don't use this report; check the replicas: jangbu verify --deep"))
     }
 
+    fn basis(&self) -> TimeBasis {
+        if self.effective { TimeBasis::Effective } else { TimeBasis::Booking }
+    }
+
     async fn read(&self, global: &Global) -> Result<BalancesAsOf, Failure> {
         let client = global.client()?.with_retry_timeout(global.timeout);
         let ledgers = self.ledger.map_or(LedgerChoice::All, LedgerChoice::Only);
         let spinner = progress::spinner("reading accounts");
-        let read = BalancesAsOf::read(&client, self.at, ledgers, |line| spinner.set_message(line)).await;
+        let read = BalancesAsOf::read(&client, self.at, ledgers, self.basis(), |line| spinner.set_message(line)).await;
         spinner.finish_and_clear();
         read.map_err(|failure| match failure.kind {
             Kind::Denied if ledgers == LedgerChoice::All => failure
@@ -163,6 +178,7 @@ struct Report<'a> {
     balances: &'a BalancesAsOf,
     trial: &'a TrialBalance,
     by: Option<Grouping>,
+    basis: TimeBasis,
 }
 
 impl Report<'_> {
@@ -197,7 +213,8 @@ impl Report<'_> {
                 *width = cell.len().max(*width);
             }
         }
-        writeln!(out, "as of {}\n", text::timestamp_text(self.balances.at))?;
+        let basis = if self.basis == TimeBasis::Effective { ", by effective time" } else { "" };
+        writeln!(out, "as of {}{basis}\n", text::timestamp_text(self.balances.at))?;
         for cells in lines() {
             let numbers = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}"));
             let reference = cells.get(widths.len()).filter(|cell| !cell.is_empty()).map(|cell| text::printable(cell));
@@ -208,7 +225,8 @@ impl Report<'_> {
 
     fn write_csv(&self, out: &mut dyn Write) -> io::Result<()> {
         let at = text::timestamp_text(self.balances.at);
-        writeln!(out, "at,{}", self.columns().join(","))?;
+        let time_column = if self.basis == TimeBasis::Effective { "effective_at" } else { "at" };
+        writeln!(out, "{time_column},{}", self.columns().join(","))?;
         for row in self.rows() {
             writeln!(out, "{at},{}", row.cells().into_iter().map(csv_cell).collect::<Vec<_>>().join(","))?;
         }
@@ -220,6 +238,8 @@ impl Report<'_> {
         struct Json<'a> {
             at: String,
             timestamp: String,
+            #[serde(skip_serializing_if = "std::ops::Not::not")]
+            effective: bool,
             closed: bool,
             #[serde(serialize_with = "rows_without_totals")]
             rows: &'a Report<'a>,
@@ -228,6 +248,7 @@ impl Report<'_> {
         let json = Json {
             at: text::timestamp_text(self.balances.at),
             timestamp: self.balances.at.to_string(),
+            effective: self.basis == TimeBasis::Effective,
             closed: self.balances.is_closed,
             rows: self,
             totals: self.trial.ledgers.iter().map(|(ledger, totals)| Row::of_totals(*ledger, None, totals)).collect(),

@@ -33,7 +33,7 @@ pub struct Arguments {
     /// event.
     #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
     cursor: Cursor,
-    /// Skip the events, and the linked chains, that begin before this time (RFC 3339, or nanoseconds since 1970).
+    /// Skip the events, linked chains and steps that begin before this time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     since: u64,
     /// Only the events of this ledger. Default: of all that are granted.
@@ -145,13 +145,22 @@ fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {
     }
 }
 
-/// Returns the end of an event's line: the flag of a refund or a control transfer, the reference and the memo.
+/// Returns the end of an event's line: the flag of a refund or a control transfer, the end of a closed period, a leg's
+/// transaction, the reference and the memo.
 fn remarks(transfer: &Transfer) -> String {
     let shown_flags = TransferFlags::CONTROL.with(TransferFlags::REFUND);
     let flag = TransferFlags(transfer.flags.0 & shown_flags.0).names().next();
+    let until = transfer.closed_until().map(|until| format!("until {}", text::timestamp_text(until)));
+    let transaction = transfer.text.leg().map(|leg| format!("transaction {}", leg.transaction_id));
 
     let mut remarks = String::new();
-    for remark in [flag.unwrap_or_default(), transfer.text.reference(), transfer.text.memo()] {
+    for remark in [
+        flag.unwrap_or_default(),
+        &until.unwrap_or_default(),
+        &transaction.unwrap_or_default(),
+        transfer.text.reference(),
+        transfer.text.memo(),
+    ] {
         if !remark.is_empty() {
             remarks.push_str("  ");
             remarks.push_str(remark);

@@ -325,7 +325,7 @@ impl Copying<'_> {
 
     /// Compares the digest of what was written with the one that the replicas kept.
     fn check_digest(&mut self) -> Result<(), Failure> {
-        self.digest.journal = self.digest.journal.wrapping_add(self.contents.burnt_digest().map_err(unreadable)?);
+        self.digest.journal = self.digest.journal.wrapping_add(self.contents.refused_digest().map_err(unreadable)?);
         let kept = self.contents.digest();
         if self.digest == kept {
             return Ok(());

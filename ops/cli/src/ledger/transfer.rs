@@ -341,7 +341,8 @@ pub(crate) async fn create(client: &Client, transfer: Transfer, global: &Global)
     let mut superseded = false;
     let mut refundable = None;
     if result.status == CreateTransferStatus::Exists {
-        if transfer.flags.intersects(TransferFlags::CONTROL) {
+        // No later transfer undoes the closing of a period.
+        if transfer.flags.intersects(TransferFlags::CONTROL.without(TransferFlags::CLOSING_PERIOD)) {
             superseded = warn_if_superseded(client, &transfer).await;
         }
         if transfer.flags.intersects(TransferFlags::REFUND) && transfer.amount == Amount::MAX {
@@ -463,6 +464,11 @@ fn advice(status: CreateTransferStatus) -> &'static str {
         Status::ExceedsCredits | Status::ExceedsDebits => {
             "see the limit and what is available: jangbu account show ACCOUNT; to try again, use a new --id"
         }
+        Status::BelongsToTransaction => {
+            "see its transaction with jangbu transfer show ID; then use jangbu transaction capture, void or refund"
+        }
+        Status::ClosedUntilMustBePast => "repeat this after that time, with a new --id",
+        Status::ClosedUntilMustAdvance => "the ledger is closed up to that time already",
         _ => SEE_REFERENCE,
     }
 }
@@ -489,6 +495,9 @@ fn effect(recorded: &[Transfer]) -> String {
         }
         [refund, _] if refund.flags.contains(TransferFlags::REFUND) => format!("  {} refunded", refund.amount),
         [control] if control.flags.intersects(TransferFlags::CONTROL) => {
+            if let Some(until) = control.closed_until() {
+                return format!("  closed ledger {} until {}", control.ledger, text::timestamp_text(until));
+            }
             let account = control.debit_account_id;
             match control.limit() {
                 Some(limit) => format!("  set the limit of account {account} to {limit}"),

@@ -4,7 +4,7 @@
 //! ```text
 //!     replicas      every node recounts at one log index: digests equal, debits equal credits, limits kept
 //!     replay        with --acknowledged or --audit: checks all events against the balances, limits, freezes,
-//!                   refunds and a load's ack log
+//!                   refunds, steps, closed periods and a load's ack log
 //!     stored_data   with --deep: every node reads everything that it has stored
 //! ```
 //!
@@ -81,6 +81,10 @@ pub struct AuditReport {
     pub freeze_broken: u64,
     /// The number of refunds of more than was left of their original.
     pub over_refunded: u64,
+    /// The number of legs that lack the previous or the next leg of their step.
+    pub step_broken: u64,
+    /// The number of transfers that changed a closed period.
+    pub period_broken: u64,
     pub out_of_order: u64,
     /// The ids of some transfers and accounts that have problems, lost transfers first.
     pub examples: Vec<String>,
@@ -142,7 +146,7 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
     }
     bar.finish_and_clear();
     let examples = audit.lost.iter().chain(&audit.doubled).chain(&audit.altered).chain(&audit.over_refunded);
-    let examples = examples.map(|id| format!("transfer {id}"));
+    let examples = examples.chain(&audit.step_broken).chain(&audit.period_broken).map(|id| format!("transfer {id}"));
     let accounts = audit.unexplained.iter().chain(&audit.over_limit).chain(&audit.freeze_broken);
     let accounts = accounts.map(|id| format!("account {id}"));
     Ok(AuditReport {
@@ -155,6 +159,8 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
         over_limit: audit.over_limit.len() as u64,
         freeze_broken: audit.freeze_broken.len() as u64,
         over_refunded: audit.over_refunded.len() as u64,
+        step_broken: audit.step_broken.len() as u64,
+        period_broken: audit.period_broken.len() as u64,
         out_of_order: audit.out_of_order_count,
         examples: examples.chain(accounts).take(EXAMPLES_MAX).collect(),
     })
@@ -172,6 +178,8 @@ impl AuditReport {
             (self.over_limit, "event(s) left an account over its limit"),
             (self.freeze_broken, "event(s) broke a freeze"),
             (self.over_refunded, "refund(s) exceed their original"),
+            (self.step_broken, "leg(s) are of an incomplete step"),
+            (self.period_broken, "transfer(s) changed a closed period"),
             (self.out_of_order, "event(s) out of order"),
         ];
         let mut problems: Vec<String> =

@@ -15,6 +15,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use clap::Args;
+use jangbu_ledger::Step;
 use jangbu_proto::json::TransferView;
 use jangbu_raft_store::{
     StoreError,
@@ -92,8 +93,33 @@ struct Report {
     transfers: Vec<TransferView>,
     /// Retries of transfers that were made before the entry, as the ledger has them: they must not be made again.
     transfers_existing: Vec<TransferView>,
+    /// The entry's steps of transactions. Each is refused as `skipped`, unless its attempt was answered before.
+    steps: Vec<SkippedStep>,
     /// Whether the codes were accepted, and the entry is marked if this node has it. Otherwise nothing was changed.
     marked: bool,
+}
+
+/// The key and the attempt of a step in the faulty entry.
+#[derive(Serialize)]
+struct SkippedStep {
+    ledger: u32,
+    transaction_id: String,
+    step: &'static str,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    refund_id: String,
+    attempt: u16,
+}
+
+impl From<&Step> for SkippedStep {
+    fn from(step: &Step) -> SkippedStep {
+        SkippedStep {
+            ledger: step.ledger,
+            transaction_id: step.transaction_id.to_string(),
+            step: step.kind().name(),
+            refund_id: step.refund_id().to_string(),
+            attempt: step.attempt,
+        }
+    }
 }
 
 impl Arguments {
@@ -248,9 +274,17 @@ impl Report {
             accounts_count: faulty.map_or(0, |faulty| faulty.accounts_count),
             transfers: faulty.map_or_else(Vec::new, |faulty| faulty.transfers.iter().map(TransferView::from).collect()),
             transfers_existing: faulty.iter().flat_map(|faulty| &faulty.existing).map(TransferView::from).collect(),
+            steps: faulty.iter().flat_map(|faulty| &faulty.steps).map(SkippedStep::from).collect(),
             marked,
         }
     }
+}
+
+fn steps_text(steps: &[SkippedStep]) -> String {
+    let rows = steps.iter().map(|SkippedStep { ledger, transaction_id, step, refund_id, attempt }| {
+        vec![ledger.to_string(), transaction_id.clone(), step.to_string(), refund_id.clone(), attempt.to_string()]
+    });
+    output::table(&["ledger", "transaction", "step", "refund", "attempt"], rows)
 }
 
 fn text_of(report: &Report) -> String {
@@ -271,7 +305,15 @@ fn text_of(report: &Report) -> String {
     pairs.extend([
         ("faulty entry", format!("{index} (term {})", report.term.unwrap_or(0))),
         ("because", failure),
-        ("requests", format!("{} transfers, {} accounts", report.transfers.len(), report.accounts_count)),
+        (
+            "requests",
+            format!(
+                "{} transfers, {} accounts, {} steps",
+                report.transfers.len(),
+                report.accounts_count,
+                report.steps.len()
+            ),
+        ),
         (
             "retries",
             format!("{} more transfers were made before this entry, and stand", report.transfers_existing.len()),
@@ -282,12 +324,16 @@ fn text_of(report: &Report) -> String {
     if report.marked {
         return format!(
             "{pairs}\n\nThe entry is marked on this node. When it is marked on every member, start them all; then jangbu verify --deep.\n\
-             With -o json, `transfers` lists what isn't executed and needs new ids. `transfers_existing` stand: don't make them again."
+             With -o json, `transfers` lists what isn't executed and needs new ids. `transfers_existing` stand: don't make them again.\n\
+             `steps` keep their ids: a retry that gets `skipped` needs its next attempt."
         );
     }
     let mut text = format!("{pairs}\n\nNot executed if the entry is skipped:\n{}", transfers_text(&report.transfers));
     if !report.transfers_existing.is_empty() {
         text += &format!("\n\nMade before, and not affected:\n{}", transfers_text(&report.transfers_existing));
+    }
+    if !report.steps.is_empty() {
+        text += &format!("\n\nRefused as `skipped`, unless answered before:\n{}", steps_text(&report.steps));
     }
     text + "\n\nWere the nodes upgraded? Then start the previous version first: it may have applied and acknowledged this entry."
 }

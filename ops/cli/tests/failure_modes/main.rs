@@ -57,6 +57,12 @@ const ASK_A_CLUSTER: &[&str] = &[
     "account freeze 1 --against 2",
     "account unfreeze 1 --against 2",
     "account set-limit 1 --limit 5 --against 2",
+    "transaction pay a --ledger 1 --amount 5 --from 1 --to 2 --code 1",
+    "transaction hold a --ledger 1 --amount 5 --from 1 --to 2 --code 1",
+    "transaction capture a --ledger 1 --all",
+    "transaction void a --ledger 1",
+    "transaction refund a b --ledger 1 --all",
+    "transaction get a --ledger 1",
     "transfer create --from 1 --to 2 --amount 5 --ledger 1 --code 1",
     "transfer show 1",
     "transfer post 1",
@@ -64,6 +70,7 @@ const ASK_A_CLUSTER: &[&str] = &[
     "transfer refund 1 --all",
     "transfer list",
     "balances",
+    "close-period --ledger 1 --until 2020-01-01T00:00:00Z --account 1 --against 2",
     "events",
     "load --duration 1s",
     "top --once",
@@ -92,6 +99,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("backup prune NOWHERE --keep 2", "NOWHERE"),
     ("recover NOWHERE", "NOWHERE"),
     ("skip-entry NOWHERE", "NOWHERE"),
+    ("transaction pay a --ledger 1 --file NOWHERE", "NOWHERE"),
     ("import NOWHERE --format csv", "NOWHERE"),
     ("migrate assess NOWHERE", "NOWHERE"),
     ("migrate run NOWHERE", "NOWHERE"),
@@ -160,7 +168,9 @@ fn every_command_fails_fast_and_names_the_unreachable_address() {
         let said = complaint(&output) + &String::from_utf8_lossy(&output.stdout);
         // Of a write whose time is up while a connection is tried, the client library doesn't claim that nothing was
         // done.
-        let writes = ["transfer", "account create", "load"].iter().any(|write| line.starts_with(write));
+        let writes = ["transaction", "transfer", "close-period", "account create", "load"]
+            .iter()
+            .any(|write| line.starts_with(write));
         let codes = if writes { &[UNAVAILABLE, OUTCOME_UNKNOWN][..] } else { &[UNAVAILABLE] };
         let code = output.status.code().expect("it ends by itself");
         assert!(codes.contains(&code), "jangbu {line}: exit code {code}: {said}");

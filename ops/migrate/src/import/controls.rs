@@ -1,7 +1,7 @@
-//! Checks, before an import creates anything, that its credential may create the freezes and limits among its rows.
+//! Checks, before an import creates anything, that its credential may create the control transfers among its rows.
 
 use jangbu_client::Client;
-use jangbu_ledger::{Transfer, TransferFlags};
+use jangbu_ledger::{EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
 use jangbu_shared::failure::{Failure, Kind};
 
 /// A probe: one transfer that has the flags of all control transfers of an import. Its id is 0, so the ledger refuses
@@ -15,6 +15,8 @@ impl Controls {
         if transfer.flags.intersects(TransferFlags::CONTROL) {
             self.0.flags.0 |= transfer.flags.0 & TransferFlags::CONTROL.0;
             self.0.ledger = transfer.ledger;
+            // This is `closed_until` if the probe closes a period. An earlier time would make the probe malformed.
+            self.0.user_data_64 = EFFECTIVE_TIME_MIN;
         }
     }
 
@@ -30,7 +32,8 @@ impl Controls {
         }
         match client.create_transfers(std::slice::from_ref(&self.0)).await.map_err(Failure::from) {
             Err(failure) if failure.kind == Kind::Denied => {
-                let message = format!("nothing was imported: the files have freezes or limits; {}", failure.message);
+                let message =
+                    format!("nothing was imported: the files have freezes, limits or closings; {}", failure.message);
                 Err(Failure::new(Kind::Denied, message).advise("use a credential with the roles writer and controller"))
             }
             sent => sent.map(drop),

@@ -1,8 +1,8 @@
 //! Imports an export into an empty cluster, as imported events with their original timestamps.
 //!
 //! ```text
-//!     check      reads all files: their sums must match the manifest, or nothing is created
-//!     create     accounts, then transfers and expiries in the order of their timestamps
+//!     check      reads all files: nothing is created unless their sums match the manifest and each step is whole
+//!     create     accounts, then transfers, steps and expiries in the order of their timestamps (history.rs)
 //!     compare    every account with the file's; the digest of all balances with the manifest's
 //! ```
 //!
@@ -11,11 +11,17 @@
 //! time. An account that a transfer closed is created open, and closed by that transfer. Likewise, control transfers
 //! restore its limit and its freeze.
 //!
+//! The ledger accepts no legs. Each step of a transaction is rebuilt from its legs (`step.rs`), and the legs that the
+//! ledger books for it are compared with the exported ones.
+//!
 //! Invariants
 //! * An interrupted import can be repeated: what exists stays, and what differs is reported.
-//! * Memory holds one request, and the ids of accounts that were closed.
+//! * Memory holds one request, the ids of accounts that were closed, and the open holds that have a timeout.
 //!
 //! Not here: the files (`archive/src/export`), what an import can't keep (docs/operating/import-export.md).
+
+mod history;
+mod step;
 
 use std::{collections::BTreeSet, path::Path, time::Instant};
 
@@ -26,8 +32,8 @@ use jangbu_archive::export::{
 };
 use jangbu_client::Client;
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX, QueryFilter,
-    QueryFilterFlags, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, CreateAccountStatus, CreateTransferStatus, EVENTS_MAX, QueryFilter,
+    QueryFilterFlags, STEPS_MAX, Step, StepRefusal, StepResult, StepStatus, Transfer, TransferFlags,
 };
 use jangbu_shared::{
     failure::{Failure, Kind},
@@ -37,9 +43,10 @@ use jangbu_shared::{
 use serde::Serialize;
 use xxhash_rust::xxh3::xxh3_64;
 
+use self::{history::History, step::RebuiltStep};
 use super::{
     controls::Controls,
-    run::{Requests, create_transfers, record_progress},
+    run::{Requests, create_transfers, record_progress, stop_at_limit},
 };
 use crate::{records, target::Target};
 
@@ -152,7 +159,7 @@ struct CheckedFiles {
     controls: Controls,
 }
 
-/// Reads all files and compares their sums with the manifest. Blocks on the disk.
+/// Reads all files, rebuilds their steps, and compares their sums with the manifest. Blocks on the disk.
 fn check_files(directory: &Path, manifest: &Manifest) -> Result<CheckedFiles, Failure> {
     for file in &manifest.files {
         table::check(directory, file)?;
@@ -164,12 +171,14 @@ fn check_files(directory: &Path, manifest: &Manifest) -> Result<CheckedFiles, Fa
     for account in csv::Reader::<Account>::open(directory)? {
         tally.account(&account?);
     }
-    for transfer in csv::Reader::<Transfer>::open(directory)? {
-        let transfer = transfer?;
-        tally.transfer(&transfer);
-        controls.note(&transfer);
-        closed_later.extend(records::closed_by(&transfer));
-    }
+    let transfers = csv::Reader::<Transfer>::open(directory)?.inspect(|row| {
+        if let Ok(transfer) = row {
+            tally.transfer(transfer);
+            controls.note(transfer);
+            closed_later.extend(records::closed_by(transfer));
+        }
+    });
+    History::new(transfers, csv::Reader::<Expiry>::open(directory)?, salt_of(manifest)).check()?;
     for expiry in csv::Reader::<Expiry>::open(directory)? {
         tally.expiry(&expiry?);
     }
@@ -294,32 +303,94 @@ impl Import<'_> {
         Ok(counts)
     }
 
-    /// Creates the export's transfers, and a void for each expiry. Fails at the first transfer that is refused.
+    /// Creates the export's transfers and steps, and a void for each expiry. Fails at the first refusal.
     async fn transfers(&self) -> Result<Counts, Failure> {
         let sums = &self.manifest.sums;
         let bar = progress::bar("transfers", sums.transfers_count + sums.expiries_count);
         let filter = newest_record();
         let newest = self.client.query_transfers(&filter).await?.value.items;
         let mut counts = Counts::after(newest.first().map(|transfer| transfer.timestamp));
-        let is_linked = |transfer: &Transfer| transfer.flags.contains(TransferFlags::LINKED);
-        let mut requests =
-            Requests::new(history(self.rows()?, self.rows()?, salt_of(self.manifest)), self.options.batch);
-        while let Some(transfers) = requests.next(is_linked)? {
-            let target = Target { client: self.client };
-            for (transfer, result) in transfers.iter().zip(create_transfers(target, &transfers).await?) {
-                match result.status {
-                    CreateTransferStatus::Created | CreateTransferStatus::Exists => counts.add(transfer.timestamp),
-                    status @ CreateTransferStatus::ImportedEventTimestampMustNotAdvance => {
-                        return Err(refused("transfer", transfer.id.0, status.name()).advise(CLOCK_IS_BEHIND));
-                    }
-                    status => return Err(refused("transfer", transfer.id.0, status.name()).advise(OTHER_WRITER)),
-                }
-            }
-            bar.inc(transfers.len() as u64);
+        let show_progress = |counts: &Counts| {
+            bar.set_position(counts.created + counts.exists);
             record_progress(&bar);
+        };
+
+        let mut history = History::new(self.rows::<Transfer>()?, self.rows::<Expiry>()?, salt_of(self.manifest));
+        let mut attempt = None;
+        while !history.is_finished() {
+            let transfers = std::iter::from_fn(|| history.next_transfer().transpose());
+            let mut requests = Requests::new(transfers, self.options.batch);
+            while let Some(transfers) = requests.next(|transfer| transfer.flags.contains(TransferFlags::LINKED))? {
+                self.create_transfers(&transfers, &mut counts).await?;
+                show_progress(&counts);
+            }
+
+            let steps = history.next_steps(self.options.batch.min(STEPS_MAX))?;
+            self.create_steps(&steps, &mut attempt, &mut counts).await?;
+            show_progress(&counts);
         }
         bar.finish_and_clear();
         Ok(counts)
+    }
+
+    async fn create_transfers(&self, transfers: &[Transfer], counts: &mut Counts) -> Result<(), Failure> {
+        let target = Target { client: self.client };
+        for (transfer, result) in transfers.iter().zip(create_transfers(target, transfers).await?) {
+            match result.status {
+                CreateTransferStatus::Created | CreateTransferStatus::Exists => counts.add(transfer.timestamp),
+                status @ CreateTransferStatus::ImportedEventTimestampMustNotAdvance => {
+                    return Err(refused("transfer", transfer.id.0, status.name()).advise(CLOCK_IS_BEHIND));
+                }
+                status => return Err(refused("transfer", transfer.id.0, status.name()).advise(OTHER_WRITER)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Books steps, and fails unless each has the exported legs. `attempt` is the attempt with which this import sends
+    /// its steps. It is unknown until the first step that the cluster lacks.
+    async fn create_steps(
+        &self,
+        steps: &[RebuiltStep],
+        attempt: &mut Option<u16>,
+        counts: &mut Counts,
+    ) -> Result<(), Failure> {
+        if steps.is_empty() {
+            return Ok(());
+        }
+        if attempt.is_none()
+            && let Some(first_new) = steps.iter().find(|step| step.legs[0].timestamp > counts.newest_before)
+        {
+            *attempt = Some(self.unused_attempt(first_new).await?);
+        }
+
+        for (step, result) in steps.iter().zip(self.send_steps(steps, attempt.unwrap_or(1)).await?) {
+            check_step(step, &result)?;
+            for leg in &step.legs {
+                counts.add(leg.timestamp);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns an attempt of which no earlier import has left a refusal, as one does if the cluster's clock is behind.
+    ///
+    /// An import ends with the request that was refused, so the first step that the cluster lacks has the highest
+    /// refused attempt. That step is sent alone: once a later step is booked, its timestamp would be too old for good.
+    async fn unused_attempt(&self, first_new: &RebuiltStep) -> Result<u16, Failure> {
+        let results = self.send_steps(std::slice::from_ref(first_new), 1).await?;
+        match results[0].refusal.as_ref().and_then(StepRefusal::next_attempt) {
+            Some(next_attempt) => Ok(next_attempt),
+            None => check_step(first_new, &results[0]).map(|()| 1),
+        }
+    }
+
+    /// Sends one request and returns its results. Fails if a step wasn't admitted. Blocks on a quorum.
+    async fn send_steps(&self, steps: &[RebuiltStep], attempt: u16) -> Result<Vec<StepResult>, Failure> {
+        let request: Vec<Step> = steps.iter().map(|rebuilt| Step { attempt, ..rebuilt.step.clone() }).collect();
+        let results = self.client.create_steps(&request).await?;
+        stop_at_limit(results.iter().map(|result| result.status.code()))?;
+        Ok(results)
     }
 
     /// Compares every account in the ledger with the file's, and returns the digest of their balances.
@@ -368,6 +439,16 @@ fn check_account(row: &Account, found: &Account) -> Result<(), Failure> {
     Err(Failure::new(Kind::Conflict, message).advise(OTHER_WRITER))
 }
 
+/// Fails unless a step is booked with exactly the exported legs.
+fn check_step(step: &RebuiltStep, result: &StepResult) -> Result<(), Failure> {
+    let refused = || Failure::new(Kind::Conflict, format!("{} was refused: {}", step.name(), result.status));
+    match result.status {
+        StepStatus::Created | StepStatus::Exists => step.check_legs(&result.legs),
+        StepStatus::ImportedEventTimestampMustNotAdvance => Err(refused().advise(CLOCK_IS_BEHIND)),
+        _ => Err(refused().advise(OTHER_WRITER)),
+    }
+}
+
 fn refused(what: &str, id: u128, status: &str) -> Failure {
     Failure::new(Kind::Conflict, format!("{what} {id} was refused: {status}"))
 }
@@ -376,26 +457,7 @@ const CLOCK_IS_BEHIND: &str =
     "its timestamp is later than this cluster's time: compare the clocks, and repeat the import later";
 const OTHER_WRITER: &str = "was anything else written to this cluster? Start again with an empty one";
 
-/// Merges the transfers and a void for each expiry, in the order of their timestamps.
-fn history(
-    transfers: impl Iterator<Item = Result<Transfer, Failure>>,
-    expiries: impl Iterator<Item = Result<Expiry, Failure>>,
-    salt: u64,
-) -> impl Iterator<Item = Result<Transfer, Failure>> {
-    let mut transfers = transfers.peekable();
-    let mut expiries = expiries.peekable();
-    std::iter::from_fn(move || {
-        let expiry_is_next = match (transfers.peek(), expiries.peek()) {
-            (Some(Ok(transfer)), Some(Ok(expiry))) => expiry.timestamp <= transfer.timestamp,
-            (transfer, expiry) => transfer.is_none() || matches!(expiry, Some(Err(_))),
-        };
-        match expiry_is_next {
-            true => expiries.next().map(|expiry| expiry.map(|expiry| void(&expiry, salt))),
-            false => transfers.next().map(|transfer| transfer.map(imported)),
-        }
-    })
-}
-
+/// Returns an exported transfer as the ledger has it after the import.
 fn imported(transfer: Transfer) -> Transfer {
     Transfer { flags: transfer.flags.with(TransferFlags::IMPORTED), timeout: 0, ..transfer }
 }
@@ -406,40 +468,9 @@ fn salt_of(manifest: &Manifest) -> u64 {
     xxh3_64(manifest.files.iter().map(|file| file.sha256.as_str()).collect::<String>().as_bytes())
 }
 
-/// Returns the void that replaces an expiry, with the expiry's timestamp. Timestamps are unique, so the id is too.
-fn void(expiry: &Expiry, salt: u64) -> Transfer {
-    Transfer {
-        id: TransferId(u128::from(salt) << 64 | u128::from(expiry.timestamp)),
-        pending_id: expiry.pending_id,
-        amount: Amount::ZERO,
-        flags: TransferFlags::VOID_PENDING_TRANSFER.with(TransferFlags::IMPORTED),
-        timestamp: expiry.timestamp,
-        ..Transfer::default()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn transfer(id: u128, timestamp: u64) -> Transfer {
-        Transfer { id: TransferId(id), timestamp, timeout: 5, ..Transfer::default() }
-    }
-
-    #[test]
-    fn an_expiry_is_imported_as_a_void_in_its_position() {
-        let transfers = [transfer(1, 10), transfer(2, 20), transfer(3, 30)];
-        let expiry = |id, timestamp| Expiry { pending_id: TransferId(id), timestamp };
-        let expiries = [expiry(1, 25), expiry(3, 99)];
-        let events = history(transfers.into_iter().map(Ok), expiries.into_iter().map(Ok), 7);
-        let events: Vec<Transfer> = events.collect::<Result<_, _>>().unwrap();
-        let seen: Vec<(u64, u128)> = events.iter().map(|event| (event.timestamp, event.pending_id.0)).collect();
-        assert_eq!(seen, [(10, 0), (20, 0), (25, 1), (30, 0), (99, 3)]);
-        assert!(events.iter().all(|event| event.flags.contains(TransferFlags::IMPORTED) && event.timeout == 0));
-        let voids = events.iter().filter(|event| event.flags.contains(TransferFlags::VOID_PENDING_TRANSFER));
-        let ids: BTreeSet<TransferId> = voids.map(|event| event.id).collect();
-        assert_eq!(ids, [7 << 64 | 25, 7 << 64 | 99].map(TransferId).into(), "each has its own id, of this export");
-    }
 
     #[test]
     fn requests_are_full_and_never_split_a_chain() {

@@ -17,6 +17,8 @@ use jangbu_shared::clock;
 pub struct Rehearsal {
     pub accounts: HashMap<AccountId, Account>,
     pub originals: HashMap<TransferId, Original>,
+    /// The time up to which the rehearsed rows have closed each ledger. The cluster's own closings are not known.
+    closed_until: HashMap<u32, u64>,
     key: HashKey,
     time: u64,
 }
@@ -33,7 +35,7 @@ impl Default for Rehearsal {
     fn default() -> Rehearsal {
         let key = HashKey::new(rand::random());
         let time = clock::now_ns();
-        Rehearsal { accounts: HashMap::new(), originals: HashMap::new(), key, time }
+        Rehearsal { accounts: HashMap::new(), originals: HashMap::new(), closed_until: HashMap::new(), key, time }
     }
 }
 
@@ -75,6 +77,9 @@ impl Rehearsal {
                     original.refunded = original.refunded.saturating_add(transfer.amount);
                 }
             }
+            if let Some(closed_until) = transfer.closed_until() {
+                self.closed_until.insert(transfer.ledger, closed_until);
+            }
             if named.contains(&transfer.id) {
                 let state = (event.kind == EventKind::Pending).then_some(PendingState::Open);
                 let original = Original { transfer: transfer.clone(), state, refunded: Amount::ZERO };
@@ -101,6 +106,9 @@ impl Rehearsal {
         books.restore_accounts(accounts.iter().map(|account| account.record()).collect());
         for (account, slot) in accounts.iter().zip(0..) {
             books.restore_limit(Slot(slot), account.limit);
+        }
+        for (ledger, closed_until) in &self.closed_until {
+            books.restore_closed_until(*ledger, *closed_until);
         }
         books.restore_head(Head {
             next_event: EventNumber(originals.len() as u64),

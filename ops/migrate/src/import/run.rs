@@ -178,6 +178,7 @@ fn advice_for_transfer(status: CreateTransferStatus) -> &'static str {
     match status {
         CreateTransferStatus::ImportedEventTimestampMustNotRegress => NO_DATES,
         CreateTransferStatus::ImportedEventTimestampMustNotAdvance => CLOCK_IS_BEHIND,
+        CreateTransferStatus::ClosedUntilMustAdvance => "that period is closed already: leave the row out",
         CreateTransferStatus::PendingTransferExpired => "its hold has timed out meanwhile; what was created stays",
         CreateTransferStatus::IdAlreadyFailed => {
             "the row needs another id; only a credential for all ledgers can see such ids beforehand"
@@ -235,7 +236,7 @@ pub async fn create_transfers(
 
 /// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be
 /// repeated.
-fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
+pub fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
     match statuses.find_map(reason::of_not_admitted) {
         Some(limit) => Err(connection::failure(ClientError::at_limit(limit))),
         None => Ok(()),

@@ -28,7 +28,9 @@ use jangbu_archive::import::{
     extract::{Extract, NO_ROWS, Origin, posted, text_id},
 };
 use jangbu_client::Client;
-use jangbu_ledger::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, TIMESTAMP_MAX, Transfer, TransferFlags};
+use jangbu_ledger::{
+    AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, LegRole, TIMESTAMP_MAX, Transfer, TransferFlags,
+};
 use jangbu_shared::{
     failure::{Failure, Kind},
     output, text,
@@ -135,8 +137,7 @@ pub async fn compare(
     let history = read_ledger(client, account, &period).await?;
     let sign: i128 = if options.debit_normal { -1 } else { 1 };
     let mut items = rows;
-    for transfer in &history.transfers {
-        let item = Item::of_transfer(transfer, account, match_by);
+    for item in transfer_items(&history.transfers, account, match_by) {
         items.push(Item { amount: sign * item.amount, ..item });
     }
     items.retain(|item| item.amount != 0);
@@ -232,6 +233,26 @@ fn row_items(extract: &Extract, account: AccountId, match_by: MatchBy, period: &
         items.push(item);
     }
     Ok(items)
+}
+
+/// Converts the account's transfers to items. A bank sees one payment where several sources of a transaction's item
+/// have paid it, so their legs become one item, unless rows are matched by id.
+fn transfer_items(transfers: &[Transfer], account: AccountId, match_by: MatchBy) -> Vec<Item> {
+    let is_one_payment = |one: &Transfer, next: &Transfer| {
+        let (Some(leg), Some(next_leg)) = (one.text.leg(), next.text.leg()) else { return false };
+        let is_same_item = leg.step_key(one.ledger) == next_leg.step_key(next.ledger) && leg.item == next_leg.item;
+        let are_sources = leg.role == LegRole::Source && next_leg.role == LegRole::Source;
+        match_by != MatchBy::Id && is_same_item && are_sources
+    };
+    let mut items = Vec::new();
+    for payment in transfers.chunk_by(is_one_payment) {
+        let mut item = Item::of_transfer(&payment[0], account, match_by);
+        for leg in &payment[1..] {
+            item.amount = item.amount.saturating_add(Item::of_transfer(leg, account, match_by).amount);
+        }
+        items.push(item);
+    }
+    items
 }
 
 /// Fails if the rows' dates seem to be misread: all lie outside the period and its grace, or a statement with balances
@@ -588,7 +609,35 @@ fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_ledger::{Amount, Leg, Name, StepKind, Text};
+
     use super::*;
+
+    #[test]
+    fn the_sources_of_one_item_are_one_payment_unless_ids_are_matched() {
+        let account = AccountId(41);
+        let leg = |(transaction_id, item, role): (&str, &str, LegRole)| {
+            let leg = Leg {
+                transaction_id: transaction_id.parse().unwrap(),
+                step: StepKind::Pay,
+                refund_id: Name::EMPTY,
+                item: item.parse().unwrap(),
+                role,
+                index: 1,
+                count: 9,
+                effective_at: 1,
+                fingerprint: None,
+            };
+            let text = Text::NONE.with_leg(leg).unwrap();
+            Transfer { credit_account_id: account, amount: Amount(5), text, ..Transfer::default() }
+        };
+        use LegRole::{Source, Split};
+        let legs = [("a", "x", Source), ("a", "x", Source), ("a", "y", Source), ("b", "y", Source), ("b", "y", Split)];
+        let legs = legs.map(leg);
+        let amounts = |by| Vec::from_iter(transfer_items(&legs, account, by).iter().map(|item| item.amount));
+        assert_eq!(amounts(MatchBy::Reference), [10, 5, 5, 5]);
+        assert_eq!(amounts(MatchBy::Id), [5; 5]);
+    }
 
     fn row(key: &str, amount: i128, day: u64) -> Item {
         Item { key: key.into(), label: key.into(), amount, time: day * DAY_NS, line: 2, ..Item::default() }

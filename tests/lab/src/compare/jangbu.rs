@@ -11,8 +11,8 @@ use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
 use jangbu_client::{Client, Consistency, RetryTimer};
 use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus,
-    EVENTS_MAX, Transfer, TransferFlags, TransferId,
+    Account, AccountFilter, AccountFilterFlags, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus,
+    EVENTS_MAX, Item, ItemAmount, Name, Portion, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,
 };
 use jangbu_ops::{
     common::{
@@ -118,7 +118,8 @@ impl System for Jangbu {
                 .collect::<Result<_>>()?;
             let caller = |number: usize| {
                 let place = number % clients_count;
-                Box::new(JangbuCaller { client: clients[place].clone(), place, ids: row.ids, held: Vec::new() })
+                let client = clients[place].clone();
+                Box::new(JangbuCaller { client, place, ids: row.ids, is_chain: row.is_chain, held: Vec::new() })
                     as Box<dyn Caller>
             };
             Ok((0..row.callers_count as usize).map(caller).collect())
@@ -209,6 +210,8 @@ struct JangbuCaller {
     client: Client,
     place: usize,
     ids: Ids,
+    /// Whether an order is booked as a linked chain, instead of a transaction.
+    is_chain: bool,
     /// The pending transfers of the last `Hold`.
     held: Vec<Transfer>,
 }
@@ -230,6 +233,40 @@ impl JangbuCaller {
             ..Transfer::default()
         };
         payments.iter().map(transfer).collect()
+    }
+
+    /// Returns the payment of a new transaction that books the same legs as the order's chain.
+    fn order_step(&self, [price, splits @ ..]: &[Payment; 3]) -> Step {
+        let split = |leg: &Payment| Split {
+            account_id: account_id(leg.credit),
+            code: CODE,
+            portion: Portion::Amount(Amount(leg.amount.into())),
+        };
+        let item = Item {
+            name: Name::EMPTY,
+            amount: ItemAmount::Exactly(Amount(price.amount.into())),
+            code: Some(CODE),
+            to: Some(account_id(price.credit)),
+            sources: vec![Source::new(account_id(price.debit))],
+            splits: splits.iter().map(split).collect(),
+        };
+        let transaction_id = Name::new(&format!("{:032x}", self.next_id().0)).expect("hexadecimal digits are a name");
+        Step::new(LEDGER, transaction_id, Action::Pay { items: vec![item] })
+    }
+
+    async fn pay_order(&self, legs: &[Payment; 3]) -> Result<()> {
+        let steps = [self.order_step(legs)];
+        let mut timer = RetryTimer::start(TIMEOUT).with_pause(RETRY_PAUSE);
+        let result = loop {
+            match self.client.create_steps(&steps).await {
+                Ok(mut results) => break results.remove(0),
+                Err(error) => timer.wait_or_give_up(error).await.map_err(connection::failure)?,
+            }
+        };
+        let is_paid = matches!(result.status, StepStatus::Created | StepStatus::Exists);
+        ensure!(is_paid, "an order is refused: {}", result.status);
+        ensure!(result.legs.len() == legs.len(), "an order has booked {} legs", result.legs.len());
+        Ok(())
     }
 
     async fn create(&self, transfers: &[Transfer]) -> Result<()> {
@@ -254,6 +291,8 @@ impl Caller for JangbuCaller {
         async move {
             match request {
                 Request::Pay(payments) => self.create(&self.transfers(payments, TransferFlags::NONE)).await,
+                Request::Order(legs) if self.is_chain => self.create(&self.transfers(legs, TransferFlags::NONE)).await,
+                Request::Order(legs) => self.pay_order(legs).await,
                 Request::Hold(payments) => {
                     self.held = self.transfers(payments, TransferFlags::PENDING);
                     self.create(&self.held).await

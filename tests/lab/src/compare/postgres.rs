@@ -312,6 +312,7 @@ impl Connection {
             Work::Pay { per_request: 1, .. } => &["select pay($1, $2, $3, $4)"],
             Work::Pay { .. } => &["select pay_many($1, $2, $3, $4, hold => false)"],
             Work::TwoPhase { .. } => &["select pay_many($1, $2, $3, $4, hold => true)", "select post_many($1, $2)"],
+            Work::Order => &["select pay_order($1, $2, $3, $4)"],
             Work::Lookup(_) => &["select * from accounts where id = $1"],
             Work::History => &["(select * from transfers where debit_id = $1 order by id desc limit 10) \
                 union all (select * from transfers where credit_id = $1 order by id desc limit 10) \
@@ -408,6 +409,7 @@ impl Caller for PostgresCaller {
             match request {
                 Request::Pay(payments) if payments.len() == 1 => self.one(&payments[0]).await,
                 Request::Pay(payments) => self.many(payments).await.map(drop),
+                Request::Order(legs) => self.many(legs).await.map(drop),
                 Request::Hold(payments) => {
                     self.held = self.many(payments).await?;
                     Ok(())

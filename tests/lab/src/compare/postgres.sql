@@ -40,6 +40,27 @@ begin
     return true;
 end $$;
 
+-- A buyer pays a seller, who pays a courier and a fee. The ids of these four accounts ascend, so orders can't deadlock. The
+-- fee account, which all orders share, is locked last.
+create function pay_order(ids bigint[], debits bigint[], credits bigint[], amounts bigint[]) returns bigint
+language plpgsql as $$
+declare
+    created bigint;
+begin
+    insert into transfers (id, debit_id, credit_id, amount) select * from unnest(ids, debits, credits, amounts)
+        on conflict (id) do nothing;
+    get diagnostics created = row_count;
+    if created = 0 then
+        return 0;
+    end if;
+    update accounts set debits_posted = debits_posted + amounts[1] where id = debits[1];
+    update accounts set credits_posted = credits_posted + amounts[1], debits_posted = debits_posted + amounts[2] + amounts[3]
+        where id = credits[1];
+    update accounts set credits_posted = credits_posted + amounts[2] where id = credits[2];
+    update accounts set credits_posted = credits_posted + amounts[3] where id = credits[3];
+    return created;
+end $$;
+
 -- `hold`: the amounts are kept pending until post_many posts them.
 create function pay_many(ids bigint[], debits bigint[], credits bigint[], amounts bigint[], hold boolean) returns bigint
 language plpgsql as $$

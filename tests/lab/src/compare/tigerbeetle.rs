@@ -198,6 +198,7 @@ impl BeetleCaller {
     async fn send(&mut self, request: &Request) -> Result<()> {
         self.sent = match request {
             Request::Pay(payments) => transfers(payments, TransferFlags::empty(), self.ids),
+            Request::Order(legs) => transfers(legs, TransferFlags::empty(), self.ids),
             Request::Hold(payments) => transfers(payments, TransferFlags::Pending, self.ids),
             Request::Post => {
                 let flags = TransferFlags::PostPendingTransfer;

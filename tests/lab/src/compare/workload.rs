@@ -20,6 +20,8 @@ pub struct Row {
     pub accounts_count: u64,
     pub access: Access,
     pub ids: Ids,
+    /// Whether Jangbu books an order as a linked chain of transfers, instead of a transaction.
+    pub is_chain: bool,
     /// Whether `--quick` measures it.
     pub is_quick: bool,
 }
@@ -43,6 +45,8 @@ pub enum Work {
     Pay { per_request: u32, mix: Mix },
     /// A request with pending transfers, then one that posts them all.
     TwoPhase { per_request: u32 },
+    /// One order per request, whose three legs are booked together or not at all.
+    Order,
     /// One account per request.
     Lookup(Freshness),
     /// The newest ten transfers of one account.
@@ -76,6 +80,7 @@ const fn row(name: &'static str, callers_count: u32, work: Work) -> Row {
         accounts_count: ACCOUNTS_COUNT,
         access: Access::ClientPerNode,
         ids: Ids::Time,
+        is_chain: false,
         is_quick: false,
     }
 }
@@ -95,6 +100,8 @@ pub const ROWS: &[Row] = &[
     pay("16 callers, one client", 16, 1, Mix::Uniform).by(Access::OneClient).quick(),
     pay("100 callers", 100, 1, Mix::Uniform).quick(),
     pay("100 callers, one client", 100, 1, Mix::Uniform).by(Access::OneClient).quick(),
+    row("order, 100 callers", 100, Work::Order).quick(),
+    Row { is_chain: true, ..row("order, 100 callers, as a chain", 100, Work::Order).quick() },
     pay("256 callers", 256, 1, Mix::Uniform),
     pay("1,000 callers", 1_000, 1, Mix::Uniform),
     pay("4,000 callers", 4_000, 1, Mix::Uniform),
@@ -145,6 +152,8 @@ pub enum Request {
     Hold(Vec<Payment>),
     /// Post all pending transfers of the last `Hold`.
     Post,
+    /// A buyer pays a seller, who pays a courier, and a fee to the account that all orders share.
+    Order([Payment; 3]),
     Lookup(u64),
     History(u64),
 }
@@ -170,6 +179,7 @@ impl Requests {
                 self.held = true;
                 Request::Hold(self.payments(per_request, Mix::Uniform))
             }
+            Work::Order => Request::Order(self.order()),
             Work::Lookup(_) => Request::Lookup(self.account(Mix::Uniform)),
             Work::History => Request::History(self.account(Mix::Uniform)),
         }
@@ -190,6 +200,21 @@ impl Requests {
                 Payment { debit, credit, amount: self.random.random_range(1..=1_000), linked }
             })
             .collect()
+    }
+
+    fn order(&mut self) -> [Payment; 3] {
+        // PostgreSQL locks accounts in the order of their numbers, so it holds the last one for the shortest time.
+        let fees = self.row.accounts_count - 1;
+        let third = fees / 3;
+        let buyer = self.random.random_range(0..third);
+        let seller = self.random.random_range(third..2 * third);
+        let courier = self.random.random_range(2 * third..fees);
+        let price = self.random.random_range(100..=1_000);
+        [
+            Payment { debit: buyer, credit: seller, amount: price, linked: true },
+            Payment { debit: seller, credit: courier, amount: price / 5, linked: true },
+            Payment { debit: seller, credit: fees, amount: price / 10, linked: false },
+        ]
     }
 
     fn account(&mut self, mix: Mix) -> u64 {
@@ -218,7 +243,7 @@ impl Row {
         Row { ids: Ids::Random, ..self }
     }
 
-    /// Whether they differ at most in how Jangbu is reached.
+    /// Whether they differ at most in how Jangbu is reached, and in how it books an order.
     pub fn has_requests_of(&self, other: &Row) -> bool {
         let requests = |row: &Row| (row.callers_count, row.work, row.accounts_count, row.ids);
         requests(self) == requests(other)
@@ -232,6 +257,7 @@ impl Row {
     pub fn per_request(&self) -> u32 {
         match self.work {
             Work::Pay { per_request, .. } | Work::TwoPhase { per_request } => per_request,
+            Work::Order => 3,
             Work::Lookup(_) | Work::History => 1,
         }
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use csv::{ByteRecord, ReaderBuilder};
-use jangbu_ledger::{Invalid, Text};
+use jangbu_ledger::Invalid;
 
 use super::{Format, Output, Sink, Written, malformed};
 use crate::{
@@ -58,9 +58,9 @@ impl<R: Record> Sink<R> for Writer {
                 (_, Err(_)) => write!(self.line, "{number}"),
             };
         }
-        for value in &row.texts()[..R::TEXT_COLUMNS.len()] {
+        for column in R::TEXT_COLUMNS {
             self.line.push(',');
-            self.line.push_str(&text::csv_cell(value));
+            self.line.push_str(&text::csv_cell(&(column.get)(row)));
         }
         self.rows_count += 1;
         self.write_line()
@@ -109,16 +109,12 @@ impl<R: Record> Reader<R> {
             let number = parse(column.kind, field).map_err(|why| malformed(&self.path, self.row, column.name, &why))?;
             numbers.push(number);
         }
-        let refused = |invalid: Invalid| malformed(&self.path, self.row, invalid.field, invalid.reason);
-        let mut row = R::from_numbers(&numbers).map_err(refused)?;
-
-        if let [reference_column, memo_column] = R::TEXT_COLUMNS {
-            let reference = self.text(0, reference_column)?;
-            let memo = self.text(1, memo_column)?;
-            let text = Text::new(&reference, &memo);
-            row.set_text(text.map_err(refused)?);
+        let mut texts = Vec::with_capacity(R::TEXT_COLUMNS.len());
+        for (index, column) in R::TEXT_COLUMNS.iter().enumerate() {
+            texts.push(self.text(index, column.name)?);
         }
-        Ok(Some(row))
+        let refused = |invalid: Invalid| malformed(&self.path, self.row, invalid.field, invalid.reason);
+        R::from_cells(&numbers, &texts).map(Some).map_err(refused)
     }
 
     /// Returns the unescaped cell of the text column with this index in `TEXT_COLUMNS`. An error calls it `name`.

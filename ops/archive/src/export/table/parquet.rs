@@ -4,9 +4,9 @@
 //! |---|---|---|
 //! | id, `user_data_128`, a transfer's limit | FIXED_LEN_BYTE_ARRAY(16), big-endian | none: bytes, which sort as the numbers do |
 //! | amount | FIXED_LEN_BYTE_ARRAY(16), big-endian | DECIMAL(38, 0) |
-//! | number | INT64, INT32 | INTEGER(64, 32 or 16 bits, unsigned) |
+//! | number | INT64, INT32 | INTEGER(64, 32, 16 or 8 bits, unsigned) |
 //! | flags | BYTE_ARRAY | STRING: the names, joined by a bar |
-//! | reference, memo | BYTE_ARRAY | STRING, not escaped; empty if there is none |
+//! | text | BYTE_ARRAY | STRING, not escaped; empty if there is none |
 //!
 //! Timestamps are numbers (nanoseconds since 1970), because a reader that keeps timestamps in microseconds would give
 //! two events the same time.
@@ -55,7 +55,7 @@ fn schema<R: Record>() -> Result<Arc<Type>, ParquetError> {
         };
         format!("required {physical} {}{logical};", column.name)
     };
-    let texts = R::TEXT_COLUMNS.iter().map(|name| format!("required binary {name} (STRING);"));
+    let texts = R::TEXT_COLUMNS.iter().map(|column| format!("required binary {} (STRING);", column.name));
     let columns: Vec<String> = R::COLUMNS.iter().map(column).chain(texts).collect();
     parse_message_type(&format!("message {} {{ {} }}", R::TABLE, columns.join(" "))).map(Arc::new)
 }
@@ -137,7 +137,8 @@ fn write_column<R: Record>(
     rows: &[R],
 ) -> Result<(), ParquetError> {
     let Some(column) = R::COLUMNS.get(column_index) else {
-        let texts = rows.iter().map(|row| ByteArray::from(row.texts()[column_index - R::COLUMNS.len()]));
+        let text_of = R::TEXT_COLUMNS[column_index - R::COLUMNS.len()].get;
+        let texts = rows.iter().map(|row| ByteArray::from(&*text_of(row)));
         return write_values::<ByteArrayType>(writer, texts);
     };
     let numbers = rows.iter().map(column.get);

@@ -5,8 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jangbu_ledger::Transfer;
+
 use super::{ACCOUNT_FIELDS, AMOUNTS, FIELDS, Origin, Reading, TRANSFER_FIELDS, Table};
-use crate::import::problem::Record;
+use crate::{export::columns::Record as _, import::problem::Record};
 
 /// The fields that a table of transfers must have, besides one of `AMOUNTS`.
 const REQUIRED_TRANSFER_FIELDS: &[&str] = &["id", "debit_account_id", "credit_account_id", "ledger", "code"];
@@ -14,8 +16,17 @@ const REQUIRED_ACCOUNT_FIELDS: &[&str] = &["id", "ledger", "code"];
 
 /// The fields that are read only through `--map`, unless the table was made for import. A bank's text may be personal
 /// data, which can't be erased from the ledger, and a column called `Timestamp` or `Position` can mean anything.
-const ONLY_BY_MAP: [&str; 8] =
-    ["reference", "memo", "timestamp", "position", "journal", "limit", "debit_balance_after", "credit_balance_after"];
+const ONLY_BY_MAP: [&str; 9] = [
+    "reference",
+    "memo",
+    "timestamp",
+    "position",
+    "journal",
+    "limit",
+    "closed_until",
+    "debit_balance_after",
+    "credit_balance_after",
+];
 
 /// The fields whose columns must be mapped or ignored explicitly, unless the table was made for import. Reading a
 /// bank's `Flags` could make a payment a hold, and ignoring real flags would make a hold a payment.
@@ -168,7 +179,10 @@ impl Search<'_> {
         }
 
         let unused = self.unused_columns();
+        // An export's transfers also have the columns of legs. No leg loses them here, as the rules refuse a leg's id.
+        let is_exported = self.table.record == Record::Transfer && self.header == Transfer::column_names();
         if self.is_made_for_import()
+            && !is_exported
             && let Some(misspelt) = unused.first()
         {
             return Err(format!("column `{misspelt}` is unknown; there are: {}", self.known_fields().join(", ")));

@@ -3,7 +3,8 @@
 //! A *key* is an id as the source writes it. An error is the reason why the row is invalid, for the user.
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Invalid, SharedFields, Text, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, EFFECTIVE_TIME_MIN, Invalid, SharedFields, Text, Transfer, TransferFlags,
+    TransferId,
 };
 use ring::digest::{Context, SHA256};
 use unicode_normalization::is_nfc;
@@ -143,7 +144,6 @@ impl Row<'_> {
             debit_account_id: AccountId(self.id(debit.account_id)?),
             credit_account_id: AccountId(self.id(credit.account_id)?),
             amount,
-            user_data_64: self.number(Field::UserData64)?,
             user_data_32: self.number(Field::UserData32)?,
             timeout: self.number(Field::Timeout)?,
             ledger: self.not_zero(Field::Ledger)?,
@@ -163,7 +163,7 @@ impl Row<'_> {
         Ok(ParsedTransfer {
             transfer,
             signed_amount,
-            date: self.date()?.unwrap_or_default(),
+            date: self.time(Field::Timestamp)?.unwrap_or_default(),
             debit_account_key: self.text(debit.account_id),
             credit_account_key: self.text(credit.account_id),
             balances_after: BalancesAfter {
@@ -186,9 +186,9 @@ impl Row<'_> {
         Ok(flags)
     }
 
-    fn date(&self) -> Result<Option<u64>, String> {
+    fn time(&self, field: Field) -> Result<Option<u64>, String> {
         let Table { reading, origin, .. } = self.table;
-        self.parsed(Field::Timestamp, |text| date::read(text, reading.dates, reading.utc_offset, origin))
+        self.parsed(field, |text| date::read(text, reading.dates, reading.utc_offset, origin))
     }
 
     /// Parses the fields that share their storage in a transfer's record.
@@ -203,7 +203,23 @@ impl Row<'_> {
             original_id: TransferId(self.id_or_zero(Field::OriginalId)?),
             limit,
             user_data_128: self.parsed(Field::UserData128, text::id)?.unwrap_or_default(),
+            closed_until: self.closed_until()?,
+            user_data_64: self.number(Field::UserData64)?,
         })
+    }
+
+    /// Parses the end of the period that the row closes. A row that closes none has an empty cell, or 0.
+    fn closed_until(&self) -> Result<Option<u64>, String> {
+        if self.text(Field::ClosedUntil) == "0" {
+            return Ok(None);
+        }
+        let Some(closed_until) = self.time(Field::ClosedUntil)? else { return Ok(None) };
+        // Rows are tried without their dates, so only this check keeps the ledger from burning the row's id.
+        let date = self.time(Field::Timestamp)?.unwrap_or(u64::MAX);
+        if !(EFFECTIVE_TIME_MIN..date).contains(&closed_until) {
+            return Err("closed_until: must be after March 1973, and before the row's timestamp".into());
+        }
+        Ok(Some(closed_until))
     }
 
     fn has(&self, field: Field) -> bool {

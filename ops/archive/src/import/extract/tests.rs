@@ -133,6 +133,18 @@ fn a_limit_has_the_scale_of_amounts_and_is_zero_in_other_rows() {
 }
 
 #[test]
+fn a_closing_names_a_time_before_its_own_date() {
+    let read = |closed_until: &str| {
+        let header = HEADER.replace("code", "code,flags,timestamp,closed_until");
+        let row = format!("1,2,3,0,1,1,closing_period,2020-02-01T00:00:00Z,{closed_until}\n");
+        from_files(&(header + &row), None, &Reading::default())
+    };
+    assert_eq!(transfers(&read("2020-01-01T00:00:00Z"))[0].closed_until(), Some(1_577_836_800_000_000_000));
+    assert!(read("2020-02-01T00:00:00Z").problems[0].reason.ends_with("before the row's timestamp"));
+    assert!(read("0").problems[0].reason.starts_with("closed_until: is not set"));
+}
+
+#[test]
 fn derived_ids_ignore_the_order_case_and_repetition_of_names() {
     let id = |names: &[&str]| {
         let id_from = names.iter().map(|name| name.to_string()).collect();

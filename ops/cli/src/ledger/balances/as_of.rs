@@ -14,7 +14,7 @@
 //! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
 //! * Memory is 80 bytes and the reference per account, and one page.
 //!
-//! Not here: pending amounts; sums over accounts (`trial_balance.rs`).
+//! Not here: pending amounts; backdated legs (`backdated.rs`); sums over accounts (`trial_balance.rs`).
 
 use futures_util::TryStreamExt as _;
 use jangbu_client::{ChangeEvent, Client, Consistency, Read};
@@ -27,6 +27,17 @@ use jangbu_shared::{
     text,
 };
 
+use super::backdated::Backdated;
+
+/// The time by which a transfer counts in a report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TimeBasis {
+    /// Each transfer counts from its timestamp.
+    Booking,
+    /// A leg of a transaction counts from its step's effective time, and any other transfer from its timestamp.
+    Effective,
+}
+
 /// The ledgers whose accounts are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LedgerChoice {
@@ -35,6 +46,10 @@ pub enum LedgerChoice {
 }
 
 impl LedgerChoice {
+    fn includes(self, ledger: u32) -> bool {
+        self == LedgerChoice::All || self == LedgerChoice::Only(ledger)
+    }
+
     /// Returns a filter that selects the accounts of these ledgers.
     fn filter(self) -> QueryFilter {
         match self {
@@ -44,7 +59,8 @@ impl LedgerChoice {
     }
 }
 
-/// The accounts that existed at a time, with their posted sums then.
+/// The accounts that existed at a time, with their posted sums then. By effective time, it also has each newer
+/// account to which a leg was backdated.
 #[derive(Debug)]
 pub struct BalancesAsOf {
     /// Transfers count up to this timestamp, inclusive.
@@ -52,8 +68,8 @@ pub struct BalancesAsOf {
     /// Log time of the state that was read. If it is before `at`, a write in progress may yet get a timestamp up to
     /// `at`.
     pub log_time: u64,
-    /// Whether the state had both an account and a transfer after `at`. If so, nothing can be added up to `at`, not
-    /// even by an import.
+    /// Whether the sums can no longer change, not even by an import. By booking time, that is so if the state had both
+    /// an account and a transfer after `at`. By effective time, the ledgers of all accounts must be closed up to `at`.
     pub is_closed: bool,
     /// The accounts in order of creation, which is the order of their timestamps.
     pub accounts: Vec<PostedAccount>,
@@ -82,12 +98,13 @@ impl BalancesAsOf {
     /// Reads the posted sums of accounts as of `at`, which defaults to the time of the last log entry. It needs a
     /// quorum.
     ///
-    /// Passes a line to `progress` for each page. Refuses a time that isn't past, or that is before the first account:
+    /// Passes a line to `progress` for each page. Refuses a time that isn't past, or for which there is no account:
     /// such a time is probably mistyped.
     pub async fn read(
         client: &Client,
         at: Option<u64>,
         ledgers: LedgerChoice,
+        basis: TimeBasis,
         progress: impl Fn(String),
     ) -> Result<BalancesAsOf, Failure> {
         let client = client.with_consistency(Consistency::Linearizable);
@@ -106,16 +123,36 @@ impl BalancesAsOf {
         if balances.at > log_time.max(clock::now_ns()) {
             return Err(balances.not_past());
         }
-        let timestamp_max = match newest_at_cut.value.first() {
-            Some(account) if account.timestamp <= at => account.timestamp,
+        let last_page_time = match newest_at_cut.value.first() {
+            Some(account) if account.timestamp <= at => {
+                let filter =
+                    QueryFilter { timestamp_max: account.timestamp, limit: EVENTS_MAX as u32, ..ledgers.filter() };
+                balances.read_accounts(&client, filter, &progress).await?
+            }
+            // Legs may have been backdated to a time before the first account.
+            _ if basis == TimeBasis::Effective => log_time,
             _ => return Err(balances.no_account(ledgers)),
         };
 
-        let filter = QueryFilter { timestamp_max, limit: EVENTS_MAX as u32, ..ledgers.filter() };
-        let last_page_time = balances.read_accounts(&client, filter, &progress).await?;
-        let has_later_transfer = balances.rewind_to_cut(&client, last_page_time, &progress).await?;
+        let mut has_later_transfer = false;
+        let mut backdated = Backdated::default();
+        let see_later = |event: &ChangeEvent| {
+            has_later_transfer = true;
+            if basis == TimeBasis::Effective && ledgers.includes(event.transfer.ledger) {
+                backdated.see(event, at);
+            }
+        };
+        balances.rewind_to_cut(&client, last_page_time, see_later, &progress).await?;
+        backdated.add_to(&mut balances.accounts);
+        if balances.accounts.is_empty() {
+            return Err(balances.no_account(ledgers));
+        }
+
         let has_later_account = newest_now.value.first().is_some_and(|account| account.timestamp > at);
-        balances.is_closed = has_later_account && has_later_transfer;
+        balances.is_closed = match basis {
+            TimeBasis::Booking => has_later_account && has_later_transfer,
+            TimeBasis::Effective => balances.accounts.iter().all(|account| backdated.is_closed(account.ledger)),
+        };
         Ok(balances)
     }
 
@@ -138,8 +175,14 @@ impl BalancesAsOf {
 
     /// Takes the postings between the cut and the log time `end` out of the accounts.
     ///
-    /// Returns whether the state at `self.log_time` already had a transfer after `self.at`.
-    async fn rewind_to_cut(&mut self, client: &Client, end: u64, progress: &impl Fn(String)) -> Result<bool, Failure> {
+    /// Passes to `see_later` each event of the state at `self.log_time` whose transfer was booked after `self.at`.
+    async fn rewind_to_cut(
+        &mut self,
+        client: &Client,
+        end: u64,
+        mut see_later: impl FnMut(&ChangeEvent),
+        progress: &impl Fn(String),
+    ) -> Result<(), Failure> {
         // An imported transfer's timestamp precedes the last event of its request, but may follow its own event.
         // So reading starts before the cut, by as many timestamps as one request can use.
         let start = self.at.min(self.log_time).saturating_sub(EVENTS_MAX as u64);
@@ -150,14 +193,13 @@ impl BalancesAsOf {
         };
         progress(progress_line(start));
 
-        let mut has_later_transfer = false;
         let filter = ChangeEventsFilter { timestamp_min: start, ..ChangeEventsFilter::after(Cursor::START) };
         let mut pages = client.change_event_pages(filter);
         while let Some(Read { value: page, .. }) = pages.try_next().await? {
             for event in &page.events {
                 self.rewind(event)?;
                 if event.timestamp <= self.log_time && event.transfer.timestamp > self.at {
-                    has_later_transfer = true;
+                    see_later(event);
                 }
             }
             if page.cursor.timestamp >= end {
@@ -165,7 +207,7 @@ impl BalancesAsOf {
             }
             progress(progress_line(page.cursor.timestamp));
         }
-        Ok(has_later_transfer)
+        Ok(())
     }
 
     /// Takes a posting out of its accounts if it is after the cut. Fails if the event shows that `at` wasn't past.

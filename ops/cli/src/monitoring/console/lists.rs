@@ -18,7 +18,7 @@ use super::ledger::ReadAtView;
 use crate::{
     common::connection::is_denial,
     ledger::balances::{
-        as_of::{BalancesAsOf, LedgerChoice},
+        as_of::{BalancesAsOf, LedgerChoice, TimeBasis},
         trial_balance::{Totals, TrialBalance},
     },
 };
@@ -117,7 +117,7 @@ struct TotalsView {
 pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Result<TrialBalanceView, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     let ledgers = if ledger == 0 { LedgerChoice::All } else { LedgerChoice::Only(ledger) };
-    let balances = BalancesAsOf::read(&client, at, ledgers, drop::<String>).await?;
+    let balances = BalancesAsOf::read(&client, at, ledgers, TimeBasis::Booking, drop::<String>).await?;
     let trial = TrialBalance::of(&balances.accounts);
     let view = |ledger: u32, code: u16, totals: &Totals| TotalsView {
         ledger,

@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// The RPCs that create transfers.
-const PAYMENTS: [&str; 2] = ["method=\"create_transfers\"", "method=\"submit\""];
+const PAYMENTS: [&str; 3] = ["method=\"create_transfers\"", "method=\"create_transaction_steps\"", "method=\"submit\""];
 
 #[derive(Debug, Serialize)]
 pub struct View {

@@ -14,6 +14,8 @@
 //! * no account exceeds the limit that its last control transfer set;
 //! * an account is frozen from a freeze to its unfreeze, and its debits don't grow meanwhile;
 //! * the refunds of a transfer never exceed it;
+//! * the legs of a step are consecutive and complete, and so are the expiries of a hold's legs;
+//! * a closed period only grows, and no later transfer is effective in it;
 //! * every acknowledged transfer exists once, as acknowledged.
 //!
 //! Not here: reading the events (`verify.rs`).
@@ -44,6 +46,10 @@ pub struct Replay {
     /// Overdraft limits and freezes, as the control transfers so far have left them.
     limits: HashMap<AccountId, u128>,
     frozen: HashSet<AccountId>,
+    /// The previous event, if it was of a leg that isn't the last of its step.
+    unfinished_step: Option<ChangeEvent>,
+    /// The time up to which each ledger's books are closed.
+    closed_until: HashMap<u32, u64>,
     last_timestamp: u64,
     pub events_count: u64,
     /// Acknowledged transfers without an event.
@@ -59,6 +65,10 @@ pub struct Replay {
     pub freeze_broken: Vec<AccountId>,
     /// Refunds of more than was left of their original.
     pub over_refunded: Vec<TransferId>,
+    /// Legs that lack the previous or the next leg of their step.
+    pub step_broken: Vec<TransferId>,
+    /// Transfers that are effective in a period that was closed before them, or that don't advance its end.
+    pub period_broken: Vec<TransferId>,
     pub out_of_order_count: u64,
 }
 
@@ -99,6 +109,8 @@ impl Replay {
             if self.from_the_start {
                 self.freezes(event);
                 self.limits(event);
+                self.steps(event);
+                self.periods(event);
             }
             self.balances(event);
         }
@@ -110,6 +122,7 @@ impl Replay {
         let lost: Vec<TransferId> = lost.copied().collect();
         self.lost.extend(lost);
         self.lost.sort_unstable();
+        self.step_broken.extend(self.unfinished_step.take().map(|event| event.transfer.id));
         self.seen.clear();
         self.share += 1;
         self.share < self.shares
@@ -176,6 +189,34 @@ impl Replay {
         }
     }
 
+    /// Records the legs at which a step is cut.
+    fn steps(&mut self, event: &ChangeEvent) {
+        let leg = event.transfer.text.leg();
+        match self.unfinished_step.take() {
+            Some(previous) if !is_next_leg(&previous, event) => self.step_broken.push(previous.transfer.id),
+            None if leg.is_some_and(|leg| leg.index != 0) => self.step_broken.push(event.transfer.id),
+            _ => {}
+        }
+        if leg.is_some_and(|leg| !leg.is_last()) {
+            self.unfinished_step = Some(event.clone());
+        }
+    }
+
+    /// Tracks closed periods, and records the transfers that change one.
+    fn periods(&mut self, event: &ChangeEvent) {
+        // An expiry repeats its pending transfer, which may be older than the closing.
+        if event.kind == EventKind::Expired {
+            return;
+        }
+        let transfer = &event.transfer;
+        let time = transfer.closed_until().unwrap_or(transfer.effective_at());
+        if self.closed_until.get(&transfer.ledger).is_some_and(|closed_until| time <= *closed_until) {
+            self.period_broken.push(transfer.id);
+        } else if let Some(closed_until) = transfer.closed_until() {
+            self.closed_until.insert(transfer.ledger, closed_until);
+        }
+    }
+
     /// Records the accounts whose sums aren't their previous sums plus the event's effect.
     fn balances(&mut self, event: &ChangeEvent) {
         let Some([pending, posted]) = self.effect(event) else { return };
@@ -228,6 +269,17 @@ impl Replay {
     }
 }
 
+/// Returns whether two events book, or expire, consecutive legs of one step.
+fn is_next_leg(previous: &ChangeEvent, next: &ChangeEvent) -> bool {
+    let (Some(previous_leg), Some(next_leg)) = (previous.transfer.text.leg(), next.transfer.text.leg()) else {
+        return false;
+    };
+    next_leg.step_key(next.transfer.ledger) == previous_leg.step_key(previous.transfer.ledger)
+        && next_leg.index == previous_leg.index + 1
+        && next_leg.count == previous_leg.count
+        && next.kind.records_transfer() == previous.kind.records_transfer()
+}
+
 fn sums(account: &Account) -> Sums {
     [account.debits_pending, account.debits_posted, account.credits_pending, account.credits_posted]
         .map(|amount| amount.0)
@@ -235,7 +287,7 @@ fn sums(account: &Account) -> Sums {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::Amount;
+    use jangbu_ledger::{Amount, Fingerprint, Leg, LegRole, Name, StepKind, Text};
 
     use super::*;
 
@@ -397,6 +449,41 @@ mod tests {
         for (original, amount) in [(10, 3), (11, 1), (99, 1)] {
             assert_eq!(refunded(refund(12, original, amount)), [TransferId(12)]);
         }
+    }
+
+    /// Returns the event of one of a payment's two legs, which have the ids 20 and 21, and are effective at 5.
+    fn leg(transaction_id: &str, index: u8) -> ChangeEvent {
+        let leg = Leg {
+            transaction_id: transaction_id.parse().unwrap(),
+            step: StepKind::Pay,
+            refund_id: Name::EMPTY,
+            item: Name::EMPTY,
+            role: LegRole::Source,
+            index,
+            count: 2,
+            effective_at: 5,
+            fingerprint: (index == 0).then_some(Fingerprint::default()),
+        };
+        let text = Text::NONE.with_leg(leg).unwrap();
+        ChangeEvent { transfer: Transfer { text, ..transfer(20 + u128::from(index), 0) }, ..payment() }
+    }
+
+    #[test]
+    fn a_step_that_lacks_a_leg_is_reported() {
+        assert!(audited(&[], &[leg("a", 0), leg("a", 1), payment()]).step_broken.is_empty());
+        assert_eq!(audited(&[], &[leg("a", 0)]).step_broken, [TransferId(20)]);
+        assert_eq!(audited(&[], &[leg("a", 0), leg("b", 1)]).step_broken, [TransferId(20)]);
+        assert_eq!(audited(&[], &[leg("a", 0), payment(), leg("a", 1)]).step_broken, [20, 21].map(TransferId));
+    }
+
+    #[test]
+    fn a_leg_in_a_closed_period_and_a_reopening_are_reported() {
+        let closing = |id, closed_until| {
+            let transfer = Transfer::closing_period(TransferId(id), AccountId(1), AccountId(2), closed_until);
+            ChangeEvent { transfer, ..payment() }
+        };
+        assert!(audited(&[], &[closing(1, 4), leg("a", 0), closing(2, 5)]).period_broken.is_empty());
+        assert_eq!(audited(&[], &[closing(1, 5), closing(2, 4), leg("a", 0)]).period_broken, [2, 20].map(TransferId));
     }
 
     #[test]

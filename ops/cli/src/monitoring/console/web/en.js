@@ -196,6 +196,7 @@ export default {
   "transfers": "Transfers",
   "control.freezing": "Freeze",
   "control.unfreezing": "Freeze lifted",
+  "control.closing_period": "Books closed up to {until}",
   "control.setting_limit": "Overdraft limit of {limit}",
   "refund": "Refund",
   "refund.of": "It refunds a payment of {sum}:",

@@ -81,14 +81,17 @@ export function transferKind(code) {
   return names.transfer_codes[code] ?? t("code", { code });
 }
 
-/** Returns the flag by which a transfer freezes, unfreezes or sets a limit, or undefined for any other transfer. */
+/** Returns the flag by which a transfer freezes, unfreezes, sets a limit or closes a period, or else undefined. */
 export function controlOf({ flags }) {
-  return ["freezing", "unfreezing", "setting_limit"].find((flag) => flags.includes(flag));
+  return ["freezing", "unfreezing", "setting_limit", "closing_period"].find((flag) => flags.includes(flag));
 }
 
 /** Returns a transfer's label: what a control transfer does, "refund", or else the name of the transfer's code. */
 export function purpose(transfer) {
   const control = controlOf(transfer);
+  if (control === "closing_period") {
+    return t("control.closing_period", { until: dateTime(milliseconds(transfer.closed_until)) });
+  }
   if (control) return t(`control.${control}`, { limit: money(transfer.limit ?? "0", transfer.ledger) });
   return transfer.flags.includes("refund") ? t("refund") : transferKind(transfer.code);
 }

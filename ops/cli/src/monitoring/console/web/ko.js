@@ -196,6 +196,7 @@ export default {
   "transfers": "거래",
   "control.freezing": "계좌 동결",
   "control.unfreezing": "동결 해제",
+  "control.closing_period": "{until}까지 장부 마감",
   "control.setting_limit": "마이너스 한도 {limit} 설정",
   "refund": "환불",
   "refund.of": "원거래 금액 {sum}:",

@@ -33,6 +33,10 @@ public final class AsyncClient {
         return new AsyncClient(batcher, Settings.positive("timeout", timeout));
     }
 
+    public AsyncTransactions transactions(long ledger) {
+        return new AsyncTransactions(this, batcher.reads, new Steps(ledger));
+    }
+
     public CompletableFuture<Created> createAccount(Account account) {
         return start(() -> Writes.createAccount(account));
     }
@@ -96,7 +100,7 @@ public final class AsyncClient {
         return start(() -> batcher.reads.events(cursor, filter));
     }
 
-    private <T> CompletableFuture<T> start(Supplier<Operation<?, T>> operation) {
+    <T> CompletableFuture<T> start(Supplier<Operation<?, T>> operation) {
         try {
             Call<?, T> call = batcher.submit(operation.get(), timeout);
             return new CallFuture<>(batcher, call).follow();

@@ -104,23 +104,25 @@ final class Batch {
         List<Part> parts = carried.stream().map(call -> call.operation.part()).toList();
         String json = parts.stream().map(Part::json).collect(Collectors.joining(","));
         List<BigInteger> ids = parts.stream().flatMap(part -> part.ids().stream()).toList();
-        return kind() == Kind.TRANSFERS
-                ? Writes.post("transfers", ids, json)
-                : reads.lookup("accounts", Account.class, ids, json);
+        return switch (kind()) {
+            case PAYMENTS -> Steps.post(parts.stream().map(Part::key).toList(), json);
+            case TRANSFERS -> Writes.post("transfers", ids, json);
+            case ACCOUNT_LOOKUPS -> reads.lookup("accounts", Account.class, ids, json);
+        };
     }
 
     /**
-     * Returns each carried call's own records of the response. The results of transfers are assigned by position,
+     * Returns each carried call's own records of the response. The results of writes are assigned by position,
      * because two calls may have the same id. Accounts are assigned by id.
      */
     Map<Call<?, ?>, List<?>> divide(List<?> records) {
         Map<Call<?, ?>, List<?>> own = new HashMap<>();
         if (calls.size() == 1) {
             own.put(calls.get(0), records);
-        } else if (kind() == Kind.TRANSFERS) {
+        } else if (kind() != Kind.ACCOUNT_LOOKUPS) {
             int from = 0;
             for (Call<?, ?> call : carried) {
-                int count = call.operation.part().ids().size();
+                int count = call.operation.part().eventCount();
                 own.put(call, List.copyOf(records.subList(from, from + count)));
                 from += count;
             }

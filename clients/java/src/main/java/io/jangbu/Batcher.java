@@ -2,7 +2,6 @@ package io.jangbu;
 
 import io.jangbu.JangbuException.Overloaded;
 import io.jangbu.JangbuException.Unavailable;
-import io.jangbu.Operation.Kind;
 import io.jangbu.Operation.Part;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -21,7 +20,8 @@ import java.util.function.Predicate;
  * Queues the calls of a client, and sends them in a bounded number of requests, each on a thread of its own.
  *
  * <pre>
- * transfers       ─► up to batchesMax requests ─┐
+ * payments        ─► up to batchesMax requests ─┐
+ * transfers       ─► up to batchesMax requests ─┤
  * account lookups ─► up to batchesMax requests ─┼─► up to connectionsMax in all, the oldest call first
  * other calls     ─► a request each            ─┤
  * resent calls    ─► a request each            ─┘   up to half of connectionsMax: they are many, and the oldest
@@ -39,10 +39,12 @@ import java.util.function.Predicate;
  * </ul>
  */
 final class Batcher {
-    /** The most events of a call that is batched: a larger one gains little. */
-    private static final int CALL_EVENTS_MAX = 16;
+    /** The most events or legs of a call that is batched: a larger one gains little. */
+    static final int CALL_EVENTS_MAX = 16;
     /** The most events of a batch: its body stays far below a node's 4 MiB. */
     private static final int BATCH_EVENTS_MAX = 1_000;
+    /** The most steps that a node takes in one request. */
+    private static final int BATCH_STEPS_MAX = 127;
 
     /** A queue, with its requests in flight or paused. */
     static final class Lane {
@@ -50,13 +52,14 @@ final class Batcher {
         private final Set<Batch> started = new HashSet<>();
     }
 
+    private final Lane payments = new Lane();
     private final Lane transfers = new Lane();
     private final Lane lookups = new Lane();
     private final Lane alone = new Lane();
     private final Lane resent = new Lane();
     private final Lane polls = new Lane();
     /** The lanes that share the connectionsMax connections. */
-    private final List<Lane> pooled = List.of(transfers, lookups, alone, resent);
+    private final List<Lane> pooled = List.of(payments, transfers, lookups, alone, resent);
     /** The requests that count towards connectionsMax. */
     private final Set<Batch> connected = new HashSet<>();
     /** The calls of the requests that wait for a retry. */
@@ -116,7 +119,11 @@ final class Batcher {
         if (part == null || !settings.batching()) {
             return operation.request().isLongPoll() ? polls : alone;
         }
-        return part.kind() == Kind.TRANSFERS ? transfers : lookups;
+        return switch (part.kind()) {
+            case PAYMENTS -> payments;
+            case TRANSFERS -> transfers;
+            case ACCOUNT_LOOKUPS -> lookups;
+        };
     }
 
     /** Ends a call before its response. */
@@ -150,7 +157,7 @@ final class Batcher {
     /** Ends all calls, and closes the connections. */
     synchronized void close() {
         isClosed = true;
-        for (Lane lane : List.of(transfers, lookups, alone, resent, polls)) {
+        for (Lane lane : List.of(payments, transfers, lookups, alone, resent, polls)) {
             for (Call<?, ?> call : List.copyOf(lane.waiting)) {
                 leave(call, closed());
             }
@@ -177,7 +184,7 @@ final class Batcher {
             if (lane == alone || lane == resent) {
                 start(List.of(lane.waiting.pollFirst()));
             } else {
-                start(gather(lane.waiting));
+                start(gather(lane.waiting, lane == payments ? BATCH_STEPS_MAX : BATCH_EVENTS_MAX));
             }
         }
     }
@@ -220,12 +227,12 @@ final class Batcher {
     }
 
     /** Removes and returns as many of the oldest calls as fit in one batch. */
-    private static List<Call<?, ?>> gather(TreeSet<Call<?, ?>> waiting) {
+    private static List<Call<?, ?>> gather(TreeSet<Call<?, ?>> waiting, int eventsMax) {
         List<Call<?, ?>> calls = new ArrayList<>();
         int eventCount = 0;
         while (!waiting.isEmpty()) {
-            eventCount += waiting.first().operation.part().ids().size();
-            if (eventCount > BATCH_EVENTS_MAX) {
+            eventCount += waiting.first().operation.part().eventCount();
+            if (eventCount > eventsMax) {
                 break;
             }
             calls.add(waiting.pollFirst());

@@ -1,11 +1,11 @@
 package io.jangbu;
 
+import io.jangbu.JangbuException.AlreadyBooked;
 import io.jangbu.JangbuException.NotAllowed;
 import io.jangbu.JangbuException.OutcomeUnknown;
 import io.jangbu.JangbuException.Overloaded;
 import io.jangbu.JangbuException.Refused;
 import io.jangbu.JangbuException.Unavailable;
-import java.math.BigInteger;
 import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
@@ -55,8 +55,8 @@ final class Call<R, T> {
         }
         try {
             outcome.complete(operation.result().apply((List<R>) records));
-        } catch (Refused refused) {
-            fail(refused);
+        } catch (Refused | AlreadyBooked decided) {
+            outcome.completeExceptionally(decided);
         }
     }
 
@@ -72,7 +72,13 @@ final class Call<R, T> {
 
     /** Returns the statuses of a write's results. The records of a read have none. */
     private static Stream<String> statuses(List<?> records) {
-        return records.stream().filter(Created.class::isInstance).map(record -> ((Created) record).status());
+        return records.stream().mapMulti((record, statuses) -> {
+            if (record instanceof Created created) {
+                statuses.accept(created.status());
+            } else if (record instanceof StepResult result) {
+                statuses.accept(result.status());
+            }
+        });
     }
 
     /** Ends the call with the error of its request. A refusal by the rules resolves any doubt. */
@@ -87,9 +93,9 @@ final class Call<R, T> {
 
     /** Returns the error that the caller gets, given whether an attempt may have been carried out. */
     private JangbuException finalError(JangbuException error, boolean mayBeDone) {
-        List<BigInteger> ids = operation.request().ids();
-        if (mayBeDone && !ids.isEmpty()) {
-            return new OutcomeUnknown(ids, error, wrongCluster);
+        Request<?> request = operation.request();
+        if (mayBeDone && request.isWrite()) {
+            return new OutcomeUnknown(request.ids(), request.transactionId(), error, wrongCluster);
         }
         boolean isUnserved = error instanceof Unavailable || error instanceof Overloaded;
         if (wrongCluster != null && isUnserved) {

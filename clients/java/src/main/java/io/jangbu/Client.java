@@ -18,7 +18,7 @@ import javax.net.ssl.SSLContext;
 
 /**
  * A client of one cluster, for all threads of an application. Retries each call on one node after another, and sends
- * concurrent transfers and account lookups in batches; a call's result is what it would have been alone.
+ * concurrent payments, transfers and account lookups in batches; a call's result is what it would have been alone.
  *
  * <p>All calls block, at most for their timeout, and throw {@link JangbuException}. An interrupted one ends at once,
  * with the thread's interrupt status set. {@link #async} has the same calls as futures.
@@ -115,13 +115,13 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Sets whether concurrent transfers and account lookups share requests; true if left out. */
+        /** Sets whether concurrent payments, transfers and account lookups share requests; true if left out. */
         public Builder batching(boolean batching) {
             this.batching = batching;
             return this;
         }
 
-        /** Sets the most batched requests in flight, of transfers and of lookups each; 2 if left out. */
+        /** Sets the most batched requests in flight, of payments, transfers and lookups each; 2 if left out. */
         public Builder batchesMax(int count) {
             batchesMax = Settings.atLeast(1, "batchesMax", count);
             return this;
@@ -174,6 +174,11 @@ public final class Client implements AutoCloseable {
     /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
     public BigInteger nextId() {
         return ids.next();
+    }
+
+    /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
+    public Transactions transactions(long ledger) {
+        return new Transactions(this, batcher.reads, new Steps(ledger));
     }
 
     /** Creates an account, or finds that it exists. */
@@ -240,7 +245,7 @@ public final class Client implements AutoCloseable {
      *
      * <p>The filters are {@code since}, {@code until}
      * (an {@link Instant}, or nanoseconds since 1970), {@code limit}, {@code reversed}, {@code side} ({@code debit} or
-     * {@code credit}), {@code control} (only freezes, unfreezes and changes of a limit).
+     * {@code credit}), {@code control} (only freezes, unfreezes, new limits and closed periods).
      */
     public Stream<Transfer> accountTransfers(BigInteger id, Map<String, ?> filter) {
         return stream(batcher.reads.accountTransfers(id, filter), filter);
@@ -305,7 +310,7 @@ public final class Client implements AutoCloseable {
      * Submits a call, and blocks until it ends. An interrupt ends the call, but the outcome is still read: it may be a
      * result that came first, and otherwise it tells whether the call was sent.
      */
-    private <T> T call(Operation<?, T> operation) {
+    <T> T call(Operation<?, T> operation) {
         if (Thread.currentThread().isInterrupted()) {
             throw new Unavailable("the thread is interrupted", null);
         }

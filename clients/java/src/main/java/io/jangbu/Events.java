@@ -25,7 +25,8 @@ public record Events(
      * @param transfer The transfer that was created, or that expired.
      * @param debitAccount The debit account after the change.
      * @param creditAccount The credit account after the change.
-     * @param continues Whether the next event that the caller may see belongs to the same linked chain.
+     * @param continues Whether the next event that the caller may see belongs to the same linked chain, step, or expiry
+     *     of a held transaction.
      */
     public record ChangeEvent(
             String cursor,

@@ -37,6 +37,10 @@ public abstract sealed class JangbuException extends RuntimeException implements
         return error.detail + "; " + addition;
     }
 
+    private static String described(StepResult result) {
+        return "the step `" + result.step() + "` of the transaction " + result.transactionId();
+    }
+
     /** The request is malformed, and nothing was done. Correct the field; a retry is useless. */
     public static final class InvalidRequest extends JangbuException {
         private final String field;
@@ -74,12 +78,17 @@ public abstract sealed class JangbuException extends RuntimeException implements
     }
 
     /** The rules of the ledger refuse the call. */
-    public static final class Refused extends JangbuException {
+    public static sealed class Refused extends JangbuException {
         private final String status;
         private final transient List<Created> results;
 
         Refused(String status, String message, List<Created> results) {
-            super("refused (" + status + "): " + message + "; " + advice(status), null);
+            this(status, status, message, results, advice(status));
+        }
+
+        /** The message names {@code cause}, because the status of a refused step may be {@code exists}. */
+        private Refused(String status, String cause, String message, List<Created> results, String advice) {
+            super("refused (" + cause + "): " + message + "; " + advice, null);
             this.status = status;
             this.results = results;
         }
@@ -144,6 +153,105 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
+    /** The ledger refuses a step of a transaction, and will refuse every repetition of this attempt. */
+    public static sealed class StepRefused extends Refused {
+        /** These causes name a state that a transaction never leaves, so no attempt can succeed. */
+        private static final List<String> FINAL_STATES =
+                List.of(Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED);
+
+        private final String cause;
+        private final String item;
+        private final BigInteger accountId;
+        private final int nextAttempt;
+        private final String state;
+
+        StepRefused(StepResult result, String cause) {
+            super(result.status(), cause, message(result), List.of(), advice(result, cause));
+            StepRefusal stored = result.refusal();
+            this.cause = cause;
+            item = stored == null ? null : stored.item();
+            accountId = stored == null ? null : stored.accountId();
+            nextAttempt = stored == null ? 0 : stored.nextAttempt();
+            state = result.state();
+        }
+
+        /** Returns why the step is refused. With {@code attempt_already_refused}, that is the earlier status. */
+        public String cause() {
+            return cause;
+        }
+
+        /** Returns the name of the item if the cause lies in one item, and otherwise {@code null}. */
+        public String item() {
+            return item;
+        }
+
+        /** Returns the id of the account if the cause lies in one account, and otherwise {@code null}. */
+        public BigInteger accountId() {
+            return accountId;
+        }
+
+        /** Returns the attempt with which the step is decided again, or 0 if the refusal is final. */
+        public int nextAttempt() {
+            return nextAttempt;
+        }
+
+        /** Returns the transaction's state, or {@code null} if it was never paid, held or voided. */
+        public String state() {
+            return state;
+        }
+
+        private static String message(StepResult result) {
+            String message = described(result);
+            StepRefusal stored = result.refusal();
+            if (stored != null && stored.item() != null && !stored.item().isEmpty()) {
+                message += ", item " + stored.item();
+            }
+            if (stored != null && stored.accountId() != null) {
+                message += ", account " + stored.accountId();
+            }
+            return message;
+        }
+
+        private static String advice(StepResult result, String cause) {
+            if (result.step().equals("pay") && Status.TRANSACTION_HELD.equals(cause)) {
+                return "the id belongs to an open hold, and nothing is paid: capture or void it";
+            }
+            StepRefusal stored = result.refusal();
+            if (stored == null || stored.nextAttempt() == 0 || FINAL_STATES.contains(cause)) {
+                return "no further attempt can succeed";
+            }
+            return "the refusal is stored for attempt " + stored.attempt()
+                    + ": to try again on purpose, keep the id and send the attempt " + stored.nextAttempt();
+        }
+    }
+
+    /** A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id. */
+    public static final class HoldEnded extends StepRefused {
+        HoldEnded(StepResult result, String cause) {
+            super(result, cause);
+        }
+    }
+
+    /**
+     * An earlier call has booked this step with other arguments. This is no kind of {@link Refused}: an application
+     * that reported a failure would make its customer pay again.
+     * Take what was paid from {@link Transactions#get}: the result may be that of a hold that was captured for less.
+     */
+    public static final class AlreadyBooked extends JangbuException {
+        private final transient StepResult result;
+
+        AlreadyBooked(StepResult result) {
+            super("already booked with another body: " + described(result) + "; don't book it again under a new id",
+                    null);
+            this.result = result;
+        }
+
+        /** Returns what the earlier call has booked. */
+        public StepResult result() {
+            return result;
+        }
+    }
+
     /** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
     public static final class HistoryChanged extends JangbuException {
         private final String lastCommon;
@@ -190,16 +298,23 @@ public abstract sealed class JangbuException extends RuntimeException implements
      */
     public static final class OutcomeUnknown extends JangbuException {
         private final List<BigInteger> ids;
+        private final String transactionId;
 
         /** {@code wrongCluster} is what a node of another cluster has responded, or {@code null}. */
-        OutcomeUnknown(List<BigInteger> ids, JangbuException last, String wrongCluster) {
+        OutcomeUnknown(List<BigInteger> ids, String transactionId, JangbuException last, String wrongCluster) {
             super("the outcome is unknown (%s): repeat the call with the same id, never with a new one"
                     .formatted(JangbuException.detailWith(last, wrongCluster)), last.getCause());
             this.ids = ids;
+            this.transactionId = transactionId;
         }
 
         public List<BigInteger> ids() {
             return ids;
+        }
+
+        /** Returns the id of a step's transaction, or {@code null} for any other call. A step has no {@link #ids}. */
+        public String transactionId() {
+            return transactionId;
         }
     }
 }

@@ -158,6 +158,12 @@ final class Node {
             if (status == 200 || status == 201 || (status == 422 && json.containsKey("results"))) {
                 return sent.parse().apply(json);
             }
+            // The problem of a refused step is also the step's result, whose status is in `reason`.
+            if (sent.isStep() && "not_by_this_call".equals(json.get("done"))) {
+                json.put("status", json.get("reason"));
+                return sent.parse().apply(json);
+            }
+            check(Objects.equals(json.get("transaction_id"), sent.transactionId()), "the error is of another request");
             check(Objects.equals(json.get("id"), sent.idInPath()), "the error is of another request");
             Failed failed = failure(status, type, json);
             // The node has read its state, and the record isn't there. Any other 404 may be a proxy's.

@@ -12,8 +12,22 @@ import java.util.function.Function;
  * @param part what the call adds to a batch; {@code null}: it is always sent alone
  */
 record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Part part) {
-    enum Kind { TRANSFERS, ACCOUNT_LOOKUPS }
+    enum Kind { PAYMENTS, TRANSFERS, ACCOUNT_LOOKUPS }
 
-    /** What a call adds to a batch. {@code json} has an array element for each id, with commas between them. */
-    record Part(Kind kind, List<BigInteger> ids, String json) {}
+    /**
+     * What a call adds to a batch.
+     *
+     * @param ids the ids of the transfers or accounts; a payment has none
+     * @param json an array element for each id, with commas between them, or the payment
+     * @param key the key of a payment, and otherwise {@code null}
+     */
+    record Part(Kind kind, List<BigInteger> ids, String json, Steps.Key key) {
+        Part(Kind kind, List<BigInteger> ids, String json) {
+            this(kind, ids, json, null);
+        }
+
+        int eventCount() {
+            return kind == Kind.PAYMENTS ? 1 : ids.size();
+        }
+    }
 }

@@ -21,6 +21,7 @@ import java.util.TreeSet;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** The operations that read, with one consistency. */
 record Reads(String consistency) {
@@ -36,6 +37,30 @@ record Reads(String consistency) {
 
     Operation<Transfer, Optional<Transfer>> getTransfer(BigInteger id) {
         return new Operation<>(record("transfer", Transfer.class, id), Reads::first, null);
+    }
+
+    /**
+     * Reads the first page of a transaction. Each page has one record: the transaction with all steps up to that page,
+     * and with that page's state and sums. A page has no record if the transaction doesn't exist.
+     */
+    Operation<?, Page<Transaction>> getTransaction(long ledger, String id) {
+        return transactionPage(ledger, id, Steps.path(ledger, id) + "?read=" + consistency, List.of());
+    }
+
+    private static Operation<?, Page<Transaction>> transactionPage(
+            long ledger, String id, String url, List<BookedStep> earlierSteps) {
+        Request<List<Page<Transaction>>> request = getIfPresent(url, json -> {
+            Transaction found = Records.fromJson(Transaction.class, json);
+            boolean isOwn = found.ledger() == ledger && id.equals(found.transactionId());
+            check(isOwn && json.containsKey("steps"), "the page is of another transaction");
+            String next = (String) json.get("next");
+            check(next == null || next.startsWith(Steps.path(ledger, id) + "?"), "the next page is of another list");
+
+            List<BookedStep> steps = Stream.concat(earlierSteps.stream(), found.steps().stream()).toList();
+            Operation<?, Page<Transaction>> nextPage = next == null ? null : transactionPage(ledger, id, next, steps);
+            return new Page<>(List.of(Records.with(found, "steps", steps)), nextPage);
+        });
+        return new Operation<>(request, pages -> first(pages).orElse(new Page<>(List.of(), null)), null);
     }
 
     /** Reads a balance as of {@code at}, which is an {@link Instant}, or nanoseconds since 1970. */

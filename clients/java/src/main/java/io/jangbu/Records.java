@@ -7,11 +7,16 @@ import java.lang.reflect.RecordComponent;
 import java.lang.reflect.Type;
 import java.math.BigInteger;
 import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.time.Instant;
 import java.util.Arrays;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
+import java.util.function.BiFunction;
 import java.util.regex.Pattern;
+import java.util.stream.IntStream;
 
 /** Converts records to and from the ledger's JSON: snake_case there, with 64 and 128 bits as decimal strings. */
 final class Records {
@@ -21,6 +26,9 @@ final class Records {
     /** The characters that the ledger refuses in text (ledger/src/text.rs). */
     private static final Pattern CONTROL =
             Pattern.compile("[\\x00-\\x1f\\x7f-\\x9f\\x{2028}-\\x{202e}\\x{2066}-\\x{2069}]");
+
+    private static final Pattern NAME = Pattern.compile("[A-Za-z0-9][A-Za-z0-9._:-]{0,63}");
+    private static final Instant TIMESTAMP_MAX = Instant.EPOCH.plusNanos(Long.MAX_VALUE);
 
     /** A record's components, with their names in JSON. */
     private record Shape(Constructor<?> constructor, RecordComponent[] components, List<String> names) {}
@@ -95,6 +103,45 @@ final class Records {
     static BigInteger checkId(String name, BigInteger id) {
         checkWidth(name, id, 128);
         return id;
+    }
+
+    /** Returns an id or an amount as JSON has it, or throws unless it has 128 bits without a sign. */
+    static String decimal(String name, BigInteger value) {
+        checkWidth(name, value, 128);
+        return value.toString();
+    }
+
+    /** Returns the number, or throws unless it has at most {@code bits} bits and no sign. */
+    static long checkNumber(String name, long value, int bits) {
+        checkWidth(name, BigInteger.valueOf(value), bits);
+        return value;
+    }
+
+    /** Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL. */
+    static String checkName(String field, String name) {
+        if (name == null || !NAME.matcher(name).matches()) {
+            throw new InvalidRequest(
+                    field, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit");
+        }
+        return name;
+    }
+
+    /** Returns a time as nanoseconds since 1970, or throws if no timestamp can have it. */
+    static long nanoseconds(String name, Instant time) {
+        if (time == null || !time.isAfter(Instant.EPOCH) || time.isAfter(TIMESTAMP_MAX)) {
+            throw new InvalidRequest(name, "must be a time between 1970 and 2262");
+        }
+        return Duration.between(Instant.EPOCH, time).toNanos();
+    }
+
+    /** Converts a list. {@code toJson} gets each element's path for its errors, such as {@code items[1].splits[0]}. */
+    static <T> List<Object> listToJson(String path, List<T> list, BiFunction<T, String, Object> toJson) {
+        if (list == null || list.stream().anyMatch(Objects::isNull)) {
+            throw new InvalidRequest(path, "must be a list without null");
+        }
+        return IntStream.range(0, list.size())
+                .mapToObj(index -> toJson.apply(list.get(index), path + "[" + index + "]"))
+                .toList();
     }
 
     private static void checkWidth(String name, BigInteger value, int bits) {

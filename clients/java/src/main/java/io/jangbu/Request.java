@@ -12,7 +12,7 @@ import java.util.regex.Pattern;
  * An HTTP request, the same in each attempt.
  *
  * @param body JSON, or {@code null}
- * @param ids the ids that a write creates; empty for a read
+ * @param ids the ids that a write creates; empty for a read and for a step of a transaction
  * @param poll how long the node may wait for change events before it responds; zero, except in a long poll
  * @param parse reads the response, and throws if that isn't a node's response to this request
  * @param absent the result if the node finds no such record; {@code null}: that is an error
@@ -20,7 +20,8 @@ import java.util.regex.Pattern;
 record Request<R>(
         String method, String path, String body, List<BigInteger> ids, Duration poll,
         Function<Map<String, Object>, R> parse, R absent) {
-    private static final Pattern ID_IN_PATH = Pattern.compile("/v1/\\w+/(\\d+)");
+    private static final Pattern ID_IN_PATH = Pattern.compile("/v1/(?:accounts|transfers)/(\\d+)");
+    private static final Pattern TRANSACTION_IN_PATH = Pattern.compile("/v1/ledgers/\\d+/transactions/([^/?]+)");
 
     Request(String method, String path, String body, List<BigInteger> ids, Function<Map<String, Object>, R> parse) {
         this(method, path, body, ids, Duration.ZERO, parse, null);
@@ -34,6 +35,20 @@ record Request<R>(
     String idInPath() {
         Matcher matcher = ID_IN_PATH.matcher(path);
         return matcher.lookingAt() ? matcher.group(1) : null;
+    }
+
+    /** Returns the transaction in the path, which each error of a node names, or {@code null} if the path has none. */
+    String transactionId() {
+        Matcher matcher = TRANSACTION_IN_PATH.matcher(path);
+        return matcher.lookingAt() ? matcher.group(1) : null;
+    }
+
+    boolean isStep() {
+        return method.equals("PUT") && transactionId() != null;
+    }
+
+    boolean isWrite() {
+        return !ids.isEmpty() || isStep();
     }
 
     /** Throws if a response isn't a node's response to this request. */

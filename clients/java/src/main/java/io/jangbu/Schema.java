@@ -16,6 +16,7 @@ final class Schema {
                     "balance",
                     "limit")),
             Map.entry(Transfer.class, List.of(
+                    "leg",
                     "pending",
                     "refunded",
                     "refunds",
@@ -41,6 +42,7 @@ final class Schema {
                     "closing_debit",
                     "closing_credit",
                     "imported",
+                    "closing_period",
                     "unfreezing",
                     "freezing",
                     "setting_limit",
@@ -61,7 +63,8 @@ final class Schema {
             Map.entry("pending_id", 128),
             Map.entry("timeout", 32),
             Map.entry("original_id", 128),
-            Map.entry("limit", 128));
+            Map.entry("limit", 128),
+            Map.entry("closed_until", 64));
 
     /** The most bytes of UTF-8 in each text of a request. */
     static final Map<String, Integer> TEXT_BYTES_MAX = Map.ofEntries(
@@ -79,6 +82,7 @@ final class Schema {
             "credit_account_not_found",
             "pending_transfer_not_found",
             "original_not_found",
+            "closed_until_must_be_past",
             "debit_account_already_closed",
             "credit_account_already_closed",
             "debit_account_frozen",
@@ -97,6 +101,7 @@ final class Schema {
             "exists_with_different_credit_account_id",
             "exists_with_different_amount",
             "exists_with_different_limit",
+            "exists_with_different_closed_until",
             "exists_with_different_user_data_128",
             "exists_with_different_user_data_64",
             "exists_with_different_user_data_32",

@@ -2,6 +2,7 @@
 package io.jangbu;
 
 import java.math.BigInteger;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.LinkedHashSet;
 import java.util.List;
@@ -20,13 +21,14 @@ import java.util.List;
  * @param code The kind of transfer, as a number above 0 that the client chooses. A post, void or refund can leave
  *     it out.
  * @param flags What the transfer does, such as {@code pending}, {@code post_pending_transfer}, {@code
- *     void_pending_transfer} or {@code refund}. A control transfer has {@code freezing}, {@code unfreezing} or
- *     {@code setting_limit}.
+ *     void_pending_transfer} or {@code refund}. A control transfer has {@code freezing}, {@code unfreezing}, {@code
+ *     setting_limit} or {@code closing_period}.
  * @param pendingId The pending transfer that a post or a void resolves. It must be 0 in other transfers.
  * @param timeout The seconds until a pending transfer expires. 0 means never.
  * @param userData128 The client may use these 128 bits freely. 0 means none. It must be 0 with the flag {@code
  *     setting_limit}.
- * @param userData64 The client may use these 64 bits freely. 0 means none.
+ * @param userData64 The client may use these 64 bits freely. 0 means none. It must be 0 with the flag {@code
+ *     closing_period}.
  * @param userData32 The client may use these 32 bits freely. 0 means none.
  * @param reference The client's own name for the record, such as an order number, in up to 64 bytes of UTF-8. It is
  *     indexed, and needn't be unique. A post, void or refund doesn't inherit it.
@@ -37,6 +39,9 @@ import java.util.List;
  *     {@code refund}.
  * @param limit The debit account's new overdraft limit, which may be 0. It is required with the flag {@code
  *     setting_limit}, and must be absent without that flag.
+ * @param closedUntil The past time up to which the ledger's books are closed, inclusive. It is required with the
+ *     flag {@code closing_period}, and must be absent without that flag.
+ * @param leg The transfer's place in its transaction. It is present only if a step booked the transfer.
  * @param pending What became of a pending transfer. It is present only if the transfer is looked up alone.
  * @param refunded The sum of all refunds of a refundable transfer. It is present only if the transfer is looked up
  *     alone.
@@ -61,6 +66,8 @@ public record Transfer(
         long timestamp,
         BigInteger originalId,
         BigInteger limit,
+        long closedUntil,
+        Leg leg,
         Hold pending,
         BigInteger refunded,
         List<Transfer> refunds,
@@ -117,6 +124,17 @@ public record Transfer(
 
     public static Builder refund(BigInteger id, BigInteger originalId, long ledger, long amount) {
         return refund(id, originalId, ledger, BigInteger.valueOf(amount));
+    }
+
+    /**
+     * Closes a ledger's books up to a past time, inclusive: no later step can be effective at or before that time.
+     * This control transfer needs the role {@code controller}. {@code account} and {@code against} are any two
+     * accounts of the ledger.
+     */
+    public static Builder closePeriod(
+            BigInteger id, Instant closedUntil, BigInteger account, BigInteger against, long ledger, int code) {
+        return builder(id).debitAccountId(account).creditAccountId(against).ledger(ledger).code(code)
+                .closedUntil(Records.nanoseconds("closed_until", closedUntil)).flags("closing_period");
     }
 
     /** Returns a chain, of which all transfers succeed or none. Sets {@code linked} on all but the last. */
@@ -202,7 +220,7 @@ public record Transfer(
             return set("user_data_128", userData128);
         }
 
-        /** The client may use these 64 bits freely. 0 means none. */
+        /** The client may use these 64 bits freely. 0 means none. It must be 0 with the flag {@code closing_period}. */
         public Builder userData64(BigInteger userData64) {
             return set("user_data_64", userData64);
         }
@@ -250,6 +268,14 @@ public record Transfer(
 
         public Builder limit(long limit) {
             return limit(BigInteger.valueOf(limit));
+        }
+
+        /**
+         * The past time up to which the ledger's books are closed, inclusive. It is required with the flag {@code
+         * closing_period}, and must be absent without that flag.
+         */
+        public Builder closedUntil(long closedUntil) {
+            return set("closed_until", closedUntil);
         }
 
         public Transfer build() {

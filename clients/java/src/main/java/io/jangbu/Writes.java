@@ -72,7 +72,8 @@ final class Writes {
         }
 
         // A request's events are all imported, or none is. A node admits a control transfer before other requests.
-        if (transfers.stream().anyMatch(each -> hasAny(each, "imported", "freezing", "unfreezing", "setting_limit"))) {
+        String[] neverBatched = {"imported", "freezing", "unfreezing", "setting_limit", "closing_period"};
+        if (transfers.stream().anyMatch(each -> hasAny(each, neverBatched))) {
             return false;
         }
 

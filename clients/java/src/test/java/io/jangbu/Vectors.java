@@ -92,6 +92,8 @@ final class Vectors {
                 }
                 report.put("ids", unknown.ids().stream().map(BigInteger::toString).toList());
             }
+            StepCalls.addFields(error, report);
+            report.values().removeIf(value -> value == null);
             if (call.containsKey("says")) {
                 report.put("message", error.getMessage());
             }
@@ -101,7 +103,20 @@ final class Vectors {
     }
 
     private static Object make(Client client, Map<String, Object> call) {
+        if (call.containsKey("transaction_id")) {
+            return new StepCalls(call).make(client);
+        }
         switch ((String) call.get("call")) {
+            case "account_id" -> {
+                byte[] secret = HexFormat.of().parseHex((String) call.get("secret"));
+                return "" + AccountIds.accountId(secret, number(call, "ledger").longValue(), (String) call.get("key"));
+            }
+            case "close_period" -> {
+                Transfer.Builder closing = Transfer.closePeriod(
+                        id(call), Instant.parse((String) call.get("closed_until")), number(call, "account"),
+                        number(call, "against"), number(call, "ledger").longValue(), number(call, "code").intValue());
+                return client.createTransfer(closing.build()).status();
+            }
             case "create_account" -> {
                 return client.createAccount(Records.fromJson(Account.class, call.get("account"))).status();
             }
@@ -197,6 +212,9 @@ final class Vectors {
     }
 
     private static CompletableFuture<?> start(AsyncClient client, Map<String, Object> call) {
+        if (call.containsKey("transaction_id")) {
+            return new StepCalls(call).start(client);
+        }
         return switch ((String) call.get("call")) {
             case "create_account" ->
                 client.createAccount(Records.fromJson(Account.class, call.get("account"))).thenApply(Created::status);
@@ -224,7 +242,11 @@ final class Vectors {
     }
 
     private static BigInteger id(Map<String, Object> call) {
-        return new BigInteger((String) call.get("id"));
+        return number(call, "id");
+    }
+
+    private static BigInteger number(Map<String, Object> call, String name) {
+        return new BigInteger(call.get(name).toString());
     }
 
     private static List<Transfer> transfers(Map<String, Object> call) {

@@ -1,0 +1,76 @@
+"""The steps of transactions in scripts: reads them from requests, and expands their abbreviations (README.md)."""
+
+import re
+from itertools import groupby
+
+KEY_FIELDS = ("ledger", "transaction_id", "step", "refund_id")
+PATH = re.compile(r"/v1/ledgers/(\d+)/transactions/([^/]+)(?:/(capture|void)|/refunds/([^/]+))?")
+LEDGER = 700
+ITEMS = [{"name": "fare", "amount": "5", "code": 1, "to": "2", "sources": [{"account_id": "1"}]}]
+#: The body of each kind of step, if its call gives none.
+BODIES = {
+    "pay": {"items": ITEMS},
+    "hold": {"items": ITEMS, "hold": {}},
+    "capture": {"all": True},
+    "void": {},
+    "refund": {"all": True},
+}
+HTTP_CODES = {"created": 201, "exists": 200, "exists_with_different_body": 409, "attempt_already_refused": 409}
+
+
+def with_defaults(call):
+    """Returns a call that names a transaction, as the runner reads it."""
+    return {"ledger": LEDGER, "body": BODIES.get(call["call"]), **call}
+
+
+def key_of(step):
+    return {name: step[name] for name in KEY_FIELDS if name in step}
+
+
+def of_call(call):
+    """Returns the step that a call must send, in the form of a batch."""
+    return {**key_of(call), "step": call["call"], **call["body"]}
+
+
+def of_request(method, path, body):
+    """Returns the steps of a request, in the form of a batch."""
+    found = PATH.fullmatch(path)
+    if method != "PUT" or not found:
+        return body.get("steps", [])
+    ledger, transaction_id, route, refund_id = found.groups()
+    step = {"ledger": int(ledger), "transaction_id": transaction_id, **body}
+    if refund_id:
+        return [{**step, "step": "refund", "refund_id": refund_id}]
+    opening = "hold" if "hold" in body else "pay"
+    return [{**step, "step": route or opening}]
+
+
+def names(steps):
+    """Yields the transaction ids of a batch. A run of three times `a` is `a*3`."""
+    for transaction_id, run in groupby(step["transaction_id"] for step in steps):
+        count = len(list(run))
+        yield transaction_id if count == 1 else f"{transaction_id}*{count}"
+
+
+def result(step, given):
+    """Returns a step's result as a node sends it, with the fields that the script gives."""
+    fields = {**key_of(step), **given}
+    fields["items"] = [{"name": name, "amount": amount} for name, amount in fields.pop("amounts", {}).items()]
+    lines = given.get("legs", [])
+    fields["booked"] = bool(lines)
+    fields["legs"] = []
+    for index, line in enumerate(lines):
+        item, debit, credit, amount = line.split()
+        leg = {**key_of(step), "item": item, "role": "source", "index": index, "count": len(lines), "effective_at": "5"}
+        transfer = {"id": str(index + 1), "debit_account_id": debit, "credit_account_id": credit, "amount": amount}
+        fields["legs"].append({**transfer, "leg": leg})
+    return fields
+
+
+def response(step, given):
+    """Returns the response to a single step: its result, or a problem that has the result's fields."""
+    body = result(step, given)
+    code = HTTP_CODES.get(given["status"], 422)
+    if code >= 400:
+        body.update(status=code, reason=given["status"], done="not_by_this_call")
+    return {"status": code, "json": body}

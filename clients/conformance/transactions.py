@@ -1,0 +1,158 @@
+#!/usr/bin/env python3
+"""Checks on a real cluster (cluster.py) that the obvious code for a transaction is right after a crash.
+
+    transactions.py COMMAND…    COMMAND is the runner of one library (README.md)
+
+Each call is made by a new client, which knows nothing of the earlier calls, as after a restart of the application.
+"""
+
+import json
+import re
+import sys
+import time
+import unittest
+from pathlib import Path
+
+import jangbu
+import steps
+from load import Runner, checking_client
+
+#: The keywords of an account that can't be overdrawn.
+PREPAID = {"flags": ["debits_must_not_exceed_credits"]}
+
+
+class Transactions(unittest.TestCase):
+    #: The library's runner, which `main` starts.
+    runner = None
+
+    def setUp(self):
+        self.checker = checking_client()
+        self.addCleanup(self.checker.close)
+        self.order = f"order-{self.checker.next_id()}"
+        self.bank = self.open_account()
+        self.shop = self.open_account()
+        self.wallet = self.open_prepaid(2000)
+
+    def test_a_retry_with_other_promo_accounts_is_already_booked(self):
+        promo = self.open_prepaid(500)
+        paid = self.call("pay", items=self.fare(800, promo))
+        self.assertEqual(paid["legs"], [f"fare {promo} {self.shop} 500", f"fare {self.wallet} {self.shop} 300"])
+
+        # The promo account is empty now, so the restarted application no longer lists it.
+        retried = self.call("pay", items=self.fare(800))
+        original = {**paid, "status": "exists_with_different_body"}
+        self.assertEqual(retried, {"error": "AlreadyBooked", "result": original})
+        self.assertEqual(self.available(self.wallet), 1700)
+
+    def test_a_retry_of_an_expired_hold_fails(self):
+        hold = {"items": self.fare(800), "hold": {"timeout": 1}}
+        self.assert_has(self.call("hold", **hold), state="held")
+        deadline = time.monotonic() + 60
+        while self.available(self.wallet) < 2000:
+            self.assertLess(time.monotonic(), deadline, "the hold doesn't expire")
+            time.sleep(0.05)
+
+        self.assert_has(self.call("hold", **hold), error="HoldEnded", status="exists", cause="transaction_expired")
+        self.assertEqual(self.call("void"), {"status": "exists", "state": "expired"})
+        self.assertEqual(self.available(self.wallet), 2000)
+
+    def test_a_caller_that_has_forgotten_its_attempt_pays_once(self):
+        items = self.fare(2500)
+        self.assert_has(self.call("pay", items=items), status="exceeds_credits", next_attempt=2)
+        self.assert_has(self.call("pay", items=items, attempt=2), status="exceeds_credits", next_attempt=3)
+        self.fund(self.wallet, 4000)
+
+        refused = self.call("pay", items=items)
+        self.assert_has(refused, error="StepRefused", status="attempt_already_refused", cause="exceeds_credits")
+        self.assert_has(refused, item="fare", account_id=str(self.wallet), next_attempt=3)
+        self.assertEqual(self.available(self.wallet), 6000)
+
+        self.assert_has(self.call("pay", items=items, attempt=3), status="created")
+        self.assert_has(self.call("pay", items=items), status="exists")
+        self.assertEqual(self.available(self.wallet), 3500)
+
+    def test_a_void_that_overtakes_its_hold_prevents_the_hold(self):
+        self.assertEqual(self.call("void"), {"status": "created", "state": "voided"})
+        for attempt in (1, 2):
+            late = self.call("hold", items=self.fare(800), hold={}, attempt=attempt)
+            self.assert_has(late, error="HoldEnded", cause="transaction_voided", next_attempt=None)
+        self.assertEqual(self.call("get_transaction"), {"state": "voided", "items": [], "steps": []})
+        self.assertEqual(self.available(self.wallet), 2000)
+
+    def test_a_top_up_that_arrives_before_its_account_is_booked_by_the_next_attempt(self):
+        wallet = self.checker.next_id()
+        items = [{"amount": "900", "code": 1, "sources": [{"account_id": str(self.bank)}], "to": str(wallet)}]
+        refused = self.call("pay", items=items)
+        self.assert_has(refused, error="StepRefused", cause="account_not_found", account_id=str(wallet))
+        self.assertEqual(self.call("get_transaction"), "absent")
+
+        self.checker.create_account(jangbu.Account(wallet, steps.LEDGER, 1))
+        self.assertEqual(self.call("pay", items=items), refused)
+        self.assert_has(self.call("pay", items=items, attempt=refused["next_attempt"]), status="created")
+        self.assert_has(self.call("pay", items=items), status="exists")
+        self.assertEqual(self.available(wallet), 900)
+
+    def test_the_scripted_ride_has_the_same_results_on_a_real_cluster(self):
+        accounts = [self.open_prepaid(500), self.wallet, *(self.open_account(**PREPAID) for _ in range(4))]
+        script = (Path(__file__).parent / "71-ride.json").read_text()
+        script = re.sub(r"900([1-6])", lambda found: str(accounts[int(found[1]) - 1]), script)
+        calls = json.loads(script.replace("ride-17", self.order))["calls"]
+        self.assertEqual(self.runner.run(*map(steps.with_defaults, calls)), [call["result"] for call in calls])
+
+        found = self.call("get_transaction")
+        self.assertEqual(found["items"], ["fare 2150 700", "tip 200 0"])
+        self.assertEqual(found["steps"], [["hold", None, 2], ["capture", None, 7], ["refund", "case-4", 5]])
+
+    def test_each_of_many_concurrent_payments_has_its_own_outcome(self):
+        payable = [self.fare(1)] * 140
+        malformed = [{"amount": "1"}]
+        calls = []
+        for index, items in enumerate([*payable[:70], self.fare(5000), *payable[70:], malformed]):
+            call = {"call": "pay", "transaction_id": f"{self.order}-{index}", "body": {"items": items}}
+            calls.append(steps.with_defaults(call))
+        (reports,) = self.runner.run({"call": "together", "calls": calls}, batches_max=1)
+
+        self.assertEqual(reports.pop(), {"error": "InvalidRequest", "field": "items[0].code"})
+        self.assert_has(reports.pop(70), error="StepRefused", cause="exceeds_credits")
+        self.assertEqual([report.get("amounts") for report in reports], [{"fare": "1"}] * 140)
+        self.assertEqual(self.available(self.wallet), 2000 - 140)
+
+    def call(self, name, **body):
+        """Makes a call for this test's order, and returns the runner's report."""
+        (report,) = self.runner.run(steps.with_defaults({"call": name, "transaction_id": self.order, "body": body}))
+        return report
+
+    def assert_has(self, report, **fields):
+        self.assertEqual({name: report.get(name) for name in fields}, fields, report)
+
+    def fare(self, amount, *promos):
+        """Returns the items of an order that spends the promo accounts first, and then the wallet."""
+        sources = [{"account_id": str(promo), "up_to_balance": True} for promo in promos]
+        sources.append({"account_id": str(self.wallet)})
+        return [{"name": "fare", "amount": str(amount), "code": 3, "sources": sources, "to": str(self.shop)}]
+
+    def open_account(self, **fields):
+        return self.checker.create_account(jangbu.Account(self.checker.next_id(), steps.LEDGER, 1, **fields)).id
+
+    def open_prepaid(self, balance):
+        account = self.open_account(**PREPAID)
+        self.fund(account, balance)
+        return account
+
+    def fund(self, account, amount):
+        transfer = jangbu.Transfer(self.checker.next_id(), self.bank, account, amount, steps.LEDGER, 1)
+        self.checker.create_transfer(transfer)
+
+    def available(self, account):
+        found = self.checker.get_account(account)
+        return found.balance - found.debits_pending
+
+
+def main(command):
+    with Runner(command) as runner:
+        Transactions.runner = runner
+        unittest.main(argv=sys.argv[:1])
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:] or sys.exit(__doc__))

@@ -1,0 +1,51 @@
+package io.jangbu;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import io.jangbu.JangbuException.InvalidRequest;
+import java.math.BigInteger;
+import java.nio.ByteBuffer;
+import java.security.GeneralSecurityException;
+import javax.crypto.Mac;
+import javax.crypto.spec.SecretKeySpec;
+
+/** Derives the ids of accounts from an application's own keys, in every library alike. */
+public final class AccountIds {
+    /** A shorter secret could be guessed from an id whose key is known. */
+    private static final int SECRET_BYTES_MIN = 16;
+
+    private AccountIds() {}
+
+    /**
+     * Returns the id of the account that an application calls {@code key}, such as {@code rider:1}.
+     *
+     * <p>Without the secret, no other client can predict the id and take it first. The secret must have at least 16
+     * random bytes, and must never change.
+     */
+    public static BigInteger accountId(byte[] secret, long ledger, String key) {
+        if (secret == null || secret.length < SECRET_BYTES_MIN) {
+            throw new InvalidRequest("secret", "must have at least " + SECRET_BYTES_MIN + " bytes");
+        }
+        Records.checkNumber("ledger", ledger, 32);
+        if (key == null || !UTF_8.newEncoder().canEncode(key)) {
+            throw new InvalidRequest("key", "must be a String without an unpaired surrogate");
+        }
+
+        Mac mac = hmacSha256(secret);
+        mac.update("jangbu account id v1\0".getBytes(UTF_8));
+        mac.update(ByteBuffer.allocate(4).putInt((int) ledger).array());
+        BigInteger hashed = new BigInteger(1, mac.doFinal(key.getBytes(UTF_8)), 0, 16);
+        // With these two bits, the id is neither 0, nor the maximum, nor reserved.
+        return hashed.setBit(127).clearBit(126);
+    }
+
+    private static Mac hmacSha256(byte[] secret) {
+        try {
+            Mac mac = Mac.getInstance("HmacSHA256");
+            mac.init(new SecretKeySpec(secret, mac.getAlgorithm()));
+            return mac;
+        } catch (GeneralSecurityException impossible) {
+            throw new AssertionError("every JDK has HmacSHA256", impossible);
+        }
+    }
+}

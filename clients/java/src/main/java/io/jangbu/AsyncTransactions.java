@@ -1,0 +1,63 @@
+package io.jangbu;
+
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/** The calls of {@link Transactions}, which documents them, as futures: {@link AsyncClient#transactions}. */
+public final class AsyncTransactions {
+    private final AsyncClient client;
+    private final Reads reads;
+    private final Steps steps;
+
+    AsyncTransactions(AsyncClient client, Reads reads, Steps steps) {
+        this.client = client;
+        this.reads = reads;
+        this.steps = steps;
+    }
+
+    /** Returns a copy whose steps have these options. This object doesn't change. */
+    public AsyncTransactions with(StepOptions options) {
+        return new AsyncTransactions(client, reads, steps.with(options));
+    }
+
+    public CompletableFuture<StepResult> pay(String transactionId, List<Item> items) {
+        return client.start(() -> steps.pay(transactionId, items));
+    }
+
+    public CompletableFuture<StepResult> hold(String transactionId, List<Item> items, long timeout) {
+        return client.start(() -> steps.hold(transactionId, items, timeout));
+    }
+
+    public CompletableFuture<StepResult> capture(String transactionId, List<Item> items) {
+        return client.start(() -> steps.capture(transactionId, items));
+    }
+
+    public CompletableFuture<StepResult> captureAll(String transactionId) {
+        return client.start(() -> steps.captureAll(transactionId));
+    }
+
+    public CompletableFuture<StepResult> voidHold(String transactionId) {
+        return client.start(() -> steps.voidHold(transactionId));
+    }
+
+    public CompletableFuture<StepResult> refund(String transactionId, String refundId, List<Item> items) {
+        return client.start(() -> steps.refund(transactionId, refundId, items));
+    }
+
+    public CompletableFuture<StepResult> refundAll(String transactionId, String refundId) {
+        return client.start(() -> steps.refundAll(transactionId, refundId));
+    }
+
+    /** Reads all pages of a transaction. Cancelling the future doesn't end a request that has begun. */
+    public CompletableFuture<Optional<Transaction>> get(String transactionId) {
+        return client.start(() -> reads.getTransaction(steps.ledger(), transactionId)).thenCompose(this::readRest);
+    }
+
+    private CompletableFuture<Optional<Transaction>> readRest(Page<Transaction> page) {
+        if (page.hasNext()) {
+            return client.next(page).thenCompose(this::readRest);
+        }
+        return CompletableFuture.completedFuture(page.records().stream().findFirst());
+    }
+}

@@ -1,0 +1,22 @@
+// Code generated from openapi.json by `python3 clients/generate`. DO NOT EDIT.
+package io.jangbu;
+
+import java.math.BigInteger;
+
+/**
+ * The stored refusal of an attempt. No attempt up to this one will ever be booked. An absent field is {@code null},
+ * 0 or an empty list.
+ *
+ * @param cause The status with which the attempt was refused.
+ * @param attempt The attempt that was refused. It is absent if the refusal is final, because the transaction was
+ *     voided first.
+ * @param nextAttempt The attempt to send to have the step decided again. It is absent if no attempt is left.
+ * @param item The name of the item, if the cause lies in one item.
+ * @param accountId The account, if the cause lies in one account.
+ */
+public record StepRefusal(
+        String cause,
+        int attempt,
+        int nextAttempt,
+        String item,
+        BigInteger accountId) {}

@@ -1,0 +1,140 @@
+package io.jangbu;
+
+import java.time.Instant;
+import java.util.Arrays;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/** Makes a script's call that names a transaction, for {@link Vectors}. */
+@SuppressWarnings("unchecked")
+record StepCalls(Map<String, Object> call) {
+    Object make(Client client) {
+        if (name().equals("get_transaction")) {
+            return transaction(client.transactions(ledger()).get(id()));
+        }
+        Transactions orders = client.transactions(ledger()).with(options());
+        return result(switch (name()) {
+            case "pay" -> orders.pay(id(), items());
+            case "hold" -> orders.hold(id(), items(), timeout());
+            case "capture" -> isAll() ? orders.captureAll(id()) : orders.capture(id(), items());
+            case "void" -> orders.voidHold(id());
+            case "refund" -> isAll() ? orders.refundAll(id(), refundId()) : orders.refund(id(), refundId(), items());
+            default -> throw new AssertionError(name());
+        });
+    }
+
+    CompletableFuture<?> start(AsyncClient client) {
+        if (name().equals("get_transaction")) {
+            return client.transactions(ledger()).get(id()).thenApply(StepCalls::transaction);
+        }
+        AsyncTransactions orders = client.transactions(ledger()).with(options());
+        CompletableFuture<StepResult> started = switch (name()) {
+            case "pay" -> orders.pay(id(), items());
+            case "hold" -> orders.hold(id(), items(), timeout());
+            case "capture" -> isAll() ? orders.captureAll(id()) : orders.capture(id(), items());
+            case "void" -> orders.voidHold(id());
+            case "refund" -> isAll() ? orders.refundAll(id(), refundId()) : orders.refund(id(), refundId(), items());
+            default -> throw new AssertionError(name());
+        };
+        return started.thenApply(StepCalls::result);
+    }
+
+    /** Adds what an error says about a step to the error's report. An absent field is {@code null}. */
+    static void addFields(JangbuException error, Map<String, Object> report) {
+        if (error instanceof JangbuException.StepRefused refused) {
+            report.put("cause", refused.cause());
+            report.put("item", refused.item());
+            report.put("account_id", refused.accountId() == null ? null : refused.accountId().toString());
+            report.put("next_attempt", refused.nextAttempt() == 0 ? null : refused.nextAttempt());
+            report.put("state", refused.state());
+        } else if (error instanceof JangbuException.AlreadyBooked booked) {
+            report.put("result", result(booked.result()));
+        } else if (error instanceof JangbuException.OutcomeUnknown unknown) {
+            report.put("transaction_id", unknown.transactionId());
+        }
+    }
+
+    private static Object result(StepResult result) {
+        Map<String, Object> report = new LinkedHashMap<>();
+        report.put("status", result.status());
+        report.put("state", result.state());
+        if (result.booked()) {
+            Map<String, String> amounts = new LinkedHashMap<>();
+            result.amounts().forEach((name, amount) -> amounts.put(name, amount.toString()));
+            report.put("amounts", amounts);
+            report.put("legs", result.legs().stream().map(StepCalls::line).toList());
+        }
+        return report;
+    }
+
+    private static String line(Transfer leg) {
+        return leg.leg().item() + " " + leg.debitAccountId() + " " + leg.creditAccountId() + " " + leg.amount();
+    }
+
+    private static Object transaction(Optional<Transaction> found) {
+        if (found.isEmpty()) {
+            return "absent";
+        }
+        Object items = found.get().items().stream()
+                .map(item -> item.name() + " " + item.amount() + " " + item.refunded())
+                .toList();
+        Object steps = found.get().steps().stream()
+                .map(step -> Arrays.<Object>asList(step.step(), step.refundId(), step.legs().size()))
+                .toList();
+        return Map.of("state", found.get().state(), "items", items, "steps", steps);
+    }
+
+    private List<Item> items() {
+        List<Map<String, Object>> items = (List<Map<String, Object>>) body().get("items");
+        for (Map<String, Object> item : items) {
+            item.putIfAbsent("name", "");
+            item.replace("amount", "all", Item.ALL);
+        }
+        return Records.listFromJson(Item.class, items);
+    }
+
+    private StepOptions options() {
+        StepOptions options = new StepOptions();
+        body().forEach((name, value) -> {
+            switch (name) {
+                case "attempt" -> options.attempt(((Number) value).intValue());
+                case "effective_at" -> options.effectiveAt(Instant.EPOCH.plusNanos(Long.parseLong((String) value)));
+                case "reference" -> options.reference((String) value);
+                case "memo" -> options.memo((String) value);
+                default -> {}
+            }
+        });
+        return options;
+    }
+
+    private long timeout() {
+        return ((Map<String, Number>) body().get("hold")).getOrDefault("timeout", 0).longValue();
+    }
+
+    private boolean isAll() {
+        return body().containsKey("all");
+    }
+
+    private Map<String, Object> body() {
+        return (Map<String, Object>) call.get("body");
+    }
+
+    private String name() {
+        return (String) call.get("call");
+    }
+
+    private long ledger() {
+        return ((Number) call.get("ledger")).longValue();
+    }
+
+    private String id() {
+        return (String) call.get("transaction_id");
+    }
+
+    private String refundId() {
+        return (String) call.get("refund_id");
+    }
+}

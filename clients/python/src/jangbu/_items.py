@@ -1,0 +1,124 @@
+"""The items that a payment, a hold or a capture sends, with their sources and splits.
+
+Only the type and the range of each value are checked here. A node checks whether the values fit together.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from ._codec import ALL, checked_int, checked_text
+from ._errors import InvalidRequest
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._:-]{0,63}")
+
+
+@dataclass(frozen=True)
+class Source:
+    """An account that pays for an item. It gives what the sources before it have left unpaid, within its bounds."""
+
+    account_id: int
+    #: The most that the account gives.
+    max: int | None = None
+    #: Whether the account gives at most its available balance, and leaves the rest to the next source.
+    up_to_balance: bool = False
+
+    def _to_json(self, path: str) -> dict[str, Any]:
+        body: dict[str, Any] = {"account_id": _decimal(f"{path}.account_id", self.account_id)}
+        if self.max is not None:
+            body["max"] = _decimal(f"{path}.max", self.max)
+        if _checked_bool(f"{path}.up_to_balance", self.up_to_balance):
+            body["up_to_balance"] = True
+        return body
+
+
+@dataclass(frozen=True)
+class Split:
+    """An account that gets a part of an item. A split has exactly one of `amount`, `share` and `rest`."""
+
+    account_id: int
+    #: The code of the split's leg.
+    code: int
+    amount: int | None = None
+    #: A fraction of the item's amount, such as `"19/119"`. The ledger rounds the product down.
+    share: str | None = None
+    #: Whether the account gets what the other splits leave. Only the last split may take the rest.
+    rest: bool = False
+
+    def _to_json(self, path: str) -> dict[str, Any]:
+        body: dict[str, Any] = {
+            "account_id": _decimal(f"{path}.account_id", self.account_id),
+            "code": checked_int(f"{path}.code", self.code, 16),
+        }
+        if self.amount is not None:
+            body["amount"] = _decimal(f"{path}.amount", self.amount)
+        if self.share is not None:
+            body["share"] = checked_text(f"{path}.share", self.share)
+        if _checked_bool(f"{path}.rest", self.rest):
+            body["rest"] = True
+        return body
+
+
+@dataclass(frozen=True)
+class Item:
+    """A part of a payment that can be refunded alone. The sources pay `to`, which pays the splits and keeps the rest.
+
+    The capture of a held item may leave out `code`, `sources` and `to`.
+    """
+
+    #: The name is unique within the step, and may be empty.
+    name: str = ""
+    #: The amount is required. `ALL` takes all that is held for the item, and all that its sources can give.
+    amount: int | None = None
+    #: The code of the legs from the sources.
+    code: int | None = None
+    #: The accounts that pay, in order. In the capture of a held item, they pay only what exceeds the hold.
+    sources: Sequence[Source] = ()
+    #: The account that the sources pay.
+    to: int | None = None
+    #: The accounts that `to` pays. A hold has none.
+    splits: Sequence[Split] = ()
+
+    def _to_json(self, path: str) -> dict[str, Any]:
+        body: dict[str, Any] = {}
+        if self.name != "":
+            body["name"] = checked_name(f"{path}.name", self.name)
+        amount = _decimal(f"{path}.amount", self.amount)
+        body["amount"] = "all" if self.amount == ALL else amount
+        if self.code is not None:
+            body["code"] = checked_int(f"{path}.code", self.code, 16)
+        if sources := list_to_json(f"{path}.sources", self.sources, Source):
+            body["sources"] = sources
+        if self.to is not None:
+            body["to"] = _decimal(f"{path}.to", self.to)
+        if splits := list_to_json(f"{path}.splits", self.splits, Split):
+            body["splits"] = splits
+        return body
+
+
+def list_to_json(path: str, elements: object, kind: type[Item | Source | Split]) -> list[dict[str, Any]]:
+    """Returns a list as JSON. An error names the field as a node does, such as `items[1].splits[0].code`."""
+    if not isinstance(elements, Sequence) or not all(isinstance(element, kind) for element in elements):
+        raise InvalidRequest(path, f"must be a list of jangbu.{kind.__name__}")
+    return [element._to_json(f"{path}[{index}]") for index, element in enumerate(elements)]
+
+
+def checked_name(field: str, value: object) -> str:
+    """Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL."""
+    name = checked_text(field, value)
+    if not _NAME.fullmatch(name):
+        raise InvalidRequest(field, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit")
+    return str.__str__(name)  # an enum would be formatted as its name
+
+
+def _decimal(field: str, value: object) -> str:
+    return str(checked_int(field, value))
+
+
+def _checked_bool(field: str, value: object) -> bool:
+    if not isinstance(value, bool):
+        raise InvalidRequest(field, "must be a bool")
+    return value

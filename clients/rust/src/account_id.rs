@@ -1,0 +1,59 @@
+//! Derives an account's id from the application's own name for the account.
+//!
+//! Invariants
+//! * The derivation is the same in the libraries of all languages, and never changes.
+
+use jangbu_ledger::AccountId;
+use jangbu_proto::Malformed;
+use ring::hmac;
+
+/// This prefix keeps the ids apart from anything else that the application derives from the same secret.
+const DOMAIN: &[u8] = b"jangbu account id v1\0";
+
+/// A shorter secret could be guessed from one known id.
+const SECRET_BYTES_MIN: usize = 16;
+
+/// Returns the id of the account that `key`, such as `rider:1`, names in `ledger`. So an application needs no table of
+/// its accounts' ids.
+///
+/// Ids are unique in a cluster, and the secret keeps other tenants from taking an id first. It must have at least 16
+/// random bytes, and must never change: another secret gives other ids.
+pub fn account_id(secret: &[u8], ledger: u32, key: &str) -> Result<AccountId, Malformed> {
+    if secret.len() < SECRET_BYTES_MIN {
+        return Err(Malformed::new("secret", format!("must have at least {SECRET_BYTES_MIN} bytes")));
+    }
+    let message = [DOMAIN, &ledger.to_be_bytes(), key.as_bytes()].concat();
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), &message);
+    let mut id = u128::from_be_bytes(*tag.as_ref().first_chunk().expect("the tag has 32 bytes"));
+
+    // With these two bits fixed, the id is never 0, the maximum, or in a reserved range.
+    id |= 1 << 127;
+    id &= !(1 << 126);
+    Ok(AccountId(id))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECRET: &[u8] = b"0123456789abcdef";
+
+    /// The vectors were computed with Python's module `hmac`.
+    #[test]
+    fn ids_match_the_test_vectors() {
+        for (ledger, key, id) in [
+            (978, "rider:1", 0x88ec_0345_4e40_3fcb_e7fb_6760_6059_3fd6),
+            (978, "rider:2", 0x8ca0_f20e_a80e_e34f_5c62_048d_110a_d439),
+            (410, "rider:1", 0x884c_dbc3_bda2_1358_c6d3_54ba_27e5_71d6),
+            (410, "지갑", 0x8c0f_9131_5c92_ab08_7338_9343_b645_cd0a),
+            (1, "", 0xa7d2_f3a5_e45b_61cb_36a2_d0ea_e0f3_6b58),
+        ] {
+            assert_eq!(account_id(SECRET, ledger, key), Ok(AccountId(id)), "{key} in ledger {ledger}");
+        }
+    }
+
+    #[test]
+    fn a_short_secret_is_refused() {
+        assert_eq!(account_id(&SECRET[1..], 978, "rider:1").unwrap_err().field, "secret");
+    }
+}

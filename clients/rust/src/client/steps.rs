@@ -1,0 +1,130 @@
+//! The two calls for transactions as the protocol has them: one books steps, and one reads a page of a transaction.
+//!
+//! Not here: a method for each kind of step, with refusals as errors (`transactions.rs`).
+
+use std::sync::Arc;
+
+use jangbu_ledger::{Name, Step, StepKind, StepResult, TransactionLookup};
+use jangbu_proto::{Malformed, convert, jangbu::v1, reason};
+
+use super::{missing, stub};
+use crate::{
+    AppliedAt, Client, ClientError, Read, RetryTimer, SessionToken,
+    attempts::{Kind, TimeLimit},
+    endpoints::Endpoint,
+    retry::Reply,
+};
+
+/// The log position of a request of steps, and the result of each step.
+pub(super) type AppliedSteps = (AppliedAt, Vec<StepResult>);
+
+/// Steps of transactions. Most applications use these calls through [`Client::transactions`].
+impl Client {
+    /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) independent steps, and waits for a quorum. Returns a result for each
+    /// step, in order. Concurrent calls that have one payment each are batched.
+    ///
+    /// Check each result: a refusal by the ledger's rules isn't an error. [`StepError::of`](crate::StepError::of) says
+    /// what a result means.
+    ///
+    /// After [`ClientError::OutcomeUnknown`], send the same steps again. That never moves money twice.
+    pub async fn create_steps(&self, steps: &[Step]) -> Result<Vec<StepResult>, ClientError> {
+        let (_, results) = self.create_steps_with_position(steps).await?;
+        Ok(results)
+    }
+
+    /// Books steps as [`create_steps`](Self::create_steps) does, and also returns the log position at which they were
+    /// applied. After a retry, that is the position of the last attempt.
+    pub async fn create_steps_with_position(
+        &self,
+        steps: &[Step],
+    ) -> Result<(AppliedAt, Vec<StepResult>), ClientError> {
+        // A malformed step would make the node refuse the other calls of its batch too.
+        validate(steps).map_err(ClientError::InvalidRequest)?;
+
+        let mut timer = RetryTimer::start(self.retry_timeout);
+        loop {
+            let reply = self.shared.payments.call(self, steps).await;
+            match reply.and_then(|reply| check_admitted(reply, &timer)) {
+                Ok(applied) => return Ok(applied),
+                Err(error) => timer.wait_or_give_up(error).await?,
+            }
+        }
+    }
+
+    /// Books steps with one request, and its retries.
+    pub(super) async fn create_steps_now(&self, steps: &[Step]) -> Result<Reply<AppliedSteps>, ClientError> {
+        let kind = if steps.iter().all(only_ends_a_hold) { Kind::PostOrVoid } else { Kind::Write };
+        let send = |node: Arc<Endpoint>, limit: TimeLimit| {
+            let request = limit.request(convert::steps_to_wire(steps));
+            async move { stub(&node).create_transaction_steps(request).await }
+        };
+        let reply = self.write(kind, Vec::new, send).await?;
+
+        let at = reply.value.applied_at.ok_or_else(|| missing("applied_at"))?;
+        let results = decode_results(&reply.value.results, steps.len()).map_err(ClientError::InvalidReply)?;
+        self.observe(&SessionToken { log_index: at.log_index });
+        Ok(Reply { value: (at, results), in_doubt: reply.in_doubt })
+    }
+
+    /// Returns a transaction with one page of its steps, or else the latest refusal of its payment or hold.
+    ///
+    /// `cursor` is `None` for the first page, and the previous page's `next` for each later page.
+    pub async fn get_transaction(
+        &self,
+        ledger: u32,
+        transaction_id: &Name,
+        cursor: Option<u64>,
+    ) -> Result<Read<TransactionLookup>, ClientError> {
+        let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
+            let transaction_id = transaction_id.to_string();
+            let request = limit.request(v1::GetTransactionRequest { ledger, transaction_id, cursor, read });
+            async move { stub(&node).get_transaction(request).await }
+        };
+        self.read(send, |reply| (reply.read_at, decode_lookup(&reply))).await
+    }
+}
+
+fn validate(steps: &[Step]) -> Result<(), Malformed> {
+    for (index, step) in steps.iter().enumerate() {
+        if let Err(invalid) = step.validate() {
+            return Err(Malformed::new(invalid.field, invalid.reason).within(&format!("steps[{index}]")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a step takes no money but what is held. An overloaded node admits such steps for longest.
+fn only_ends_a_hold(step: &Step) -> bool {
+    let ends_a_hold = matches!(step.kind(), StepKind::Capture | StepKind::Void);
+    let has_sources = step.items().iter().any(|item| !item.sources.is_empty());
+    ends_a_hold && !has_sources && step.imported.is_none()
+}
+
+fn decode_results(results: &[v1::StepResult], steps_count: usize) -> Result<Vec<StepResult>, Malformed> {
+    if results.len() != steps_count {
+        return Err(Malformed::new("results", format!("has {} results for {steps_count} steps", results.len())));
+    }
+    results.iter().map(StepResult::try_from).collect()
+}
+
+fn decode_lookup(reply: &v1::GetTransactionReply) -> Result<TransactionLookup, Malformed> {
+    Ok(match (&reply.transaction, &reply.refusal) {
+        (Some(transaction), _) => TransactionLookup::Found(transaction.try_into()?),
+        (None, Some(refusal)) => TransactionLookup::Refused(refusal.try_into()?),
+        (None, None) => TransactionLookup::Absent,
+    })
+}
+
+/// Returns the results, or an error because the node didn't admit steps at a limit, such as a quota. Such a step has no
+/// stored refusal, so the rules are the same as for transfers ([`super::check_admitted`]).
+fn check_admitted(reply: Reply<AppliedSteps>, timer: &RetryTimer) -> Result<AppliedSteps, ClientError> {
+    let (_, results) = &reply.value;
+    let limit_of = |result: &StepResult| reason::of_not_admitted(result.status.code());
+    let Some(limit) = results.iter().find_map(limit_of) else { return Ok(reply.value) };
+    let error = ClientError::at_limit(limit);
+    if reply.in_doubt || timer.is_in_doubt() {
+        return Err(ClientError::OutcomeUnknown { ids: Vec::new(), message: error.to_string() });
+    }
+    let is_any_admitted = results.iter().any(|result| limit_of(result).is_none());
+    if is_any_admitted { Ok(reply.value) } else { Err(error) }
+}

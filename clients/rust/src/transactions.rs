@@ -1,0 +1,264 @@
+//! Books the steps of transactions one by one, and turns each result that needs the caller's attention into an error.
+//!
+//! Invariants
+//! * A step that has moved money is never reported as refused.
+//! * A hold that has ended is never reported as a success, and a hold that isn't captured never as a payment.
+//! * Only the caller raises a step's attempt.
+//!
+//! Not here: retries and batches (`client/steps.rs`), and the rules (`docs/reference/transactions.md`).
+
+use jangbu_ledger::{
+    AccountId, Action, Item, Name, RefundItem, Selection, Step, StepKind, StepResult, StepStatus, Text, Transaction,
+    TransactionLookup, TransactionState,
+};
+use jangbu_proto::Malformed;
+
+use crate::{Client, ClientError};
+
+/// The transactions of one ledger. It is cheap to clone, and has the settings of the client that made it.
+///
+/// Each method that books a step waits for a quorum. Repeating it with the same arguments is always safe, and is what
+/// to do after a crash or [`ClientError::OutcomeUnknown`].
+///
+/// ```no_run
+/// use jangbu_client::{AccountId, Amount, Client, Item, ItemAmount, Portion, Selection, Source, Split, StepError};
+///
+/// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let [promo, wallet, driver, fees] = [1, 2, 3, 4].map(AccountId);
+/// let a_fifth = Portion::Share { numerator: 1, denominator: 5 };
+/// let fare = Item {
+///     name: "fare".parse()?,
+///     amount: ItemAmount::Exactly(Amount(2_000)),
+///     code: Some(3),
+///     // The promo credit is spent first, and the wallet pays the rest.
+///     sources: vec![Source::up_to_balance(promo), Source::new(wallet)],
+///     to: Some(driver),
+///     splits: vec![Split { account_id: fees, code: 5, portion: a_fifth }],
+/// };
+///
+/// let rides = client.transactions(978);
+/// match rides.pay("ride-17", [fare]).await {
+///     Ok(_) => println!("paid"),
+///     Err(StepError::AlreadyBooked(_)) => println!("booked earlier: {:?}", rides.get("ride-17").await?),
+///     Err(StepError::Refused { cause, .. }) => println!("refused: {cause}"),
+///     Err(error) => return Err(error.into()),
+/// }
+///
+/// // Later, the rider complains.
+/// rides.refund("ride-17", "case-4", Selection::All).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone)]
+pub struct Transactions {
+    client: Client,
+    ledger: u32,
+    attempt: u16,
+    effective_at: Option<u64>,
+    text: Text,
+}
+
+/// The reason why a step didn't end as its caller asked.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StepError {
+    /// The ledger's rules refused the step, and this attempt will never be booked.
+    ///
+    /// To have the step decided again, send it [with the attempt](Transactions::with_attempt) `next_attempt`. To make
+    /// sure that no attempt of a payment or hold is ever booked, [void](Transactions::void) the transaction.
+    /// No attempt can succeed if the cause [is a final state](StepStatus::is_final_state).
+    #[error("refused by the ledger's rules: {}", describe_refusal(*.status, *.cause, .item.as_ref(), *.account_id))]
+    Refused {
+        status: StepStatus,
+        /// The cause equals the status, except with `attempt_already_refused`: then it is that of the earlier refusal.
+        /// A payment under the id of an open hold has the cause `transaction_held`, and no next attempt.
+        cause: StepStatus,
+        /// The item because of which the step was refused, if the cause lies in one item.
+        item: Option<Name>,
+        /// The account because of which the step was refused, if the cause lies in one account.
+        account_id: Option<AccountId>,
+        /// The lowest attempt that can still be decided, unless the refusal is final.
+        next_attempt: Option<u16>,
+        /// The transaction has no state until it is paid, held or voided.
+        state: Option<TransactionState>,
+    },
+
+    /// An earlier request with another body has booked the step. This is no refusal: don't ask the payer to pay again.
+    /// The result has the legs that were booked, and the transaction's present state.
+    ///
+    /// Take what was paid from [`Transactions::get`]: the legs may be those of a hold that was captured for less.
+    #[error("the step is booked already, by an earlier request with another body")]
+    AlreadyBooked(Box<StepResult>),
+
+    /// A payment or hold found its transaction voided or expired. A new payment or hold needs a new id.
+    #[error("the transaction has ended, and nothing is paid or reserved: its state is {}", .0.name())]
+    HoldEnded(TransactionState),
+
+    /// The call has no result. The inner error says whether the step may have been booked.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+}
+
+impl Client {
+    /// Returns the calls that book and read the transactions of `ledger`.
+    pub fn transactions(&self, ledger: u32) -> Transactions {
+        Transactions { client: self.clone(), ledger, attempt: 1, effective_at: None, text: Text::NONE }
+    }
+}
+
+impl Transactions {
+    /// Moves the money of all items at once, or none of it.
+    pub async fn pay(&self, transaction_id: &str, items: impl Into<Vec<Item>>) -> Result<StepResult, StepError> {
+        self.book(transaction_id, Action::Pay { items: items.into() }).await
+    }
+
+    /// Reserves the money of the items, which must have no splits. With a timeout of 0, the hold never expires.
+    pub async fn hold(
+        &self,
+        transaction_id: &str,
+        items: impl Into<Vec<Item>>,
+        timeout_seconds: u32,
+    ) -> Result<StepResult, StepError> {
+        self.book(transaction_id, Action::Hold { items: items.into(), timeout: timeout_seconds }).await
+    }
+
+    /// Posts a hold, and releases what it doesn't use. A list must name every held item, and may add new items.
+    pub async fn capture(&self, transaction_id: &str, items: Selection<Item>) -> Result<StepResult, StepError> {
+        self.book(transaction_id, Action::Capture { items }).await
+    }
+
+    /// Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be.
+    pub async fn void(&self, transaction_id: &str) -> Result<StepResult, StepError> {
+        self.book(transaction_id, Action::Void).await
+    }
+
+    /// Returns money of a payment or capture. Each refund of a transaction needs a `refund_id` of its own.
+    pub async fn refund(
+        &self,
+        transaction_id: &str,
+        refund_id: &str,
+        items: Selection<RefundItem>,
+    ) -> Result<StepResult, StepError> {
+        let refund_id = parse_name("refund_id", refund_id)?;
+        self.book(transaction_id, Action::Refund { refund_id, items }).await
+    }
+
+    /// Returns a transaction with all its steps, or `None` if it is neither paid, held nor voided. Each page of steps
+    /// is one call to the cluster.
+    pub async fn get(&self, transaction_id: &str) -> Result<Option<Transaction>, ClientError> {
+        let transaction_id = parse_name("transaction_id", transaction_id)?;
+        let mut steps = Vec::new();
+        let mut cursor = None;
+        loop {
+            let page = match self.client.get_transaction(self.ledger, &transaction_id, cursor).await?.value {
+                TransactionLookup::Found(page) => page,
+                _ if cursor.is_none() => return Ok(None),
+                _ => return Err(ClientError::unavailable("a later page came from a node that lacks the transaction")),
+            };
+            steps.extend(page.steps);
+            cursor = page.next;
+            if cursor.is_none() {
+                // A refund may be booked between two pages. Only the sums of the last page cover all the steps.
+                return Ok(Some(Transaction { state: page.state, items: page.items, steps, next: None }));
+            }
+        }
+    }
+
+    /// Returns a clone whose steps have this attempt instead of 1. Pass the `next_attempt` of a refusal.
+    pub fn with_attempt(&self, attempt: u16) -> Self {
+        Self { attempt, ..self.clone() }
+    }
+
+    /// Returns a clone whose steps give each of their legs this reference and memo.
+    pub fn with_text(&self, text: Text) -> Self {
+        Self { text, ..self.clone() }
+    }
+
+    /// Returns a clone whose steps count in reports at this past time, in nanoseconds since the Unix epoch. A hold or a
+    /// void with such a time fails with [`ClientError::InvalidRequest`].
+    pub fn with_effective_at(&self, effective_at: u64) -> Self {
+        Self { effective_at: Some(effective_at), ..self.clone() }
+    }
+
+    async fn book(&self, transaction_id: &str, action: Action) -> Result<StepResult, StepError> {
+        let step = Step {
+            ledger: self.ledger,
+            transaction_id: parse_name("transaction_id", transaction_id)?,
+            action,
+            attempt: self.attempt,
+            effective_at: self.effective_at,
+            text: self.text.clone(),
+            imported: None,
+        };
+        let kind = step.kind();
+        let result = self.client.create_steps(&[step]).await?.pop().expect("each step has a result");
+        match StepError::of(kind, &result) {
+            Some(error) => Err(error),
+            None => Ok(result),
+        }
+    }
+}
+
+impl StepError {
+    /// Returns the error that `result` means for a step of this kind, or `None` if the step has succeeded.
+    pub fn of(kind: StepKind, result: &StepResult) -> Option<StepError> {
+        // The state comes first, because a caller takes `exists` and `AlreadyBooked` for paid or reserved money.
+        if matches!(kind, StepKind::Pay | StepKind::Hold)
+            && let Some(state @ (TransactionState::Voided | TransactionState::Expired)) = result.state
+        {
+            return Some(StepError::HoldEnded(state));
+        }
+        if kind == StepKind::Pay && result.state == Some(TransactionState::Held) {
+            return Some(StepError::Refused {
+                status: result.status,
+                cause: StepStatus::TransactionHeld,
+                item: None,
+                account_id: None,
+                next_attempt: None,
+                state: result.state,
+            });
+        }
+        if matches!(result.status, StepStatus::Created | StepStatus::Exists) {
+            return None;
+        }
+        if result.is_booked() {
+            return Some(StepError::AlreadyBooked(Box::new(result.clone())));
+        }
+        if let Some(limit) = crate::reason::of_not_admitted(result.status.code()) {
+            return Some(StepError::Client(ClientError::at_limit(limit)));
+        }
+
+        let refusal = result.refusal.as_ref();
+        Some(StepError::Refused {
+            status: result.status,
+            cause: refusal.map_or(result.status, |refusal| refusal.cause),
+            item: refusal.and_then(|refusal| refusal.item.clone()),
+            account_id: refusal.and_then(|refusal| refusal.account_id),
+            next_attempt: refusal.and_then(|refusal| refusal.next_attempt()),
+            state: result.state,
+        })
+    }
+}
+
+fn describe_refusal(status: StepStatus, cause: StepStatus, item: Option<&Name>, account: Option<AccountId>) -> String {
+    let mut text = status.to_string();
+    if cause != status {
+        text += &format!(", because of {cause}");
+    }
+    if let Some(item) = item.filter(|item| !item.is_empty()) {
+        text += &format!(", item {item}");
+    }
+    if let Some(account) = account {
+        text += &format!(", account {account}");
+    }
+    if status == StepStatus::ExistsWithDifferentBody {
+        text += "; the id belongs to an open hold, and nothing is paid: capture or void it";
+    }
+    text
+}
+
+fn parse_name(field: &str, name: &str) -> Result<Name, ClientError> {
+    Name::new(name).map_err(|reason| ClientError::InvalidRequest(Malformed::new(field, reason)))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! Steps of transactions against in-memory nodes. `tests/cluster/transactions.rs` has the cases after a crash.
+
+use futures_util::future::join_all;
+
+use super::*;
+use crate::{
+    Amount, ItemAmount, STEPS_MAX, Source,
+    fake::{Act, Cluster, LEDGER_AT_ITS_QUOTA, LEDGER_NOT_GRANTED, unknown},
+    reason,
+};
+
+/// Returns an item in which account 1 pays account 2.
+fn fare(amount: u128) -> Item {
+    Item {
+        name: "fare".parse().unwrap(),
+        amount: ItemAmount::Exactly(Amount(amount)),
+        code: Some(1),
+        to: Some(AccountId(2)),
+        sources: vec![Source::new(AccountId(1))],
+        splits: Vec::new(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn concurrent_payments_share_requests_and_each_gets_its_own_result() {
+    let cluster = Cluster::start(1).await;
+    let orders = &cluster.client().transactions(1);
+    join_all((1..=300).map(|amount| async move {
+        let result = orders.pay(&format!("order-{amount}"), [fare(amount)]).await.unwrap();
+        assert_eq!(result.legs[0].amount, Amount(amount));
+    }))
+    .await;
+    let requests_count = cluster.nodes[0].received().len();
+    assert!((300usize.div_ceil(STEPS_MAX)..10).contains(&requests_count), "{requests_count} requests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_of_one_payment_does_not_reach_the_others_of_its_batch() {
+    for (ledger, expected) in
+        [(LEDGER_NOT_GRANTED, reason::LEDGER_NOT_GRANTED), (LEDGER_AT_ITS_QUOTA, reason::QUOTA_EXCEEDED)]
+    {
+        let cluster = Cluster::start(1).await;
+        let client = cluster.client();
+        let [good, bad] = [1, ledger].map(|ledger| client.transactions(ledger));
+        let (paid, failed) = tokio::join!(good.pay("a", [fare(5)]), bad.pay("b", [fare(7)]));
+        assert_eq!(paid.unwrap().status, StepStatus::Created);
+        let Err(StepError::Client(ClientError::NotAllowed { reason, .. })) = failed else { panic!("{failed:?}") };
+        assert_eq!(reason, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payment_whose_reply_is_lost_is_retried_and_moves_money_once() {
+    let cluster = Cluster::start(2).await;
+    cluster.nodes[0].script([Act::DoAndDie]);
+    let client = cluster.client();
+    let result = client.transactions(1).pay("a", [fare(5)]).await.unwrap();
+    assert_eq!(result.status, StepStatus::Exists);
+    assert_eq!(cluster.moved(), Amount(5));
+    assert_ne!(client.session().log_index, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_quota_does_not_resolve_an_unknown_outcome() {
+    let cluster = Cluster::start(1).await;
+    cluster.nodes[0].script([Act::Fail(unknown())]);
+    let failed = cluster.client().transactions(LEDGER_AT_ITS_QUOTA).hold("a", [fare(5)], 60).await;
+    assert!(matches!(failed, Err(StepError::Client(ClientError::OutcomeUnknown { .. }))), "{failed:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_malformed_step_names_its_field_and_is_not_sent() {
+    let cluster = Cluster::start(1).await;
+    let orders = cluster.client().transactions(1);
+    let field = |failed| match failed {
+        Err(StepError::Client(ClientError::InvalidRequest(malformed))) => malformed.field,
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(field(orders.void("two words").await), "transaction_id");
+    assert_eq!(field(orders.refund("a", "-", Selection::All).await), "refund_id");
+    assert_eq!(field(orders.pay("a", [Item { to: None, ..fare(5) }]).await), "steps[0].items[0].to");
+    assert!(cluster.nodes[0].received().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_hold_fails_once_it_has_ended_whatever_its_body() {
+    let cluster = Cluster::start(1).await;
+    let orders = cluster.client().transactions(1);
+    orders.hold("a", [fare(5)], 0).await.unwrap();
+    assert!(matches!(orders.hold("a", [fare(6)], 0).await, Err(StepError::AlreadyBooked(_))));
+
+    orders.void("a").await.unwrap();
+    for amount in [5, 6] {
+        assert_eq!(orders.hold("a", [fare(amount)], 0).await, Err(StepError::HoldEnded(TransactionState::Voided)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payment_under_the_id_of_an_open_hold_is_refused() {
+    let cluster = Cluster::start(1).await;
+    let orders = cluster.client().transactions(1);
+    orders.hold("a", [fare(5)], 0).await.unwrap();
+    let error = orders.pay("a", [fare(5)]).await.unwrap_err();
+    let is_held = matches!(error, StepError::Refused { cause: StepStatus::TransactionHeld, next_attempt: None, .. });
+    assert!(is_held, "{error:?}");
+    assert!(error.to_string().contains("capture or void"), "{error}");
+
+    orders.capture("a", Selection::All).await.unwrap();
+    assert!(matches!(orders.pay("a", [fare(5)]).await, Err(StepError::AlreadyBooked(_))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_payment_under_a_voided_id_fails_as_a_hold_does() {
+    let cluster = Cluster::start(1).await;
+    let orders = cluster.client().transactions(1);
+    orders.hold("held", [fare(5)], 0).await.unwrap();
+    for id in ["held", "overtaken"] {
+        orders.void(id).await.unwrap();
+        assert_eq!(orders.pay(id, [fare(5)]).await, Err(StepError::HoldEnded(TransactionState::Voided)));
+    }
+}

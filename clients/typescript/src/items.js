@@ -1,0 +1,78 @@
+// The JSON of the items that a step sends, with their sources and splits.
+//
+// Only the type and the range of each value are checked here. A node checks whether the values fit together.
+
+import { InvalidRequest } from "./errors.js";
+import { ALL, toDecimal, toFields } from "./records.js";
+
+const NAME = /^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$/;
+
+// Each of these tables has a function `(path, value)` for each field, which returns the field's JSON or throws.
+const SOURCE = {
+  account_id: toDecimal,
+  max: toDecimal,
+  up_to_balance: toFlag,
+};
+const SPLIT = {
+  account_id: toDecimal,
+  code: toCode,
+  amount: toDecimal,
+  share: toShare,
+  rest: toFlag,
+};
+const ITEM = {
+  name: (path, name) => (name === "" ? undefined : toName(path, name)),
+  amount: (path, amount) => (amount === ALL ? "all" : toDecimal(path, amount)),
+  code: toCode,
+  sources: (path, sources) => toList(path, sources, SOURCE),
+  to: toDecimal,
+  splits: (path, splits) => toList(path, splits, SPLIT),
+};
+
+/** Returns the JSON of a list of items. An error names the field as a node does, such as `items[1].splits[0].code`. */
+export function toItems(items) {
+  const list = toList("items", items, ITEM);
+  const index = list.findIndex((item) => item.amount === undefined);
+  if (index >= 0) throw new InvalidRequest(`items[${index}].amount`, "is missing");
+  return list;
+}
+
+/** Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL. */
+export function toName(path, value) {
+  if (typeof value === "string" && NAME.test(value)) return value;
+  throw new InvalidRequest(path, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit");
+}
+
+/** Returns a number, or throws unless it is an unsigned integer of at most `bits` bits. */
+export function toWhole(path, value, bits) {
+  if (Number.isInteger(value) && value >= 0 && value < 2 ** bits) return value;
+  throw new InvalidRequest(path, `must be a whole number from 0 to 2^${bits} - 1`);
+}
+
+function toList(path, list, table) {
+  if (!Array.isArray(list)) throw new InvalidRequest(path, "must be an array");
+  return Array.from(list, (element, index) => toElement(`${path}[${index}]`, element, table));
+}
+
+function toElement(path, element, table) {
+  if (typeof element !== "object" || element === null) throw new InvalidRequest(path, "must be an object");
+  return toFields(element, (name, value) => {
+    if (!Object.hasOwn(table, name)) throw new InvalidRequest(`${path}.${name}`, "is no field of this request");
+    return table[name](`${path}.${name}`, value);
+  });
+}
+
+function toCode(path, value) {
+  return toWhole(path, value, 16);
+}
+
+function toShare(path, value) {
+  if (typeof value !== "string") throw new InvalidRequest(path, 'must be a string such as "19/119"');
+  return value;
+}
+
+/** Returns `undefined` for a flag that is false, which leaves the flag out of the request. */
+function toFlag(path, value) {
+  if (typeof value !== "boolean") throw new InvalidRequest(path, "must be true or false");
+  return value ? true : undefined;
+}

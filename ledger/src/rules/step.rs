@@ -1,0 +1,192 @@
+//! Decides on a step of a transaction: its payment, hold, capture or void, or a refund. `transaction.rs` has the terms.
+//!
+//! ```text
+//! has the key an answer already? ─► is the effective time allowed? ─► does the state allow the step?
+//!     ─► plan the legs (plan.rs, refund.rs) ─► book them as one chain (booking.rs) ─► store the legs or the refusal
+//! ```
+//!
+//! Invariants
+//! * A step has all its legs, consecutive in the journal, or none.
+//! * A key has at most one effect. After the refusal of an attempt, no attempt up to that one has an effect.
+//! * An item's sources add up to its amount, and its splits to no more.
+//! * The legs of a hold are all open or all ended.
+//! * Each leg's refunded sum follows from its item's refunded sum alone.
+//! * No step becomes effective in a closed period.
+//! * No answer to a step depends on the records of another ledger. Only the timestamp of an imported step must follow
+//!   those of all ledgers, as that of an imported transfer must.
+
+mod booking;
+mod legs;
+mod plan;
+mod refund;
+
+use alloc::vec::Vec;
+
+pub(super) use self::booking::StepTime;
+use self::legs::{Fault, PlannedLeg, booked_legs, leg_of};
+use super::refuse_if;
+use crate::{
+    Action, Books, Fingerprint, LegRange, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal,
+    StepStatus as Status, TransactionState,
+};
+
+/// How far a transaction has come, with the legs that its next step builds on.
+#[derive(Clone, Copy)]
+enum Progress {
+    /// Nothing is booked, and a payment or hold is still possible.
+    Unused,
+    /// These legs of the hold are open.
+    Held(LegRange),
+    /// These are the legs of the payment or capture.
+    Posted(LegRange),
+    Voided,
+    Expired,
+}
+
+impl Progress {
+    /// Returns the progress, at log time `now`, of the transaction that `key` belongs to.
+    fn of(books: &Books, key: &StepKey, now: u64) -> Progress {
+        let opening = match books.find_step(&key.opening()) {
+            Some(StepRecord::Booked(legs)) => *legs,
+            Some(StepRecord::Refused(refusal)) if refusal.is_final() => return Progress::Voided,
+            Some(StepRecord::Refused(_)) | None => return Progress::Unused,
+        };
+        let first_leg = books.transfer_at(opening.first);
+        if leg_of(first_leg).step == StepKind::Pay {
+            return Progress::Posted(opening);
+        }
+
+        if let Some(StepRecord::Booked(capture)) = books.find_step(&key.capture()) {
+            return Progress::Posted(*capture);
+        }
+        if let Some(StepRecord::Booked(_)) = books.find_step(&key.void()) {
+            return Progress::Voided;
+        }
+        match TransactionState::of_unresolved_hold(first_leg, now) {
+            TransactionState::Held => Progress::Held(opening),
+            _ => Progress::Expired,
+        }
+    }
+
+    fn state(self) -> Option<TransactionState> {
+        match self {
+            Progress::Unused => None,
+            Progress::Held(_) => Some(TransactionState::Held),
+            Progress::Posted(_) => Some(TransactionState::Posted),
+            Progress::Voided => Some(TransactionState::Voided),
+            Progress::Expired => Some(TransactionState::Expired),
+        }
+    }
+
+    /// Returns the status of a step that isn't possible at this progress.
+    fn status_of_wrong_step(self) -> Status {
+        match self {
+            Progress::Unused => Status::TransactionNotFound,
+            Progress::Held(_) => Status::TransactionHeld,
+            Progress::Posted(_) => Status::TransactionPosted,
+            Progress::Voided => Status::TransactionVoided,
+            Progress::Expired => Status::TransactionExpired,
+        }
+    }
+}
+
+/// Answers one step: from what its key has stored, or else by deciding on it now.
+pub(super) fn run(books: &mut Books, step: &Step, time: StepTime) -> StepOutcome {
+    let key = step.key();
+    let fingerprint = step.fingerprint();
+    let (status, record) = match stored_answer(books, &key, step.attempt, fingerprint) {
+        Some((status, record)) => (status, Some(record)),
+        None => decide(books, step, &key, fingerprint, time),
+    };
+    let state = Progress::of(books, &key, time.last()).state();
+    StepOutcome { status, state, record }
+}
+
+/// Stores a refusal for a step that isn't executed, unless its key has an answer for that attempt already.
+pub(super) fn skip(books: &mut Books, step: &Step) {
+    let key = step.key();
+    let fingerprint = step.fingerprint();
+    if stored_answer(books, &key, step.attempt, fingerprint).is_none() {
+        let refusal = Fault::from(Status::Skipped).into_refusal(step.attempt.into(), fingerprint);
+        books.record_step(key, StepRecord::Refused(refusal));
+    }
+}
+
+/// Returns the answer that follows from a key's record, unless the attempt is a new one that must be decided.
+fn stored_answer(books: &Books, key: &StepKey, attempt: u16, fingerprint: Fingerprint) -> Option<(Status, StepRecord)> {
+    let attempt = u32::from(attempt);
+    let record = books.find_step(key)?;
+    let status = match record {
+        StepRecord::Booked(legs) => {
+            // All voids of a transaction have the same effect, so one with another text is a repetition too.
+            let first_leg = leg_of(books.transfer_at(legs.first));
+            let is_same = first_leg.fingerprint == Some(fingerprint) || first_leg.step == StepKind::Void;
+            if is_same { Status::Exists } else { Status::ExistsWithDifferentBody }
+        }
+        StepRecord::Refused(refusal) if attempt > refusal.attempt => return None,
+        StepRecord::Refused(refusal) => {
+            let is_same = attempt == refusal.attempt && fingerprint == refusal.fingerprint;
+            if is_same || refusal.is_final() { refusal.cause } else { Status::AttemptAlreadyRefused }
+        }
+    };
+    Some((status, record.clone()))
+}
+
+/// Decides on a new attempt of a step, and stores the decision. Returns the status, and the key's new record.
+fn decide(
+    books: &mut Books,
+    step: &Step,
+    key: &StepKey,
+    fingerprint: Fingerprint,
+    time: StepTime,
+) -> (Status, Option<StepRecord>) {
+    // The step's last nanosecond counts, so that a hold can't expire between two legs of its capture.
+    let progress = Progress::of(books, key, time.last());
+
+    // A void also succeeds if nothing is held, so a caller that doesn't know the outcome of its hold can give up.
+    match (step.kind(), progress) {
+        (StepKind::Void, Progress::Unused) => {
+            let refusal = Fault::from(Status::TransactionVoided).into_refusal(StepRefusal::ALL_ATTEMPTS, fingerprint);
+            books.record_step(key.opening(), StepRecord::Refused(refusal));
+            return (Status::Created, None);
+        }
+        (StepKind::Void, Progress::Voided | Progress::Expired) => return (Status::Exists, None),
+        _ => {}
+    }
+
+    let booked =
+        plan_legs(books, step, progress, time).and_then(|legs| booking::book(books, step, fingerprint, legs, time));
+    let (status, record) = match booked {
+        Ok(legs) => {
+            if step.kind() == StepKind::Refund {
+                books.index_refund_step(key, legs.first);
+            }
+            (Status::Created, StepRecord::Booked(legs))
+        }
+        Err(fault) => (fault.cause, StepRecord::Refused(fault.into_refusal(step.attempt.into(), fingerprint))),
+    };
+    books.record_step(key.clone(), record.clone());
+    (status, Some(record))
+}
+
+/// Checks a step's effective time and its transaction's progress, and returns the legs that it would book.
+fn plan_legs(books: &Books, step: &Step, progress: Progress, time: StepTime) -> Result<Vec<PlannedLeg>, Fault> {
+    let effective_at = time.effective_at(step);
+    refuse_if!(effective_at > time.first_recorded(step), Status::EffectiveAtInFuture.into());
+    let is_closed = books.closed_until(step.ledger).is_some_and(|closed_until| effective_at <= closed_until);
+    refuse_if!(is_closed, Status::PeriodClosed.into());
+
+    match (&step.action, progress) {
+        (Action::Pay { .. } | Action::Hold { .. }, Progress::Unused) => plan::pay_or_hold(books, step),
+        (Action::Capture { items }, Progress::Held(hold)) => {
+            plan::capture(books, step, items, &booked_legs(books, hold))
+        }
+        (Action::Void, Progress::Held(hold)) => Ok(booked_legs(books, hold).iter().map(PlannedLeg::void).collect()),
+        (Action::Refund { items, .. }, Progress::Posted(payment)) => {
+            let paid = booked_legs(books, payment);
+            refuse_if!(effective_at < paid[0].leg.effective_at, Status::EffectiveAtBeforePayment.into());
+            refund::plan(books, items, &paid)
+        }
+        _ => Err(progress.status_of_wrong_step().into()),
+    }
+}

@@ -1,0 +1,131 @@
+//! Books the planned legs of a step as one linked chain, by the rules of ordinary transfers.
+//!
+//! Invariants
+//! * If one leg is refused, the legs before it are undone.
+//! * A leg's id follows from its timestamp. Timestamps are unique, and no caller can use such an id, so it is unused.
+
+use alloc::vec::Vec;
+
+use super::legs::{Effect, Fault, PlannedLeg};
+use crate::rules::event::Event as _;
+use crate::rules::{create_transfer, imported, refuse_if};
+use crate::{
+    AccountId, Books, CreateTransferStatus, Fingerprint, LEGS_MAX, Leg, LegRange, Step, StepStatus, Transfer,
+    TransferFlags, TransferId,
+};
+
+/// The log time of a step: [`LEGS_MAX`] nanoseconds, one for each leg that the step may book.
+#[derive(Clone, Copy)]
+pub(in crate::rules) struct StepTime {
+    /// The log time of the step's first leg.
+    pub(in crate::rules) first: u64,
+    /// The last nanosecond of the step's request.
+    pub(in crate::rules) request: u64,
+    /// Whether the request's first step is imported. Then all its steps must be, and otherwise none may be.
+    pub(in crate::rules) is_request_imported: bool,
+}
+
+impl StepTime {
+    pub(super) fn last(self) -> u64 {
+        self.first + LEGS_MAX as u64 - 1
+    }
+
+    /// Returns the timestamp of the first leg's record: the old one for an imported step, and otherwise the log time.
+    pub(super) fn first_recorded(self, step: &Step) -> u64 {
+        step.imported.map_or(self.first, |imported| imported.timestamp)
+    }
+
+    pub(super) fn effective_at(self, step: &Step) -> u64 {
+        step.effective_at.unwrap_or(self.first_recorded(step))
+    }
+}
+
+/// Books all `legs` of a step, or none. Returns their place in the journal.
+pub(super) fn book(
+    books: &mut Books,
+    step: &Step,
+    fingerprint: Fingerprint,
+    legs: Vec<PlannedLeg>,
+    time: StepTime,
+) -> Result<LegRange, Fault> {
+    refuse_if!(legs.len() > LEGS_MAX, StepStatus::TooManyLegs.into());
+    let range = LegRange { first: books.next_event(), count: legs.len() as u8 };
+
+    let savepoint = books.open_chain();
+    for (index, planned) in (0..range.count).zip(&legs) {
+        let leg = Leg {
+            transaction_id: step.transaction_id.clone(),
+            step: step.kind(),
+            refund_id: step.refund_id(),
+            item: planned.item.clone(),
+            role: planned.role,
+            index,
+            count: range.count,
+            effective_at: time.effective_at(step),
+            fingerprint: (index == 0).then_some(fingerprint),
+        };
+        let transfer = transfer_of(step, planned, leg, time);
+        if let Err(status) = book_leg(books, &transfer, index, time) {
+            books.undo_chain(savepoint);
+            let cause = StepStatus::from_any_code(status.code());
+            return Err(Fault::in_item(cause, &planned.item, account_at_fault(status, &transfer)));
+        }
+    }
+    books.keep_chain();
+    Ok(range)
+}
+
+/// Returns a leg as the transfer that a caller would send to get the same effect.
+fn transfer_of(step: &Step, planned: &PlannedLeg, leg: Leg, time: StepTime) -> Transfer {
+    let timestamp = time.first_recorded(step) + u64::from(leg.index);
+    let id = TransferId::of_leg(timestamp);
+    let flagged = |flags| Transfer { id, amount: planned.amount, flags, ..Transfer::default() };
+    let mut transfer = match planned.effect {
+        Effect::Move => flagged(TransferFlags::NONE),
+        Effect::Reserve { timeout } => Transfer { timeout, ..flagged(TransferFlags::PENDING) },
+        Effect::Post { pending_id, .. } => Transfer { pending_id, ..flagged(TransferFlags::POST_PENDING_TRANSFER) },
+        Effect::Void { pending_id } => Transfer { pending_id, ..flagged(TransferFlags::VOID_PENDING_TRANSFER) },
+        Effect::Refund { original_id } => Transfer::refund(id, original_id, planned.amount),
+    };
+
+    transfer.debit_account_id = planned.debit;
+    transfer.credit_account_id = planned.credit;
+    transfer.ledger = step.ledger;
+    transfer.code = planned.code;
+    if !leg.is_last() {
+        transfer.flags = transfer.flags.with(TransferFlags::LINKED);
+    }
+    if step.imported.is_some() {
+        transfer.flags = transfer.flags.with(TransferFlags::IMPORTED);
+        transfer.timestamp = timestamp;
+    }
+    transfer.text = step.text.with_leg(leg).expect("a valid step has valid legs");
+    transfer
+}
+
+fn book_leg(books: &mut Books, transfer: &Transfer, index: u8, time: StepTime) -> Result<(), CreateTransferStatus> {
+    let log_time = time.first + u64::from(index);
+    let event_time = imported::event_time(transfer, time.is_request_imported, time.request, log_time)?;
+    // An imported leg with a used timestamp also has a used id. This check refuses it before any rule sees that id.
+    if time.is_request_imported {
+        imported::check_transfer_order(books, event_time.recorded)?;
+    }
+    let resolved = transfer.look_up(books);
+    create_transfer::create_new(books, transfer, resolved, event_time)
+}
+
+/// Returns the account because of which a leg was refused. The caller didn't write the leg, so the account is also
+/// named for the statuses that name none for a plain transfer.
+fn account_at_fault(status: CreateTransferStatus, leg: &Transfer) -> Option<AccountId> {
+    use CreateTransferStatus as Status;
+    match status {
+        Status::AccountsMustBeDifferent
+        | Status::OverflowsDebitsPending
+        | Status::OverflowsDebitsPosted
+        | Status::OverflowsDebits => Some(leg.debit_account_id),
+        Status::OverflowsCreditsPending | Status::OverflowsCreditsPosted | Status::OverflowsCredits => {
+            Some(leg.credit_account_id)
+        }
+        _ => status.account_at_fault(leg),
+    }
+}

@@ -1,0 +1,216 @@
+//! Plans the legs of a payment, a hold or a capture. Planning reads the books, and changes nothing.
+//!
+//! The items are planned in order. Each item gets these legs:
+//!
+//! ```text
+//! 1. in a capture, a post or a void for each held leg     source ─► to
+//! 2. a leg for each source that gives something           source ─► to
+//! 3. a leg for each split that gets something             to ─► split
+//! ```
+//!
+//! Invariants
+//! * An account's balance is read only after its ledger was checked. Otherwise the answer would reveal the balance of
+//!   another tenant's account.
+//! * No amount makes the planning panic. A sum that doesn't fit into a balance is refused when its leg is booked.
+//!
+//! Not here: limits, freezes and closed accounts, which the rules of transfers check (`booking.rs`).
+
+use alloc::vec::Vec;
+
+use super::legs::{BookedLeg, Effect, Fault, PlannedLeg, by_item};
+use crate::rules::refuse_if;
+use crate::{
+    AccountId, AccountRecord, Action, Amount, Books, Item, ItemAmount, LegRole, Portion, Selection, Step,
+    StepStatus as Status,
+};
+
+pub(super) fn pay_or_hold(books: &Books, step: &Step) -> Result<Vec<PlannedLeg>, Fault> {
+    let mut plan = Plan::new(books, step);
+    for item in step.items() {
+        plan.add_item(item, &[])?;
+    }
+    Ok(plan.legs)
+}
+
+/// Plans the capture of an open hold, whose legs are `hold`.
+pub(super) fn capture(
+    books: &Books,
+    step: &Step,
+    items: &Selection<Item>,
+    hold: &[BookedLeg<'_>],
+) -> Result<Vec<PlannedLeg>, Fault> {
+    let Selection::Listed(items) = items else {
+        return Ok(hold.iter().map(|held| PlannedLeg::capture(held, held.transfer.amount)).collect());
+    };
+    for held in hold {
+        let is_named = items.iter().any(|item| item.name == held.leg.item);
+        refuse_if!(!is_named, Fault::in_item(Status::ItemsDiffer, &held.leg.item, None));
+    }
+
+    let mut plan = Plan::new(books, step);
+    for item in items {
+        let held = by_item(hold).find(|legs| legs[0].leg.item == item.name);
+        plan.add_item(item, held.unwrap_or_default())?;
+    }
+    Ok(plan.legs)
+}
+
+/// The legs of a step that are planned so far.
+struct Plan<'a> {
+    books: &'a Books,
+    step: &'a Step,
+    legs: Vec<PlannedLeg>,
+}
+
+/// The account that an item's sources pay, and the code of their legs.
+#[derive(Clone, Copy)]
+struct Payee {
+    to: AccountId,
+    code: u16,
+}
+
+impl Payee {
+    /// Returns the payee of an item that has the `held` legs. Returns `None` if a held item names another account or
+    /// code than its hold, or if a new item lacks its account, its code or its sources.
+    fn of(item: &Item, held: &[BookedLeg<'_>]) -> Option<Payee> {
+        let Some(held) = held.first() else {
+            return if item.sources.is_empty() { None } else { Some(Payee { to: item.to?, code: item.code? }) };
+        };
+        let payee = Payee { to: held.transfer.credit_account_id, code: held.transfer.code };
+        let is_unchanged = item.to.is_none_or(|to| to == payee.to) && item.code.is_none_or(|code| code == payee.code);
+        is_unchanged.then_some(payee)
+    }
+}
+
+impl<'a> Plan<'a> {
+    fn new(books: &'a Books, step: &'a Step) -> Plan<'a> {
+        Plan { books, step, legs: Vec::with_capacity(step.declared_legs_count()) }
+    }
+
+    /// Adds all legs of an item. `held` are the legs that the hold has for the item, and is empty for a new item.
+    fn add_item(&mut self, item: &Item, held: &[BookedLeg<'_>]) -> Result<(), Fault> {
+        let payee = Payee::of(item, held).ok_or_else(|| Fault::in_item(Status::ItemsDiffer, &item.name, None))?;
+
+        let sources = item.sources.iter().map(|source| source.account_id);
+        let splits = item.splits.iter().map(|split| split.account_id);
+        for id in sources.chain([payee.to]).chain(splits) {
+            self.account(item, id)?;
+        }
+
+        let amount = self.collect(item, held, payee)?;
+        self.distribute(item, amount, payee)
+    }
+
+    /// Returns an account that `item` names. An account of another ledger is refused as if it didn't exist.
+    fn account(&self, item: &Item, id: AccountId) -> Result<&'a AccountRecord, Fault> {
+        match self.books.slot(id).map(|slot| self.books.record_at(slot)) {
+            Some(account) if account.ledger == self.step.ledger => Ok(account),
+            _ => Err(Fault::in_item(Status::AccountNotFound, &item.name, Some(id))),
+        }
+    }
+
+    /// Adds the legs that bring an item's money to its payee: first from the `held` legs, and then from the sources.
+    /// Returns the item's amount.
+    fn collect(&mut self, item: &Item, held: &[BookedLeg<'_>], payee: Payee) -> Result<Amount, Fault> {
+        let wanted = match item.amount {
+            ItemAmount::Exactly(amount) => amount,
+            ItemAmount::All => Amount::MAX,
+        };
+        let mut missing = wanted;
+
+        for held in held {
+            let posted = missing.min(held.transfer.amount);
+            self.legs.push(PlannedLeg::capture(held, posted));
+            missing = missing.saturating_sub(posted);
+        }
+        for source in &item.sources {
+            let mut given = missing.min(source.max.unwrap_or(Amount::MAX));
+            if source.up_to_balance {
+                given = given.min(self.available(self.account(item, source.account_id)?));
+            }
+            if !given.is_zero() {
+                self.add_source_leg(item, source.account_id, payee, given);
+            }
+            missing = missing.saturating_sub(given);
+        }
+
+        let collected = wanted.saturating_sub(missing);
+        let has_no_leg = held.is_empty() && collected.is_zero();
+        let falls_short = match item.amount {
+            ItemAmount::Exactly(_) => !missing.is_zero(),
+            ItemAmount::All => has_no_leg,
+        };
+        let last_source = item.sources.last().map(|source| source.account_id);
+        refuse_if!(falls_short, Fault::in_item(Status::SourcesInsufficient, &item.name, last_source));
+
+        // Only legs record an item, so a new item of zero gets a leg of zero.
+        if has_no_leg && let Some(source) = last_source {
+            self.add_source_leg(item, source, payee, Amount::ZERO);
+        }
+        Ok(collected)
+    }
+
+    fn add_source_leg(&mut self, item: &Item, source: AccountId, payee: Payee, amount: Amount) {
+        let effect = match self.step.action {
+            Action::Hold { timeout, .. } => Effect::Reserve { timeout },
+            _ => Effect::Move,
+        };
+        self.legs.push(PlannedLeg {
+            item: item.name.clone(),
+            role: LegRole::Source,
+            effect,
+            debit: source,
+            credit: payee.to,
+            amount,
+            code: payee.code,
+        });
+    }
+
+    /// Adds the legs by which the payee passes parts of an item's `amount` on to the item's splits.
+    fn distribute(&mut self, item: &Item, amount: Amount, payee: Payee) -> Result<(), Fault> {
+        let mut rest = amount;
+        for split in &item.splits {
+            let part = match split.portion {
+                Portion::Amount(part) => part,
+                Portion::Share { numerator, denominator } => amount.fraction(numerator.into(), denominator.into()),
+                Portion::Rest => rest,
+            };
+            let exceeds = || Fault::in_item(Status::SplitsExceedAmount, &item.name, Some(split.account_id));
+            rest = rest.checked_sub(part).ok_or_else(exceeds)?;
+
+            if !part.is_zero() {
+                self.legs.push(PlannedLeg {
+                    item: item.name.clone(),
+                    role: LegRole::Split,
+                    effect: Effect::Move,
+                    debit: payee.to,
+                    credit: split.account_id,
+                    amount: part,
+                    code: split.code,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what an account will have available after the legs that are planned so far: its posted credits less its
+    /// posted and pending debits, and at least zero. An overdraft limit adds nothing.
+    fn available(&self, account: &AccountRecord) -> Amount {
+        let mut credits = account.credits_posted;
+        let mut debits = account.debits_posted.saturating_add(account.debits_pending);
+        for leg in &self.legs {
+            if leg.debit == account.id {
+                debits = match leg.effect {
+                    Effect::Move | Effect::Reserve { .. } | Effect::Refund { .. } => debits.saturating_add(leg.amount),
+                    Effect::Post { held, .. } => debits.saturating_sub(held).saturating_add(leg.amount),
+                    Effect::Void { .. } => debits.saturating_sub(leg.amount),
+                };
+            }
+            let posts = !matches!(leg.effect, Effect::Reserve { .. } | Effect::Void { .. });
+            if leg.credit == account.id && posts {
+                credits = credits.saturating_add(leg.amount);
+            }
+        }
+        credits.saturating_sub(debits)
+    }
+}

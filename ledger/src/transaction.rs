@@ -1,0 +1,47 @@
+//! The vocabulary of transactions: what an application sends, what the ledger keeps of it, and what it answers.
+//!
+//! A *transaction* is everything that an application books under one id of its own, such as an order's number. It has
+//! *steps*, each of which is one request:
+//!
+//! ```text
+//! pay ─────────────────► posted ◄─┐
+//! hold ─► held ─capture─► posted ─┴─ refund, any number of times
+//!           ├───void────► voided
+//!           └──timeout──► expired
+//! ```
+//!
+//! A step has *items*, such as a fare and a tip. In an item, the *sources* pay one account, `to`, which then pays the
+//! *splits*. The rules expand a step into *legs*: ordinary transfers in one linked chain.
+//!
+//! A transaction has no record of its own. Each leg's text says which step and item the leg belongs to, and an index
+//! leads from a step's key to its legs, or to its latest refusal.
+//!
+//! Not here: how a step is decided (`rules/step.rs`).
+
+mod encoding;
+mod key;
+mod leg;
+mod name;
+mod outcome;
+mod step;
+mod validation;
+
+pub use key::{Fingerprint, StepKey, StepKind};
+pub use leg::{Leg, LegRole};
+pub use name::Name;
+pub use outcome::{
+    BookedStep, ItemTotal, LegRange, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup,
+    TransactionState, item_amounts,
+};
+pub use step::{Action, Imported, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step};
+pub use validation::InvalidStep;
+
+/// The most legs of one step. Each step uses up this many nanoseconds of log time, whatever it books.
+pub const LEGS_MAX: usize = 64;
+
+/// The most steps of one request, 127. Together they book no more transfers than the largest request of transfers.
+pub const STEPS_MAX: usize = crate::EVENTS_MAX / LEGS_MAX;
+
+/// The earliest time that a caller may give as `effective_at` or `closed_until`, in March 1973. A smaller number is
+/// most likely in seconds, milliseconds or microseconds.
+pub const EFFECTIVE_TIME_MIN: u64 = 100_000_000_000_000_000;

@@ -1,0 +1,363 @@
+//! The bytes of steps, legs, keys, refusals and outcomes, and the fingerprint of a step.
+//!
+//! Integers are little-endian. A name is its length in one byte, and its characters. `x?` is the byte 0, or the byte 1
+//! and `x`. `[x]` is a count in one byte, and that many `x`.
+//!
+//! ```text
+//! step      attempt u16, { timestamp u64, fingerprint }?, body
+//! body      version u8 = 1, ledger u32, transaction_id, effective_at u64?, text, kind u8, and by kind:
+//!             1 pay      [item]
+//!             2 hold     [item], timeout u32
+//!             3 capture  [item]?                                 absent for "all"
+//!             4 void
+//!             5 refund   refund_id, [name, amount u128?]?        absent for "all"
+//! item      name, amount u128?, code u16?, to u128?, [source], [split]
+//! source    account_id u128, max u128?, up_to_balance u8
+//! split     account_id u128, code u16, and one of: 0, amount u128 | 1, numerator u64, denominator u64 | 2 for the rest
+//!
+//! leg       version u8 = 1, transaction_id, step u8, refund_id, item, role u8, index u8, count u8, effective_at u64,
+//!           fingerprint?
+//! key       ledger u32, transaction_id, kind u8, refund_id
+//! refusal   attempt u32, fingerprint, cause u32, item?, account_id u128?
+//! outcome   status u32, state u8?, { 0, first event u64, count u8 | 1, refusal }?
+//! ```
+//!
+//! Invariants
+//! * The bytes of a body never change, because stored fingerprints are their hashes. A step that uses a field of a
+//!   later release gets another version byte, and all other steps keep version 1.
+//! * A step that decodes is valid.
+
+use alloc::vec::Vec;
+
+use sha2::{Digest as _, Sha256};
+
+use super::{
+    Action, Fingerprint, Imported, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem,
+    Selection, Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, TransactionState,
+};
+use crate::{AccountId, Amount, EventNumber, Invalid, StepStatus, Text};
+
+const BODY_VERSION: u8 = 1;
+const LEG_VERSION: u8 = 1;
+
+const TRUNCATED: Invalid = Invalid { field: "bytes", reason: "are truncated" };
+
+impl Step {
+    /// Returns the first 16 bytes of the SHA-256 of all fields but `attempt`. An imported step keeps the fingerprint
+    /// that it had. The step must be [valid](Step::validate).
+    pub fn fingerprint(&self) -> Fingerprint {
+        if let Some(imported) = self.imported {
+            return imported.fingerprint;
+        }
+        let mut body = Vec::with_capacity(256);
+        self.encode_body(&mut body);
+        let hash = Sha256::digest(&body);
+        Fingerprint(*hash.first_chunk().expect("a SHA-256 has 32 bytes"))
+    }
+
+    /// Appends the step as the log holds it, in less than 10 KiB. The step must be [valid](Step::validate).
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        self.attempt.put(out);
+        self.imported.put(out);
+        self.encode_body(out);
+    }
+
+    fn encode_body(&self, out: &mut Vec<u8>) {
+        BODY_VERSION.put(out);
+        self.ledger.put(out);
+        self.transaction_id.put(out);
+        self.effective_at.put(out);
+        self.text.encode(out);
+        self.kind().put(out);
+        match &self.action {
+            Action::Pay { items } => items.put(out),
+            Action::Hold { items, timeout } => {
+                items.put(out);
+                timeout.put(out);
+            }
+            Action::Capture { items } => items.put(out),
+            Action::Void => {}
+            Action::Refund { refund_id, items } => {
+                refund_id.put(out);
+                items.put(out);
+            }
+        }
+    }
+
+    /// Takes what `encode` wrote from the front of `bytes`, and validates it.
+    pub fn decode(bytes: &mut &[u8]) -> Result<Step, InvalidStep> {
+        let attempt = take(bytes)?;
+        let imported = take(bytes)?;
+        if u8::take(bytes)? != BODY_VERSION {
+            return Err(unknown("version").into());
+        }
+        let ledger = take(bytes)?;
+        let transaction_id = take(bytes)?;
+        let effective_at = take(bytes)?;
+        let text = Text::decode(bytes)?;
+        let action = match StepKind::take(bytes)? {
+            StepKind::Pay => Action::Pay { items: take(bytes)? },
+            StepKind::Hold => Action::Hold { items: take(bytes)?, timeout: take(bytes)? },
+            StepKind::Capture => Action::Capture { items: take(bytes)? },
+            StepKind::Void => Action::Void,
+            StepKind::Refund => Action::Refund { refund_id: take(bytes)?, items: take(bytes)? },
+        };
+
+        let step = Step { ledger, transaction_id, action, attempt, effective_at, text, imported };
+        step.validate()?;
+        Ok(step)
+    }
+}
+
+impl Leg {
+    /// The most bytes that a leg adds to an encoded text: three names, and 30 bytes of other fields.
+    pub const ENCODED_BYTES_MAX: usize = 3 * (1 + Name::BYTES_MAX) + 30;
+
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        LEG_VERSION.put(out);
+        self.put(out);
+    }
+
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Result<Leg, Invalid> {
+        if u8::take(bytes)? != LEG_VERSION {
+            return Err(unknown("leg.version"));
+        }
+        take(bytes)
+    }
+}
+
+/// Gives the types that other crates store or send their public methods `encode` and `decode`.
+macro_rules! public_encoding {
+    ($($type:ident),+) => {$(
+        impl $type {
+            /// Appends the value's bytes. No value's bytes are a prefix of another value's.
+            pub fn encode(&self, out: &mut Vec<u8>) {
+                self.put(out);
+            }
+
+            /// Takes what `encode` wrote from the front of `bytes`.
+            pub fn decode(bytes: &mut &[u8]) -> Result<$type, Invalid> {
+                take(bytes)
+            }
+        }
+    )+};
+}
+public_encoding!(StepKey, StepRefusal, StepOutcome);
+
+/// A value that can be appended to bytes, and taken from their front.
+trait Encoded: Sized {
+    fn put(&self, out: &mut Vec<u8>);
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid>;
+}
+
+fn take<T: Encoded>(bytes: &mut &[u8]) -> Result<T, Invalid> {
+    T::take(bytes)
+}
+
+fn unknown(field: &'static str) -> Invalid {
+    Invalid { field, reason: "has an unknown value" }
+}
+
+/// Encodes each struct as its fields, in the order in which they are listed here.
+macro_rules! structs {
+    ($($type:ident { $($field:ident),+ })+) => {$(
+        impl Encoded for $type {
+            fn put(&self, out: &mut Vec<u8>) {
+                $(self.$field.put(out);)+
+            }
+
+            fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+                Ok($type { $($field: take(bytes)?),+ })
+            }
+        }
+    )+};
+}
+structs! {
+    Imported { timestamp, fingerprint }
+    Item { name, amount, code, to, sources, splits }
+    Source { account_id, max, up_to_balance }
+    Split { account_id, code, portion }
+    RefundItem { name, amount }
+    Leg { transaction_id, step, refund_id, item, role, index, count, effective_at, fingerprint }
+    LegRange { first, count }
+    StepKey { ledger, transaction_id, kind, refund_id }
+    StepRefusal { attempt, fingerprint, cause, item, account_id }
+    StepOutcome { status, state, record }
+}
+
+/// Encodes each type as another one, given the conversion to that other type and the fallible conversion back.
+macro_rules! conversions {
+    ($($type:ty: $to:expr, $back:expr;)+) => {$(
+        impl Encoded for $type {
+            fn put(&self, out: &mut Vec<u8>) {
+                $to(*self).put(out);
+            }
+
+            fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+                Option::from($back(take(bytes)?)).ok_or(unknown(stringify!($type)))
+            }
+        }
+    )+};
+}
+conversions! {
+    u8: u8::to_le_bytes, u8::from_le_bytes;
+    u16: u16::to_le_bytes, u16::from_le_bytes;
+    u32: u32::to_le_bytes, u32::from_le_bytes;
+    u64: u64::to_le_bytes, u64::from_le_bytes;
+    u128: u128::to_le_bytes, u128::from_le_bytes;
+    AccountId: |id: AccountId| id.0, AccountId;
+    Amount: |amount: Amount| amount.0, Amount;
+    EventNumber: |number: EventNumber| number.0, EventNumber;
+    Fingerprint: |fingerprint: Fingerprint| fingerprint.0, Fingerprint;
+    LegRole: LegRole::code, LegRole::from_code;
+    StepKind: StepKind::code, StepKind::from_code;
+    StepStatus: StepStatus::code, StepStatus::from_any_code;
+    TransactionState: TransactionState::code, TransactionState::from_code;
+}
+
+impl<const N: usize> Encoded for [u8; N] {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(self);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        let (taken, rest) = bytes.split_first_chunk().ok_or(TRUNCATED)?;
+        *bytes = rest;
+        Ok(*taken)
+    }
+}
+
+impl Encoded for bool {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::from(*self));
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        match u8::take(bytes)? {
+            0 => Ok(false),
+            1 => Ok(true),
+            _ => Err(unknown("flag")),
+        }
+    }
+}
+
+impl<T: Encoded> Encoded for Option<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.is_some().put(out);
+        if let Some(value) = self {
+            value.put(out);
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        if bool::take(bytes)? { take(bytes).map(Some) } else { Ok(None) }
+    }
+}
+
+impl<T: Encoded> Encoded for Vec<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(u8::try_from(self.len()).expect("a list of a valid step has at most 64 elements"));
+        for element in self {
+            element.put(out);
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        let count = u8::take(bytes)?;
+        (0..count).map(|_| take(bytes)).collect()
+    }
+}
+
+impl Encoded for Name {
+    fn put(&self, out: &mut Vec<u8>) {
+        out.push(self.as_str().len() as u8);
+        out.extend_from_slice(self.as_str().as_bytes());
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        let length = usize::from(u8::take(bytes)?);
+        let name = bytes.split_off(..length).ok_or(TRUNCATED)?;
+        let name = str::from_utf8(name).map_err(|_| Invalid { field: "name", reason: "is not UTF-8" })?;
+        Name::new(name).map_err(|reason| Invalid { field: "name", reason })
+    }
+}
+
+impl Encoded for ItemAmount {
+    fn put(&self, out: &mut Vec<u8>) {
+        match *self {
+            ItemAmount::All => None::<Amount>.put(out),
+            ItemAmount::Exactly(amount) => Some(amount).put(out),
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        let amount: Option<Amount> = take(bytes)?;
+        Ok(amount.map_or(ItemAmount::All, ItemAmount::Exactly))
+    }
+}
+
+impl<T: Encoded> Encoded for Selection<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Selection::All => out.push(0),
+            Selection::Listed(items) => {
+                out.push(1);
+                items.put(out);
+            }
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        let items: Option<Vec<T>> = take(bytes)?;
+        Ok(items.map_or(Selection::All, Selection::Listed))
+    }
+}
+
+impl Encoded for Portion {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            Portion::Amount(amount) => {
+                out.push(0);
+                amount.put(out);
+            }
+            Portion::Share { numerator, denominator } => {
+                out.push(1);
+                numerator.put(out);
+                denominator.put(out);
+            }
+            Portion::Rest => out.push(2),
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        match u8::take(bytes)? {
+            0 => Ok(Portion::Amount(take(bytes)?)),
+            1 => Ok(Portion::Share { numerator: take(bytes)?, denominator: take(bytes)? }),
+            2 => Ok(Portion::Rest),
+            _ => Err(unknown("portion")),
+        }
+    }
+}
+
+impl Encoded for StepRecord {
+    fn put(&self, out: &mut Vec<u8>) {
+        match self {
+            StepRecord::Booked(legs) => {
+                out.push(0);
+                legs.put(out);
+            }
+            StepRecord::Refused(refusal) => {
+                out.push(1);
+                refusal.put(out);
+            }
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Result<Self, Invalid> {
+        match u8::take(bytes)? {
+            0 => Ok(StepRecord::Booked(take(bytes)?)),
+            1 => Ok(StepRecord::Refused(take(bytes)?)),
+            _ => Err(unknown("record")),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! The scripts' command for the steps of transactions.
+//!
+//! ```text
+//! step pay|hold|capture|void ID [ITEM.. | all] [FIELD=VALUE..]
+//! step refund ID REFUND_ID [ITEM.. | all] [FIELD=VALUE..]
+//!
+//! ITEM    "NAME AMOUNT|all [from ACCOUNT [max N] [up_to_balance]].. [to ACCOUNT] [split ACCOUNT N|N/D|rest].."
+//! FIELD   ledger, attempt, timeout, effective_at, reference, imported (the first leg's timestamp)
+//! ```
+//!
+//! The ledger and all codes are 1 by default. `skip` in the place of `step` skips the step instead of executing it.
+
+use std::fmt::Write as _;
+
+use jangbu_ledger::{
+    AccountId, Action, Imported, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step,
+    StepKind, StepOutcome, StepRecord, StepStatus, Text, TransactionState, TransferFlags,
+};
+
+use super::{Result, SECOND, Script, Words, amount, amount_name, id, name, time};
+
+impl Script {
+    pub(super) fn step(&mut self, step: Step) -> Result<String> {
+        if let Err(invalid) = step.validate() {
+            return Ok(format!("{} is malformed: {invalid}", step.transaction_id));
+        }
+        let mut bytes = Vec::new();
+        step.encode(&mut bytes);
+        assert_eq!(Step::decode(&mut &bytes[..])?, step);
+
+        let time = self.next_time.take().unwrap_or(self.books.head().last_timestamp + LEGS_MAX as u64);
+        let mut outcomes = Vec::new();
+        self.books.create_steps(time, std::slice::from_ref(&step), &mut outcomes);
+        self.check_invariants();
+        self.show_outcome(&step, &outcomes[0])
+    }
+
+    /// Shows the status, the transaction's state, and the refusal or the new legs.
+    fn show_outcome(&self, step: &Step, outcome: &StepOutcome) -> Result<String> {
+        let state = outcome.state.map_or("absent", TransactionState::name);
+        let mut output = format!("{} {} ({state})", step.transaction_id, outcome.status);
+        match &outcome.record {
+            Some(StepRecord::Refused(refusal)) => {
+                if refusal.cause != outcome.status {
+                    write!(output, " cause={}", refusal.cause)?;
+                }
+                if let Some(item) = &refusal.item {
+                    write!(output, " item={item}")?;
+                }
+                if let Some(account) = refusal.account_id {
+                    write!(output, " account={}", name(account.0))?;
+                }
+                if let Some(attempt) = refusal.next_attempt() {
+                    write!(output, " next_attempt={attempt}")?;
+                }
+            }
+            Some(StepRecord::Booked(legs)) if outcome.status == StepStatus::Created => {
+                for number in legs.numbers() {
+                    let transfer = &self.books.recent_event(number).ok_or("a leg is missing")?.transfer;
+                    let leg = transfer.text.leg().ok_or("a step's transfer is no leg")?;
+                    assert_eq!(transfer.flags.contains(TransferFlags::LINKED), !leg.is_last());
+                    let debit = name(transfer.debit_account_id.0);
+                    let credit = name(transfer.credit_account_id.0);
+                    write!(output, "\n  {}: {debit} to {credit} {}", leg.item, amount_name(transfer.amount))?;
+                    for flag in transfer.flags.without(TransferFlags::LINKED).names() {
+                        write!(output, " {flag}")?;
+                    }
+                }
+            }
+            Some(StepRecord::Booked(_)) | None => {}
+        }
+        Ok(output)
+    }
+}
+
+impl Words<'_> {
+    pub(super) fn step(&mut self) -> Result<Step> {
+        let kind = StepKind::named(self.word("a kind of step")?).ok_or("no such kind of step")?;
+        let transaction_id = Name::new(self.word("a transaction")?)?;
+        let mut step = Step::new(1, transaction_id, self.action(kind)?);
+        step.ledger = self.0.take_key("ledger").map_or(Ok(1), str::parse)?;
+        step.attempt = self.0.take_key("attempt").map_or(Ok(1), str::parse)?;
+        step.effective_at = self.0.take_key("effective_at").map(time).transpose()?;
+        step.text = Text::new(self.0.take_key("reference").unwrap_or_default(), "")?;
+        if let Some(timestamp) = self.0.take_key("imported") {
+            step.imported = Some(Imported { timestamp: time(timestamp)?, fingerprint: step.fingerprint() });
+        }
+        Ok(step)
+    }
+
+    fn action(&mut self, kind: StepKind) -> Result<Action> {
+        let refund_id = if kind == StepKind::Refund { Name::new(self.word("a refund")?)? } else { Name::EMPTY };
+        let words: Vec<&str> = std::iter::from_fn(|| self.0.next_pos()).collect();
+        let is_all = words == ["all"];
+        let items = || words.iter().map(|text| item(text)).collect::<Result<Vec<Item>>>();
+        Ok(match kind {
+            StepKind::Pay => Action::Pay { items: items()? },
+            StepKind::Hold => {
+                let timeout = self.0.take_key("timeout").map_or(Ok(0), time)? / SECOND;
+                Action::Hold { items: items()?, timeout: timeout.try_into()? }
+            }
+            StepKind::Capture if is_all => Action::Capture { items: Selection::All },
+            StepKind::Capture => Action::Capture { items: Selection::Listed(items()?) },
+            StepKind::Void => Action::Void,
+            StepKind::Refund if is_all => Action::Refund { refund_id, items: Selection::All },
+            StepKind::Refund => {
+                let items = items()?.into_iter().map(|item| RefundItem { name: item.name, amount: item.amount });
+                Action::Refund { refund_id, items: Selection::Listed(items.collect()) }
+            }
+        })
+    }
+}
+
+fn item(text: &str) -> Result<Item> {
+    let mut words = text.split(' ');
+    let mut next = || words.next().ok_or("an item ends early");
+    let name = Name::new(next()?)?;
+    let item_amount = match next()? {
+        "all" => ItemAmount::All,
+        number => ItemAmount::Exactly(amount(number)?),
+    };
+
+    let mut item = Item { name, amount: item_amount, code: Some(1), to: None, sources: Vec::new(), splits: Vec::new() };
+    while let Ok(word) = next() {
+        match word {
+            "from" => item.sources.push(Source::new(AccountId(id(next()?)?))),
+            "max" => item.sources.last_mut().ok_or("no source")?.max = Some(amount(next()?)?),
+            "up_to_balance" => item.sources.last_mut().ok_or("no source")?.up_to_balance = true,
+            "to" => item.to = Some(AccountId(id(next()?)?)),
+            "split" => {
+                item.splits.push(Split { account_id: AccountId(id(next()?)?), code: 1, portion: portion(next()?)? })
+            }
+            unknown => return Err(format!("an item has no {unknown}").into()),
+        }
+    }
+    Ok(item)
+}
+
+fn portion(word: &str) -> Result<Portion> {
+    Ok(match word.split_once('/') {
+        Some((numerator, denominator)) => {
+            Portion::Share { numerator: numerator.parse()?, denominator: denominator.parse()? }
+        }
+        None if word == "rest" => Portion::Rest,
+        None => Portion::Amount(amount(word)?),
+    })
+}

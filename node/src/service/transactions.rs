@@ -1,0 +1,137 @@
+//! Books the steps of transactions, and reads a transaction.
+//!
+//! ```text
+//! authorize ─► admit ─► propose ─► wait until this replica has applied the entry ─► read the legs
+//! ```
+//!
+//! The state machine's reply has only the place of each step's legs in the journal. A small request can repeat the keys
+//! of large steps, and every replica would otherwise build a reply of megabytes.
+//!
+//! Invariants
+//! * A result has all legs of its step. If they can't be read, the outcome is reported as unknown.
+//! * A transaction of a ledger that the caller wasn't granted is reported as absent, and is never looked up.
+
+use jangbu_ledger::{
+    LegRange, Name, Step, StepOutcome, StepRecord, StepResult, StepStatus, TransactionLookup, Transfer,
+};
+use jangbu_proto::{Malformed, convert::Consistency, request::PackedRequest};
+use jangbu_raft_store::Read;
+
+use super::{CallContext, LedgerService};
+use crate::{
+    error::CallError,
+    group::{read_index::ReadAt, write::EntryReplies},
+    limits::admission::{QUERY_ITEMS, ReadCost, ReadSource},
+};
+
+/// The response to a request of steps that was applied.
+#[derive(Debug, Clone)]
+pub struct CreatedSteps {
+    pub log_index: u64,
+    pub term: u64,
+    /// The request's log time.
+    pub timestamp: u64,
+    /// One result for each step, in the request's order. Refused steps have a result, too.
+    pub results: Vec<StepResult>,
+}
+
+impl LedgerService {
+    /// Books 1 to 127 independent steps. Blocks on a quorum, on this replica's progress, and perhaps on the disk.
+    pub async fn create_steps(&self, call: &CallContext, steps: &[Step]) -> Result<CreatedSteps, CallError> {
+        let mut request = PackedRequest::of_steps(steps)?;
+        call.caller.check_roles(request.roles)?;
+        call.caller.check_request(&request.ledgers)?;
+
+        // Admission may wait, so the credential is checked again afterwards.
+        let (mut permit, refused_steps) = self.admission.admit_write(call, &mut request).await?;
+        call.caller.check_credential_for_change(call.deadline).await?;
+
+        let queue_slot = permit.take_queue_slot();
+        let EntryReplies { log_index, term, replies } =
+            self.batcher.submit(vec![request], queue_slot, call.deadline, call.trace.clone()).await?;
+        let reply = replies.first().expect("one request, one reply");
+
+        // The steps are decided. Any other error would tell the caller that nothing was done.
+        let outcomes = reply.step_outcomes();
+        let legs = self.read_legs(call, log_index, &outcomes).await.map_err(|_| CallError::outcome_unknown())?;
+        let mut results = results_of(outcomes, legs);
+        refused_steps.insert_results(&mut results);
+        Ok(CreatedSteps { log_index, term, timestamp: reply.timestamp, results })
+    }
+
+    /// Returns the legs of each outcome that has legs. Blocks until the entry `log_index` is applied here.
+    async fn read_legs(
+        &self,
+        call: &CallContext,
+        log_index: u64,
+        outcomes: &[StepOutcome],
+    ) -> Result<Vec<Vec<Transfer>>, CallError> {
+        let mut ranges: Vec<LegRange> = Vec::new();
+        let mut cost = ReadCost { items_count: 0, source: ReadSource::Memory };
+        let mut repeated_count = 0;
+        for outcome in outcomes {
+            let Some(StepRecord::Booked(range)) = outcome.record else { continue };
+            ranges.push(range);
+            cost.items_count += usize::from(range.count);
+            // New legs are within the weight that admission has counted. The legs of an earlier request aren't, and may
+            // have been flushed, so they wait for their turn as a query does.
+            if outcome.status != StepStatus::Created {
+                cost.source = ReadSource::Disk;
+                repeated_count += usize::from(range.count);
+            }
+        }
+        if ranges.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        // Only the outcomes show what the reply repeats: another request may have booked a key after admission.
+        self.admission.admit_repeated_legs(call, repeated_count)?;
+        if !self.applied.reached(log_index, call.deadline).await {
+            return Err(CallError::outcome_unknown());
+        }
+        self.admission.run_query(call, cost, self.state.step_legs(ranges)).await
+    }
+
+    /// Returns what a ledger has under a transaction's id. `cursor` is the `next` of the previous page, if any.
+    pub async fn get_transaction(
+        &self,
+        call: &CallContext,
+        consistency: Consistency,
+        ledger: u32,
+        transaction_id: Name,
+        cursor: Option<u64>,
+    ) -> Result<(ReadAt, TransactionLookup), CallError> {
+        if ledger == 0 {
+            return Err(Malformed::new("ledger", "must not be zero").into());
+        }
+        if transaction_id.is_empty() {
+            return Err(Malformed::new("transaction_id", "must not be empty").into());
+        }
+
+        let query = async {
+            if call.caller.includes(ledger) {
+                return self.state.get_transaction(ledger, transaction_id, cursor).await;
+            }
+            // The empty lookup gives the position of the state, which every response has.
+            let at = self.state.lookup_accounts(Vec::new()).await?.at;
+            Ok(Read { at, value: TransactionLookup::Absent })
+        };
+        self.read(call, consistency, QUERY_ITEMS, query).await
+    }
+}
+
+/// Joins the outcomes of steps with `legs`, which has a list for each outcome that has legs.
+fn results_of(outcomes: Vec<StepOutcome>, legs: Vec<Vec<Transfer>>) -> Vec<StepResult> {
+    let mut legs = legs.into_iter();
+    let mut results = Vec::with_capacity(outcomes.len());
+    for StepOutcome { status, state, record } in outcomes {
+        let mut result = StepResult { status, state, legs: Vec::new(), refusal: None };
+        match record {
+            Some(StepRecord::Booked(_)) => result.legs = legs.next().expect("each range of legs was read"),
+            Some(StepRecord::Refused(refusal)) => result.refusal = Some(refusal),
+            None => {}
+        }
+        results.push(result);
+    }
+    results
+}

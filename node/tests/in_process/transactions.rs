@@ -1,0 +1,218 @@
+//! Transactions through HTTP and gRPC: their results, their refusals, and malformed steps.
+//!
+//! Not here: tenants (`service.rs`), and steps at a limit (`quotas.rs`, `disk_space.rs`).
+
+use jangbu_ledger::{Step, StepResult, Transaction};
+use jangbu_proto::{
+    convert,
+    jangbu::v1,
+    json::{StepResultView, TransactionView, read_steps},
+};
+use serde_json::{Value, json};
+use tonic::Status;
+
+use crate::{
+    harness::{Cluster, reason, slow_elections},
+    quotas::Outcome,
+};
+
+const RIDE: &str = "/v1/ledgers/1/transactions/ride-17";
+
+/// Returns a step of ledger 1, given the body of its PUT. A refund has its `refund_id` in `body`.
+pub fn step(transaction_id: &str, kind: &str, body: Value) -> Step {
+    let list = json!({"steps": [listed(transaction_id, kind, body)]});
+    read_steps(list.to_string().as_bytes()).expect("the step is valid").remove(0)
+}
+
+fn listed(transaction_id: &str, kind: &str, mut body: Value) -> Value {
+    body["ledger"] = json!(1);
+    body["transaction_id"] = json!(transaction_id);
+    body["step"] = json!(kind);
+    body
+}
+
+/// Returns the body of a payment from account 1 to account 2, with this many legs of one unit.
+pub fn legs_of_one(count: usize) -> Value {
+    let sources = vec![json!({"account_id": "1", "max": "1"}); count];
+    json!({"items": [{"amount": "all", "code": 1, "to": "2", "sources": sources}]})
+}
+
+impl Cluster {
+    async fn step_results(&self, id: u64, steps: &[Step]) -> Result<Vec<StepResult>, Status> {
+        let reply = self.ledger(id).await.create_transaction_steps(convert::steps_to_wire(steps)).await?.into_inner();
+        Ok(reply.results.iter().map(|result| result.try_into().expect("it is well-formed")).collect())
+    }
+
+    pub async fn steps(&self, id: u64, steps: &[Step]) -> Outcome {
+        let results = self.step_results(id, steps).await.map_err(|status| reason(&status))?;
+        Ok(results.iter().map(|result| result.status.name()).collect())
+    }
+}
+
+/// Returns one field of each element of a list.
+fn column(list: &Value, field: &str) -> Value {
+    list.as_array().expect("a list").iter().map(|element| element[field].clone()).collect()
+}
+
+fn without(mut object: Value, field: &str) -> Value {
+    assert!(object.as_object_mut().expect("an object").remove(field).is_some(), "{object}");
+    object
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ride_is_held_captured_and_refunded_through_a_follower_by_both_protocols() {
+    let cluster = Cluster::adjusted(3, slow_elections).await;
+    let follower = cluster.a_follower().await;
+    let ids @ [wallet, promo, clearing, vat, fees, driver] = ["1", "2", "3", "4", "5", "6"];
+    let accounts = json!({"accounts": ids.map(|id| json!({"id": id, "ledger": 1, "code": 1}))});
+    assert_eq!(cluster.http(follower, "POST", "/v1/accounts", Some(&accounts)).await.status, 200);
+    cluster.pay(follower, 1, 500).await;
+
+    let hold = json!({"hold": {"timeout": 3600}, "items": [
+        {"name": "fare", "amount": "2000", "code": 3, "to": clearing,
+         "sources": [{"account_id": promo, "up_to_balance": true}, {"account_id": wallet}]}]});
+    let capture = json!({"items": [
+        {"name": "fare", "amount": "2150", "sources": [{"account_id": wallet}], "splits": [
+            {"account_id": vat, "share": "19/119", "code": 7},
+            {"account_id": fees, "amount": "401", "code": 5},
+            {"account_id": driver, "rest": true, "code": 4}]},
+        {"name": "tip", "amount": "200", "code": 8, "sources": [{"account_id": wallet}], "to": driver}]});
+    let refund = json!({"items": [{"name": "fare", "amount": "700"}]});
+    for (kind, suffix, mut body, amounts) in [
+        ("hold", "", hold, json!(["500", "1500"])),
+        ("capture", "/capture", capture, json!(["500", "1500", "150", "343", "401", "1406", "200"])),
+        ("refund", "/refunds/case%3A4", refund, json!(["111", "130", "459", "150", "550"])),
+    ] {
+        let path = format!("{RIDE}{suffix}");
+        let created = cluster.http(follower, "PUT", &path, Some(&body)).await;
+        assert_eq!((created.status, &created.body["booked"]), (201, &json!(true)), "{created:?}");
+        assert_eq!(column(&created.body["legs"], "amount"), amounts);
+        assert_eq!(created.body["legs"][0]["leg"]["step"], kind);
+        let repeated = cluster.http(follower, "PUT", &path, Some(&body)).await;
+        assert_eq!((repeated.status, &repeated.body["legs"]), (200, &created.body["legs"]));
+
+        if kind == "refund" {
+            body["refund_id"] = json!("case:4");
+        }
+        let steps = [step("ride-17", kind, body)];
+        let by_grpc = cluster.step_results(follower, &steps).await.unwrap();
+        assert_eq!(json!(StepResultView::new(&steps[0], &by_grpc[0])), without(repeated.body, "log_index"));
+    }
+
+    let by_http = without(cluster.http(follower, "GET", RIDE, None).await.body, "read_at");
+    assert_eq!(by_http["state"], "posted");
+    assert_eq!(by_http["items"][0], json!({"name": "fare", "amount": "2150", "refunded": "700"}));
+    assert_eq!(column(&by_http["steps"], "step"), json!(["hold", "capture", "refund"]));
+    let request = v1::GetTransactionRequest { ledger: 1, transaction_id: "ride-17".into(), ..Default::default() };
+    let reply = cluster.ledger(follower).await.get_transaction(request).await.unwrap().into_inner();
+    let by_grpc = Transaction::try_from(&reply.transaction.unwrap()).unwrap();
+    assert_eq!(json!(TransactionView::new(1, &"ride-17".parse().unwrap(), &by_grpc)), by_http);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_problem_names_the_state_and_advises_only_an_attempt_that_can_succeed() {
+    let cluster = Cluster::with_accounts(1).await;
+    let (payment, all) = (legs_of_one(1), json!({"all": true}));
+    let says = async |route: &str, body: &Value, text: &str| {
+        let problem = cluster.http(1, "PUT", &format!("{RIDE}{route}"), Some(body)).await.body;
+        problem["detail"].as_str().expect("it is a problem").contains(text)
+    };
+    cluster.steps(1, &[step("ride-17", "hold", payment.clone())]).await.unwrap();
+    let while_held = [says("", &payment, "is held").await, says("/refunds/1", &all, "stored for attempt 1").await];
+    cluster.steps(1, &[step("ride-17", "void", json!({}))]).await.unwrap();
+    let once_voided = [says("", &payment, "is voided").await, says("/capture", &all, "no further attempt").await];
+    assert_eq!([while_held, once_voided], [[true; 2]; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_step_says_why_and_whether_it_is_booked() {
+    let cluster = Cluster::with_accounts(1).await;
+    let wrong =
+        json!({"items": [{"name": "fare", "amount": "5", "code": 1, "to": "9", "sources": [{"account_id": "1"}]}]});
+    let refusal =
+        json!({"cause": "account_not_found", "attempt": 1, "next_attempt": 2, "item": "fare", "account_id": "9"});
+    let mut right = legs_of_one(2);
+    for (method, body, code, reason) in [
+        ("PUT", Some(&wrong), 422, "account_not_found"),
+        ("PUT", Some(&right), 409, "attempt_already_refused"),
+        ("GET", None, 404, "NOT_FOUND"),
+    ] {
+        let problem = cluster.http(1, method, RIDE, body).await.body;
+        assert_eq!((&problem["status"], &problem["reason"]), (&json!(code), &json!(reason)));
+        assert_eq!((&problem["transaction_id"], &problem["refusal"]), (&json!("ride-17"), &refusal));
+    }
+    let steps = [step("ride-17", "pay", wrong.clone())];
+    let by_grpc = cluster.step_results(1, &steps).await.unwrap();
+    assert_eq!(json!(StepResultView::new(&steps[0], &by_grpc[0]).refusal), refusal);
+
+    right["attempt"] = json!(2);
+    let paid = cluster.http(1, "PUT", RIDE, Some(&right)).await;
+    let conflict = cluster.http(1, "PUT", RIDE, Some(&wrong)).await;
+    assert_eq!((paid.status, conflict.status), (201, 409));
+    assert_eq!((&conflict.body["booked"], &conflict.body["legs"]), (&json!(true), &paid.body["legs"]));
+
+    let bare_void = "PUT /v1/ledgers/1/transactions/late/void HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n";
+    assert_eq!(cluster.send(1, bare_void).await.unwrap().body["state"], "voided");
+    let late = listed("late", "hold", legs_of_one(1));
+    let none = cluster.http(1, "POST", "/v1/transactions", Some(&json!({"steps": [late]}))).await;
+    assert_eq!((none.status, &none.body["results"][0]["refusal"]), (422, &json!({"cause": "transaction_voided"})));
+    let both = json!({"steps": [late, listed("other", "pay", legs_of_one(1))]});
+    let some = cluster.http(1, "POST", "/v1/transactions", Some(&both)).await;
+    assert_eq!((some.status, &some.body["refused_count"]), (200, &json!(1)));
+    assert_eq!(column(&some.body["results"], "booked"), json!([false, true]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_malformed_step_is_refused_by_its_field_and_stores_nothing() {
+    let cluster = Cluster::with_accounts(1).await;
+    for (path, body, field) in [
+        ("0/transactions/a", legs_of_one(1), "ledger"),
+        ("euro/transactions/a", legs_of_one(1), "ledger"),
+        ("1/transactions/a%2Fb", legs_of_one(1), "transaction_id"),
+        ("1/transactions/a/refunds/-1", json!({"all": true}), "refund_id"),
+        ("1/transactions/a/void", json!({"all": true}), "all"),
+        ("1/transactions/a", legs_of_one(0), "items[0].sources"),
+    ] {
+        let answer = cluster.http(1, "PUT", &format!("/v1/ledgers/{path}"), Some(&body)).await;
+        assert_eq!((answer.status, &answer.body["field"]), (400, &json!(field)), "{answer:?}");
+        assert_eq!(answer.body["transaction_id"] == "a", field != "transaction_id");
+    }
+
+    let valid = step("a", "pay", legs_of_one(1));
+    let error = cluster.step_results(1, &[valid.clone(), Step { attempt: 0, ..valid.clone() }]).await.unwrap_err();
+    assert!(error.message().contains("steps[1].attempt"), "{error}");
+    assert_eq!(cluster.steps(1, &[valid]).await.unwrap(), ["created"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_with_many_legs_is_read_in_pages() {
+    let cluster = Cluster::with_accounts(1).await;
+    let sources = json!([{"account_id": "1"}]);
+    let item = |index| json!({"name": format!("i{index}"), "amount": "99", "code": 1, "to": "2", "sources": sources});
+    let returned = Vec::from_iter((0..64).map(|index| json!({"name": format!("i{index}"), "amount": "1"})));
+    let refund = |index| step("ride-17", "refund", json!({"refund_id": format!("r{index}"), "items": returned}));
+    let mut steps = vec![step("ride-17", "pay", json!({"items": Vec::from_iter((0..64).map(item))}))];
+    steps.extend((1..=16).map(refund));
+    assert_eq!(cluster.steps(1, &steps).await.unwrap(), ["created"; 17]);
+
+    let first = cluster.http(1, "GET", &format!("{RIDE}?read=local"), None).await.body;
+    let next = first["next"].as_str().expect("a page has 16 steps of 64 legs");
+    assert!(next.contains("read=local"), "{next}");
+    let second = cluster.http(1, "GET", next, None).await.body;
+    assert_eq!((column(&second["steps"], "refund_id"), second.get("next")), (json!(["r16"]), None));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_closed_period_refuses_a_backdated_step() {
+    let cluster = Cluster::with_accounts(1).await;
+    let closing = json!({"debit_account_id": "1", "credit_account_id": "2", "ledger": 1, "code": 1,
+        "flags": ["closing_period"], "closed_until": "2001-09-09T01:46:40Z"});
+    assert_eq!(cluster.http(1, "PUT", "/v1/transfers/1", Some(&closing)).await.status, 201);
+    let stored = &cluster.http(1, "GET", "/v1/transfers/1", None).await.body["transfer"];
+    let end = 1_000_000_000_000_000_000_u64;
+    assert_eq!((&stored["closed_until"], &stored["user_data_64"]), (&json!(end.to_string()), &json!("0")));
+
+    let backdated = |id, time| Step { effective_at: Some(time), ..step(id, "pay", legs_of_one(1)) };
+    let statuses = cluster.steps(1, &[backdated("a", end), backdated("b", end + 1)]).await;
+    assert_eq!(statuses.unwrap(), ["period_closed", "created"]);
+}

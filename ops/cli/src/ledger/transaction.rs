@@ -1,0 +1,178 @@
+//! `jangbu transaction`: pays, holds, captures, voids, refunds and shows transactions.
+//!
+//! Invariants
+//! * The exit code is 0 only if the step stands as it was asked for. A repeated hold that has ended is no success.
+//! * The command never raises the attempt, so repeating a command line is always safe.
+//!
+//! Not here: how options and files become a step (`transaction/arguments.rs`).
+
+mod arguments;
+
+use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, TransactionArgs};
+use clap::Subcommand;
+use jangbu_client::{Client, StepError};
+use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer, item_amounts};
+use jangbu_proto::json::{StepResultView, TransactionView, TransferView};
+use jangbu_shared::{
+    failure::{Failure, Kind},
+    interruption, output,
+};
+
+use crate::common::{
+    connection::{self, Global},
+    query::{ReadConsistency, transfers_text},
+};
+
+const RETRY_ADVICE: &str = "repeat the same command: it takes effect only once";
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Book a payment, with all its sources and splits or not at all.
+    #[command(after_help = r#"Examples:
+  # account 7 pays what it has, and account 1001 the rest
+  jangbu transaction pay order-17 --ledger 700 --amount 5000 --from-balance 7 --from 1001 --to 1002 --code 1
+  # a payout of all that account 1002 has
+  jangbu transaction pay payout-3 --ledger 700 --amount all --from-balance 1002 --to 1 --code 2
+  # with a fee of 3 %
+  jangbu transaction pay order-18 --ledger 700 --file - <<'END'
+  {"items": [{"name": "apples", "amount": "5000", "code": 1, "sources": [{"account_id": "1001"}],
+    "to": "1002", "splits": [{"account_id": "9", "share": "3/100", "code": 5}]}]}
+END
+
+Repeated, it pays only once. Exits with 7 if the payment is refused, and also if the transaction is booked
+already with other items. With -o json, money has moved only if `state` is `posted`. `transaction get`
+shows how much."#)]
+    Pay(PayArgs),
+    /// Reserve a payment's money until it is captured, voided or expires.
+    #[command(after_help = "Example:
+  jangbu transaction hold ride-17 --ledger 700 --item fare --amount 2000 --from 1001 --to 1002 --code 1 \\
+    --expires-after 3600
+Repeated, it reserves only once. Exits with 7 if the hold has been voided or has expired since.")]
+    Hold(HoldArgs),
+    /// Post a hold, and release what isn't used.
+    #[command(after_help = "Examples:
+  jangbu transaction capture ride-17 --ledger 700 --all
+  jangbu transaction capture ride-17 --ledger 700 --item fare --amount 1800
+  # with splits, with new items, or above the held amount
+  jangbu transaction capture ride-17 --ledger 700 --file capture.json")]
+    Capture(CaptureArgs),
+    /// Release a hold. If nothing is booked under the id yet, nothing ever will be.
+    #[command(after_help = "Example:\n  jangbu transaction void ride-17 --ledger 700")]
+    Void(StepArgs),
+    /// Return all or part of a payment or capture. Its splits give back in proportion.
+    #[command(after_help = "Examples:
+  jangbu transaction refund ride-17 case-4 --ledger 700 --item fare --amount 700
+  jangbu transaction refund ride-17 case-5 --ledger 700 --all
+Repeated with the same refund id, it refunds only once.")]
+    Refund(RefundArgs),
+    /// Show a transaction: its state, its items with their refunded sums, and all its legs.
+    #[command(visible_alias = "show")]
+    #[command(after_help = "Example:
+  jangbu transaction get ride-17 --ledger 700
+Exits with 1 if there is no such transaction, and then names the latest refusal of its payment or hold.")]
+    Get {
+        #[command(flatten)]
+        transaction: TransactionArgs,
+        #[command(flatten)]
+        consistency: ReadConsistency,
+    },
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let step = match self {
+            Command::Pay(args) => args.step().await?,
+            Command::Hold(args) => args.step().await?,
+            Command::Capture(args) => args.step().await?,
+            Command::Void(args) => args.void()?,
+            Command::Refund(args) => args.step().await?,
+            Command::Get { transaction, consistency } => {
+                let client = consistency.client(global)?;
+                return get(&client, transaction.ledger, &transaction.transaction_id, global).await;
+            }
+        };
+        book(&global.client()?, &step, global).await
+    }
+}
+
+/// Books a step and prints its result. Then fails unless the step stands as it was asked for.
+async fn book(client: &Client, step: &Step, global: &Global) -> Result<(), Failure> {
+    let subject = format!("the step `{}` of transaction {}", step.kind().name(), step.transaction_id);
+    interruption::advise(RETRY_ADVICE);
+    let call = async { client.create_steps(std::slice::from_ref(step)).await.map_err(connection::failure) };
+    let result = match interruption::track(&subject, call).await {
+        Ok(mut results) => results.remove(0),
+        Err(failure) if failure.kind == Kind::OutcomeUnknown => return Err(failure.advise(RETRY_ADVICE)),
+        Err(failure) => return Err(failure),
+    };
+
+    let view = StepResultView::new(step, &result);
+    if let Err(failure) = output::show(global.output, &view, |_| result_text(step, &result)) {
+        let message = format!("the result of {subject}, {}, can't be written: {failure}", result.status);
+        return Err(Failure::new(Kind::OutcomeUnknown, message).advise(RETRY_ADVICE));
+    }
+    match StepError::of(step.kind(), &result) {
+        Some(error) => Err(failure_of(step, error)),
+        None => Ok(()),
+    }
+}
+
+fn failure_of(step: &Step, error: StepError) -> Failure {
+    let message = error.to_string();
+    let get_command = format!("jangbu transaction get {} --ledger {}", step.transaction_id, step.ledger);
+    let advice = match error {
+        StepError::Client(error) => return connection::failure(error),
+        StepError::AlreadyBooked(_) => format!("don't book it again under another id; see its legs: {get_command}"),
+        StepError::HoldEnded(_) => "to pay or hold after all, use a new transaction id".to_owned(),
+        StepError::Refused { cause, next_attempt: Some(next), .. } if !cause.is_final_state() => format!(
+            "the refusal is stored for attempt {}; to have the step decided again, use --attempt {next}; \
+             see the status in docs/reference/transactions.md",
+            next - 1
+        ),
+        StepError::Refused { .. } => format!("no further attempt can succeed; see the transaction: {get_command}"),
+    };
+    Failure::new(Kind::Conflict, message).advise(advice)
+}
+
+/// Prints a transaction with all its steps. If there is none, fails with the latest refusal of its payment or hold.
+async fn get(client: &Client, ledger: u32, id: &Name, global: &Global) -> Result<(), Failure> {
+    if let Some(transaction) = client.transactions(ledger).get(id.as_str()).await? {
+        let view = TransactionView::new(ledger, id, &transaction);
+        return output::show(global.output, &view, |_| transaction_text(id, &transaction));
+    }
+    let mut message = format!("there is no transaction {id} in ledger {ledger}");
+    if let TransactionLookup::Refused(refusal) = client.get_transaction(ledger, id, None).await?.value {
+        message += &format!("; attempt {} was refused with {}", refusal.attempt, refusal.cause);
+    }
+    Err(Failure::general(message))
+}
+
+/// Formats a step's status and its transaction's state, then the amount of each item, then the legs.
+fn result_text(step: &Step, result: &StepResult) -> String {
+    let mut text = format!("{}  {}  {}", step.transaction_id, step.kind().name(), result.status);
+    if let Some(state) = result.state {
+        text += &format!("  the transaction is {}", state.name());
+    }
+    if result.is_booked() {
+        let items = item_amounts(&result.legs).into_iter().map(|(name, amount)| [name.to_string(), amount.to_string()]);
+        text += &format!("\n\n{}\n\n{}", output::table(&["item", "amount"], items), legs_text(&result.legs));
+    }
+    text
+}
+
+/// Formats a transaction's state, then the sums of each item, then the legs of all steps.
+fn transaction_text(id: &Name, transaction: &Transaction) -> String {
+    let heading = format!("{id}  {}", transaction.state.name());
+    if transaction.steps.is_empty() {
+        return heading;
+    }
+    let items = transaction.items.iter();
+    let rows = items.map(|item| [item.name.to_string(), item.amount.to_string(), item.refunded.to_string()]);
+    let legs = transaction.steps.iter().flat_map(|step| &step.legs);
+    format!("{heading}\n\n{}\n\n{}", output::table(&["item", "amount", "refunded"], rows), legs_text(legs))
+}
+
+fn legs_text<'a>(legs: impl IntoIterator<Item = &'a Transfer>) -> String {
+    let views: Vec<TransferView> = legs.into_iter().map(TransferView::from).collect();
+    transfers_text(&views)
+}

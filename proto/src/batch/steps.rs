@@ -1,0 +1,138 @@
+//! The steps of transactions as the bytes of a request.
+//!
+//! ```text
+//! records   nothing, because a step has no fixed size
+//! texts     steps_count u8, then each step (`Step::encode`)
+//! ```
+//!
+//! Invariants
+//! * Bytes that pass the check hold 1 to [`STEPS_MAX`] valid steps, which are all imported or none.
+
+use bytes::Bytes;
+use jangbu_ledger::{InvalidStep, STEPS_MAX, Step};
+
+use super::Packed;
+use crate::Malformed;
+
+impl Packed {
+    /// Packs the steps of a request. Fails, naming the field, unless they are a valid request.
+    pub(crate) fn of_steps(steps: &[Step]) -> Result<Packed, Malformed> {
+        check_list(steps)?;
+        let mut bytes = vec![steps.len() as u8];
+        for (index, step) in steps.iter().enumerate() {
+            step.validate().map_err(|invalid| malformed_step(index, invalid))?;
+            step.encode(&mut bytes);
+        }
+        Ok(Packed { records: Bytes::new(), texts: bytes.into() })
+    }
+
+    /// Returns the number of steps that the bytes claim to hold.
+    pub(super) fn steps_count(&self) -> u32 {
+        self.texts.first().map_or(0, |count| u32::from(*count))
+    }
+
+    /// Decodes the steps of a request. Fails, naming the field, unless they are a valid request.
+    pub(crate) fn decode_steps(&self) -> Result<Vec<Step>, Malformed> {
+        if !self.records.is_empty() {
+            return Err(Malformed::new("records", "must be empty in a request of steps"));
+        }
+        let count = self.steps_count() as usize;
+        let mut bytes = self.texts.get(1..).unwrap_or_default();
+        let mut steps = Vec::with_capacity(count);
+        for index in 0..count {
+            steps.push(Step::decode(&mut bytes).map_err(|invalid| malformed_step(index, invalid))?);
+        }
+        if !bytes.is_empty() {
+            return Err(Malformed::new("steps", format!("have {} extra bytes at their end", bytes.len())));
+        }
+        check_list(&steps)?;
+        Ok(steps)
+    }
+}
+
+/// Checks the number of steps, and that all or none are imported. In a mixed request, an imported leg could take the
+/// timestamp, and so the id, of a later leg.
+fn check_list(steps: &[Step]) -> Result<(), Malformed> {
+    if !(1..=STEPS_MAX).contains(&steps.len()) {
+        return Err(Malformed::new("steps", format!("holds {}; 1 to {STEPS_MAX} are allowed", steps.len())));
+    }
+    let is_imported = steps[0].imported.is_some();
+    if let Some(index) = steps.iter().position(|step| step.imported.is_some() != is_imported) {
+        let reason = "must be set in all steps of a request, or in none";
+        return Err(Malformed::new(format!("steps[{index}].imported"), reason));
+    }
+    Ok(())
+}
+
+fn malformed_step(index: usize, invalid: InvalidStep) -> Malformed {
+    Malformed::new(format!("steps[{index}].{}", invalid.field), invalid.reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_ledger::{Action, Fingerprint, Imported, StepOutcome, StepStatus, TransactionState, Transfer};
+
+    use super::*;
+    use crate::batch::{Batch, BatchBuilder, EventResult, Operation, Replies, RepliesBuilder};
+
+    fn void(id: &str) -> Step {
+        Step::new(1, id.parse().unwrap(), Action::Void)
+    }
+
+    /// Returns a body with two steps, and then a transfer.
+    fn body() -> Bytes {
+        let mut builder = BatchBuilder::new();
+        builder.push(Operation::CreateSteps, &Packed::of_steps(&[void("a"), void("b")]).unwrap());
+        builder.push(Operation::CreateTransfers, &Packed::of_transfers(&[Transfer::default()]));
+        builder.finish(1_000)
+    }
+
+    #[test]
+    fn each_step_of_a_body_takes_64_nanoseconds() {
+        let batch = Batch::parse(body()).unwrap();
+        let requests: Vec<_> = batch.stamped(0).map(|(time, request)| (time, request.steps())).collect();
+        assert_eq!(requests, [(1_127, vec![void("a"), void("b")]), (1_128, vec![])]);
+    }
+
+    #[test]
+    fn a_body_with_damaged_steps_is_refused_by_the_field() {
+        let refused = |at: usize, value: u8| {
+            let mut body = body().to_vec();
+            body[at] = value;
+            Batch::parse(body.into()).unwrap_err().field
+        };
+        assert_eq!(refused(20, 1), "body.events_count");
+        assert_eq!(refused(32, 1), "body.steps");
+        assert_eq!(refused(32, 3), "body.steps[2].bytes");
+        assert_eq!(refused(33, 0), "body.steps[0].attempt");
+    }
+
+    #[test]
+    fn an_invalid_list_of_steps_is_refused_by_the_field() {
+        let refused = |steps: &[Step]| Packed::of_steps(steps).unwrap_err().field;
+        let imported = Some(Imported { timestamp: 1, fingerprint: Fingerprint::default() });
+        assert_eq!(refused(&[]), "steps");
+        assert_eq!(refused(&vec![void("a"); STEPS_MAX + 1]), "steps");
+        assert_eq!(refused(&[void("a"), void("")]), "steps[1].transaction_id");
+        assert_eq!(refused(&[void("a"), Step { imported, ..void("b") }]), "steps[1].imported");
+    }
+
+    #[test]
+    fn outcomes_and_results_are_passed_on_unchanged() {
+        let outcomes =
+            [StepOutcome { status: StepStatus::Exists, state: Some(TransactionState::Voided), record: None }];
+        let mut builder = RepliesBuilder::new();
+        builder.push_steps(100, &outcomes);
+        builder.push(101, [EventResult { status: 7, timestamp: 101 }].into_iter());
+        let bytes = builder.finish();
+
+        let views = Replies::parse(bytes.clone()).unwrap().into_views();
+        assert_eq!(views[0].step_outcomes(), outcomes);
+        assert_eq!(views[0].results().len(), 0);
+        let mut copy = RepliesBuilder::new();
+        for view in &views {
+            copy.push_view(view);
+        }
+        assert_eq!(copy.finish(), bytes);
+    }
+}

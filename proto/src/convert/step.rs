@@ -1,0 +1,220 @@
+//! Converts the steps of transactions to their messages and back.
+//!
+//! A message may have what a [`Step`] can't, such as both an amount and `all`. That is refused here. The path of an
+//! error leaves the action out, as the paths of [`Step::validate`] do: `steps[0].items[1].amount`.
+//!
+//! Not here: unknown fields and the lengths of lists (`codec/steps.rs`), replies (`transaction.rs`).
+
+use bytes::Bytes;
+use jangbu_ledger::{
+    AccountId, Action, Amount, Imported, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step, Text,
+};
+
+use super::{
+    number::{optional_u128, u16_from_wire, u128_from_wire, u128_to_wire, uint128},
+    record::{fingerprint_from_wire, name_from_wire},
+    reply::read_list,
+};
+use crate::{
+    Malformed,
+    jangbu::v1::{self, step},
+};
+
+/// Decodes the steps of a request. [`PackedRequest::of_steps`](crate::request::PackedRequest::of_steps) validates them.
+pub fn steps(request: &v1::CreateTransactionStepsRequest) -> Result<Vec<Step>, Malformed> {
+    read_list("steps", &request.steps, |step| Step::try_from(step))
+}
+
+pub fn steps_to_wire(steps: &[Step]) -> v1::CreateTransactionStepsRequest {
+    v1::CreateTransactionStepsRequest { steps: steps.iter().map(v1::Step::from).collect() }
+}
+
+impl TryFrom<&v1::Step> for Step {
+    type Error = Malformed;
+
+    fn try_from(wire: &v1::Step) -> Result<Step, Malformed> {
+        let Some(action) = &wire.action else {
+            return Err(Malformed::new("action", "is missing; set one of pay, hold, capture, void and refund"));
+        };
+        Ok(Step {
+            ledger: wire.ledger,
+            transaction_id: name_from_wire("transaction_id", &wire.transaction_id)?,
+            action: read_action(action)?,
+            attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
+            effective_at: wire.effective_at,
+            text: Text::new(&wire.reference, &wire.memo)?,
+            imported: wire.imported.as_ref().map(read_imported).transpose()?,
+        })
+    }
+}
+
+fn read_action(wire: &step::Action) -> Result<Action, Malformed> {
+    Ok(match wire {
+        step::Action::Pay(pay) => Action::Pay { items: read_list("items", &pay.items, read_item)? },
+        step::Action::Hold(hold) => {
+            Action::Hold { items: read_list("items", &hold.items, read_item)?, timeout: hold.timeout }
+        }
+        step::Action::Capture(capture) => {
+            let items = read_list("items", &capture.items, read_item)?;
+            Action::Capture { items: selection(items, capture.all)? }
+        }
+        step::Action::Void(_) => Action::Void,
+        step::Action::Refund(refund) => {
+            let refund_id = name_from_wire("refund_id", &refund.refund_id)?;
+            let items = read_list("items", &refund.items, read_refund_item)?;
+            Action::Refund { refund_id, items: selection(items, refund.all)? }
+        }
+    })
+}
+
+/// Returns what a capture or a refund applies to. It must have either items or `all`.
+pub(crate) fn selection<T>(items: Vec<T>, all: bool) -> Result<Selection<T>, Malformed> {
+    match (items.is_empty(), all) {
+        (true, true) => Ok(Selection::All),
+        (false, false) => Ok(Selection::Listed(items)),
+        (true, false) => Err(Malformed::new("items", "must have at least one item, unless `all` is set")),
+        (false, true) => Err(Malformed::new("all", "must not be set together with `items`")),
+    }
+}
+
+fn read_imported(wire: &step::Imported) -> Result<Imported, Malformed> {
+    let fingerprint = fingerprint_from_wire("imported.fingerprint", &wire.fingerprint)?;
+    Ok(Imported { timestamp: wire.timestamp, fingerprint })
+}
+
+fn read_item(wire: &v1::Item) -> Result<Item, Malformed> {
+    Ok(Item {
+        name: name_from_wire("name", &wire.name)?,
+        amount: read_amount(wire.amount, wire.all)?,
+        code: wire.code.map(|code| u16_from_wire("code", code)).transpose()?,
+        to: optional_u128(wire.to).map(AccountId),
+        sources: wire.sources.iter().map(read_source).collect(),
+        splits: read_list("splits", &wire.splits, read_split)?,
+    })
+}
+
+fn read_refund_item(wire: &v1::RefundItem) -> Result<RefundItem, Malformed> {
+    Ok(RefundItem { name: name_from_wire("name", &wire.name)?, amount: read_amount(wire.amount, wire.all)? })
+}
+
+fn read_amount(amount: Option<v1::Uint128>, all: bool) -> Result<ItemAmount, Malformed> {
+    match (optional_u128(amount), all) {
+        (Some(amount), false) => Ok(ItemAmount::Exactly(Amount(amount))),
+        (None, true) => Ok(ItemAmount::All),
+        (None, false) => Err(Malformed::new("amount", "is not set; set it even if it is 0, or set `all`")),
+        (Some(_), true) => Err(Malformed::new("all", "must not be set together with `amount`")),
+    }
+}
+
+fn read_source(wire: &v1::Source) -> Source {
+    Source {
+        account_id: AccountId(u128_from_wire(&wire.account_id)),
+        max: optional_u128(wire.max).map(Amount),
+        up_to_balance: wire.up_to_balance,
+    }
+}
+
+fn read_split(wire: &v1::Split) -> Result<Split, Malformed> {
+    Ok(Split {
+        account_id: AccountId(u128_from_wire(&wire.account_id)),
+        code: u16_from_wire("code", wire.code)?,
+        portion: portion(optional_u128(wire.amount), wire.share, wire.rest)?,
+    })
+}
+
+/// Returns what a split gets. It must have exactly one of the three fields.
+pub(crate) fn portion(amount: Option<u128>, share: Option<v1::Share>, rest: bool) -> Result<Portion, Malformed> {
+    match (amount, share, rest) {
+        (Some(amount), None, false) => Ok(Portion::Amount(Amount(amount))),
+        (None, Some(v1::Share { numerator, denominator }), false) => Ok(Portion::Share { numerator, denominator }),
+        (None, None, true) => Ok(Portion::Rest),
+        (None, None, false) => Err(Malformed::new("amount", "is missing; a split needs `amount`, `share` or `rest`")),
+        (Some(_), Some(_), false) => Err(Malformed::new("share", "must not be set together with `amount`")),
+        (_, _, true) => Err(Malformed::new("rest", "must not be set together with `amount` or `share`")),
+    }
+}
+
+impl From<&Step> for v1::Step {
+    fn from(step: &Step) -> v1::Step {
+        let imported = step.imported.map(|imported| step::Imported {
+            timestamp: imported.timestamp,
+            fingerprint: Bytes::copy_from_slice(&imported.fingerprint.0),
+        });
+        v1::Step {
+            ledger: step.ledger,
+            transaction_id: step.transaction_id.as_str().to_owned(),
+            action: Some(action_to_wire(step)),
+            attempt: Some(step.attempt.into()),
+            effective_at: step.effective_at,
+            reference: step.text.reference().to_owned(),
+            memo: step.text.memo().to_owned(),
+            imported,
+        }
+    }
+}
+
+fn action_to_wire(step: &Step) -> step::Action {
+    let items = step.items().iter().map(item_to_wire).collect();
+    match &step.action {
+        Action::Pay { .. } => step::Action::Pay(step::Pay { items }),
+        Action::Hold { timeout, .. } => step::Action::Hold(step::Hold { items, timeout: *timeout }),
+        Action::Capture { items: selection } => {
+            step::Action::Capture(step::Capture { items, all: *selection == Selection::All })
+        }
+        Action::Void => step::Action::Void(step::Void {}),
+        Action::Refund { refund_id, items: selection } => {
+            let mut refund = step::Refund { refund_id: refund_id.as_str().to_owned(), ..Default::default() };
+            match selection {
+                Selection::All => refund.all = true,
+                Selection::Listed(items) => refund.items = items.iter().map(refund_item_to_wire).collect(),
+            }
+            step::Action::Refund(refund)
+        }
+    }
+}
+
+fn item_to_wire(item: &Item) -> v1::Item {
+    v1::Item {
+        name: item.name.as_str().to_owned(),
+        amount: amount_to_wire(item.amount),
+        all: item.amount == ItemAmount::All,
+        code: item.code.map(u32::from),
+        to: item.to.map(|to| uint128(to.0)),
+        sources: item.sources.iter().map(source_to_wire).collect(),
+        splits: item.splits.iter().map(split_to_wire).collect(),
+    }
+}
+
+fn refund_item_to_wire(item: &RefundItem) -> v1::RefundItem {
+    v1::RefundItem {
+        name: item.name.as_str().to_owned(),
+        amount: amount_to_wire(item.amount),
+        all: item.amount == ItemAmount::All,
+    }
+}
+
+fn amount_to_wire(amount: ItemAmount) -> Option<v1::Uint128> {
+    match amount {
+        ItemAmount::Exactly(amount) => Some(uint128(amount.0)),
+        ItemAmount::All => None,
+    }
+}
+
+fn source_to_wire(source: &Source) -> v1::Source {
+    v1::Source {
+        account_id: u128_to_wire(source.account_id.0),
+        max: source.max.map(|max| uint128(max.0)),
+        up_to_balance: source.up_to_balance,
+    }
+}
+
+fn split_to_wire(split: &Split) -> v1::Split {
+    let account_id = u128_to_wire(split.account_id.0);
+    let mut wire = v1::Split { account_id, code: split.code.into(), ..Default::default() };
+    match split.portion {
+        Portion::Amount(amount) => wire.amount = Some(uint128(amount.0)),
+        Portion::Share { numerator, denominator } => wire.share = Some(v1::Share { numerator, denominator }),
+        Portion::Rest => wire.rest = true,
+    }
+    wire
+}

@@ -1,0 +1,247 @@
+//! Parses the JSON of the steps of transactions.
+//!
+//! A single step has its key in the URL. A step in a list has the key in fields of its own, beside the same body.
+//!
+//! Invariants
+//! * Every step that is returned has passed [`Step::validate`].
+
+#[cfg(test)]
+mod tests;
+mod tree;
+
+use jangbu_ledger::{
+    AccountId, Action, Amount, Imported, Item, ItemAmount, Name, RefundItem, STEPS_MAX, Selection, Source, Split, Step,
+    StepKind, Text,
+};
+use serde::Deserializer;
+
+use self::tree::{Object, Tree};
+use super::{
+    read::{self, Refusal},
+    value::{Value, parse_number},
+};
+use crate::{Malformed, convert, jangbu::v1};
+
+/// Which step of a transaction a URL names.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum StepRoute {
+    /// The step is a hold if its body has the field `hold`, and a payment otherwise.
+    PayOrHold,
+    Capture,
+    Void,
+    /// The step is the refund with this id.
+    Refund(Name),
+}
+
+/// The fields that a step in a list can have.
+const LISTED_STEP_FIELDS: &[&str] = &[
+    "ledger",
+    "transaction_id",
+    "step",
+    "refund_id",
+    "items",
+    "all",
+    "hold",
+    "effective_at",
+    "attempt",
+    "reference",
+    "memo",
+    "imported",
+];
+
+/// The fields that only some kinds of steps may have, each with those kinds.
+const RESTRICTED_FIELDS: [(&str, &[StepKind]); 4] = [
+    ("refund_id", &[StepKind::Refund]),
+    ("items", &[StepKind::Pay, StepKind::Hold, StepKind::Capture, StepKind::Refund]),
+    ("all", &[StepKind::Capture, StepKind::Refund]),
+    ("hold", &[StepKind::Hold]),
+];
+
+impl StepRoute {
+    /// Returns the fields that the body of this route can have.
+    fn fields(&self) -> &'static [&'static str] {
+        match self {
+            Self::PayOrHold => &["items", "hold", "effective_at", "attempt", "reference", "memo", "imported"],
+            Self::Capture | Self::Refund(_) => {
+                &["items", "all", "effective_at", "attempt", "reference", "memo", "imported"]
+            }
+            Self::Void => &["attempt", "reference", "memo", "imported"],
+        }
+    }
+}
+
+/// Reads one step, whose key is given beside the body. The body of a void may be empty.
+pub fn read_step(ledger: u32, transaction_id: Name, route: StepRoute, body: &[u8]) -> Result<Step, Malformed> {
+    let body: &[u8] = if body.is_empty() && route == StepRoute::Void { b"{}" } else { body };
+    let tree = read::read(body, |json, refusal| Tree::parse(json, refusal)).map_err(of_body)?;
+    let fields = tree.object(route.fields()).map_err(of_body)?;
+    let (kind, refund_id) = match route {
+        StepRoute::PayOrHold if fields.has("hold") => (StepKind::Hold, Name::EMPTY),
+        StepRoute::PayOrHold => (StepKind::Pay, Name::EMPTY),
+        StepRoute::Capture => (StepKind::Capture, Name::EMPTY),
+        StepRoute::Void => (StepKind::Void, Name::EMPTY),
+        StepRoute::Refund(refund_id) => (StepKind::Refund, refund_id),
+    };
+    let action = read_action(&fields, kind, refund_id)?;
+    complete(Step::new(ledger, transaction_id, action), &fields)
+}
+
+/// Gives the path `body` to an error that names no field.
+fn of_body(malformed: Malformed) -> Malformed {
+    if malformed.field.is_empty() { malformed.within("body") } else { malformed }
+}
+
+/// Reads `{"steps": […]}`, with 1 to [`STEPS_MAX`] steps.
+pub fn read_steps(body: &[u8]) -> Result<Vec<Step>, Malformed> {
+    read::read_list(body, "steps")
+}
+
+impl read::Item for Step {
+    const COUNT_MAX: usize = STEPS_MAX;
+
+    fn read<'de, D: Deserializer<'de>>(json: D, refusal: &Refusal) -> Result<Step, D::Error> {
+        let tree = Tree::parse(json, refusal)?;
+        read_listed_step(&tree).map_err(|malformed| refusal.raise(malformed))
+    }
+}
+
+fn read_listed_step(tree: &Tree<'_>) -> Result<Step, Malformed> {
+    let fields = tree.object(LISTED_STEP_FIELDS)?;
+    let ledger = fields.required("ledger", |value| value.number())?;
+    let transaction_id = fields.required("transaction_id", name)?;
+    let kind = fields.required("step", step_kind)?;
+    for (field, kinds) in RESTRICTED_FIELDS {
+        if !kinds.contains(&kind) && fields.has(field) {
+            return Err(Malformed::new(field, format!("is not allowed in the step `{}`", kind.name())));
+        }
+    }
+
+    let refund_id = fields.optional("refund_id", name)?.unwrap_or_default();
+    let action = read_action(&fields, kind, refund_id)?;
+    complete(Step::new(ledger, transaction_id, action), &fields)
+}
+
+/// Adds the fields that don't depend on the step's action, and validates the step.
+fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
+    if let Some(attempt) = fields.optional("attempt", |value| value.number())? {
+        step.attempt = attempt;
+    }
+    step.effective_at = fields.optional("effective_at", |value| value.time())?;
+    step.imported = fields.nested("imported", read_imported)?;
+
+    let reference = fields.optional("reference", |value| value.text().map(str::to_owned))?;
+    let memo = fields.optional("memo", |value| value.text().map(str::to_owned))?;
+    step.text = Text::new(&reference.unwrap_or_default(), &memo.unwrap_or_default())?;
+
+    step.validate()?;
+    Ok(step)
+}
+
+fn read_action(fields: &Object<'_>, kind: StepKind, refund_id: Name) -> Result<Action, Malformed> {
+    Ok(match kind {
+        StepKind::Pay => Action::Pay { items: fields.list("items", read_item)? },
+        StepKind::Hold => {
+            let timeout = fields.nested("hold", read_timeout)?.unwrap_or_default();
+            Action::Hold { items: fields.list("items", read_item)?, timeout }
+        }
+        StepKind::Capture => Action::Capture { items: read_selection(fields, read_item)? },
+        StepKind::Void => Action::Void,
+        StepKind::Refund => Action::Refund { refund_id, items: read_selection(fields, read_refund_item)? },
+    })
+}
+
+fn read_timeout(hold: &Tree<'_>) -> Result<u32, Malformed> {
+    let timeout = hold.object(&["timeout"])?.optional("timeout", |value| value.number())?;
+    Ok(timeout.unwrap_or_default())
+}
+
+fn read_selection<T>(
+    fields: &Object<'_>,
+    read: fn(&Tree<'_>) -> Result<T, Malformed>,
+) -> Result<Selection<T>, Malformed> {
+    let items = fields.list("items", read)?;
+    // Unlike protobuf, JSON can have an empty list beside `all`.
+    if fields.has("items") && items.is_empty() {
+        return Err(Malformed::new("items", "must have 1 to 64 items"));
+    }
+    convert::selection(items, is_chosen(fields, "all")?)
+}
+
+fn read_imported(tree: &Tree<'_>) -> Result<Imported, Malformed> {
+    let fields = tree.object(&["timestamp", "fingerprint"])?;
+    Ok(Imported {
+        timestamp: fields.required("timestamp", |value| value.decimal_string())?,
+        fingerprint: fields.required("fingerprint", |value| value.text()?.parse().map_err(str::to_owned))?,
+    })
+}
+
+fn read_item(tree: &Tree<'_>) -> Result<Item, Malformed> {
+    let fields = tree.object(&["name", "amount", "code", "to", "sources", "splits"])?;
+    Ok(Item {
+        name: fields.optional("name", name)?.unwrap_or_default(),
+        amount: fields.required("amount", item_amount)?,
+        code: fields.optional("code", |value| value.number())?,
+        to: fields.optional("to", account_id)?,
+        sources: fields.list("sources", read_source)?,
+        splits: fields.list("splits", read_split)?,
+    })
+}
+
+fn read_refund_item(tree: &Tree<'_>) -> Result<RefundItem, Malformed> {
+    let fields = tree.object(&["name", "amount"])?;
+    let name = fields.optional("name", name)?.unwrap_or_default();
+    Ok(RefundItem { name, amount: fields.required("amount", item_amount)? })
+}
+
+fn read_source(tree: &Tree<'_>) -> Result<Source, Malformed> {
+    let fields = tree.object(&["account_id", "max", "up_to_balance"])?;
+    Ok(Source {
+        account_id: fields.required("account_id", account_id)?,
+        max: fields.optional("max", |value| value.decimal_string())?.map(Amount),
+        up_to_balance: fields.optional("up_to_balance", |value| value.boolean())?.unwrap_or_default(),
+    })
+}
+
+fn read_split(tree: &Tree<'_>) -> Result<Split, Malformed> {
+    let fields = tree.object(&["account_id", "code", "amount", "share", "rest"])?;
+    let amount = fields.optional("amount", |value| value.decimal_string())?;
+    let share = fields.optional("share", share)?;
+    Ok(Split {
+        account_id: fields.required("account_id", account_id)?,
+        code: fields.required("code", |value| value.number())?,
+        portion: convert::portion(amount, share, is_chosen(&fields, "rest")?)?,
+    })
+}
+
+/// Returns whether a field is present that chooses one of several alternatives. Its only value is `true`.
+fn is_chosen(fields: &Object<'_>, field: &str) -> Result<bool, Malformed> {
+    match fields.optional(field, |value| value.boolean())? {
+        None => Ok(false),
+        Some(true) => Ok(true),
+        Some(false) => Err(Malformed::new(field, "must be true, or be left out")),
+    }
+}
+
+fn name(value: &Value<'_>) -> Result<Name, String> {
+    Ok(Name::new(value.text()?)?)
+}
+
+fn account_id(value: &Value<'_>) -> Result<AccountId, String> {
+    value.id().map(AccountId)
+}
+
+fn step_kind(value: &Value<'_>) -> Result<StepKind, String> {
+    StepKind::named(value.text()?).ok_or_else(|| "must be pay, hold, capture, void or refund".to_owned())
+}
+
+fn item_amount(value: &Value<'_>) -> Result<ItemAmount, String> {
+    match value {
+        Value::Text(text) if text == "all" => Ok(ItemAmount::All),
+        _ => Ok(ItemAmount::Exactly(Amount(value.decimal_string()?))),
+    }
+}
+
+fn share(value: &Value<'_>) -> Result<v1::Share, String> {
+    let (numerator, denominator) = value.text()?.split_once('/').ok_or("must be a fraction, such as \"19/119\"")?;
+    Ok(v1::Share { numerator: parse_number(numerator)?, denominator: parse_number(denominator)? })
+}

@@ -1,0 +1,144 @@
+//! Steps are read as they are written, and each malformed field is refused by its path.
+
+use jangbu_ledger::{Fingerprint, Portion};
+
+use super::*;
+
+const ITEM: &str = r#"{"name": "fare", "amount": "20", "code": 3, "to": "9",
+    "sources": [{"account_id": "1", "max": "0"}, {"account_id": "0x2", "up_to_balance": true}],
+    "splits": [{"account_id": "3", "code": 7, "share": "19/119"}, {"account_id": "4", "code": 5, "amount": "0"},
+               {"account_id": "5", "code": 4, "rest": true}]}"#;
+
+fn named(text: &str) -> Name {
+    text.parse().unwrap()
+}
+
+/// Reads a step, and checks on the way that a valid step survives its conversion to protobuf and back.
+fn one(route: StepRoute, body: &str) -> Result<Step, Malformed> {
+    let step = read_step(978, named("ride-17"), route, body.as_bytes())?;
+    assert_eq!(Step::try_from(&v1::Step::from(&step)).as_ref(), Ok(&step));
+    Ok(step)
+}
+
+fn listed(fields: &str, count: usize) -> Result<Vec<Step>, Malformed> {
+    let step = format!(r#"{{{fields}, "ledger": 978, "transaction_id": "ride-17"}}"#);
+    read_steps(format!(r#"{{"steps": [{}]}}"#, vec![step; count].join(",")).as_bytes())
+}
+
+#[test]
+fn every_field_of_a_payment_is_read() {
+    let fingerprint = Fingerprint([7; 16]);
+    let fields = format!(
+        r#""items": [{ITEM}], "attempt": 2, "effective_at": "1970-01-01T00:00:01Z", "reference": "A-17", "memo": "m",
+        "imported": {{"timestamp": "5", "fingerprint": "{fingerprint}"}}"#
+    );
+    let split = |account, code, portion| Split { account_id: AccountId(account), code, portion };
+    let item = Item {
+        name: named("fare"),
+        amount: ItemAmount::Exactly(Amount(20)),
+        code: Some(3),
+        to: Some(AccountId(9)),
+        sources: vec![
+            Source { max: Some(Amount::ZERO), ..Source::new(AccountId(1)) },
+            Source::up_to_balance(AccountId(2)),
+        ],
+        splits: vec![
+            split(3, 7, Portion::Share { numerator: 19, denominator: 119 }),
+            split(4, 5, Portion::Amount(Amount::ZERO)),
+            split(5, 4, Portion::Rest),
+        ],
+    };
+    let expected = Step {
+        attempt: 2,
+        effective_at: Some(1_000_000_000),
+        text: Text::new("A-17", "m").unwrap(),
+        imported: Some(Imported { timestamp: 5, fingerprint }),
+        ..Step::new(978, named("ride-17"), Action::Pay { items: vec![item] })
+    };
+    assert_eq!(one(StepRoute::PayOrHold, &format!("{{{fields}}}")), Ok(expected.clone()));
+    assert_eq!(listed(&format!(r#"{fields}, "step": "pay""#), 1), Ok(vec![expected]));
+}
+
+#[test]
+fn the_route_and_the_body_select_the_action() {
+    let action = |route, body: &str| one(route, body).unwrap().action;
+    let items = r#""items": [{"amount": "all", "code": 1, "to": "9", "sources": [{"account_id": "1", "max": "5"}]}]"#;
+    let hold = |options: &str| action(StepRoute::PayOrHold, &format!(r#"{{{items}, "hold": {options}}}"#));
+    assert!(matches!(hold("{}"), Action::Hold { timeout: 0, .. }));
+    assert!(matches!(hold(r#"{"timeout": 60}"#), Action::Hold { timeout: 60, .. }));
+    assert_eq!(action(StepRoute::Void, ""), Action::Void);
+    assert_eq!(action(StepRoute::Capture, r#"{"all": true}"#), Action::Capture { items: Selection::All });
+
+    let refund = |body| action(StepRoute::Refund(named("r")), body);
+    assert_eq!(refund(r#"{"all": true}"#), Action::Refund { refund_id: named("r"), items: Selection::All });
+    let items = Selection::Listed(vec![RefundItem { name: Name::EMPTY, amount: ItemAmount::All }]);
+    assert_eq!(refund(r#"{"items": [{"amount": "all"}]}"#), Action::Refund { refund_id: named("r"), items });
+}
+
+#[test]
+fn a_malformed_item_is_refused_by_the_path_of_its_field() {
+    for (right, wrong, field) in [
+        (r#""amount": "20","#, "", "amount"),
+        (r#""20""#, "20", "amount"),
+        (r#""20""#, r#""20", "amount": "20""#, "amount"),
+        (r#""fare""#, r#""a fare""#, "name"),
+        (r#""max": "0""#, r#""max": null"#, "sources[0].max"),
+        (r#""max""#, r#""min""#, "sources[0].min"),
+        (r#""sources": ["#, r#""sources": ["1", "#, "sources[0]"),
+        ("19/119", "0.19", "splits[0].share"),
+        ("19/119", "1/0", "splits[0].share"),
+        (r#", "amount": "0""#, "", "splits[1].amount"),
+        (r#""amount": "0""#, r#""amount": "0", "share": "1/2""#, "splits[1].share"),
+        (r#""rest": true"#, r#""rest": true, "amount": "1""#, "splits[2].rest"),
+    ] {
+        let body = format!(r#"{{"items": [{}]}}"#, ITEM.replace(right, wrong));
+        assert_eq!(one(StepRoute::PayOrHold, &body).unwrap_err().field, format!("items[0].{field}"), "{wrong}");
+    }
+}
+
+#[test]
+fn a_step_that_would_need_a_guess_is_refused() {
+    for (body, field) in [
+        ("", "body"),
+        ("[]", "body"),
+        ("{}", "items"),
+        (r#"{"items": {}}"#, "items"),
+        (r#"{"all": false}"#, "all"),
+        (r#"{"all": true, "items": []}"#, "items"),
+        (r#"{"all": true, "items": [{"amount": "1"}]}"#, "all"),
+        (r#"{"all": true, "attempt": 0}"#, "attempt"),
+        (r#"{"all": true, "effective_at": "1790000000"}"#, "effective_at"),
+        (r#"{"all": true, "hold": {}}"#, "hold"),
+    ] {
+        assert_eq!(one(StepRoute::Capture, body).unwrap_err().field, field, "{body}");
+    }
+    for (field, _) in RESTRICTED_FIELDS {
+        let error = listed(&format!(r#""step": "void", "{field}": "x""#), 1).unwrap_err();
+        assert_eq!(error.field, format!("steps[0].{field}"));
+    }
+}
+
+#[test]
+fn the_size_of_a_request_is_bounded_while_it_is_parsed() {
+    assert_eq!(listed(r#""step": "void""#, STEPS_MAX).unwrap().len(), STEPS_MAX);
+    assert_eq!(listed(r#""step": "void""#, STEPS_MAX + 1).unwrap_err().field, "steps");
+    let endless = format!(r#""items": [{}"#, "{},".repeat(10_000));
+    assert_eq!(listed(&endless, 1).unwrap_err().field, "steps[0]");
+    assert_eq!(one(StepRoute::Void, &"[".repeat(100_000)).unwrap_err().field, "body");
+}
+
+#[test]
+fn the_published_vectors_of_fingerprints_hold() {
+    let vectors = include_str!("../../../../ledger/tests/vectors/fingerprints.txt");
+    let lines: Vec<&str> = vectors.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
+    assert!(!lines.is_empty() && lines.len().is_multiple_of(3));
+    for [json, hashed, fingerprint] in lines.as_chunks().0 {
+        let step = super::read_steps(format!(r#"{{"steps": [{json}]}}"#).as_bytes()).unwrap().remove(0);
+        assert_eq!(step.fingerprint().to_string(), *fingerprint, "{json}");
+
+        let mut bytes = Vec::new();
+        step.encode(&mut bytes);
+        let encoded: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert!(encoded.ends_with(hashed), "{json}");
+    }
+}

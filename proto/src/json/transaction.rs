@@ -1,0 +1,126 @@
+//! Serializes the results of steps, their refusals, and whole transactions to JSON.
+
+use jangbu_ledger::{
+    Amount, BookedStep, ItemTotal, Name, Step, StepRefusal, StepResult, Transaction, TransactionState, item_amounts,
+};
+use serde::Serialize;
+
+use super::write::{TransferView, unless_empty};
+
+/// The JSON form of a step's result. It repeats the step's key.
+#[derive(Debug, Serialize)]
+pub struct StepResultView {
+    pub ledger: u32,
+    pub transaction_id: String,
+    pub step: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refund_id: Option<String>,
+    pub status: &'static str,
+    /// Whether the step's key has legs, by this request or by an earlier one.
+    pub booked: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<&'static str>,
+    pub items: Vec<ItemView>,
+    pub legs: Vec<TransferView>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<StepRefusalView>,
+}
+
+impl StepResultView {
+    pub fn new(step: &Step, result: &StepResult) -> StepResultView {
+        let item_view = |(name, amount): (Name, Amount)| ItemView {
+            name: name.to_string(),
+            amount: amount.to_string(),
+            refunded: None,
+        };
+        StepResultView {
+            ledger: step.ledger,
+            transaction_id: step.transaction_id.to_string(),
+            step: step.kind().name(),
+            refund_id: unless_empty(&step.refund_id()),
+            status: result.status.name(),
+            booked: result.is_booked(),
+            state: result.state.map(TransactionState::name),
+            items: item_amounts(&result.legs).into_iter().map(item_view).collect(),
+            legs: result.legs.iter().map(TransferView::from).collect(),
+            refusal: result.refusal.as_ref().map(StepRefusalView::from),
+        }
+    }
+}
+
+/// The JSON form of an item's amount, in a step or in a whole transaction.
+#[derive(Debug, Serialize)]
+pub struct ItemView {
+    pub name: String,
+    pub amount: String,
+    /// The sum of the item's refunds, which only a whole transaction shows.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refunded: Option<String>,
+}
+
+/// The JSON form of a step's stored refusal. A final refusal has neither `attempt` nor `next_attempt`.
+#[derive(Debug, Serialize)]
+pub struct StepRefusalView {
+    pub cause: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub attempt: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_attempt: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub item: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account_id: Option<String>,
+}
+
+impl From<&StepRefusal> for StepRefusalView {
+    fn from(refusal: &StepRefusal) -> StepRefusalView {
+        StepRefusalView {
+            cause: refusal.cause.name(),
+            attempt: if refusal.is_final() { None } else { Some(refusal.attempt) },
+            next_attempt: refusal.next_attempt(),
+            item: refusal.item.as_ref().map(Name::to_string),
+            account_id: refusal.account_id.map(|id| id.to_string()),
+        }
+    }
+}
+
+/// The JSON form of a transaction. If the steps are only one page, the caller must say where the next page is.
+#[derive(Debug, Serialize)]
+pub struct TransactionView {
+    pub ledger: u32,
+    pub transaction_id: String,
+    pub state: &'static str,
+    pub items: Vec<ItemView>,
+    pub steps: Vec<BookedStepView>,
+}
+
+impl TransactionView {
+    pub fn new(ledger: u32, transaction_id: &Name, transaction: &Transaction) -> TransactionView {
+        let item_view = |item: &ItemTotal| ItemView {
+            name: item.name.to_string(),
+            amount: item.amount.to_string(),
+            refunded: Some(item.refunded.to_string()),
+        };
+        let step_view = |step: &BookedStep| BookedStepView {
+            step: step.kind.name(),
+            refund_id: unless_empty(&step.refund_id),
+            legs: step.legs.iter().map(TransferView::from).collect(),
+        };
+        TransactionView {
+            ledger,
+            transaction_id: transaction_id.to_string(),
+            state: transaction.state.name(),
+            items: transaction.items.iter().map(item_view).collect(),
+            steps: transaction.steps.iter().map(step_view).collect(),
+        }
+    }
+}
+
+/// The JSON form of a step that was booked.
+#[derive(Debug, Serialize)]
+pub struct BookedStepView {
+    pub step: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub refund_id: Option<String>,
+    pub legs: Vec<TransferView>,
+}

@@ -1,0 +1,95 @@
+//! Leaves a skipped entry in the logs of a stopped cluster, and then retries the payment that the entry holds.
+//!
+//! No known request stops the replicas, so there is none for `jangbu skip-entry` to find. This actor writes what that
+//! command would leave: an entry at the end of the log that is marked as skipped, and that no replica has applied.
+
+use std::{sync::Arc, time::Duration};
+
+use jangbu_client::Client;
+use jangbu_proto::{
+    batch::{self, BatchBuilder},
+    request::PackedRequest,
+};
+use jangbu_raft_store::{Command, Entry, Fatal, LogId, LogSetup, LogStore, vfs::Vfs};
+use openraft::{
+    EntryPayload,
+    entry::RaftEntry as _,
+    storage::{IOFlushed, RaftLogStorage as _},
+};
+use tokio::time::sleep;
+
+use super::{ask, client_address, client_config, small_payment};
+use crate::{
+    auditor::{codes, records::*},
+    client_adapter::{labelled_step, step_out},
+    environment::{Pace, SimBlocking},
+    marks,
+    random::Rng,
+    recorder::Recorder,
+    time::{EPOCH_NS, now_ns},
+};
+
+/// This actor's number among the clients.
+const NUMBER: u32 = 8_800;
+
+/// The log of a node that is down.
+pub struct StoppedLog {
+    pub node: usize,
+    pub setup: LogSetup,
+    pub disk: Arc<dyn Vfs>,
+}
+
+/// Appends a skipped payment to `logs`, which are a majority and end with the entry `last`. Once the nodes are back,
+/// checks that the payment's retry is refused.
+pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>, last: LogId) {
+    recorder.data().callers_running += 1;
+    let config = client_config(seed, "retry of a skipped step", Duration::from_secs(5), 100);
+    let client =
+        Client::connect(logs.iter().map(|log| client_address(log.node)), config).expect("the addresses are valid");
+
+    let step = payment(last.index as Name);
+    let entry = skipped_entry(LogId { index: last.index + 1, ..last }, &step);
+    for StoppedLog { setup, disk, .. } in logs {
+        let blocking = Arc::new(SimBlocking::new(Pace::new(Rng::new(seed, "skipping"))));
+        let mut log = LogStore::open(setup, disk, blocking, Fatal::default()).await.expect("the log is intact");
+        log.append([entry.clone()], IOFlushed::noop()).await.expect("the entry follows the log's last");
+        log.synced().await.expect("the disk works");
+    }
+
+    let status = loop {
+        let op = Op::CreateSteps(vec![step.clone()]);
+        if let Answer::Written { steps, .. } = ask(&recorder, &client, NUMBER, op, Level::Linearizable, true).await {
+            break steps[0].status;
+        }
+        sleep(Duration::from_millis(100)).await;
+    };
+    recorder.mark(&marks::SKIPPED_RETRIED);
+    if status != codes::step::SKIPPED {
+        let text = format!("the retry of a skipped step got {}", codes::step_status_name(status));
+        recorder.violation("a_skipped_step_never_runs", text);
+    }
+    recorder.data().callers_running -= 1;
+}
+
+/// Returns a payment that the rules would accept.
+fn payment(name: Name) -> Step {
+    let Transfer { debit_account_id, credit_account_id, amount, ledger, code, .. } = small_payment(0);
+    let item = Item {
+        name: 0,
+        amount: ItemAmount::Exactly(amount),
+        code: Some(code),
+        to: Some(credit_account_id),
+        sources: vec![Source { account_id: debit_account_id, max: None, up_to_balance: false }],
+        splits: Vec::new(),
+    };
+    let body = Body { action: Action::Pay(vec![item]), effective_at: None, text: Text::default() };
+    labelled_step(TransactionId { ledger, name }, 1, body)
+}
+
+fn skipped_entry(log_id: LogId, step: &Step) -> Entry {
+    let request = PackedRequest::of_steps(&[step_out(step)]).expect("the step is valid");
+    let mut builder = BatchBuilder::new();
+    builder.push(request.operation, &request.packed);
+    let body = batch::skipped(&builder.finish(EPOCH_NS + now_ns())).expect("the batch has a request");
+    Entry::new(log_id, EntryPayload::Normal(Command(body)))
+}

@@ -1,0 +1,222 @@
+//! The model of transactions: their keys, attempts and states.
+//!
+//! The product derives everything from legs. This model instead keeps a record of each transaction, with the whole
+//! body of each step and one refunded sum for each item.
+//!
+//! Not here: which legs a step has (`legs.rs`).
+
+use std::collections::BTreeMap;
+
+use super::{Model, expires_at, legs::Draft, refuse_if};
+use crate::auditor::{
+    codes::{step as sc, transfer as tc},
+    records::*,
+};
+
+/// All that is known of one transaction.
+#[derive(Default)]
+pub(super) struct Transaction {
+    /// The steps that have legs, in the order of booking.
+    booked: Vec<(Step, Vec<Transfer>)>,
+    /// The latest refused attempt of each key.
+    refused: BTreeMap<StepKey, (Step, Cause)>,
+    /// Whether a void came before any payment or hold was booked.
+    is_given_up: bool,
+    /// The sum of each item's refunds.
+    refunded: BTreeMap<Name, u128>,
+}
+
+impl Transaction {
+    fn legs(&self, kind: StepKind) -> Option<&[Transfer]> {
+        let (_, legs) = self.booked.iter().find(|(step, _)| step.kind() == kind)?;
+        Some(legs)
+    }
+
+    /// Returns the legs of the payment or the capture.
+    fn posted_legs(&self) -> Option<&[Transfer]> {
+        self.legs(StepKind::Pay).or(self.legs(StepKind::Capture))
+    }
+
+    /// Returns the items of the payment or the capture, or else those of the hold.
+    pub(super) fn items(&self) -> Vec<BookedItem> {
+        let legs = self.posted_legs().or(self.legs(StepKind::Hold));
+        BookedItem::list(legs.unwrap_or_default())
+    }
+
+    pub(super) fn refunded(&self, item: Name) -> u128 {
+        self.refunded.get(&item).copied().unwrap_or(0)
+    }
+
+    fn state(&self, now: u64) -> Option<TransactionState> {
+        if self.posted_legs().is_some() {
+            return Some(TransactionState::Posted);
+        }
+        if self.is_given_up || self.legs(StepKind::Void).is_some() {
+            return Some(TransactionState::Voided);
+        }
+        let first = &self.legs(StepKind::Hold)?[0];
+        let is_expired = first.timeout > 0 && expires_at(first) <= now;
+        Some(if is_expired { TransactionState::Expired } else { TransactionState::Held })
+    }
+
+    fn refusal(&self, key: StepKey) -> Option<Refusal> {
+        let (step, cause) = self.refused.get(&key)?;
+        Some(Refusal::Attempt { attempt: step.attempt, fingerprint: step.fingerprint, cause: *cause })
+    }
+
+    /// Returns the answer that is stored for a step, or `None` if the step is still to be decided.
+    fn stored_answer(&self, now: u64, step: &Step) -> Option<StepResult> {
+        let state = self.state(now);
+        if let Some((booked, legs)) = self.booked.iter().find(|(booked, _)| booked.key() == step.key()) {
+            let is_repetition = booked.body == step.body || step.kind() == StepKind::Void;
+            let status = if is_repetition { tc::EXISTS } else { sc::EXISTS_WITH_DIFFERENT_BODY };
+            return Some(StepResult { status, state, refusal: None, legs: legs.clone() });
+        }
+        if self.is_given_up && matches!(step.kind(), StepKind::Pay | StepKind::Hold) {
+            let refusal = Some(Refusal::Final { cause: Cause::of_step(sc::TRANSACTION_VOIDED) });
+            return Some(StepResult { status: sc::TRANSACTION_VOIDED, state, refusal, legs: Vec::new() });
+        }
+
+        let (refused, cause) = self.refused.get(&step.key())?;
+        if step.attempt > refused.attempt {
+            return None;
+        }
+        let is_retry = step.attempt == refused.attempt && step.body == refused.body;
+        let status = if is_retry { cause.status } else { sc::ATTEMPT_ALREADY_REFUSED };
+        Some(StepResult { status, state, refusal: self.refusal(step.key()), legs: Vec::new() })
+    }
+}
+
+impl Model {
+    /// Executes one step. `now` is the first of the step's nanoseconds.
+    pub fn create_step(&mut self, now: u64, step: &Step) -> StepResult {
+        // A hold that expires within the nanoseconds of a step counts as expired for the whole step.
+        let end = now + LEGS_MAX as u64 - 1;
+        let transaction = self.transactions.entry(step.transaction).or_default();
+        if let Some(answer) = transaction.stored_answer(end, step) {
+            return answer;
+        }
+
+        let state = transaction.state(end);
+        let has_money = matches!(state, Some(TransactionState::Held | TransactionState::Posted));
+        if step.kind() == StepKind::Void && !has_money {
+            let status = if state.is_none() { CREATED } else { tc::EXISTS };
+            transaction.is_given_up |= state.is_none();
+            return StepResult { status, state: transaction.state(end), refusal: None, legs: Vec::new() };
+        }
+
+        let booking = self.book_step(now, step, state);
+        let transaction = self.transactions.entry(step.transaction).or_default();
+        match booking {
+            Ok(legs) => {
+                if let StepKind::Refund(_) = step.kind() {
+                    for item in BookedItem::list(&legs) {
+                        *transaction.refunded.entry(item.name).or_default() += item.amount();
+                    }
+                }
+                transaction.booked.push((step.clone(), legs.clone()));
+                StepResult { status: CREATED, state: transaction.state(end), refusal: None, legs }
+            }
+            Err(cause) => {
+                transaction.refused.insert(step.key(), (step.clone(), cause));
+                StepResult { status: cause.status, state, refusal: transaction.refusal(step.key()), legs: Vec::new() }
+            }
+        }
+    }
+
+    /// Returns whether neither legs nor a refusal answer this attempt yet.
+    pub fn is_undecided(&self, step: &Step) -> bool {
+        self.transactions.get(&step.transaction).is_none_or(|known| known.stored_answer(0, step).is_none())
+    }
+
+    /// Stores the refusal of an attempt that left no other trace.
+    pub fn assume_refused(&mut self, step: &Step, cause: Cause) {
+        let transaction = self.transactions.entry(step.transaction).or_default();
+        transaction.refused.insert(step.key(), (step.clone(), cause));
+    }
+
+    /// Records a void that left no other trace. Does nothing if the transaction has legs.
+    pub fn assume_given_up(&mut self, id: TransactionId) {
+        let transaction = self.transactions.entry(id).or_default();
+        transaction.is_given_up = transaction.booked.is_empty();
+    }
+
+    /// Returns what a read at log time `now` finds under a transaction's id.
+    pub fn transaction(&self, now: u64, id: TransactionId) -> TransactionLookup {
+        let Some(transaction) = self.transactions.get(&id) else { return TransactionLookup::Absent };
+        let Some(state) = transaction.state(now) else {
+            let refusal = transaction.refusal(id.key(StepKind::Pay));
+            return refusal.map_or(TransactionLookup::Absent, TransactionLookup::Refused);
+        };
+        let total = |item: &BookedItem| ItemTotal {
+            name: item.name,
+            amount: item.amount(),
+            refunded: transaction.refunded(item.name),
+        };
+        let items = transaction.items().iter().map(total).collect();
+        let steps = transaction.booked.iter().map(|(step, legs)| (step.kind(), legs.clone())).collect();
+        TransactionLookup::Found { state, items, steps }
+    }
+
+    /// Books all legs of a step, or none.
+    fn book_step(&mut self, now: u64, step: &Step, state: Option<TransactionState>) -> Result<Vec<Transfer>, Cause> {
+        self.check_time_and_state(now, step, state).map_err(Cause::of_step)?;
+        let legs = Draft::legs_of(self, now, step)?;
+        self.undo = Some(Vec::new());
+        for transfer in &legs {
+            if let Err(status) = self.apply_transfer(transfer.timestamp, transfer) {
+                self.take_back();
+                let item = transfer.leg.map(|leg| leg.item);
+                return Err(Cause { status, item, account_id: account_at_fault(status, transfer) });
+            }
+        }
+        self.undo = None;
+        Ok(legs)
+    }
+
+    fn check_time_and_state(&self, now: u64, step: &Step, state: Option<TransactionState>) -> Result<(), u32> {
+        let effective_at = step.body.effective_at.unwrap_or(now);
+        refuse_if(effective_at > now, sc::EFFECTIVE_AT_IN_FUTURE)?;
+        refuse_if(effective_at <= self.closed_until(step.transaction.ledger), sc::PERIOD_CLOSED)?;
+
+        let transaction = &self.transactions[&step.transaction];
+        match (step.kind(), state) {
+            (StepKind::Pay | StepKind::Hold, None) => Ok(()),
+            (StepKind::Capture | StepKind::Void, Some(TransactionState::Held)) => Ok(()),
+            (StepKind::Refund(_), Some(TransactionState::Posted)) => {
+                let payment = transaction.posted_legs().and_then(|legs| legs[0].leg).expect("it is posted");
+                refuse_if(effective_at < payment.effective_at, sc::EFFECTIVE_AT_BEFORE_PAYMENT)
+            }
+            (_, None) => Err(sc::TRANSACTION_NOT_FOUND),
+            (_, Some(TransactionState::Held)) => Err(sc::TRANSACTION_HELD),
+            (_, Some(TransactionState::Posted)) => Err(sc::TRANSACTION_POSTED),
+            (_, Some(TransactionState::Voided)) => Err(sc::TRANSACTION_VOIDED),
+            (_, Some(TransactionState::Expired)) => Err(sc::TRANSACTION_EXPIRED),
+        }
+    }
+
+    /// Returns the time up to which a ledger is closed, or 0.
+    pub(super) fn closed_until(&self, ledger: u32) -> u64 {
+        let closings = self.closings.iter().filter(|closing| closing.ledger == ledger);
+        closings.map(|closing| closing.user_data_64).max().unwrap_or(0)
+    }
+}
+
+/// Returns the account that the refusal of a leg names.
+fn account_at_fault(status: u32, leg: &Transfer) -> Option<u128> {
+    match status {
+        tc::ACCOUNTS_MUST_BE_DIFFERENT
+        | tc::DEBIT_ACCOUNT_ALREADY_CLOSED
+        | tc::DEBIT_ACCOUNT_FROZEN
+        | tc::OVERFLOWS_DEBITS_PENDING
+        | tc::OVERFLOWS_DEBITS_POSTED
+        | tc::OVERFLOWS_DEBITS
+        | tc::EXCEEDS_CREDITS => Some(leg.debit_account_id),
+        tc::CREDIT_ACCOUNT_ALREADY_CLOSED
+        | tc::OVERFLOWS_CREDITS_PENDING
+        | tc::OVERFLOWS_CREDITS_POSTED
+        | tc::OVERFLOWS_CREDITS
+        | tc::EXCEEDS_DEBITS => Some(leg.credit_account_id),
+        _ => None,
+    }
+}

@@ -1,0 +1,254 @@
+//! The auditor's own types for transactions: steps, legs, and the answers about them.
+
+use super::{Text, Transfer, transfer_flags};
+
+/// The most legs of a step, and the nanoseconds of log time that each step takes.
+pub const LEGS_MAX: usize = 64;
+
+/// The lowest id of a leg. A leg's id is this number plus the leg's timestamp.
+pub const LEG_IDS: u128 = 0x0000_4A42_4C45_4753 << 64;
+
+/// The id of a transaction or a refund, or the name of an item, by its number. The number 0 is the empty name.
+pub type Name = u32;
+
+/// The first bytes of the product's fingerprint of a step. The auditor uses them only as a label, to find the request
+/// behind legs or a refusal whose response was lost. To tell a retry from another request, it compares the bodies.
+pub type Fingerprint = u64;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TransactionId {
+    pub ledger: u32,
+    pub name: Name,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StepKind {
+    Pay,
+    Hold,
+    Capture,
+    Void,
+    Refund(Name),
+}
+
+/// The idempotency key of a step. A hold has the key of a payment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StepKey(TransactionId, StepKind);
+
+impl TransactionId {
+    pub fn key(self, kind: StepKind) -> StepKey {
+        StepKey(self, if kind == StepKind::Hold { StepKind::Pay } else { kind })
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Step {
+    pub transaction: TransactionId,
+    pub attempt: u32,
+    pub body: Body,
+    pub fingerprint: Fingerprint,
+}
+
+impl Step {
+    pub fn kind(&self) -> StepKind {
+        match self.body.action {
+            Action::Pay(_) => StepKind::Pay,
+            Action::Hold { .. } => StepKind::Hold,
+            Action::Capture(_) | Action::CaptureAll => StepKind::Capture,
+            Action::Void => StepKind::Void,
+            Action::Refund { id, .. } | Action::RefundAll { id } => StepKind::Refund(id),
+        }
+    }
+
+    pub fn key(&self) -> StepKey {
+        self.transaction.key(self.kind())
+    }
+}
+
+/// What a step asks for. A retry has the same body.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Body {
+    pub action: Action,
+    pub effective_at: Option<u64>,
+    pub text: Text,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Action {
+    Pay(Vec<Item>),
+    Hold { items: Vec<Item>, timeout: u32 },
+    Capture(Vec<Item>),
+    CaptureAll,
+    Void,
+    Refund { id: Name, items: Vec<(Name, ItemAmount)> },
+    RefundAll { id: Name },
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Item {
+    pub name: Name,
+    pub amount: ItemAmount,
+    pub code: Option<u16>,
+    pub to: Option<u128>,
+    pub sources: Vec<Source>,
+    pub splits: Vec<Split>,
+}
+
+impl Item {
+    /// Creates the item of a capture that takes everything but its amount from the hold.
+    pub fn held(name: Name, amount: ItemAmount) -> Item {
+        Item { name, amount, code: None, to: None, sources: Vec::new(), splits: Vec::new() }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ItemAmount {
+    Exactly(u128),
+    All,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Source {
+    pub account_id: u128,
+    pub max: Option<u128>,
+    pub up_to_balance: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Split {
+    pub account_id: u128,
+    pub code: u16,
+    pub portion: Portion,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Portion {
+    Amount(u128),
+    Share { numerator: u64, denominator: u64 },
+    Rest,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Source,
+    Split,
+}
+
+/// A transfer's place in its transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Leg {
+    pub transaction: TransactionId,
+    pub step: StepKind,
+    pub item: Name,
+    pub role: Role,
+    pub index: u8,
+    pub count: u8,
+    pub effective_at: u64,
+    /// Only the first leg of a step has the fingerprint.
+    pub fingerprint: Option<Fingerprint>,
+}
+
+impl Leg {
+    pub fn key(&self) -> StepKey {
+        self.transaction.key(self.step)
+    }
+}
+
+/// The legs of one item of a payment, a hold or a capture, without the held legs that a capture has voided.
+#[derive(Debug, Clone)]
+pub struct BookedItem {
+    pub name: Name,
+    pub sources: Vec<Transfer>,
+    pub splits: Vec<Transfer>,
+}
+
+impl BookedItem {
+    /// Groups the legs of one step by their items, in the order of booking.
+    pub fn list(legs: &[Transfer]) -> Vec<BookedItem> {
+        let mut items: Vec<BookedItem> = Vec::new();
+        for transfer in legs {
+            let leg = transfer.leg.expect("a step books only legs");
+            if items.last().is_none_or(|item| item.name != leg.item) {
+                items.push(BookedItem { name: leg.item, sources: Vec::new(), splits: Vec::new() });
+            }
+            let item = items.last_mut().expect("the leg's item is listed");
+            match leg.role {
+                Role::Source if transfer.flags & transfer_flags::VOID != 0 => {}
+                Role::Source => item.sources.push(*transfer),
+                Role::Split => item.splits.push(*transfer),
+            }
+        }
+        items
+    }
+
+    pub fn amount(&self) -> u128 {
+        self.sources.iter().map(|source| source.amount).sum()
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionState {
+    Held,
+    Posted,
+    Voided,
+    Expired,
+}
+
+/// The reason why a step is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Cause {
+    pub status: u32,
+    pub item: Option<Name>,
+    pub account_id: Option<u128>,
+}
+
+impl Cause {
+    pub fn of_step(status: u32) -> Cause {
+        Cause { status, item: None, account_id: None }
+    }
+
+    pub fn of_item(status: u32, item: Name) -> Cause {
+        Cause { status, item: Some(item), account_id: None }
+    }
+
+    pub fn of_account(status: u32, item: Name, account_id: u128) -> Cause {
+        Cause { status, item: Some(item), account_id: Some(account_id) }
+    }
+}
+
+/// A stored refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    Attempt {
+        attempt: u32,
+        fingerprint: Fingerprint,
+        cause: Cause,
+    },
+    /// A void came first, so no attempt of the payment or hold can succeed.
+    Final {
+        cause: Cause,
+    },
+}
+
+/// The response to one step.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StepResult {
+    pub status: u32,
+    pub state: Option<TransactionState>,
+    pub refusal: Option<Refusal>,
+    pub legs: Vec<Transfer>,
+}
+
+/// What a ledger has under a transaction's id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TransactionLookup {
+    Found { state: TransactionState, items: Vec<ItemTotal>, steps: Vec<(StepKind, Vec<Transfer>)> },
+    Refused(Refusal),
+    Absent,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ItemTotal {
+    pub name: Name,
+    pub amount: u128,
+    pub refunded: u128,
+}

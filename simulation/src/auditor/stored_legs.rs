@@ -1,0 +1,87 @@
+//! Checks the invariants of transactions that the change events show by themselves.
+//!
+//! These checks use neither the responses nor the model, so they also notice a mistake that the model shares with the
+//! product.
+//!
+//! Not here: attempts, the amounts of legs and the isolation of ledgers, which only the replay can check (`steps.rs`).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{
+    Violation,
+    records::{transfer_flags as tf, *},
+};
+
+/// Returns the first violation, if there is one.
+pub(super) fn check(events: &[ChangeEvent]) -> Option<Violation> {
+    let mut journal = Journal::default();
+    for group in events.split_inclusive(|event| !event.continues) {
+        if let Err(invariant) = journal.add(group) {
+            let text =
+                format!("the {} change events from {} on: {:?}", group.len(), group[0].number, group[0].transfer);
+            return Some(Violation { invariant, text, call: None });
+        }
+    }
+    None
+}
+
+/// What the change events so far have shown.
+#[derive(Default)]
+struct Journal {
+    booked: BTreeSet<StepKey>,
+    /// The ids of the legs of each open hold.
+    open_holds: BTreeMap<TransactionId, BTreeSet<u128>>,
+    closed_until: BTreeMap<u32, u64>,
+}
+
+impl Journal {
+    /// Adds the events of one chain, step or expiry. The error is the name of the invariant that they violate.
+    fn add(&mut self, group: &[ChangeEvent]) -> Result<(), &'static str> {
+        let transfers = Vec::from_iter(group.iter().map(|event| event.transfer));
+        for closing in transfers.iter().filter(|transfer| transfer.flags & tf::CLOSING_PERIOD != 0) {
+            self.closed_until.insert(closing.ledger, closing.user_data_64);
+        }
+        let Some(first) = transfers.iter().find_map(|transfer| transfer.leg) else { return Ok(()) };
+        let ids = BTreeSet::from_iter(transfers.iter().map(|transfer| transfer.id));
+        if group[0].kind == EXPIRED {
+            require(is_whole(group, first), "a_hold_ends_whole")?;
+            return self.end_hold(first.transaction, ids);
+        }
+
+        require(is_whole(group, first), "a_step_is_whole")?;
+        require(self.booked.insert(first.key()), "a_key_has_one_effect")?;
+        let closed_until = self.closed_until.get(&first.transaction.ledger);
+        require(closed_until.is_none_or(|until| first.effective_at > *until), "a_closed_period_stays")?;
+        for item in BookedItem::list(&transfers) {
+            let rest = item.splits.iter().try_fold(item.amount(), |rest, split| rest.checked_sub(split.amount));
+            require(rest.is_some(), "splits_fit_their_item")?;
+        }
+
+        match first.step {
+            StepKind::Hold => _ = self.open_holds.insert(first.transaction, ids),
+            StepKind::Capture | StepKind::Void => {
+                let ends = transfers.iter().filter(|transfer| transfer.flags & (tf::POST | tf::VOID) != 0);
+                self.end_hold(first.transaction, ends.map(|end| end.pending_id).collect())?;
+            }
+            StepKind::Pay | StepKind::Refund(_) => {}
+        }
+        Ok(())
+    }
+
+    fn end_hold(&mut self, id: TransactionId, ended: BTreeSet<u128>) -> Result<(), &'static str> {
+        require(self.open_holds.remove(&id) == Some(ended), "a_hold_ends_whole")
+    }
+}
+
+/// Returns whether the events are about all legs of one step, in order, and follow each other by one nanosecond.
+fn is_whole(group: &[ChangeEvent], first: Leg) -> bool {
+    let is_in_place = |(event, index): (&ChangeEvent, u8)| {
+        let is_next_leg = event.transfer.leg.is_some_and(|leg| leg.key() == first.key() && leg.index == index);
+        is_next_leg && event.timestamp == group[0].timestamp + u64::from(index)
+    };
+    group.len() == usize::from(first.count) && group.iter().zip(0..).all(is_in_place)
+}
+
+fn require(holds: bool, invariant: &'static str) -> Result<(), &'static str> {
+    if holds { Ok(()) } else { Err(invariant) }
+}

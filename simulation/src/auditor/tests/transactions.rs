@@ -1,0 +1,84 @@
+//! Hand-written histories of transactions.
+
+use super::*;
+use crate::auditor::codes::step as sc;
+
+const ID: TransactionId = TransactionId { ledger: 1, name: 17 };
+
+fn step(action: Action) -> Step {
+    let body = Body { action, effective_at: None, text: Text::default() };
+    Step { transaction: ID, attempt: 1, body, fingerprint: 7 }
+}
+
+/// Returns an item that account 1 pays to account 2, with two legs if the amount is above 500.
+fn fare(amount: u128) -> Item {
+    let sources = [Some(500), None].map(|max| Source { account_id: 1, max, up_to_balance: false }).into();
+    Item { code: Some(3), to: Some(2), sources, ..Item::held(1, ItemAmount::Exactly(amount)) }
+}
+
+fn hold() -> Step {
+    step(Action::Hold { items: vec![fare(2_000)], timeout: 1 })
+}
+
+/// Returns a model in which a fare is held, captured with three splits, and partly refunded.
+fn ride() -> Model {
+    let portions = [Portion::Share { numerator: 19, denominator: 119 }, Portion::Amount(401), Portion::Rest];
+    let splits = portions.map(|portion| Split { account_id: 3, code: 4, portion }).into();
+    let mut model = model();
+    model.create_step(100, &hold());
+    model.create_step(200, &step(Action::Capture(vec![Item { splits, ..fare(2_150) }])));
+    model.create_step(300, &step(Action::Refund { id: 4, items: vec![(1, ItemAmount::Exactly(700))] }));
+    model
+}
+
+#[test]
+fn a_ride_is_split_and_refunded_in_proportion() {
+    let amounts = Vec::from_iter(books_of(&ride()).events.iter().map(|event| event.transfer.amount));
+    assert_eq!(amounts[..2], [500, 1_500]);
+    assert_eq!(amounts[2..8], [500, 1_500, 150, 343, 401, 1_406]);
+    assert_eq!(amounts[8..], [111, 130, 459, 150, 550]);
+}
+
+#[test]
+fn damaged_legs_violate_their_invariant() {
+    let violated_by = |damage: fn(&mut Vec<ChangeEvent>)| {
+        let mut events = books_of(&ride()).events;
+        damage(&mut events);
+        stored_legs::check(&events).map(|violation| violation.invariant)
+    };
+    assert_eq!(violated_by(|_| {}), None);
+    assert_eq!(violated_by(|events| events[0].continues = false), Some("a_step_is_whole"));
+    assert_eq!(violated_by(|events| events.extend_from_within(8..)), Some("a_key_has_one_effect"));
+    assert_eq!(violated_by(|events| events[5].transfer.amount += 1), Some("splits_fit_their_item"));
+    assert_eq!(violated_by(|events| events[3].transfer.flags = tf::LINKED), Some("a_hold_ends_whole"));
+    let close_first = |events: &mut Vec<ChangeEvent>| {
+        let transfer = Transfer { user_data_64: 100, ..control(9, 2, tf::CLOSING_PERIOD, 0) };
+        events.insert(0, ChangeEvent { transfer, continues: false, ..events[0] });
+    };
+    assert_eq!(violated_by(close_first), Some("a_closed_period_stays"));
+}
+
+#[test]
+fn legs_a_refusal_or_a_void_without_a_response_need_a_call_with_an_unknown_outcome() {
+    let refused = step(Action::Pay(vec![Item { to: Some(99), ..fare(5) }]));
+    for (lost, status) in
+        [(hold(), tc::EXISTS), (refused, sc::ATTEMPT_ALREADY_REFUSED), (step(Action::Void), sc::TRANSACTION_VOIDED)]
+    {
+        let mut model = Model::default();
+        let accounts = vec![account(1, 0), account(2, 0)];
+        let made = model.create_accounts(10, &accounts);
+        model.create_step(100, &lost);
+        let steps = vec![model.create_step(200, &hold())];
+        assert_eq!(steps[0].status, status);
+        let answer = Answer::Written { log_index: 3, term: 1, timestamp: 263, results: Vec::new(), steps };
+        let history = vec![
+            call(Op::CreateAccounts(accounts), 0, written(1, 10, made)),
+            call(Op::CreateSteps(vec![lost]), 10, Answer::Unknown("late".into())),
+            call(Op::CreateSteps(vec![hold()]), 20, answer),
+        ];
+        let mut run = Run { history, books: books_of(&model) };
+        assert_eq!(violated(&run), [""; 0]);
+        run.history[1].answer = Answer::Unavailable("no leader".into());
+        assert!(violated(&run).contains(&"every_result_is_right"));
+    }
+}

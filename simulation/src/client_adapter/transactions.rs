@@ -1,0 +1,165 @@
+//! Converts steps, legs and the answers about transactions between the auditor's types and the client's.
+
+use jangbu_ledger as product;
+
+use super::{text_out, transfer_in};
+use crate::auditor::{records::*, text::spell_name};
+
+/// Creates a step, labelled with the fingerprint that the product will store for it.
+pub fn labelled_step(transaction: TransactionId, attempt: u32, body: Body) -> Step {
+    let step = Step { transaction, attempt, body, fingerprint: 0 };
+    Step { fingerprint: fingerprint_in(step_out(&step).fingerprint()), ..step }
+}
+
+pub fn step_out(step: &Step) -> product::Step {
+    use product::Selection::{All, Listed};
+    let items_out = |items: &[Item]| Vec::from_iter(items.iter().map(item_out));
+    let action = match &step.body.action {
+        Action::Pay(items) => product::Action::Pay { items: items_out(items) },
+        Action::Hold { items, timeout } => product::Action::Hold { items: items_out(items), timeout: *timeout },
+        Action::Capture(items) => product::Action::Capture { items: Listed(items_out(items)) },
+        Action::CaptureAll => product::Action::Capture { items: All },
+        Action::Void => product::Action::Void,
+        Action::Refund { id, items } => {
+            let items = items.iter().copied().map(refund_item_out).collect();
+            product::Action::Refund { refund_id: name_out(*id), items: Listed(items) }
+        }
+        Action::RefundAll { id } => product::Action::Refund { refund_id: name_out(*id), items: All },
+    };
+    product::Step {
+        attempt: step.attempt.try_into().expect("clients make few attempts"),
+        effective_at: step.body.effective_at,
+        text: text_out(step.body.text),
+        ..product::Step::new(step.transaction.ledger, name_out(step.transaction.name), action)
+    }
+}
+
+fn item_out(item: &Item) -> product::Item {
+    product::Item {
+        name: name_out(item.name),
+        amount: amount_out(item.amount),
+        code: item.code,
+        to: item.to.map(product::AccountId),
+        sources: item.sources.iter().map(source_out).collect(),
+        splits: item.splits.iter().map(split_out).collect(),
+    }
+}
+
+fn refund_item_out((name, amount): (Name, ItemAmount)) -> product::RefundItem {
+    product::RefundItem { name: name_out(name), amount: amount_out(amount) }
+}
+
+fn amount_out(amount: ItemAmount) -> product::ItemAmount {
+    match amount {
+        ItemAmount::Exactly(amount) => product::ItemAmount::Exactly(product::Amount(amount)),
+        ItemAmount::All => product::ItemAmount::All,
+    }
+}
+
+fn source_out(source: &Source) -> product::Source {
+    product::Source {
+        account_id: product::AccountId(source.account_id),
+        max: source.max.map(product::Amount),
+        up_to_balance: source.up_to_balance,
+    }
+}
+
+fn split_out(split: &Split) -> product::Split {
+    let portion = match split.portion {
+        Portion::Amount(amount) => product::Portion::Amount(product::Amount(amount)),
+        Portion::Share { numerator, denominator } => product::Portion::Share { numerator, denominator },
+        Portion::Rest => product::Portion::Rest,
+    };
+    product::Split { account_id: product::AccountId(split.account_id), code: split.code, portion }
+}
+
+pub(super) fn name_out(name: Name) -> product::Name {
+    product::Name::new(&spell_name(name)).expect("digits are a valid name")
+}
+
+/// A name that no client has sent gets a number that no client uses.
+fn name_in(name: &product::Name) -> Name {
+    if name.is_empty() { 0 } else { name.as_str().parse().unwrap_or(Name::MAX) }
+}
+
+fn fingerprint_in(fingerprint: product::Fingerprint) -> Fingerprint {
+    Fingerprint::from_be_bytes(*fingerprint.0.first_chunk().expect("a fingerprint has 16 bytes"))
+}
+
+pub(super) fn leg_in(ledger: u32, leg: &product::Leg) -> Leg {
+    Leg {
+        transaction: TransactionId { ledger, name: name_in(&leg.transaction_id) },
+        step: kind_in(leg.step, &leg.refund_id),
+        item: name_in(&leg.item),
+        role: match leg.role {
+            product::LegRole::Source => Role::Source,
+            product::LegRole::Split => Role::Split,
+        },
+        index: leg.index,
+        count: leg.count,
+        effective_at: leg.effective_at,
+        fingerprint: leg.fingerprint.map(fingerprint_in),
+    }
+}
+
+fn kind_in(kind: product::StepKind, refund_id: &product::Name) -> StepKind {
+    match kind {
+        product::StepKind::Pay => StepKind::Pay,
+        product::StepKind::Hold => StepKind::Hold,
+        product::StepKind::Capture => StepKind::Capture,
+        product::StepKind::Void => StepKind::Void,
+        product::StepKind::Refund => StepKind::Refund(name_in(refund_id)),
+    }
+}
+
+fn state_in(state: product::TransactionState) -> TransactionState {
+    match state {
+        product::TransactionState::Held => TransactionState::Held,
+        product::TransactionState::Posted => TransactionState::Posted,
+        product::TransactionState::Voided => TransactionState::Voided,
+        product::TransactionState::Expired => TransactionState::Expired,
+    }
+}
+
+fn refusal_in(refusal: &product::StepRefusal) -> Refusal {
+    let cause = Cause {
+        status: refusal.cause.code(),
+        item: refusal.item.as_ref().map(name_in),
+        account_id: refusal.account_id.map(|id| id.0),
+    };
+    if refusal.is_final() {
+        return Refusal::Final { cause };
+    }
+    Refusal::Attempt { attempt: refusal.attempt, fingerprint: fingerprint_in(refusal.fingerprint), cause }
+}
+
+pub fn step_result_in(result: &product::StepResult) -> StepResult {
+    StepResult {
+        status: result.status.code(),
+        state: result.state.map(state_in),
+        refusal: result.refusal.as_ref().map(refusal_in),
+        legs: result.legs.iter().map(transfer_in).collect(),
+    }
+}
+
+pub(super) fn lookup_in(lookup: &product::TransactionLookup) -> TransactionLookup {
+    let transaction = match lookup {
+        product::TransactionLookup::Found(transaction) => transaction,
+        product::TransactionLookup::Refused(refusal) => return TransactionLookup::Refused(refusal_in(refusal)),
+        product::TransactionLookup::Absent => return TransactionLookup::Absent,
+    };
+    assert!(transaction.next.is_none(), "no simulated transaction has enough legs for a second page");
+    let total_in = |item: &product::ItemTotal| ItemTotal {
+        name: name_in(&item.name),
+        amount: item.amount.0,
+        refunded: item.refunded.0,
+    };
+    let step_in = |step: &product::BookedStep| {
+        (kind_in(step.kind, &step.refund_id), Vec::from_iter(step.legs.iter().map(transfer_in)))
+    };
+    TransactionLookup::Found {
+        state: state_in(transaction.state),
+        items: transaction.items.iter().map(total_in).collect(),
+        steps: transaction.steps.iter().map(step_in).collect(),
+    }
+}

@@ -1,0 +1,222 @@
+//! Draws the items of transactions, and has the accounts that they name.
+//!
+//! Transactions have two ledgers of their own, so that they take no money from the other habits. Both ledgers have the
+//! same few accounts, whose balances are small.
+
+use crate::{
+    auditor::records::{account_flags as af, *},
+    random::Rng,
+};
+
+pub(super) const LEDGERS: [u32; 2] = [5, 6];
+
+/// An account by its purpose. Each of the two ledgers has one account for each purpose.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Party {
+    Bank,
+    Promo,
+    Wallet,
+    SecondWallet,
+    Clearing,
+    Seller,
+    Tax,
+    Fees,
+    /// This account and the next two move amounts whose products need 256 bits, until their balances overflow.
+    LargePayer,
+    LargeClearing,
+    LargePayee,
+    /// This account is never created.
+    Absent,
+}
+
+/// The accounts whose debits must not exceed their credits.
+pub(super) const LIMITED: [Party; 5] =
+    [Party::Promo, Party::Wallet, Party::SecondWallet, Party::Clearing, Party::Seller];
+
+const UNLIMITED: [Party; 6] =
+    [Party::Bank, Party::Tax, Party::Fees, Party::LargePayer, Party::LargeClearing, Party::LargePayee];
+
+impl Party {
+    pub(super) fn id(self, ledger: u32) -> u128 {
+        u128::from(ledger) * 10_000 + self as u128
+    }
+}
+
+pub(super) fn accounts() -> Vec<Account> {
+    let mut accounts = Vec::new();
+    for ledger in LEDGERS {
+        let account =
+            |party: Party, flags| Account { id: party.id(ledger), ledger, code: 13, flags, ..Account::default() };
+        accounts.extend(LIMITED.map(|party| account(party, af::DEBITS_MUST_NOT_EXCEED_CREDITS)));
+        accounts.extend(UNLIMITED.map(|party| account(party, 0)));
+    }
+    accounts
+}
+
+pub(super) fn other_ledger(ledger: u32) -> u32 {
+    if ledger == LEDGERS[0] { LEDGERS[1] } else { LEDGERS[0] }
+}
+
+/// Draws well-formed items for one step in one ledger.
+pub(super) struct Items<'a> {
+    pub(super) rng: &'a mut Rng,
+    pub(super) ledger: u32,
+}
+
+impl Items<'_> {
+    pub(super) fn of_payment(&mut self) -> Vec<Item> {
+        match self.rng.below(40) {
+            0 => vec![self.widest()],
+            1 | 2 => vec![self.large()],
+            _ => {
+                let mut names = [0, 1, 2, 4];
+                self.rng.shuffle(&mut names);
+                let count = *self.rng.pick(&[1, 1, 2, 2, 3]);
+                names[..count].iter().map(|name| self.ordinary(*name)).collect()
+            }
+        }
+    }
+
+    pub(super) fn of_hold(&mut self) -> Vec<Item> {
+        self.of_payment().into_iter().map(|item| Item { splits: Vec::new(), ..item }).collect()
+    }
+
+    /// Draws a capture below, at or above the held amounts, perhaps with a tip. A few captures don't fit their hold.
+    pub(super) fn of_capture(&mut self, held: &[BookedItem]) -> Vec<Item> {
+        const TIP: Name = 9;
+        let mut items = Vec::from_iter(held.iter().map(|held| self.captured(held)));
+        match self.rng.below(30) {
+            0 => items[0].code = Some(99),
+            1 => items[0] = self.ordinary(TIP),
+            2 => items.push(Item::held(TIP, ItemAmount::Exactly(1))),
+            3..12 => items.push(self.ordinary(TIP)),
+            _ => {}
+        }
+        self.rng.shuffle(&mut items);
+        items
+    }
+
+    /// Draws mostly small parts of the paid items, so that an item is refunded several times.
+    pub(super) fn of_refund(&mut self, paid: &[BookedItem]) -> Vec<(Name, ItemAmount)> {
+        const UNKNOWN: Name = 77;
+        let mut items = Vec::new();
+        for item in paid {
+            let amount = match self.rng.below(10) {
+                0 => ItemAmount::All,
+                1..4 => ItemAmount::Exactly(item.amount() / 3 + 1),
+                _ => ItemAmount::Exactly(self.rng.range(1, 4).into()),
+            };
+            items.push((item.name, amount));
+        }
+        self.rng.shuffle(&mut items);
+        items.truncate(self.rng.range(1, 3) as usize);
+        if self.rng.percent(3) {
+            items.push((UNKNOWN, ItemAmount::All));
+        }
+        items
+    }
+
+    fn captured(&mut self, held: &BookedItem) -> Item {
+        let amount = match self.rng.below(8) {
+            0 => ItemAmount::Exactly(0),
+            1 => ItemAmount::All,
+            2 | 3 => ItemAmount::Exactly(held.amount() / 2),
+            4 | 5 => ItemAmount::Exactly(held.amount().saturating_add(3)),
+            _ => ItemAmount::Exactly(held.amount()),
+        };
+        let mut item = Item::held(held.name, amount);
+        // A split of a large amount would make the balances of the ordinary accounts large.
+        if held.amount() < 1_000 {
+            item.splits = self.splits();
+        }
+        if self.rng.percent(70) {
+            item.sources = self.sources(amount);
+        }
+        item
+    }
+
+    fn ordinary(&mut self, name: Name) -> Item {
+        let amount = match self.rng.below(20) {
+            0 => ItemAmount::Exactly(0),
+            1 | 2 => ItemAmount::All,
+            _ => ItemAmount::Exactly(self.rng.range(1, 24).into()),
+        };
+        let to = self.account(&[Party::Clearing, Party::Clearing, Party::Clearing, Party::Seller, Party::Wallet]);
+        let mut sources = self.sources(amount);
+        for source in sources.iter_mut().filter(|source| source.account_id == to) {
+            source.account_id = Party::Bank.id(self.ledger);
+        }
+        let mut splits = self.splits();
+        splits.retain(|split| split.account_id != to);
+        Item { name, amount, code: Some(self.rng.range(1, 3) as u16), to: Some(to), sources, splits }
+    }
+
+    /// Returns an item that has as many legs as a step may have.
+    fn widest(&self) -> Item {
+        let source = Source { account_id: Party::Bank.id(self.ledger), max: Some(1), up_to_balance: false };
+        let to = Some(Party::Clearing.id(self.ledger));
+        Item { code: Some(1), to, sources: vec![source; LEGS_MAX], ..Item::held(0, ItemAmount::All) }
+    }
+
+    fn large(&mut self) -> Item {
+        let divisor = *self.rng.pick(&[1, 3, 7, 1_000, 1_001, 1 << 30]);
+        let mut split = || {
+            let portion = Portion::Share { numerator: self.rng.next_u64() / 2, denominator: u64::MAX };
+            Split { account_id: Party::LargePayee.id(self.ledger), code: 4, portion }
+        };
+        Item {
+            name: 0,
+            amount: ItemAmount::Exactly(AMOUNT_MAX / divisor),
+            code: Some(1),
+            to: Some(Party::LargeClearing.id(self.ledger)),
+            sources: vec![Source { account_id: Party::LargePayer.id(self.ledger), max: None, up_to_balance: false }],
+            splits: vec![split(), split()],
+        }
+    }
+
+    /// Draws bounded sources, and mostly a last one without a bound. An account may come twice.
+    fn sources(&mut self, amount: ItemAmount) -> Vec<Source> {
+        let mut sources = Vec::new();
+        for _ in 0..self.rng.range(1, 2) {
+            let account_id =
+                self.account(&[Party::Promo, Party::Promo, Party::Wallet, Party::SecondWallet, Party::Seller]);
+            let max = self.rng.percent(50).then(|| self.rng.below(8).into());
+            sources.push(Source { account_id, max, up_to_balance: max.is_none() || self.rng.percent(85) });
+        }
+        if amount != ItemAmount::All && self.rng.percent(90) {
+            let account_id = self.account(&[Party::Wallet, Party::Bank, Party::Bank, Party::Bank]);
+            sources.push(Source { account_id, max: None, up_to_balance: false });
+        }
+        sources
+    }
+
+    fn splits(&mut self) -> Vec<Split> {
+        let mut splits = Vec::new();
+        for _ in 0..self.rng.below(3) {
+            let portion = match self.rng.below(4) {
+                0 => Portion::Amount(self.rng.below(4).into()),
+                1 => Portion::Share { numerator: 19, denominator: 119 },
+                _ => Portion::Share { numerator: 1, denominator: self.rng.range(2, 4) },
+            };
+            splits.push(Split { account_id: self.account(&[Party::Tax, Party::Fees]), code: 5, portion });
+        }
+        if self.rng.percent(50) {
+            splits.push(Split {
+                account_id: self.account(&[Party::Seller, Party::Fees]),
+                code: 4,
+                portion: Portion::Rest,
+            });
+        }
+        splits
+    }
+
+    /// Draws one of these accounts. Seldom, it is the account of the other ledger, or one that doesn't exist.
+    fn account(&mut self, parties: &[Party]) -> u128 {
+        let party = *self.rng.pick(parties);
+        match self.rng.below(250) {
+            0 => Party::Absent.id(self.ledger),
+            1 | 2 => party.id(other_ledger(self.ledger)),
+            _ => party.id(self.ledger),
+        }
+    }
+}

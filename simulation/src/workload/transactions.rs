@@ -1,0 +1,265 @@
+//! Generates the requests of the habit `Transact`: steps, reads of transactions, and transfers that interfere.
+//!
+//! All clients work on the same few recent transactions, so that their steps race. They also return to old
+//! transactions, whose legs and refusals have been flushed since.
+//!
+//! Not here: items and accounts (`items.rs`).
+
+use super::{
+    Generator,
+    items::{self, Items, LEDGERS, LIMITED, Party},
+    text,
+};
+use crate::{
+    auditor::records::{transfer_flags as tf, *},
+    client_adapter::labelled_step,
+    random::Rng,
+};
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// A transaction has at most this many refunds. So their ids collide, and all its legs fit on one page.
+const REFUNDS_MAX: u64 = 12;
+
+/// What all clients know together about transactions. Each list has its oldest element first.
+#[derive(Default)]
+pub(super) struct Transactions {
+    pub(super) has_accounts: bool,
+    names_count: Name,
+    /// The steps that were drawn, whatever became of them.
+    drawn: Vec<Step>,
+    refused: Vec<Step>,
+    /// The legs of each hold that no response has shown as ended.
+    held: Vec<Vec<Transfer>>,
+    /// The legs of each payment and capture.
+    posted: Vec<Vec<Transfer>>,
+    /// The time up to which the latest closing has asked to close a ledger.
+    closed_until: Option<u64>,
+}
+
+impl Transactions {
+    pub(super) fn learn_step(&mut self, step: &Step, result: &StepResult) {
+        if result.refusal.is_some() {
+            self.refused.push(step.clone());
+        }
+        if result.state.is_some_and(|state| state != TransactionState::Held) {
+            self.held.retain(|legs| transaction_of(legs) != step.transaction);
+        }
+        match (result.status, step.kind()) {
+            (CREATED, StepKind::Hold) => self.held.push(result.legs.clone()),
+            (CREATED, StepKind::Pay | StepKind::Capture) => self.posted.push(result.legs.clone()),
+            _ => {}
+        }
+    }
+}
+
+fn transaction_of(legs: &[Transfer]) -> TransactionId {
+    legs[0].leg.expect("a step books only legs").transaction
+}
+
+impl Generator {
+    pub(super) fn around_transactions(&mut self) -> (Op, Level) {
+        let (has_accounts, told) = {
+            let workload = self.workload.borrow();
+            (workload.transactions.has_accounts, workload.told)
+        };
+        // A few steps arrive before their accounts exist.
+        if !has_accounts && self.rng.percent(70) {
+            return (Op::CreateAccounts(items::accounts()), Level::Linearizable);
+        }
+
+        let op = match self.rng.below(20) {
+            0..3 => {
+                let drawn = self.recall(|known| &known.drawn);
+                let id = drawn.map_or_else(|| self.new_transaction(), |step| step.transaction);
+                return (Op::GetTransaction(id), *self.rng.pick(&[Level::Linearizable, Level::Local]));
+            }
+            3 => {
+                let timestamp_min = told - self.rng.below(2 * SECOND_NS);
+                let limit = self.rng.range(1, 12) as u32;
+                Op::ChangeEvents(EventsFilter { timestamp_min, limit, ..EventsFilter::default() })
+            }
+            4 => {
+                // The second transfer is often refused, which undoes the first.
+                let mut first = self.interference();
+                first.flags |= tf::LINKED;
+                Op::CreateTransfers(vec![first, self.interference()])
+            }
+            5..7 => self.many(Self::interference),
+            7 => Op::CreateTransfers(vec![self.aimed_at_leg().unwrap_or_else(|| self.interference())]),
+            _ => {
+                let count = self.rng.range(1, self.plan.events_max);
+                Op::CreateSteps((0..count).map(|_| self.step()).collect())
+            }
+        };
+        (op, Level::Linearizable)
+    }
+
+    /// Draws from one of the shared lists: mostly one of its last elements, and otherwise any.
+    fn recall<T: Clone>(&mut self, list: fn(&Transactions) -> &Vec<T>) -> Option<T> {
+        let workload = self.workload.borrow();
+        let list = list(&workload.transactions);
+        let first = if self.rng.percent(60) { list.len().saturating_sub(4) } else { 0 };
+        (!list.is_empty()).then(|| self.rng.pick(&list[first..]).clone())
+    }
+
+    fn step(&mut self) -> Step {
+        let step = match self.rng.below(40) {
+            0..6 => self.recall(|known| &known.held).map(|legs| self.capture_or_void(&legs)),
+            6..15 => self.recall(|known| &known.posted).map(|legs| self.refund_step(&legs)),
+            15..18 => self.recall(|known| &known.drawn),
+            18..20 => self.recall(|known| &known.drawn).map(|step| self.with_other_body(step)),
+            20..25 => self.recall(|known| &known.refused).map(|step| self.with_nearby_attempt(step)),
+            25..28 => self.recall(|known| &known.drawn).map(|step| self.step_in_any_state(step.transaction)),
+            28 => Some(self.overtaking_void()),
+            _ => None,
+        };
+        let step = step.unwrap_or_else(|| {
+            let id = self.new_transaction();
+            self.payment_or_hold(id)
+        });
+        self.workload.borrow_mut().transactions.drawn.push(step.clone());
+        step
+    }
+
+    fn new_transaction(&mut self) -> TransactionId {
+        let known = &mut self.workload.borrow_mut().transactions;
+        known.names_count += 1;
+        TransactionId { ledger: ledger(&mut self.rng), name: known.names_count }
+    }
+
+    fn items(&mut self, id: TransactionId) -> Items<'_> {
+        Items { rng: &mut self.rng, ledger: id.ledger }
+    }
+
+    fn payment_or_hold(&mut self, id: TransactionId) -> Step {
+        let action = if self.rng.percent(35) {
+            Action::Pay(self.items(id).of_payment())
+        } else {
+            Action::Hold { items: self.items(id).of_hold(), timeout: *self.rng.pick(&[0, 1, 1, 2, 30]) }
+        };
+        self.first_attempt(id, action)
+    }
+
+    fn capture_or_void(&mut self, held: &[Transfer]) -> Step {
+        let id = transaction_of(held);
+        let action = match self.rng.below(6) {
+            0 => Action::Void,
+            1 => Action::CaptureAll,
+            _ => Action::Capture(self.items(id).of_capture(&BookedItem::list(held))),
+        };
+        self.first_attempt(id, action)
+    }
+
+    fn refund_step(&mut self, paid: &[Transfer]) -> Step {
+        let transaction = transaction_of(paid);
+        let id = self.rng.range(1, REFUNDS_MAX) as Name;
+        let action = if self.rng.percent(10) {
+            Action::RefundAll { id }
+        } else {
+            Action::Refund { id, items: self.items(transaction).of_refund(&BookedItem::list(paid)) }
+        };
+        self.first_attempt(transaction, action)
+    }
+
+    /// Draws a step without regard to its transaction's state, or a payment or hold under its id in the other ledger.
+    fn step_in_any_state(&mut self, id: TransactionId) -> Step {
+        match self.rng.below(5) {
+            0 => self.first_attempt(id, Action::Void),
+            1 => self.first_attempt(id, Action::CaptureAll),
+            2 => self.first_attempt(id, Action::RefundAll { id: 1 }),
+            3 => self.payment_or_hold(id),
+            _ => self.payment_or_hold(TransactionId { ledger: items::other_ledger(id.ledger), ..id }),
+        }
+    }
+
+    /// Returns the void of a new transaction, whose payment or hold is only listed, to be sent later.
+    fn overtaking_void(&mut self) -> Step {
+        let id = self.new_transaction();
+        let overtaken = self.payment_or_hold(id);
+        self.workload.borrow_mut().transactions.refused.push(overtaken);
+        self.first_attempt(id, Action::Void)
+    }
+
+    fn with_nearby_attempt(&mut self, step: Step) -> Step {
+        let attempt = step.attempt.saturating_add_signed(*self.rng.pick(&[-1, 0, 1, 1, 2]));
+        Step { attempt: attempt.max(1), ..step }
+    }
+
+    /// Changes one part of a step's body, and keeps its key and its attempt.
+    fn with_other_body(&mut self, step: Step) -> Step {
+        let mut body = step.body;
+        match (&mut body.action, self.rng.below(4)) {
+            (Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items), 0) => {
+                items[0].amount = ItemAmount::Exactly(5);
+            }
+            (Action::Pay(items) | Action::Hold { items, .. }, 1) => items[0].sources[0].max = Some(0),
+            (Action::Pay(items) | Action::Capture(items), 2) => items[0].splits.clear(),
+            (Action::Hold { timeout, .. }, 2) => *timeout += 1,
+            (Action::Refund { items, .. }, 0..3) => items[0].1 = ItemAmount::Exactly(5),
+            _ => body.text.memo = (body.text.memo + 1) % Text::LONGEST,
+        }
+        labelled_step(step.transaction, step.attempt, body)
+    }
+
+    fn first_attempt(&mut self, id: TransactionId, action: Action) -> Step {
+        let posts_money = !matches!(action, Action::Hold { .. } | Action::Void);
+        let effective_at = (posts_money && self.rng.percent(20)).then(|| self.reporting_time());
+        labelled_step(id, 1, Body { action, effective_at, text: text(&mut self.rng) })
+    }
+
+    /// Draws a time of the last seconds, at the border of the closed period, or in the future.
+    fn reporting_time(&mut self) -> u64 {
+        let workload = self.workload.borrow();
+        match (self.rng.below(10), workload.transactions.closed_until) {
+            (0, _) => workload.told + SECOND_NS,
+            (1..4, Some(closed_until)) => closed_until + self.rng.below(2),
+            _ => workload.told - self.rng.below(3 * SECOND_NS),
+        }
+    }
+
+    /// Draws a top-up, a freeze, an overdraft limit, or the closing of a period or of an account.
+    fn interference(&mut self) -> Transfer {
+        let ledger = ledger(&mut self.rng);
+        let bank = Party::Bank.id(ledger);
+        let account = self.rng.pick(&LIMITED).id(ledger);
+        let base = Transfer { id: self.id(), ledger, code: 1, ..Transfer::default() };
+        let control = |flags| Transfer { debit_account_id: account, credit_account_id: bank, flags, ..base };
+        // Only one account is ever frozen or closed, so that most steps succeed.
+        let blocking = |flags| Transfer { debit_account_id: Party::SecondWallet.id(ledger), ..control(flags) };
+        match self.rng.below(30) {
+            0 | 1 => blocking(tf::FREEZING),
+            2..6 => blocking(tf::UNFREEZING),
+            6 => Transfer { timeout: 1, ..blocking(tf::PENDING | tf::CLOSING_DEBIT) },
+            7 => Transfer { user_data_128: self.rng.below(10).into(), ..control(tf::SETTING_LIMIT) },
+            8..11 => {
+                let closed_until = self.reporting_time();
+                self.workload.borrow_mut().transactions.closed_until = Some(closed_until);
+                Transfer { user_data_64: closed_until, ..control(tf::CLOSING_PERIOD) }
+            }
+            _ => {
+                let amount = self.rng.range(1, 60).into();
+                Transfer { debit_account_id: bank, credit_account_id: account, amount, ..base }
+            }
+        }
+    }
+
+    /// Draws a transfer that takes an id of a leg, or that posts, voids or refunds one leg alone.
+    fn aimed_at_leg(&mut self) -> Option<Transfer> {
+        let flags = *self.rng.pick(&[tf::POST, tf::VOID, tf::REFUND, tf::REFUND]);
+        let legs = match flags {
+            tf::REFUND => self.recall(|known| &known.posted)?,
+            _ => self.recall(|known| &known.held)?,
+        };
+        let leg = *self.rng.pick(&legs);
+        if self.rng.percent(30) {
+            let later_ns = *self.rng.pick(&[0, SECOND_NS]);
+            return Some(Transfer { id: leg.id + u128::from(later_ns), ..self.interference() });
+        }
+        Some(Transfer { id: self.id(), pending_id: leg.id, amount: leg.amount, flags, ..Transfer::default() })
+    }
+}
+
+fn ledger(rng: &mut Rng) -> u32 {
+    if rng.percent(85) { LEDGERS[0] } else { LEDGERS[1] }
+}
