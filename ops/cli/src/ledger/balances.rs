@@ -8,7 +8,6 @@
 //! Not here: the computation (`balances/as_of.rs`, `balances/trial_balance.rs`).
 
 pub mod as_of;
-mod backdated;
 pub mod trial_balance;
 
 use std::io::{self, Write};

@@ -14,7 +14,9 @@
 //! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
 //! * Memory is 80 bytes and the reference per account, and one page.
 //!
-//! Not here: pending amounts; backdated legs (`backdated.rs`); sums over accounts (`trial_balance.rs`).
+//! Not here: pending amounts; backdated legs (`as_of/backdated.rs`); sums over accounts (`trial_balance.rs`).
+
+mod backdated;
 
 use futures_util::TryStreamExt as _;
 use jangbu_client::{ChangeEvent, Client, Consistency, Read};
@@ -27,7 +29,7 @@ use jangbu_shared::{
     text,
 };
 
-use super::backdated::Backdated;
+use self::backdated::Backdated;
 
 /// The time by which a transfer counts in a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_client::ChangeEvent;
 use jangbu_ledger::{Account, EventKind};
 
-use super::as_of::PostedAccount;
+use super::PostedAccount;
 
 #[derive(Debug, Default)]
 pub(super) struct Backdated {
