@@ -115,7 +115,7 @@ async fn an_incomplete_or_altered_export_is_refused() {
 
     let import = ["import", &out_text, "--format", "export", "--dry-run"];
     code(WELL, &import);
-    for table in ["accounts.csv", "transfers.csv", "expiries.csv"] {
+    for table in ["accounts.csv", "transfers.csv", "expiries.csv", "postings.csv"] {
         let whole = fs::read(out.join(table)).expect("it was written");
         damage::flip(&out.join(table), whole.len() as u64 / 2);
         let (_, refused) = code(UNHEALTHY, &import);
@@ -125,10 +125,10 @@ async fn an_incomplete_or_altered_export_is_refused() {
     let (_, refused) = code(USAGE, &[&import[..], &["--scale", "2"]].concat());
     assert!(refused.contains("the options for reading CSV don't apply"), "{refused}");
     let manifest = fs::read_to_string(out.join("manifest.json")).expect("it was written");
-    let older = manifest.replace(r#""format_version": 4"#, r#""format_version": 3"#);
+    let older = manifest.replace(r#""format_version": 5"#, r#""format_version": 3"#);
     fs::write(out.join("manifest.json"), older).expect("it was there");
     let (_, refused) = code(CONFLICT, &import);
-    assert!(refused.contains("has format_version 3, and this binary reads 4"), "{refused}");
+    assert!(refused.contains("has format_version 3, and this binary reads 5"), "{refused}");
     fs::remove_file(out.join("manifest.json")).expect("it was written");
     let (_, refused) = code(USAGE, &import);
     assert!(refused.contains("manifest.json") && refused.contains("has completed"), "{refused}");

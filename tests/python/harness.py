@@ -17,6 +17,7 @@ import ssl
 import subprocess
 import tempfile
 import time
+import urllib.error
 import urllib.request
 from pathlib import Path
 
@@ -152,6 +153,21 @@ class World(contextlib.ExitStack):
         self.callback(process.stop)
         return process
 
+    def call_api(self, method, path, body=None, token="all.token"):
+        """Calls the first node's HTTP API with the token in this file, and returns the JSON of a success."""
+        url = f"https://{self.api_addresses[0]}{path}?timeout=30s"
+        bearer = (self.directory / token).read_text().strip()
+        headers = {"content-type": "application/json", "authorization": f"Bearer {bearer}"}
+        data = None if body is None else json.dumps(body).encode()
+        tls = ssl.create_default_context(cafile=self.directory / "jangbu-dev/certs/client-authority.crt")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
+        try:
+            with opener.open(urllib.request.Request(url, data, headers, method=method), timeout=PATIENCE_S) as response:
+                return json.load(response)
+        except urllib.error.HTTPError as error:
+            error.add_note(error.read().decode())
+            raise
+
     def pay(self, count, ledger=700):
         load = ["--count", count, "--batch", min(count, 1000), "--clients", 1, "--duration", "10m", "--accounts", 10]
         assert json.loads(self.jangbu("load", *load, "--ledger", ledger))["transfers_acknowledged"] == count
@@ -159,18 +175,11 @@ class World(contextlib.ExitStack):
     def pay_with_splits(self, count, ledger, payer, payee, splits):
         """Pays the transactions order-0, order-1, … of 100 each, in one request. Returns the legs of the first."""
         self.jangbu("token", "create", "orders", "--role", "writer", "--ledgers", ledger, "--out", "orders.token")
-        token = (self.directory / "orders.token").read_text().strip()
         item = dict(name="fare", amount="100", code=1, sources=[dict(account_id=str(payer))], to=str(payee))
         item["splits"] = [dict(account_id=str(account), code=1, share="1/10") for account in splits]
         steps = [dict(ledger=ledger, transaction_id=f"order-{n}", step="pay", items=[item]) for n in range(count)]
 
-        url = f"https://{self.api_addresses[0]}/v1/transactions?timeout=30s"
-        headers = {"content-type": "application/json", "authorization": f"Bearer {token}"}
-        request = urllib.request.Request(url, json.dumps({"steps": steps}).encode(), headers)
-        tls = ssl.create_default_context(cafile=self.directory / "jangbu-dev/certs/client-authority.crt")
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
-        with opener.open(request, timeout=PATIENCE_S) as response:
-            reply = json.load(response)
+        reply = self.call_api("POST", "/v1/transactions", dict(steps=steps), token="orders.token")
         assert reply["refused_count"] == 0, reply
         return reply["results"][0]["legs"]
 

@@ -67,6 +67,10 @@ async fn every_metric_in_an_alert_or_on_a_dashboard_is_exported_by_a_running_clu
     let exported = exported_under_load().await;
     let mut asked = BTreeSet::new();
     for file in [&files("ops/deploy/prometheus", "yaml")[..], &files("ops/deploy/grafana", "json")].concat() {
+        // This dashboard reads the SQL copy, and no metrics.
+        if file.ends_with("books.json") {
+            continue;
+        }
         let text = fs::read_to_string(&file).expect("it can be read");
         let names = names_in(&text);
         assert!(!names.is_empty(), "{} asks for nothing", file.display());

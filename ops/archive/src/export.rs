@@ -1,5 +1,6 @@
-//! Format of exports: tables of accounts, transfers and expiries, and a manifest with their sums.
+//! Format of exports: tables of accounts, transfers, expiries and postings, and a manifest with their sums.
 
 pub mod columns;
 pub mod manifest;
+pub mod postings;
 pub mod table;

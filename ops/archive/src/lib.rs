@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     backup    objects with checksum or encryption, in a directory or an S3 bucket
-//!     export    accounts, transfers and expiries as CSV or Parquet, with a manifest
+//!     export    accounts, transfers, expiries and postings as CSV or Parquet, with a manifest
 //!     import    CSV files of accounts and transfers
 //! ```
 //!

@@ -112,7 +112,7 @@ pub enum Command {
     Migrate(migrate::Command),
     /// Compare the ledger with a migration's source, or an account with a bank's statement.
     Reconcile(reconcile::Arguments),
-    /// Export accounts and transfers as of one moment, as CSV or Parquet.
+    /// Export accounts, transfers and postings as of one moment, as CSV or Parquet.
     Export(export::Arguments),
     /// Generate load, and measure throughput and latency.
     Load(load::Arguments),

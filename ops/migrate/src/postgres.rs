@@ -8,15 +8,12 @@
 //! * The SQL of `migrate` gives operators and functions exactly the types of the built-in ones: otherwise another
 //!   role's closer match in the search path would run instead.
 
-mod certificate;
 mod position;
-mod servers;
 
 use std::{
     env,
-    error::Error as _,
     fs::File,
-    io::{self, BufWriter, Seek as _, Write as _},
+    io::{BufWriter, Seek as _, Write as _},
     pin::pin,
 };
 
@@ -25,9 +22,10 @@ use jangbu_archive::import::{
     csv::Reading,
     extract::{Extract, Origin},
 };
+pub use jangbu_shared::postgres::failure;
 use jangbu_shared::{
-    dialer,
     failure::{During as _, Failure, Kind},
+    postgres::{Role, Servers},
 };
 use tokio_postgres::{
     Client, Row,
@@ -35,7 +33,6 @@ use tokio_postgres::{
 };
 
 pub use self::position::PositionType;
-use self::servers::{Role, Servers};
 
 const READ_ONLY: &str = "SET default_transaction_read_only = on";
 
@@ -43,10 +40,6 @@ const READ_ONLY: &str = "SET default_transaction_read_only = on";
 /// parser names the row and the column that aren't UTF-8, which PostgreSQL's own error doesn't.
 const BEGIN_READ: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
     SELECT set_config('client_encoding', 'SQL_ASCII', true) WHERE getdatabaseencoding() = 'SQL_ASCII'";
-
-const TLS_ADVICE: &str = "the server needs TLS 1.3, and a current certificate for the host in `source`. PGSSLROOTCERT names \
-    a file with that certificate itself, or with its authority. To be trusted by its authority, a certificate must be \
-    issued with a subjectAltName and without CA:TRUE";
 
 /// A database, and the queries that map it.
 pub struct Postgres {
@@ -244,41 +237,4 @@ pub fn within(setting: &str) -> impl Fn(Failure) -> Failure {
         true => Failure::usage("transfers: the query has no column `position`").advise(position::ADVICE),
         false => Failure { message: format!("{setting}: {}", failure.message), ..failure },
     }
-}
-
-/// Converts an error of the database into a failure with the fitting exit code.
-pub fn failure(error: tokio_postgres::Error) -> Failure {
-    let Some(reply) = error.as_db_error() else {
-        let what = error.to_string();
-        let cause = dialer::root_cause(&error);
-        let message =
-            if what == cause { format!("PostgreSQL: {what}") } else { format!("PostgreSQL: {what}: {cause}") };
-        return match what.as_str() {
-            "error performing TLS handshake" if is_network_error(&error) => Failure::new(Kind::Unavailable, message),
-            "error performing TLS handshake" => Failure::new(Kind::Denied, message).advise(TLS_ADVICE),
-            "invalid configuration" | "authentication error" => {
-                Failure::new(Kind::Denied, message).advise("check `source`; the password comes from PGPASSWORD")
-            }
-            _ if error.is_closed() => Failure::new(Kind::Unavailable, message)
-                .advise("see PostgreSQL's log: it also ends the session of a command that stalls in a transaction"),
-            _ if what.contains("server") => Failure::new(Kind::Unavailable, message),
-            _ => Failure::general(message),
-        };
-    };
-
-    // The SQLSTATE codes are listed in https://www.postgresql.org/docs/current/errcodes-appendix.html
-    let kind = match reply.code().code().as_bytes() {
-        [b'2', b'8', ..] | b"42501" => Kind::Denied,
-        [b'0', b'8', ..] | [b'4', b'0', ..] | [b'5', b'7', ..] | b"53300" | b"55P03" | b"25P03" => Kind::Unavailable,
-        [b'4', b'2', ..] | [b'2', b'2', ..] | b"3D000" | b"3F000" | b"25006" => Kind::Usage,
-        _ => Kind::General,
-    };
-    Failure { advice: reply.hint().map(String::from), ..Failure::new(kind, format!("PostgreSQL: {}", reply.message())) }
-}
-
-/// Returns whether the connection itself has failed. An error of TLS is `InvalidData`, and a wrong name is
-/// `InvalidInput`.
-fn is_network_error(error: &tokio_postgres::Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-    cause.is_some_and(|cause| !matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput))
 }

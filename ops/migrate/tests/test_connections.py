@@ -10,8 +10,9 @@ import time
 import unittest
 from pathlib import Path
 
-from bank import PASSWORD, TRANSFERS, Bank, Postgres, postgres
+from bank import TRANSFERS, Bank
 from harness import Process, free_port, is_listening, run, wait_for
+from postgresql import PASSWORD, Postgres, postgres
 
 
 class Connections(unittest.TestCase):

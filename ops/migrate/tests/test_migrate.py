@@ -14,8 +14,9 @@ import unittest
 import uuid
 from pathlib import Path
 
-from bank import ACCOUNTS, BACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, Proxy, Session, balance, postgres, reads
+from bank import ACCOUNTS, BACK, LEDGER, NO_REFUNDS, TRANSFERS, Bank, Load, balance, reads
 from harness import ROOT, run, wait_for
+from postgresql import Proxy, Session, postgres
 
 #: Beyond 64 bits and a double's precision, like the ids of Jangbu's libraries.
 LARGE_ID = 2**127 + 1

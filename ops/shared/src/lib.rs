@@ -11,11 +11,14 @@
 //! | [`atomic_file`] | files that are either complete or absent |
 //! | [`small_file`] | the reading of secrets and keys |
 //! | [`dialer`] | connections to other systems, by TCP and TLS 1.3 |
+//! | [`postgres`] | sessions with PostgreSQL |
 //! | [`backoff`] | pauses between retries |
 //! | [`metrics`] | the listener for Prometheus |
 //! | [`output`] | standard output, as a table or as JSON |
 //! | [`failure`] | errors with advice and an exit code |
 //! | [`text`] | numbers, times and flags as people write them |
+//! | [`names`] | the file with the names of ledgers, codes and accounts |
+//! | [`posting`] | the two sides of a transfer that has moved money |
 //! | [`clock`] | this machine's time |
 //! | [`progress`] | progress bars |
 
@@ -28,7 +31,10 @@ pub mod dialer;
 pub mod failure;
 pub mod interruption;
 pub mod metrics;
+pub mod names;
 pub mod output;
+pub mod postgres;
+pub mod posting;
 pub mod program;
 pub mod progress;
 pub mod small_file;

@@ -1,4 +1,5 @@
-//! `jangbu-publish` sends the change events of a cluster to a webhook, a NATS JetStream stream, or a command.
+//! `jangbu-publish` sends the change events of a cluster to a webhook, a NATS JetStream stream, or a command. It
+//! also keeps a copy of the books in PostgreSQL (`postgres.rs`).
 //!
 //! ```text
 //!     cluster ──pages──▶ publisher ──batches──▶ sink: webhook, exec ── position in a cursor file
@@ -12,9 +13,11 @@ mod exec;
 mod metrics;
 mod nats;
 mod position;
+mod postgres;
 mod proxy;
 mod publisher;
 mod sink;
+mod source;
 mod url;
 mod webhook;
 
@@ -35,6 +38,8 @@ Examples:
   jangbu-publish webhook https://erp.example/hook --secret-file secret --cursor-file cursor --from start
   jangbu-publish nats tls://nats1:4222 --stream EVENTS --subject jangbu --ledger 410 --from start
   jangbu-publish exec --cursor-file cursor --from start -- kcat -P -b kafka1:9092 -t events -p 0 -X enable.idempotence=true
+  jangbu-publish postgres postgres://publisher@db1/reports --names names.toml
+  jangbu-publish postgres postgres://auditor@db1/reports --verify
 
 A sink or a cluster that is unavailable is retried for ever.";
 
@@ -101,6 +106,10 @@ enum Command {
         #[command(flatten)]
         options: Options,
     },
+    /// Keep a copy of the books in PostgreSQL, for reports in SQL: each event and account once, and only whole chains.
+    ///
+    /// A second publisher for the same schema waits, and takes over when the first ends.
+    Postgres(postgres::Options),
 }
 
 /// The options of the sinks that don't store the position themselves.
@@ -142,6 +151,7 @@ async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
             let file = CursorFile::lock(delivery.cursor_file)?;
             publisher::run(Exec::new(command, delivery.sink_timeout, file)?, client, options).await
         }
+        Command::Postgres(options) => postgres::run(client, options).await,
     }
 }
 

@@ -46,7 +46,7 @@ impl Position {
 
     /// Refuses a position that was reached with another filter: consumers would miss events without seeing a gap.
     pub(crate) fn check_ledger(self, ledger: u32) -> Result<Position, Failure> {
-        let name = |ledger: u32| if ledger == 0 { "all ledgers".to_owned() } else { format!("ledger {ledger}") };
+        let name = crate::source::describe_ledger;
         if self.ledger == ledger {
             return Ok(self);
         }

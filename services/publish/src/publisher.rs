@@ -26,7 +26,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::{
-    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventStream, EventsStart, has_gaps,
+    ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventStream, EventsStart,
 };
 use jangbu_shared::{
     Failure, backoff::Backoff, connection, failure::Kind, interruption::interruptible, metrics::MetricsListener,
@@ -38,10 +38,8 @@ use crate::{
     metrics::Metrics,
     position::{Position, Stored},
     sink::{Message, Sent, Sink, SinkError},
+    source,
 };
-
-/// A page has about 2 MB of messages, so that its read and its sync cost little. A longer chain makes a longer page.
-const PAGE_EVENTS: u32 = 2_000;
 
 /// The position is stored after each page with events, and this often within a page or among other ledgers' events.
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -78,7 +76,7 @@ pub(crate) struct Options {
 impl Options {
     /// Returns the ledger as the client's filter takes it, where 0 means all ledgers.
     pub(crate) fn ledger(&self) -> u32 {
-        self.ledger.unwrap_or(0)
+        self.ledger.unwrap_or(source::ALL_LEDGERS)
     }
 }
 
@@ -165,7 +163,7 @@ impl<S: Sink> Publisher<S> {
                 Err(error) => return Err(connection::failure(error)),
             };
             let read_at = Instant::now();
-            self.check_complete(&page)?;
+            source::check_complete(&page, self.position.cursor, self.options.ledger())?;
             // `--rewind-to` was meant for a restore before this start, not for a restore while the publisher runs.
             self.options.rewind_to = None;
             // The starting position is stored before any event is sent. Only then does `run` store the progress at a
@@ -210,15 +208,6 @@ impl<S: Sink> Publisher<S> {
             }
         };
         Ok(Position::after(cursor, self.options.ledger()))
-    }
-
-    /// Refuses a credential that hides ledgers: it would be a filter that the position doesn't record.
-    fn check_complete(&self, page: &ChangeEvents) -> Result<(), Failure> {
-        if self.options.ledger.is_some() || !has_gaps(page, self.position.cursor.next_number()) {
-            return Ok(());
-        }
-        Err(Failure::new(Kind::Denied, "the events have gaps: the credential may not read all ledgers")
-            .advise("use one that may, or run a publisher with --ledger for each of its ledgers, and one consumer state for each filter"))
     }
 
     /// Continues after `--rewind-to`, when the cluster no longer has the event of the present position.
@@ -297,24 +286,12 @@ impl<S: Sink> Publisher<S> {
     }
 
     fn filter(&self, cursor: Cursor) -> ChangeEventsFilter {
-        ChangeEventsFilter { ledger: self.options.ledger(), limit: PAGE_EVENTS, ..ChangeEventsFilter::after(cursor) }
+        source::events_after(cursor, self.options.ledger())
     }
 
-    /// Waits for the next page, and retries transient errors. The inner error is any other error of the cluster. The
-    /// outer error means that a signal has arrived.
+    /// Waits for the next page. The two errors are those of `source::retry`.
     async fn read(&mut self, changes: &mut EventStream) -> Result<Result<ChangeEvents, ClientError>, Failure> {
-        loop {
-            match interruptible(changes.next_page()).await? {
-                Err(error) if error.is_transient() => {
-                    interruptible(self.cluster_backoff.failed(&error.to_string())).await?;
-                }
-                Err(error) => return Ok(Err(error)),
-                Ok(page) => {
-                    self.cluster_backoff.succeeded();
-                    return Ok(Ok(page));
-                }
-            }
-        }
+        source::retry(&mut self.cluster_backoff, async || changes.next_page().await).await
     }
 
     /// Sends `events` in batches, and advances the position after each batch that the sink acknowledges. Stops early if

@@ -9,9 +9,7 @@ import re
 import select
 import socket
 import sqlite3
-import ssl
 import threading
-import urllib.request
 from base64 import b64encode
 
 from documents import read_guide
@@ -61,13 +59,7 @@ class Publishing(World):
         payment = dict(debit_account_id="1", credit_account_id="2", amount="1", ledger=700, code=1, **fields)
         chain = [payment | {"flags": ["linked"]}] * (length - 1) + [payment]
         transfers = [transfer | {"id": str(next(self.transfer_ids))} for transfer in chain * count]
-        url = f"https://{self.api_addresses[0]}/v1/transfers?timeout=30s"
-        headers = {"content-type": "application/json", "authorization": f"Bearer {token.read_text().strip()}"}
-        request = urllib.request.Request(url, json.dumps({"transfers": transfers}).encode(), headers)
-        tls = ssl.create_default_context(cafile=self.directory / "jangbu-dev/certs/client-authority.crt")
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=tls))
-        with opener.open(request, timeout=PATIENCE_S) as response:
-            assert json.load(response)["refused_count"] == 0
+        assert self.call_api("POST", "/v1/transfers", dict(transfers=transfers), token)["refused_count"] == 0
 
     def now(self):
         """The present cursor, by the guide's command."""

@@ -12,12 +12,25 @@ use jangbu_ledger::{
 use crate::text;
 
 /// A row of a table.
-pub trait Record: Clone + Default + Send + Sync + 'static {
+pub trait Row: Clone + Send + Sync + 'static {
     const TABLE: &'static str;
     const COLUMNS: &'static [Column<Self>];
     /// The text columns follow the numeric `COLUMNS`.
     const TEXT_COLUMNS: &'static [TextColumn<Self>];
 
+    fn column_names() -> Vec<&'static str> {
+        let texts = Self::TEXT_COLUMNS.iter().map(|column| column.name);
+        Self::COLUMNS.iter().map(|column| column.name).chain(texts).collect()
+    }
+
+    /// Returns whether the row's amount is written as a negative number. Its column returns the absolute value.
+    fn has_negative_amount(&self) -> bool {
+        false
+    }
+}
+
+/// A row that an import reads back.
+pub trait Record: Row + Default {
     /// Sets the record's text from the cells of its row. All other fields are set already.
     fn set_text(&mut self, numbers: &[u128], texts: &[String]) -> Result<(), Invalid>;
 
@@ -34,11 +47,6 @@ pub trait Record: Clone + Default + Send + Sync + 'static {
         record.set_text(numbers, texts)?;
         Ok(record)
     }
-
-    fn column_names() -> Vec<&'static str> {
-        let texts = Self::TEXT_COLUMNS.iter().map(|column| column.name);
-        Self::COLUMNS.iter().map(|column| column.name).chain(texts).collect()
-    }
 }
 
 /// A field of a record, as a number of up to 128 bits.
@@ -48,6 +56,13 @@ pub struct Column<R: 'static> {
     pub get: fn(&R) -> u128,
     /// Sets the field to a number of at most `kind.max()`. Fails if the field doesn't fit the record's flags.
     set: fn(&mut R, u128) -> Result<(), Invalid>,
+}
+
+impl<R> Column<R> {
+    /// Defines a column that sets no field when it is read.
+    pub(super) const fn derived(name: &'static str, kind: Kind, get: fn(&R) -> u128) -> Column<R> {
+        Column { name, kind, get, set: |_, _| Ok(()) }
+    }
 }
 
 /// A field of a record that is text.
@@ -67,6 +82,10 @@ pub enum Kind {
     Number(u32),
     /// A set of flags in 16 bits, which is written as their names.
     Flags(Names),
+    /// A time in nanoseconds since 1970, which is written as a timestamp, rounded down to microseconds.
+    Time,
+    /// A number that is 1 for true and 0 for false.
+    Boolean,
 }
 
 /// The conversions between the bits of flags and their names, joined by `|`.
@@ -82,6 +101,8 @@ impl Kind {
             Kind::Id | Kind::Amount => u128::MAX,
             Kind::Number(bits) => (1 << bits) - 1,
             Kind::Flags(_) => u128::from(u16::MAX),
+            Kind::Time => u128::from(u64::MAX),
+            Kind::Boolean => 1,
         }
     }
 }
@@ -134,7 +155,7 @@ macro_rules! column {
     };
 }
 
-impl Record for Account {
+impl Row for Account {
     const TABLE: &'static str = "accounts";
     const COLUMNS: &'static [Column<Account>] = &[
         column!(id, Kind::Id, AccountId),
@@ -156,14 +177,16 @@ impl Record for Account {
         TextColumn { name: "reference", get: |row| row.text.reference().into() },
         TextColumn { name: "memo", get: |row| row.text.memo().into() },
     ];
+}
 
+impl Record for Account {
     fn set_text(&mut self, _: &[u128], texts: &[String]) -> Result<(), Invalid> {
         self.text = Text::new(&texts[0], &texts[1])?;
         Ok(())
     }
 }
 
-impl Record for Transfer {
+impl Row for Transfer {
     const TABLE: &'static str = "transfers";
     const COLUMNS: &'static [Column<Transfer>] = &[
         column!(id, Kind::Id, TransferId),
@@ -219,19 +242,20 @@ impl Record for Transfer {
                 row.set_shared_fields(SharedFields { closed_until, ..row.shared_fields() })
             },
         },
-        leg_column("effective_at", 64, |row| row.effective_at().into()),
-        leg_column("leg_index", 8, |row| row.text.leg().map_or(0, |leg| leg.index.into())),
-        leg_column("leg_count", 8, |row| row.text.leg().map_or(0, |leg| leg.count.into())),
+        // `set_text` builds the leg from all its cells at once.
+        Column::derived("effective_at", Kind::Number(64), |row| row.effective_at().into()),
+        Column::derived("leg_index", Kind::Number(8), |row| row.text.leg().map_or(0, |leg| leg.index.into())),
+        Column::derived("leg_count", Kind::Number(8), |row| row.text.leg().map_or(0, |leg| leg.count.into())),
     ];
 
     const TEXT_COLUMNS: &'static [TextColumn<Transfer>] = &[
         TextColumn { name: "reference", get: |row| row.text.reference().into() },
         TextColumn { name: "memo", get: |row| row.text.memo().into() },
-        TextColumn { name: "transaction_id", get: |row| leg_text(row, |leg| leg.transaction_id.as_str()) },
-        TextColumn { name: "step", get: |row| leg_text(row, |leg| leg.step.name()) },
-        TextColumn { name: "refund_id", get: |row| leg_text(row, |leg| leg.refund_id.as_str()) },
-        TextColumn { name: "item", get: |row| leg_text(row, |leg| leg.item.as_str()) },
-        TextColumn { name: "role", get: |row| leg_text(row, |leg| leg.role.name()) },
+        TextColumn { name: "transaction_id", get: |row| leg_text(&row.text, |leg| leg.transaction_id.as_str()) },
+        TextColumn { name: "step", get: |row| leg_text(&row.text, |leg| leg.step.name()) },
+        TextColumn { name: "refund_id", get: |row| leg_text(&row.text, |leg| leg.refund_id.as_str()) },
+        TextColumn { name: "item", get: |row| leg_text(&row.text, |leg| leg.item.as_str()) },
+        TextColumn { name: "role", get: |row| leg_text(&row.text, |leg| leg.role.name()) },
         TextColumn {
             name: "fingerprint",
             get: |row| match row.text.leg().and_then(|leg| leg.fingerprint) {
@@ -240,7 +264,9 @@ impl Record for Transfer {
             },
         },
     ];
+}
 
+impl Record for Transfer {
     fn set_text(&mut self, numbers: &[u128], texts: &[String]) -> Result<(), Invalid> {
         self.text = Text::new(&texts[0], &texts[1])?;
 
@@ -253,14 +279,9 @@ impl Record for Transfer {
     }
 }
 
-/// Defines a numeric column of a leg. It sets nothing, because `set_text` builds the leg from all its cells at once.
-const fn leg_column(name: &'static str, bits: u32, get: fn(&Transfer) -> u128) -> Column<Transfer> {
-    Column { name, kind: Kind::Number(bits), get, set: |_, _| Ok(()) }
-}
-
 /// Returns a field of a leg, or empty text if the transfer is no leg.
-fn leg_text(row: &Transfer, field: fn(&Leg) -> &str) -> Cow<'_, str> {
-    row.text.leg().map_or("", field).into()
+pub(super) fn leg_text(text: &Text, field: fn(&Leg) -> &str) -> Cow<'_, str> {
+    text.leg().map_or("", field).into()
 }
 
 /// Returns the leg that the cells of a transfer with this timestamp describe, or `None` for a plain transfer.
@@ -302,12 +323,14 @@ pub(crate) fn limit_in_cell(cell: u128, flags: TransferFlags) -> Option<Amount> 
     if cell == 0 && !flags.contains(TransferFlags::SETTING_LIMIT) { None } else { Some(Amount(cell)) }
 }
 
-impl Record for Expiry {
+impl Row for Expiry {
     const TABLE: &'static str = "expiries";
     const COLUMNS: &'static [Column<Expiry>] =
         &[column!(pending_id, Kind::Id, TransferId), column!(timestamp, Kind::Number(64))];
     const TEXT_COLUMNS: &'static [TextColumn<Expiry>] = &[];
+}
 
+impl Record for Expiry {
     fn set_text(&mut self, _: &[u128], _: &[String]) -> Result<(), Invalid> {
         Ok(())
     }

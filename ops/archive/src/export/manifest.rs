@@ -24,7 +24,7 @@ use crate::{
 
 pub const FILE_NAME: &str = "manifest.json";
 
-pub const FORMAT_VERSION: u32 = 4;
+pub const FORMAT_VERSION: u32 = 5;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {

@@ -18,7 +18,7 @@ use std::{
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use super::columns::Record;
+use super::columns::Row;
 use crate::{
     failure::{During as _, Failure, Kind},
     text,
@@ -43,11 +43,11 @@ impl Format {
     }
 
     /// Returns the name of the file that holds the table of `R`, such as `accounts.csv`.
-    pub fn file_of<R: Record>(self) -> String {
+    pub fn file_of<R: Row>(self) -> String {
         format!("{}.{}", R::TABLE, self.name())
     }
 
-    pub fn create<R: Record>(self, directory: &Path) -> Result<Box<dyn Sink<R>>, Failure> {
+    pub fn create<R: Row>(self, directory: &Path) -> Result<Box<dyn Sink<R>>, Failure> {
         let output = Output::create(directory.join(self.file_of::<R>()))?;
         Ok(match self {
             Format::Csv => Box::new(csv::Writer::new::<R>(output)?),
@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
     use crate::export::columns::{
-        Expiry, Kind as ColumnKind,
+        Expiry, Kind as ColumnKind, Record,
         tests::{filled, record_of},
     };
 
@@ -205,7 +205,7 @@ mod tests {
             for (column, (name, field)) in R::COLUMNS.iter().zip(row.get_column_iter()) {
                 assert_eq!(column.name, name);
                 let number = match (column.kind, field) {
-                    (ColumnKind::Id, Field::Bytes(bytes)) => wide(bytes.data()),
+                    (ColumnKind::Id, Field::Str(digits)) => digits.parse().unwrap(),
                     (ColumnKind::Amount, Field::Decimal(decimal)) => wide(decimal.data()),
                     (ColumnKind::Number(64), Field::ULong(number)) => (*number).into(),
                     (ColumnKind::Number(32), Field::UInt(number)) => (*number).into(),
@@ -219,6 +219,7 @@ mod tests {
             assert!(row.get_column_iter().map(|(name, _)| name.as_str()).eq(R::column_names()));
             let texts = row.get_column_iter().skip(R::COLUMNS.len()).map(|(name, field)| match field {
                 Field::Str(text) => text.clone(),
+                Field::Null => String::new(),
                 field => panic!("{name}: {field:?}"),
             });
             R::from_cells(&numbers, &Vec::from_iter(texts)).unwrap()

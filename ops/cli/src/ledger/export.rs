@@ -1,4 +1,4 @@
-//! `jangbu export`: writes accounts, transfers and expiries as of one log entry, as CSV or Parquet.
+//! `jangbu export`: writes accounts, transfers, expiries and postings as of one log entry, as CSV or Parquet.
 //!
 //! ```text
 //!     state_copy           a snapshot of the cluster, or a backup  ──►  a copy of the state as of one entry
@@ -28,8 +28,9 @@ use std::{
 
 use clap::Args;
 use jangbu_archive::export::{
-    columns::{Expiry, Record},
+    columns::{Expiry, Row as _},
     manifest::{self, Manifest, Sums, Tally},
+    postings::PostingRow,
     table::{Format, Sink, Written},
 };
 use jangbu_ledger::{Account, Digest, EventNumber, Transfer};
@@ -61,8 +62,9 @@ use crate::{
   # imports a CSV export into an empty cluster
   jangbu import books --format export
 
-Writes accounts, transfers, expiries and manifest.json. Needs the role operator for all ledgers, and disk space beside OUT for a
-copy of the state. An interrupted export leaves nothing.")]
+Writes accounts, transfers, expiries, postings and manifest.json. For totals, add up postings: transfers also has holds
+and voids. Needs the role operator for all ledgers, and disk space beside OUT for a copy of the state. An interrupted
+export leaves nothing.")]
 pub struct Arguments {
     /// The directory to write. It must not exist, or be empty; it can't be a link or a mount point.
     #[arg(value_name = "OUT")]
@@ -198,7 +200,7 @@ impl Work {
 /// Removes what a killed export has left. Fails if there is anything else.
 fn clear(directory: &Path) -> Result<(), Failure> {
     let failed = || directory.display().to_string();
-    let tables = [Account::TABLE, Transfer::TABLE, Expiry::TABLE];
+    let tables = [Account::TABLE, Transfer::TABLE, Expiry::TABLE, PostingRow::TABLE];
     let is_table = |name: &str| {
         let named = |format: &Format| tables.iter().any(|table| name == format!("{table}.{}", format.name()));
         Format::ALL.iter().any(named)
@@ -228,7 +230,7 @@ fn write(
     let mut copying = Copying { contents, ended, tally: Tally::default(), digest: Digest::EMPTY };
     let mut manifest = outline(contents, cluster_id, format);
     manifest.files.push(copying.accounts(format.create::<Account>(directory)?)?);
-    manifest.files.extend(copying.events(format.create::<Transfer>(directory)?, format.create::<Expiry>(directory)?)?);
+    manifest.files.extend(copying.events(format, directory)?);
     copying.check_digest()?;
     manifest.pendings_expiring_count = contents.pendings_expiring().map_err(unreadable)?;
     manifest.sums = copying.tally.finish();
@@ -288,31 +290,33 @@ impl Copying<'_> {
         }
     }
 
-    /// Writes each event to the table of transfers or of expiries, and adds it to the digest and the sums.
-    fn events(
-        &mut self,
-        mut transfers: Box<dyn Sink<Transfer>>,
-        mut expiries: Box<dyn Sink<Expiry>>,
-    ) -> Result<[Written; 2], Failure> {
+    /// Writes each event as a transfer with its postings, or as an expiry, and adds it to the digest and the sums.
+    fn events(&mut self, format: Format, directory: &Path) -> Result<[Written; 3], Failure> {
+        let mut transfers = format.create::<Transfer>(directory)?;
+        let mut expiries = format.create::<Expiry>(directory)?;
+        let mut postings = format.create::<PostingRow>(directory)?;
         let bar = progress::bar("events", self.contents.events_count());
         let mut next = 0;
         loop {
             let events = self.contents.events(EventNumber(next)).map_err(unreadable)?;
             if events.is_empty() {
                 bar.finish_and_clear();
-                return Ok([transfers.finish()?, expiries.finish()?]);
+                return Ok([transfers.finish()?, expiries.finish()?, postings.finish()?]);
             }
             for event in &events {
                 self.digest.add_event(EventNumber(next), event);
-                next += 1;
                 if event.kind.records_transfer() {
                     self.tally.transfer(&event.transfer);
                     transfers.push(&event.transfer)?;
+                    for posting in PostingRow::of(next, &event.transfer) {
+                        postings.push(&posting)?;
+                    }
                 } else {
                     let expiry = Expiry { pending_id: event.transfer.id, timestamp: event.timestamp };
                     self.tally.expiry(&expiry);
                     expiries.push(&expiry)?;
                 }
+                next += 1;
             }
             bar.inc(events.len() as u64);
             self.check_interruption()?;

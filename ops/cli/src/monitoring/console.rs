@@ -1,13 +1,16 @@
 //! `jangbu console`: web pages that show the cluster and its books. They change nothing.
 //!
 //! ```text
-//!     routes     a browser's request, checked ──► a page, or JSON
-//!     problem    the error that a browser gets
-//!     viewers    whose credentials a browser uses, and the connections that they open
-//!     cluster    the status screen: the samples of `jangbu top`, and the problems
-//!     ledger     accounts, statements, transfers, change events
-//!     names      currencies and names, from a file
-//!     assets     the pages themselves (web/), compressed
+//!     routes        a browser's request, checked ──► a page, or JSON
+//!     problem       the error that a browser gets
+//!     viewers       whose credentials a browser uses, and the connections that they open
+//!     cluster       the status screen: the samples of `jangbu top`, and the problems
+//!     ledger        accounts, statements, transfers, change events
+//!     transaction   a transaction with its steps
+//!     lists         the search, the list of accounts, the trial balance
+//!     parties       the references of the accounts that a response names
+//!     names         currencies and names, from a file
+//!     assets        the pages themselves (web/), compressed
 //! ```
 //!
 //! Invariants
@@ -21,8 +24,10 @@ pub mod cluster;
 pub mod ledger;
 pub mod lists;
 pub mod names;
+mod parties;
 mod problem;
 pub mod routes;
+mod transaction;
 pub mod viewers;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};

@@ -18,6 +18,11 @@ export const POINTS = "501";
 /** A wallet that is overdrawn and frozen, and a shop that has refunded to it. */
 export const FROZEN = "601";
 export const SHOP = "602";
+/** The accounts of a ride. The driver's reference imitates the name of `CASH`. */
+export const RIDE = { rider: "611", promo: "612", clearing: "613", driver: "614", fees: "615" };
+/** A ledger that the names file doesn't list, and the reference of an account in it. */
+export const UNNAMED_LEDGER = 33;
+export const SECRET = "secret:1";
 /** Text that would be markup, a formula, or part of an address if it weren't escaped. */
 export const MARKUP = '<img src=x onerror="alert(1)">';
 export const FORMULA = '=HYPERLINK("x");@A1';
@@ -49,10 +54,14 @@ decimals = 2
 2 = "Subsidy"
 3 = "Payment"
 4 = "Reservation"
+5 = "Commission"
+6 = "Earnings"
 
 [accounts]
 1 = "Cash in trust"
 2 = "Subsidy 2026"
+613 = "Clearing"
+615 = "Platform fees"
 1001 = "망원시장 과일가게"
 1002 = "통인시장, 기름떡볶이"
 1011 = "=1+1"
@@ -96,6 +105,66 @@ async function create(call, what, events) {
       throw new Error(`${what}: ${answer.status} ${answer.detail ?? ""} ${JSON.stringify(refused)}`);
     }
   }
+}
+
+/** Books a transaction in each state, and an order that consists of plain chains. */
+async function bookOrders(call) {
+  const { rider, promo, clearing, driver, fees } = RIDE;
+  const account = (id, reference, ledger = 410) => ({ id, ledger, code: 10, reference });
+  await create(call, "accounts", [
+    account(rider, "rider:1"),
+    account(promo, "promo:1"),
+    account(clearing, "clearing"),
+    account(driver, "Cash in trust"),
+    account(fees, "fees"),
+    account("621", SECRET, UNNAMED_LEDGER),
+    account("622", "", UNNAMED_LEDGER),
+  ]);
+  const step = async (path, body, { ledger = 410, status = 201 } = {}) => {
+    const answer = await call("PUT", `/v1/ledgers/${ledger}/transactions/${path}`, body);
+    if (![status, "created"].includes(answer.status)) throw new Error(`${path}: ${JSON.stringify(answer)}`);
+  };
+  const item = (name, amount, from, to) => ({ name, amount, code: 3, sources: [{ account_id: from }], to });
+  await step("elsewhere", { items: [item("", "5", "621", "622")] }, { ledger: UNNAMED_LEDGER });
+  await step("twice", { items: [item("", "1250", POINTS, "502")] }, { ledger: 900 });
+
+  // Its steps fill more than one page.
+  const manySplits = Array(63).fill({ account_id: fees, amount: "100", code: 5 });
+  await step("long", { items: [{ ...item("", "6300", promo, clearing), splits: manySplits }] });
+  for (let refund = 0; refund < 16; refund++) await step(`long/refunds/${refund}`, { items: [{ amount: "63" }] });
+
+  const fare = item("fare", "20000", rider, clearing);
+  const sources = [{ account_id: promo, max: "3000" }, { account_id: rider }];
+  const splits = [
+    { account_id: fees, share: "1/5", code: 5 },
+    { account_id: driver, rest: true, code: 6 },
+  ];
+  await step("ride:17", { hold: {}, items: [{ ...fare, sources }, item("toll", "4000", rider, driver)] });
+  await step("ride:17/capture", {
+    reference: "receipt 17",
+    items: [{ ...fare, amount: "21500", splits }, { name: "toll", amount: "0" }, item("tip", "2000", rider, driver)],
+  });
+  await step("ride:17/refunds/case-4", { memo: "Detour", items: [{ name: "fare", amount: "7000" }] });
+  await step("twice", { hold: { timeout: 86_400 }, items: [fare] });
+  await step("expired", { hold: { timeout: 1 }, items: [fare] });
+  await step("voided", { hold: {}, items: [fare] });
+  await step("voided/void", {});
+  await step("overtaken/void", {});
+  await step("refused", { items: [item("fare", "5", "621", clearing)] }, { status: 422 });
+
+  const reference = "R-1";
+  const transfer = (id, from, to, amount, code, flags) => {
+    return { id, debit_account_id: from, credit_account_id: to, amount, ledger: 410, code, flags, reference };
+  };
+  await create(call, "transfers", [
+    transfer("111", rider, clearing, "9000", 3, ["pending"]),
+    // The search must find a post and a refund that lack the reference.
+    { id: "112", pending_id: "111", amount: "8000", flags: ["post_pending_transfer", "linked"] },
+    transfer("113", clearing, fees, "1600", 5, ["linked"]),
+    transfer("114", clearing, driver, "6400", 6, []),
+    { id: "115", original_id: "114", amount: "500", flags: ["refund", "linked"], reference },
+    { id: "116", original_id: "112", amount: "500", flags: ["refund"] },
+  ]);
 }
 
 /** Makes the books. Returns the transfers that the test looks at, by name. */
@@ -182,6 +251,7 @@ export async function fill(cluster) {
     order(94, { debit_account_id: SHOP, credit_account_id: CASH, amount: "1000", flags: ["pending"], reference: "4711" }),
   ]);
   await create(controller, "transfers", [control(95, { flags: ["freezing"], memo: "Reported stolen" })]);
+  await bookOrders(call);
   const payout = (id, amount, flags) => order(id, { debit_account_id: SHOP, credit_account_id: CASH, amount, flags });
   // Nodes remember the reasons of 100,000 refusals, so that of the first one is forgotten.
   const tooMuch = { amount: "99000000", code: 3 };

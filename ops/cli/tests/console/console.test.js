@@ -24,8 +24,11 @@ import {
   NAMES,
   ORDER,
   POINTS,
+  RIDE,
+  SECRET,
   SHOP,
   SUBSIDY,
+  UNNAMED_LEDGER,
   wallet,
 } from "./books.js";
 
@@ -160,6 +163,7 @@ function screens() {
     ["transfer-freeze", `transfers/${known.freeze}`, "details"],
     ["chain-refused", `transfers/${known.refusedLeg}`, "chain.refused"],
     ["reference", `find/${encodeURIComponent(ORDER)}`, "refund"],
+    ["transaction", "transactions/410/ride:17", "sum.refundable"],
     ["accounts", "accounts", "more"],
     ["nothing", `find/${known.neverSent}`, "find.nothing"],
     ["find", "find/", "find.how"],
@@ -422,14 +426,137 @@ test("a reference finds its accounts and transfers, and a refund leads to its pa
   await see("통인시장");
   assert.equal(await page.locator("main li").count(), 2, "each name that has this part");
   await search(page, ORDER);
-  await page.locator("table.transfers").waitFor();
-  assert.equal(await page.locator("table.transfers tbody tr").count(), 2);
+  await page.locator(".booking").first().waitFor();
+  assert.equal(await page.locator(".booking li").count(), 2);
   await page.locator(`a[href="/transfers/${known.refund}"]`).click();
   await see(words["fate.refund"]);
   assert.equal(await page.getByText(words.held_before).count(), 0, "its original is no hold");
   await page.locator(`a[href="/transfers/${known.refunded}"]`).click();
   await see(words["refunds.sum"].replace("{sum}", "5,000").replace("{rest}", "15,000"));
   assert.equal(await page.locator(`table.refunds a[href="/transfers/${known.refund}"]`).count(), 1);
+  await end();
+});
+
+/** Waits for the elements, and returns the text of each on one line. */
+async function lines(page, selector) {
+  await page.locator(selector).first().waitFor();
+  const found = await page.locator(selector).allInnerTexts();
+  return found.map((text) => text.replace(/\s+/g, " ").trim());
+}
+
+test("an order's number leads to who got how much, and to what can still be refunded", async () => {
+  const { page, words, visit, end } = await open(await serve("--port", "0"));
+  await visit("find/");
+  await search(page, "ride:17");
+  assert.equal(await fact(page, words["sum.refundable"]), "16500");
+  assert.deepEqual(await lines(page, ".received tbody tr"), [
+    "Cash in trust 19,200 5,600 13,600",
+    "Platform fees 4,300 1,400 2,900",
+  ]);
+  assert.deepEqual(await lines(page, ".received .reference"), ["Cash in trust"], "a reference is marked, a name isn't");
+  assert.deepEqual(await lines(page, ".paid tbody tr"), ["rider:1 20,500 7,000 13,500", "promo:1 3,000 – 3,000"]);
+  assert.deepEqual(await lines(page, ".items tbody tr"), [
+    "fare 21,500 7,000 14,500",
+    "toll 0 – 0",
+    "tip 2,000 – 2,000",
+  ]);
+  assert.deepEqual(await lines(page, ".total"), [
+    "Total held 24,000 KRW",
+    "Total paid 23,500 KRW",
+    "Total refunded 7,000 KRW",
+  ]);
+  assert.deepEqual(await lines(page, ".tag"), ["hold", "hold", "hold", "released"]);
+
+  await visit("find/long");
+  assert.deepEqual(await lines(page, ".received tbody tr"), ["Platform fees 6,300 1,008 5,292"], "all pages count");
+  await end();
+});
+
+test("a statement, a leg and a step's reference lead to the transaction", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit(`accounts/${RIDE.driver}`);
+  assert.deepEqual(await lines(page, ".statement .reference"), ["rider:1"]);
+  const tip = (await saved(page, words)).rows.find((row) => row[3] === RIDE.rider);
+  assert.deepEqual([tip[4], ...tip.slice(-2)], ["", "rider:1", "ride:17"], "a reference is no name in the file");
+  const link = page.getByRole("link", { name: "ride:17" }).first();
+  await link.click();
+  await page.locator(".booking").getByRole("link", { name: "Commission" }).first().click();
+  await link.click();
+  await see(words["sum.refundable"]);
+  await visit("find/receipt 17");
+  await page.waitForURL("**/transactions/410/ride:17");
+  await end();
+});
+
+test("a transaction that has moved no money says so", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const [id, key] of [
+    ["twice", "transaction.held"],
+    ["expired", "transaction.expired"],
+    ["voided", "transaction.voided"],
+    ["overtaken", "transaction.voided_first"],
+    ["refused", "refusal.account_not_found"],
+    ["never-sent", "transaction.absent"],
+  ]) {
+    await visit(`transactions/410/${id}`);
+    await see(words[key]);
+    assert.equal(await page.locator(".shares, .moved").or(page.getByText(words["sum.refundable"])).count(), 0, id);
+  }
+  await end();
+});
+
+test("a transaction is found in each named ledger, and in a ledger that the user gives", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/twice");
+  assert.deepEqual(await lines(page, ".transactions td.number"), ["–", "12.50 points"]);
+  await search(page, "elsewhere");
+  await see(words["find.nothing"]);
+  await page.getByLabel(words.ledger).fill(String(UNNAMED_LEDGER));
+  await page.keyboard.press("Enter");
+  await see(SECRET);
+  await end();
+});
+
+test("the transfers of a reference are grouped by chain, and money that passes through counts once", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  await visit("find/R-1");
+  assert.deepEqual(await lines(page, ".total"), [words["total.none"], "Total 8,000 KRW", "Total refunded 500 KRW"]);
+  assert.deepEqual(await lines(page, ".paid tbody tr"), ["rider:1 8,000 500 7,500"]);
+  await see("Refund: Earnings");
+  await end();
+});
+
+test("nodes with the same problem make one notice", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"));
+  const filling = (node, detail) => ({ kind: "disk_filling", page: "JangbuDiskFilling", node, detail });
+  const wrong = [filling("1", "12"), filling("2", "9"), filling("3", "14")];
+  await page.route("**/api/status", async (route) => {
+    const status = await (await route.fetch()).json();
+    await route.fulfill({ json: { ...status, wrong } });
+  });
+  await visit("");
+  assert.deepEqual(await lines(page, ".problem h2"), [
+    "The disks of nodes 1, 2, 3 are filling up: 9 % are free on the fullest",
+  ]);
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+  await end();
+});
+
+test("the minimum amount of events may have its ledger's decimals, and a wrong filter is explained", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  const set = async (key, text) => {
+    await page.getByLabel(words[key]).fill(text);
+    await page.keyboard.press("Tab");
+  };
+  await visit("events");
+  await set("amount_min", "12.5");
+  await page.getByRole("button", { name: words.watch }).click();
+  await see("“12.5” is no whole number");
+  await Promise.all([page.waitForRequest(/ledger=900&amount=1250\b/), set("ledger", "900")]);
+  await set("amount_min", "12.505");
+  await see("which has 2 decimal places");
+  await set("account", "nobody");
+  await see("“nobody” is neither an id nor a name");
   await end();
 });
 
@@ -629,6 +756,18 @@ test("a token decides what a team's browser sees", async () => {
   const lowercase = await fetch(`${address}api/session`, { headers: { authorization: `bearer ${clerkToken}` } });
   assert.equal(lowercase.status, 200, await lowercase.text());
 
+  const asClerk = async (path) => {
+    const response = await fetch(`${address}api/${path}`, { headers: { authorization: `Bearer ${clerkToken}` } });
+    return response.json();
+  };
+  assert.deepEqual(await asClerk("ledgers/900/transaction?id=twice"), await asClerk("ledgers/410/transaction?id=none"));
+  assert.deepEqual(
+    await asClerk(`references?reference=elsewhere&ledger=${UNNAMED_LEDGER}`),
+    await asClerk("references?reference=none"),
+  );
+  const { refusal } = await asClerk("ledgers/410/transaction?id=refused");
+  assert.deepEqual([refusal.account_id, refusal.account_reference], ["621", undefined], "it is of another ledger");
+
   const clerk = await open(address);
   const enter = async ({ page, words }, text) => {
     await page.getByLabel(words["token.label"], { exact: true }).fill(text);
@@ -653,6 +792,8 @@ test("a token decides what a team's browser sees", async () => {
   await search(clerk.page, POINTS);
   await clerk.see(clerk.words["find.hidden"]);
   assert.equal(await clerk.page.locator(".note.bad").count(), 0);
+  await search(clerk.page, "twice");
+  await clerk.page.waitForURL("**/transactions/410/twice");
   await search(clerk.page, "shop:602");
   await clerk.page.waitForURL(`**/accounts/${SHOP}`);
   await search(clerk.page, known.refusedLeg);

@@ -26,7 +26,7 @@ mod step;
 use std::{collections::BTreeSet, path::Path, time::Instant};
 
 use jangbu_archive::export::{
-    columns::{Expiry, Record},
+    columns::{Expiry, Record, Row as _},
     manifest::{Manifest, Sums, Tally},
     table::{self, Format, csv},
 };

@@ -1,5 +1,5 @@
 //! Writes and reads exported tables as CSV: a header line, numbers in decimal, flags by name joined by `|`,
-//! text as `text::csv_cell` escapes it.
+//! times as RFC 3339 in UTC, text as `text::csv_cell` escapes it.
 
 use std::{
     fmt::Write as _,
@@ -7,14 +7,16 @@ use std::{
     io::Write as _,
     marker::PhantomData,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use csv::{ByteRecord, ReaderBuilder};
 use jangbu_ledger::Invalid;
+use time::{OffsetDateTime, macros::format_description};
 
 use super::{Format, Output, Sink, Written, malformed};
 use crate::{
-    export::columns::{Kind, Record},
+    export::columns::{Kind, Record, Row},
     failure::Failure,
     text,
 };
@@ -26,7 +28,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub fn new<R: Record>(output: Output) -> Result<Writer, Failure> {
+    pub fn new<R: Row>(output: Output) -> Result<Writer, Failure> {
         let mut writer = Writer { output, line: String::new(), rows_count: 0 };
         writer.line = R::column_names().join(",");
         writer.write_line()?;
@@ -42,7 +44,7 @@ impl Writer {
     }
 }
 
-impl<R: Record> Sink<R> for Writer {
+impl<R: Row> Sink<R> for Writer {
     /// Writes a row as one line: its numeric columns, and then its texts.
     fn push(&mut self, row: &R) -> Result<(), Failure> {
         for (index, column) in R::COLUMNS.iter().enumerate() {
@@ -54,6 +56,9 @@ impl<R: Record> Sink<R> for Writer {
             let _ = match (column.kind, u64::try_from(number)) {
                 (Kind::Flags(_), Ok(0)) => Ok(()),
                 (Kind::Flags(names), _) => self.line.write_str(&(names.to_text)(number)),
+                (Kind::Time, _) => self.line.write_str(&time_text(number as u64)),
+                (Kind::Boolean, _) => write!(self.line, "{}", number != 0),
+                (Kind::Amount, _) if row.has_negative_amount() => write!(self.line, "-{number}"),
                 (_, Ok(small)) => write!(self.line, "{small}"),
                 (_, Err(_)) => write!(self.line, "{number}"),
             };
@@ -69,6 +74,13 @@ impl<R: Record> Sink<R> for Writer {
     fn finish(self: Box<Self>) -> Result<Written, Failure> {
         self.output.finish(self.rows_count)
     }
+}
+
+/// Formats a time with exactly six decimals, so that the texts sort as the times do.
+fn time_text(nanoseconds: u64) -> String {
+    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
+    let time = OffsetDateTime::UNIX_EPOCH + Duration::from_nanos(nanoseconds);
+    time.format(format).expect("a time has all parts of the format")
 }
 
 /// An iterator over the rows of an exported table.

@@ -2,14 +2,15 @@
 //!
 //! | kind | physical | logical |
 //! |---|---|---|
-//! | id, `user_data_128`, a transfer's limit | FIXED_LEN_BYTE_ARRAY(16), big-endian | none: bytes, which sort as the numbers do |
+//! | id, `user_data_128`, a transfer's limit | BYTE_ARRAY | STRING: decimal digits |
 //! | amount | FIXED_LEN_BYTE_ARRAY(16), big-endian | DECIMAL(38, 0) |
 //! | number | INT64, INT32 | INTEGER(64, 32, 16 or 8 bits, unsigned) |
 //! | flags | BYTE_ARRAY | STRING: the names, joined by a bar |
-//! | text | BYTE_ARRAY | STRING, not escaped; empty if there is none |
+//! | text | BYTE_ARRAY | STRING, not escaped; null if there is none |
+//! | time | INT64 | TIMESTAMP(microseconds, UTC) |
+//! | boolean | BOOLEAN | none |
 //!
-//! Timestamps are numbers (nanoseconds since 1970), because a reader that keeps timestamps in microseconds would give
-//! two events the same time.
+//! Every table has its times as numbers (nanoseconds since 1970), because two events can have the same microsecond.
 //!
 //! Invariants
 //! * An amount of more than 38 digits is refused, as no reader's decimal holds it; CSV does.
@@ -17,11 +18,13 @@
 //! Not here: reading. The library trusts what a file says of itself, which an untrusted file can abuse. Exports
 //! are imported as CSV.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use parquet::{
     basic::Compression,
-    data_type::{ByteArray, ByteArrayType, DataType, FixedLenByteArray, FixedLenByteArrayType, Int32Type, Int64Type},
+    data_type::{
+        BoolType, ByteArray, ByteArrayType, DataType, FixedLenByteArray, FixedLenByteArrayType, Int32Type, Int64Type,
+    },
     errors::ParquetError,
     file::{
         properties::WriterProperties,
@@ -32,7 +35,7 @@ use parquet::{
 
 use super::{Output, Sink, Written};
 use crate::{
-    export::columns::{Column, Kind, Record},
+    export::columns::{Column, Kind, Row},
     failure::Failure,
 };
 
@@ -44,23 +47,24 @@ const ROWS_PER_GROUP: usize = 131_072;
 const AMOUNT_MAX: u128 = 10u128.pow(38) - 1;
 
 /// Returns the Parquet schema of the table of `R`.
-fn schema<R: Record>() -> Result<Arc<Type>, ParquetError> {
+fn schema<R: Row>() -> Result<Arc<Type>, ParquetError> {
     let column = |column: &Column<R>| {
         let (physical, logical) = match column.kind {
-            Kind::Id => ("fixed_len_byte_array(16)", String::new()),
             Kind::Amount => ("fixed_len_byte_array(16)", " (DECIMAL(38,0))".into()),
             Kind::Number(64) => ("int64", " (INTEGER(64,false))".into()),
             Kind::Number(bits) => ("int32", format!(" (INTEGER({bits},false))")),
-            Kind::Flags(_) => ("binary", " (STRING)".into()),
+            Kind::Id | Kind::Flags(_) => ("binary", " (STRING)".into()),
+            Kind::Time => ("int64", " (TIMESTAMP(MICROS,true))".into()),
+            Kind::Boolean => ("boolean", String::new()),
         };
         format!("required {physical} {}{logical};", column.name)
     };
-    let texts = R::TEXT_COLUMNS.iter().map(|column| format!("required binary {} (STRING);", column.name));
+    let texts = R::TEXT_COLUMNS.iter().map(|column| format!("optional binary {} (STRING);", column.name));
     let columns: Vec<String> = R::COLUMNS.iter().map(column).chain(texts).collect();
     parse_message_type(&format!("message {} {{ {} }}", R::TABLE, columns.join(" "))).map(Arc::new)
 }
 
-pub struct Writer<R: Record> {
+pub struct Writer<R: Row> {
     file: SerializedFileWriter<Output>,
     /// The rows that are buffered for the next row group.
     group: Vec<R>,
@@ -68,7 +72,7 @@ pub struct Writer<R: Record> {
     rows_count: u64,
 }
 
-impl<R: Record> Writer<R> {
+impl<R: Row> Writer<R> {
     pub fn new(output: Output) -> Result<Writer<R>, Failure> {
         let properties = WriterProperties::builder()
             .set_compression(Compression::SNAPPY)
@@ -89,7 +93,7 @@ impl<R: Record> Writer<R> {
     }
 }
 
-impl<R: Record> Sink<R> for Writer<R> {
+impl<R: Row> Sink<R> for Writer<R> {
     /// Buffers a row, and writes the row group once it is full. Refuses an amount of more than 38 digits.
     fn push(&mut self, row: &R) -> Result<(), Failure> {
         let too_large = |column: &&Column<R>| matches!(column.kind, Kind::Amount) && (column.get)(row) > AMOUNT_MAX;
@@ -119,7 +123,7 @@ impl<R: Record> Sink<R> for Writer<R> {
     }
 }
 
-fn write_row_group<R: Record>(file: &mut SerializedFileWriter<Output>, rows: &[R]) -> Result<(), ParquetError> {
+fn write_row_group<R: Row>(file: &mut SerializedFileWriter<Output>, rows: &[R]) -> Result<(), ParquetError> {
     let mut group = file.next_row_group()?;
     for column_index in 0..R::COLUMNS.len() + R::TEXT_COLUMNS.len() {
         let mut writer = group.next_column()?.ok_or_else(|| ParquetError::General("a column is missing".into()))?;
@@ -131,21 +135,25 @@ fn write_row_group<R: Record>(file: &mut SerializedFileWriter<Output>, rows: &[R
 }
 
 /// Writes one column of all `rows`. `column_index` counts the numeric columns first, and then the text columns.
-fn write_column<R: Record>(
+fn write_column<R: Row>(
     writer: &mut SerializedColumnWriter<'_>,
     column_index: usize,
     rows: &[R],
 ) -> Result<(), ParquetError> {
     let Some(column) = R::COLUMNS.get(column_index) else {
         let text_of = R::TEXT_COLUMNS[column_index - R::COLUMNS.len()].get;
-        let texts = rows.iter().map(|row| ByteArray::from(&*text_of(row)));
-        return write_values::<ByteArrayType>(writer, texts);
+        return write_texts(writer, rows.iter().map(text_of));
     };
     let numbers = rows.iter().map(column.get);
     match column.kind {
-        Kind::Id | Kind::Amount => {
+        Kind::Id => write_values::<ByteArrayType>(writer, numbers.map(|number| number.to_string().into_bytes().into())),
+        Kind::Amount => {
+            let signed = |row: &R| {
+                let amount = i128::try_from((column.get)(row)).expect("`push` refuses more than 38 digits");
+                if row.has_negative_amount() { -amount } else { amount }
+            };
             // The values are slices of one buffer, which saves an allocation for each row.
-            let bytes: Vec<u8> = numbers.flat_map(u128::to_be_bytes).collect();
+            let bytes: Vec<u8> = rows.iter().map(signed).flat_map(i128::to_be_bytes).collect();
             let bytes = bytes::Bytes::from(bytes);
             let value = |row: usize| FixedLenByteArray::from(ByteArray::from(bytes.slice(row * 16..(row + 1) * 16)));
             write_values::<FixedLenByteArrayType>(writer, (0..rows.len()).map(value))
@@ -153,10 +161,28 @@ fn write_column<R: Record>(
         // Parquet stores unsigned numbers in the bits of signed ones.
         Kind::Number(64) => write_values::<Int64Type>(writer, numbers.map(|number| number as i64)),
         Kind::Number(_) => write_values::<Int32Type>(writer, numbers.map(|number| number as i32)),
+        Kind::Time => write_values::<Int64Type>(writer, numbers.map(|nanoseconds| (nanoseconds / 1_000) as i64)),
+        Kind::Boolean => write_values::<BoolType>(writer, numbers.map(|number| number != 0)),
         Kind::Flags(names) => {
             write_values::<ByteArrayType>(writer, numbers.map(|number| (names.to_text)(number).into_bytes().into()))
         }
     }
+}
+
+/// Writes an optional column, in which an empty text is null: it has the definition level 0, and no value.
+fn write_texts<'a>(
+    writer: &mut SerializedColumnWriter<'_>,
+    texts: impl Iterator<Item = Cow<'a, str>>,
+) -> Result<(), ParquetError> {
+    let mut values = Vec::new();
+    let mut definition_levels = Vec::new();
+    for text in texts {
+        definition_levels.push(i16::from(!text.is_empty()));
+        if !text.is_empty() {
+            values.push(ByteArray::from(&*text));
+        }
+    }
+    writer.typed::<ByteArrayType>().write_batch(&values, Some(&definition_levels), None).map(drop)
 }
 
 fn write_values<T: DataType>(

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_ledger::Transfer;
 
 use super::{ACCOUNT_FIELDS, AMOUNTS, FIELDS, Origin, Reading, TRANSFER_FIELDS, Table};
-use crate::{export::columns::Record as _, import::problem::Record};
+use crate::{export::columns::Row as _, import::problem::Record};
 
 /// The fields that a table of transfers must have, besides one of `AMOUNTS`.
 const REQUIRED_TRANSFER_FIELDS: &[&str] = &["id", "debit_account_id", "credit_account_id", "ledger", "code"];

@@ -42,6 +42,8 @@ const WEB: &[(&str, &str, &[u8])] = web! {
     SCRIPT "trial-balance.js"
     SCRIPT "statement.js"
     SCRIPT "transfer.js"
+    SCRIPT "transaction.js"
+    SCRIPT "flows.js"
     SCRIPT "books.js"
     SCRIPT "events.js"
     SCRIPT "runbook.js"

@@ -6,15 +6,18 @@
 //!
 //! Not here: one account or transfer (`ledger.rs`), how balances as of a time are computed (`balances/as_of.rs`).
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use jangbu_client::{Client, ClientError};
-use jangbu_ledger::{QueryFilter, QueryFilterFlags};
+use jangbu_ledger::{Name, QueryFilter, QueryFilterFlags, TransferId};
 use jangbu_proto::json::{AccountView, TransferView};
 use jangbu_shared::failure::Failure;
 use serde::Serialize;
 
-use super::ledger::ReadAtView;
+use super::{
+    ledger::ReadAtView,
+    transaction::{self, Extent, TransactionDetails},
+};
 use crate::{
     common::connection::is_denial,
     ledger::balances::{
@@ -26,23 +29,62 @@ use crate::{
 /// The most accounts or transfers of one query: what a person looks through.
 const LISTED_MAX: u32 = 100;
 
+/// The number of transfers at which a search stops adding posts, voids and refunds to its matches.
+const RELATED_MAX: usize = 300;
+
 /// The time for which a read of the trial balance is retried. It is enough for a failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The accounts and transfers that have a reference, newest first in each ledger.
+/// The records that a search has found. Accounts are newest first in each ledger.
 #[derive(Default, Serialize)]
 pub struct Referenced {
     accounts: Vec<AccountView>,
+    /// The transfers that are no legs, with their posts, voids and refunds. A leg is represented by its transaction.
     transfers: Vec<TransferView>,
+    transactions: Vec<TransactionDetails>,
+    /// The ledger and the id of each transaction that may match.
+    #[serde(skip)]
+    candidates: BTreeSet<(u32, Name)>,
     /// Whether older matches may have been left out.
     is_cut: bool,
     /// Whether only the ledgers of the names file were searched.
     is_named_only: bool,
 }
 
-/// Finds the accounts and transfers with a reference, in all ledgers. A tenant may not search all ledgers, and no call
-/// lists its ledgers, so for a tenant this searches each ledger of `named` that it may read.
-pub async fn by_reference(client: &Client, reference: String, named: Vec<u32>) -> Result<Referenced, ClientError> {
+/// Finds the records that have `text` as their reference, and the transactions that have it as their id.
+///
+/// No call lists the ledgers, so what needs a ledger is searched in `known_ledgers`, as far as the viewer may read
+/// them. That is a tenant's search by reference, and every search for a transaction's id.
+pub async fn search(client: &Client, text: String, known_ledgers: BTreeSet<u32>) -> Result<Referenced, ClientError> {
+    let mut found = by_reference(client, text.clone(), &known_ledgers).await?;
+    if let Ok(id) = Name::new(&text)
+        && !id.is_empty()
+    {
+        let active_ledgers = active_ledgers(client).await?;
+        found.candidates.extend(known_ledgers.union(&active_ledgers).map(|&ledger| (ledger, id.clone())));
+    }
+    for (ledger, id) in &found.candidates {
+        found.transactions.extend(transaction::read(client, *ledger, id, Extent::Summary).await?);
+    }
+    Ok(found)
+}
+
+/// Returns the ledgers of the latest transfers, so that a search needs no names file. A tenant gets none.
+async fn active_ledgers(client: &Client) -> Result<BTreeSet<u32>, ClientError> {
+    let filter = QueryFilter { limit: LISTED_MAX, flags: QueryFilterFlags::REVERSED, ..QueryFilter::default() };
+    match client.query_transfers(&filter).await {
+        Ok(latest) => Ok(latest.value.items.iter().map(|transfer| transfer.ledger).collect()),
+        Err(ClientError::NotAllowed { reason, .. }) if is_denial(&reason) => Ok(BTreeSet::new()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Finds the accounts and transfers with a reference in all ledgers, or for a tenant in `known_ledgers`.
+async fn by_reference(
+    client: &Client,
+    reference: String,
+    known_ledgers: &BTreeSet<u32>,
+) -> Result<Referenced, ClientError> {
     let flags = QueryFilterFlags::REVERSED;
     let mut filter = QueryFilter { reference, limit: LISTED_MAX, flags, ..QueryFilter::default() };
     let mut found = Referenced::default();
@@ -50,7 +92,7 @@ pub async fn by_reference(client: &Client, reference: String, named: Vec<u32>) -
         return Ok(found);
     }
     found.is_named_only = true;
-    for ledger in named {
+    for &ledger in known_ledgers {
         filter.ledger = ledger;
         found.search(client, &filter).await?;
     }
@@ -66,8 +108,39 @@ impl Referenced {
         };
         self.is_cut |= accounts.len().max(transfers.items.len()) >= LISTED_MAX as usize || transfers.scanned_to != 0;
         self.accounts.extend(accounts.iter().map(AccountView::from));
-        self.transfers.extend(transfers.items.iter().map(TransferView::from));
+        let mut plain_ids = Vec::new();
+        for transfer in &transfers.items {
+            if let Some(leg) = transfer.text.leg() {
+                self.candidates.insert((transfer.ledger, leg.transaction_id.clone()));
+            } else {
+                self.transfers.push(transfer.into());
+                plain_ids.push(transfer.id);
+            }
+        }
+        self.add_related(client, plain_ids).await?;
         Ok(true)
+    }
+
+    /// Adds the posts, voids and refunds of transfers. Those don't inherit a reference, but an order's sums need them.
+    async fn add_related(&mut self, client: &Client, mut unread: Vec<TransferId>) -> Result<(), ClientError> {
+        let mut listed: BTreeSet<TransferId> = unread.iter().copied().collect();
+        while let Some(id) = unread.pop() {
+            if listed.len() >= RELATED_MAX {
+                self.is_cut = true;
+                break;
+            }
+            let Some(details) = client.get_transfer(id).await?.value else { continue };
+            let listed_refunds_sum: u128 = details.refunds.iter().map(|refund| refund.amount.0).sum();
+            self.is_cut |= listed_refunds_sum < details.refunded.0;
+            let resolution = details.outcome.and_then(|outcome| outcome.by);
+            for related in resolution.iter().chain(&details.refunds) {
+                if listed.insert(related.id) {
+                    self.transfers.push(related.into());
+                    unread.push(related.id);
+                }
+            }
+        }
+        Ok(())
     }
 }
 

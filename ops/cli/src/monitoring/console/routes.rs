@@ -12,7 +12,8 @@
 //! * No request waits here for one of another ledger.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::{BTreeSet, HashMap, HashSet},
+    num::NonZeroU32,
     str::FromStr,
     sync::{Arc, Mutex},
     time::Duration,
@@ -28,7 +29,7 @@ use http::{
     },
 };
 use jangbu_client::{Client, ClientError, reason};
-use jangbu_ledger::{AccountId, TIMESTAMP_MAX, TransferId};
+use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
 use jangbu_shared::failure::{Failure, Kind};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
@@ -38,8 +39,10 @@ use super::{
     assets,
     ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
     lists,
-    names::{Names, may_read},
+    names::{Names, may_read, readable_names},
+    parties,
     problem::Problem,
+    transaction::{self, Extent},
     viewers::{Viewer, Viewers, lock},
 };
 use crate::{
@@ -186,11 +189,21 @@ impl Console {
                 let mut watch = viewer.watch.lock().await;
                 ok(&watch.look(&viewer.global).await?)
             }
-            ("GET", ["find", id]) => ok(&ledger::find(&viewer.reader().await?, parse(id)?).await?),
+            ("GET", ["find", id]) => {
+                let client = viewer.reader().await?;
+                with_parties(&client, ledger::find(&client, parse(id)?).await?).await
+            }
             ("GET", ["references"]) => {
-                let named: Vec<u32> = self.names.ledgers.keys().filter_map(|number| number.parse().ok()).collect();
-                let reference = query.text("reference")?;
-                ok(&lists::by_reference(&viewer.reader().await?, reference, named).await?)
+                let mut ledgers: BTreeSet<u32> = self.names.ledgers.keys().copied().collect();
+                ledgers.extend(query.number("ledger")?.map(NonZeroU32::get));
+                let client = viewer.reader().await?;
+                with_parties(&client, lists::search(&client, query.text("reference")?, ledgers).await?).await
+            }
+            ("GET", ["ledgers", ledger, "transaction"]) => {
+                let ledger: NonZeroU32 = ledger.parse().map_err(|_| Problem::absent())?;
+                let id = Name::new(&query.text("id")?).map_err(|_| Problem::absent())?;
+                let client = viewer.reader().await?;
+                found(&client, transaction::read(&client, ledger.get(), &id, Extent::WithSteps).await?).await
             }
             ("GET", ["accounts"]) => {
                 let ledger = query.number("ledger")?.unwrap_or(0);
@@ -208,17 +221,19 @@ impl Console {
                 let since = query.time("since")?.unwrap_or(0);
                 let until = query.time("until")?.unwrap_or(0);
                 let period = Period { since, until, limit };
-                found(ledger::statement(&viewer.reader().await?, AccountId(parse(id)?), period).await?)
+                let client = viewer.reader().await?;
+                found(&client, ledger::statement(&client, AccountId(parse(id)?), period).await?).await
             }
             ("GET", ["accounts", id, "holds"]) => {
-                found(ledger::holds(&viewer.reader().await?, AccountId(parse(id)?)).await?)
+                let client = viewer.reader().await?;
+                found(&client, ledger::holds(&client, AccountId(parse(id)?)).await?).await
             }
             ("GET", ["transfers", id]) => {
                 let client = viewer.reader().await?;
                 let id = TransferId(parse(id)?);
                 match ledger::transfer(&client, id).await? {
-                    Some(transfer) => ok(&transfer),
-                    None => found(ledger::refusal(&client, id).await?),
+                    Some(transfer) => with_parties(&client, transfer).await,
+                    None => found(&client, ledger::refusal(&client, id).await?).await,
                 }
             }
             ("GET", ["events"]) => {
@@ -228,7 +243,8 @@ impl Console {
                     code: query.number("code")?.unwrap_or(0),
                     amount_min: query.number("amount")?.unwrap_or(0),
                 };
-                ok(&ledger::events(&viewer.reader().await?, query.number("cursor")?, wanted).await?)
+                let client = viewer.reader().await?;
+                with_parties(&client, ledger::events(&client, query.number("cursor")?, wanted).await?).await
             }
             ("POST", ["verify"]) => self.verify(&viewer).await,
             _ => Err(Problem::malformed("there is no such call")),
@@ -250,7 +266,7 @@ impl Console {
     async fn names(&self, viewer: &Viewer, reader: Result<Client, ClientError>) -> Result<Names, Problem> {
         match reader {
             _ if matches!(self.viewers, Viewers::Own(_)) => Ok(self.names.clone()),
-            Ok(client) => Ok(self.names.readable_by(&client).await?),
+            Ok(client) => Ok(readable_names(&self.names, &client).await?),
             // An operator reads no account, but sees totals: of every ledger, if it may read the audit trail.
             Err(ClientError::NotAllowed { .. }) => {
                 let has_all_ledgers = nodes::any(&viewer.global).await?.0.audit(1, 1).await.is_ok();
@@ -309,8 +325,14 @@ impl Console {
     }
 }
 
-fn found<T: Serialize>(found: Option<T>) -> Answer {
-    found.map_or_else(|| Err(Problem::absent()), |found| ok(&found))
+/// Responds with `body`, and with the references of the accounts that it names.
+async fn with_parties(client: &Client, body: impl Serialize) -> Answer {
+    ok(&parties::with_references(client, body).await?)
+}
+
+/// Responds as [`with_parties`] does, or with 404 if nothing was found.
+async fn found(client: &Client, body: Option<impl Serialize>) -> Answer {
+    with_parties(client, body.ok_or_else(Problem::absent)?).await
 }
 
 /// Returns whether the credential may read a node's status. The first node that allows or denies the read decides. If

@@ -4,7 +4,7 @@
 //! each leg. It keeps the old timestamp, from which the legs' ids follow, and the old fingerprint, by which the ledger
 //! recognizes a retry of the old request.
 
-use jangbu_archive::export::columns::{Expiry, Record as _};
+use jangbu_archive::export::columns::{Expiry, Row as _};
 use jangbu_ledger::{
     Action, Imported, Item, ItemAmount, Leg, LegRole, Portion, RefundItem, Selection, Source, Split, Step, StepKind,
     Text, Transfer, TransferFlags, TransferId, item_amounts,

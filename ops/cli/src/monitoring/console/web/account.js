@@ -18,6 +18,7 @@ import {
   money,
   parseId,
   purpose,
+  shortId,
   shortTime,
   shownBalance,
   t,
@@ -27,10 +28,11 @@ import {
   zones,
 } from "./format.js";
 import {
-  accountLink,
   address,
   amount,
   badges,
+  creditLink,
+  debitLink,
   facts,
   idFacts,
   ignoredDates,
@@ -42,6 +44,7 @@ import {
   staleness,
   textFacts,
   texts,
+  transactionLine,
   transferLink,
 } from "./parts.js";
 import { fileName, rowsMax, save, sheet } from "./statement.js";
@@ -124,9 +127,9 @@ function olderButton(older) {
   </p>`;
 }
 
-/** Returns an account's name, else its reference as `view` formats it, else its id. */
+/** Returns an account's name, else its reference as `view` formats it, else its shortened id. */
 function title({ id, reference }, view = (text) => `${t("reference")}: ${text}`) {
-  return accountName(id) ?? (reference ? view(reference) : `${t("account")} ${id}`);
+  return accountName(id) ?? (reference ? view(reference) : `${t("account")} ${shortId(id)}`);
 }
 
 /**
@@ -255,21 +258,22 @@ function table({ account, rows }) {
   </table>`;
 }
 
-/** Renders a transfer as the account `id` sees it: its purpose, the other account, and its texts. */
+/** Renders a transfer as the account `id` sees it: its purpose, the other account, its transaction and texts. */
 function description(id, transfer) {
   const isDebited = transfer.debit_account_id === id;
+  const link = transferLink(transfer.id, purpose(transfer));
   // The other account of a control transfer would read as the one that it acts on.
-  if (isDebited && controlOf(transfer)) return html`${purpose(transfer)}${texts(transfer)}`;
-  const other = isDebited ? transfer.credit_account_id : transfer.debit_account_id;
+  if (isDebited && controlOf(transfer)) return html`${link}${texts(transfer)}`;
+  const other = isDebited ? creditLink(transfer) : debitLink(transfer);
   const side = controlOf(transfer) ? "" : t(isDebited ? "party.to" : "party.from");
-  return html`${purpose(transfer)} <span class="party">${side} ${accountLink(other)}</span>${texts(transfer)}`;
+  return html`${link} <span class="party">${side} ${other}</span>${transactionLine(transfer)}${texts(transfer)}`;
 }
 
 function movement(account, { transfer, balance_after: balance }) {
   const isOut = isOutgoing(account, transfer);
   const sum = controlOf(transfer) ? "" : `${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}`;
   return html`<tr>
-    <td>${transferLink(transfer.id, time(transfer.timestamp))}</td>
+    <td class="quiet">${time(transfer.timestamp)}</td>
     <td>${description(account.id, transfer)}</td>
     <td class="number ${isOut ? "out" : "in"}">${sum}</td>
     <td class="number">${money(shownBalance(balance, account.code), transfer.ledger)}</td>
@@ -293,8 +297,9 @@ function openHolds(holds, account) {
 function holdsTable(account, holds) {
   return html`<table>
     <thead><tr>
-      <th scope="col">${t("since")}</th><th scope="col">${t("what")}</th><th scope="col">${t("until")}</th>
-      <th scope="col" class="number">${t("amount")} ${currency(account.ledger)}</th>
+      <th scope="col" class="wide">${t("since")}</th>
+      <th scope="col">${t("what")}</th><th scope="col">${t("until")}</th>
+      <th scope="col" class="number">${t("held")} ${currency(account.ledger)}</th>
     </tr></thead>
     <tbody>${holds.map((hold) => openHold(account, hold))}</tbody>
   </table>`;
@@ -303,9 +308,9 @@ function holdsTable(account, holds) {
 function openHold(account, { transfer, expires_at: expiresAt }) {
   const isOut = isOutgoing(account, transfer);
   return html`<tr>
-    <td>${transferLink(transfer.id, shortTime(transfer.timestamp))}</td>
+    <td class="quiet wide">${shortTime(transfer.timestamp)}</td>
     <td>${description(account.id, transfer)}</td>
     <td>${expiresAt ? shortTime(expiresAt) : t("no_end")}</td>
-    <td class="number">${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}</td>
+    <td class="number unmoved">${isOut ? "−" : "+"}${money(transfer.amount, transfer.ledger)}</td>
   </tr>`;
 }

@@ -11,6 +11,7 @@ import { eventsPage } from "./events.js";
 import { findPage } from "./find.js";
 import { runbookPage } from "./runbook.js";
 import { statusPage } from "./status.js";
+import { transactionPage } from "./transaction.js";
 import { transferPage } from "./transfer.js";
 import { trialBalancePage } from "./trial-balance.js";
 
@@ -23,6 +24,7 @@ const PAGES = [
   { path: /^\/find\/?(.*)$/, open: findPage, title: "menu.find" },
   { path: /^\/accounts\/([^/]+)$/, open: accountPage, title: "account" },
   { path: /^\/transfers\/([^/]+)$/, open: transferPage, title: "transfer" },
+  { path: /^\/transactions\/(\d+\/[^/]+)$/, open: transactionPage, title: "transaction" },
   { path: /^\/accounts$/, open: accountsPage, may: "see_ledger", menu: "/accounts", title: "accounts" },
   { path: /^\/trial-balance$/, open: trialBalancePage, may: "see_ledger", menu: "/trial-balance", title: "trial" },
   { path: /^\/books$/, open: booksPage, may: "see_cluster", menu: "/books", title: "menu.books" },
@@ -155,7 +157,6 @@ function tokenForm() {
   const submit = (event) => {
     event.preventDefault();
     signIn(event.target.elements.token.value);
-    /** Reads the session, and opens the current page. If that fails, asks for a token or shows the problem. */
     start();
   };
   const isRefused = problem?.kind === "sign_in" && problem.wasTokenSent;
@@ -174,6 +175,7 @@ function toggleLanguage() {
   update();
 }
 
+/** Reads the session, and opens the current page. If that fails, asks for a token or shows the problem. */
 async function start() {
   const wasTokenSent = needsToken;
   try {

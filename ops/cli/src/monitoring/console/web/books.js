@@ -11,7 +11,7 @@ export function booksPage(page) {
     <p>${t("books.how")}</p>
     <p class="quiet">${t("books.cost")}</p>
     <p class="actions">
-      <button ?disabled=${count.isBusy} @click=${() => count.load()}>
+      <button class="primary" ?disabled=${count.isBusy} @click=${() => count.load()}>
         ${t(count.isBusy ? "books.counting" : "books.count")}
       </button>
     </p>

@@ -1,8 +1,19 @@
 /** The live stream of change events, which is polled while the user watches. */
 
 import { html, nothing } from "./lit-html.js";
-import { accountsNamed, controlOf, currency, decimals, money, parseId, purpose, t, time, zones } from "./format.js";
-import { accountLink, problemText, texts, transferLink } from "./parts.js";
+import {
+  accountsNamed,
+  controlOf,
+  decimals,
+  isRefund,
+  parseAmount,
+  parseId,
+  purpose,
+  t,
+  time,
+  zones,
+} from "./format.js";
+import { parties, problemText, texts, transactionLine, transferAmount, transferLink } from "./parts.js";
 
 const PAUSE_MS = 1000;
 const ROWS_MAX = 200;
@@ -77,21 +88,30 @@ export function eventsPage(page) {
       <label>${t("account")} <input name="account" autocomplete="off" spellcheck="false"></label>
       <label>${t("ledger")} <input name="ledger" type="number" min="1" max="4294967295"></label>
       <label>${t("code_filter")} <input name="code" type="number" min="1" max="65535"></label>
-      <label>${t("amount_min")} <input name="amount" type="number" min="0"></label>
-      <button type="button" @click=${isRunning ? pause : start}>${t(isRunning ? "pause" : "watch")}</button>
+      <label>${t("amount_min")} <input name="amount" inputmode="decimal" autocomplete="off"></label>
+      <button type="button" class="primary"
+        @click=${isRunning ? pause : start}>${t(isRunning ? "pause" : "watch")}</button>
     </form>
     ${problemText(problem)}
     ${hasHistoryChanged ? html`<p class="note bad" role="status">${t("events.history_changed")}</p>` : nothing}
     ${skipped ? html`<p class="note">${t("events.skipped")}</p>` : nothing}
     ${rows.length ? table(rows) : nothing}
-    ${isRunning && !rows.length ? html`<p class="quiet" role="status">${t("events.none")}</p>` : nothing}
+    ${isRunning && !rows.length && !problem ? html`<p class="quiet" role="status">${t("events.none")}</p>` : nothing}
     <p class="quiet">${zones()}</p>`;
 }
 
-/** Returns the query string for the form's filters. The form has an account's id or name, and whole currency units. */
+/**
+ * Returns the query string for the form's filters. The form has an account's id or name, and an amount as the pages
+ * show it. Throws an error for the user if either isn't understood.
+ */
 function queryString(filters, cursor) {
-  const account = parseId(filters.account) ?? accountsNamed(filters.account)[0] ?? "";
-  const amount = filters.amount ? BigInt(filters.amount) * 10n ** BigInt(decimals(filters.ledger)) : "";
+  const account = filters.account && (parseId(filters.account) ?? accountsNamed(filters.account)[0]);
+  if (account === undefined) throw new Error(t("events.bad_account", { text: filters.account }));
+  const amount = filters.amount && parseAmount(filters.amount, filters.ledger);
+  if (amount === null) {
+    const key = filters.ledger ? "events.bad_amount" : "events.amount_needs_ledger";
+    throw new Error(t(key, { text: filters.amount, decimals: decimals(filters.ledger) }));
+  }
   const values = { ...filters, account, amount, cursor: cursor ?? "" };
   return Object.entries(values)
     .filter(([, value]) => value !== "")
@@ -102,7 +122,7 @@ function queryString(filters, cursor) {
 function table(rows) {
   return html`<table class="events">
     <thead><tr>
-      <th scope="col">${t("time")}</th><th scope="col">${t("what")}</th><th scope="col">${t("parties")}</th>
+      <th scope="col">${t("time")}</th><th scope="col">${t("what")}</th>
       <th scope="col" class="number">${t("amount")}</th>
     </tr></thead>
     <tbody>${rows.map(eventRow)}</tbody>
@@ -110,15 +130,12 @@ function table(rows) {
 }
 
 function eventRow({ timestamp, type, transfer }) {
-  const isPurposeEnough = controlOf(transfer) || transfer.flags.includes("refund");
-  const description = isPurposeEnough
-    ? purpose(transfer)
-    : html`${t(`event.${type}`)} <span class="quiet wide">${purpose(transfer)}</span>`;
+  const isPurposeEnough = controlOf(transfer) || isRefund(transfer);
   return html`<tr>
-    <td>${transferLink(transfer.id, time(timestamp))}</td>
-    <td>${description}${texts(transfer)}</td>
-    <td>${accountLink(transfer.debit_account_id)} → ${accountLink(transfer.credit_account_id)}</td>
-    <td class="number">${money(transfer.amount, transfer.ledger)}
-      <span class="unit wide">${currency(transfer.ledger)}</span></td>
+    <td class="quiet">${time(timestamp)}</td>
+    <td>${transferLink(transfer.id, purpose(transfer))}
+      <span class="quiet">${isPurposeEnough ? nothing : t(`event.${type}`)}</span>
+      <span class="party">${parties(transfer)}</span>${transactionLine(transfer)}${texts(transfer)}</td>
+    <td class="number">${transferAmount(transfer, { hasExpired: type === "two_phase_expired" })}</td>
   </tr>`;
 }

@@ -1,37 +1,56 @@
-/** The search page, which finds accounts and transfers by id, reference or name, or explains why none was found. */
+/** The search page: it finds transactions, accounts and transfers, or explains why none was found. */
 
 import { html, nothing } from "./lit-html.js";
 import { accountsTable } from "./accounts.js";
-import { accountsNamed, controlOf, dateTime, milliseconds, parseId, purpose, t } from "./format.js";
-import { accountLink, amount, facts, idFacts, reading, rich, shown, texts, transferLink } from "./parts.js";
+import { booking, chainsOf, chainTotal, shares } from "./flows.js";
+import { accountsNamed, dateTime, milliseconds, movesMoney, parseId, t } from "./format.js";
+import {
+  accountLink,
+  address,
+  facts,
+  idFacts,
+  reading,
+  rich,
+  shown,
+  transactionAddress,
+  transferLink,
+} from "./parts.js";
+import { transactionsTable } from "./transaction.js";
 
 /** Starts the search for the text in the page's address, and returns the function that renders the page. */
 export function findPage(page) {
   const text = page.parameter;
   const id = parseId(text);
+  const ledger = page.query.get("ledger") ?? "";
+  const ledgerParameter = ledger ? `&ledger=${encodeURIComponent(ledger)}` : "";
   const found = reading(page, async () => {
     // An order number may be both an id and a reference.
     const [byId, byReference] = await Promise.all([
       id ? page.call(`find/${id}`) : {},
-      page.call(`references?reference=${encodeURIComponent(text)}`),
+      page.call(`references?reference=${encodeURIComponent(text)}${ledgerParameter}`),
     ]);
 
     const accounts = mergeMatches(byId.account, byReference.accounts);
-    const transferById = byId.transfer ? { ...byId.transfer, refused: byId.refused } : undefined;
-    const transfers = mergeMatches(transferById, byReference.transfers);
+    // A transfer whose id happens to be an order's number is no part of that order, so it is listed apart.
+    const { transactions, transfers } = byReference;
+    const isApart = byId.transfer && !transfers.some((transfer) => transfer.id === id);
+    const transferById = isApart ? { ...byId.transfer, refused: byId.refused } : undefined;
     const named = id ? [] : accountsNamed(text).filter((other) => !accounts.some((account) => account.id === other));
     const pages = [
+      ...transactions.map((transaction) => transactionAddress(transaction.ledger, transaction.transaction_id)),
       ...named.map((accountId) => `/accounts/${accountId}`),
       ...accounts.map((account) => `/accounts/${account.id}`),
-      ...transfers.map((transfer) => `/transfers/${transfer.id}`),
+      ...mergeMatches(transferById, transfers).map((transfer) => `/transfers/${transfer.id}`),
     ];
     // A single match is opened at once.
     if (pages.length === 1) page.go(pages[0], { replace: true });
-    return { ...byReference, id, accounts, transfers, named, count: pages.length };
+    return { ...byReference, id, accounts, transferById, named, count: pages.length };
   });
   if (text) found.load();
+  const searchIn = (chosen) => page.go(address(`/find/${encodeURIComponent(text)}`, { ledger: chosen }));
+  const view = (value) => html`${result(value)}${otherLedgerForm(ledger, searchIn)}`;
   return () => html`<h1>${t(found.value?.count === 0 ? "find.nothing" : "find.title")}</h1>
-    ${text ? html`<p class="quiet text">${text}</p>${shown(found, result)}` : html`<p>${t("find.how")}</p>`}`;
+    ${text ? html`<p class="quiet text">${text}</p>${shown(found, view)}` : html`<p>${t("find.how")}</p>`}`;
 }
 
 /** Returns the record that was found by id, if any, followed by the other records that were found by reference. */
@@ -41,42 +60,54 @@ function mergeMatches(byId, byReference) {
 }
 
 /** Renders the matches, or the possible reasons for having none. `named` has the ids of accounts found by name. */
-function result({ id, accounts, transfers, named, count, is_cut: isCut, is_named_only: isNamedOnly }) {
+function result(found) {
+  const { id, transactions, accounts, transfers, transferById, named, count } = found;
   const reasons = ["exact", "missing", "refused", "hidden"].map((why) => html`<li>${rich(t(`find.${why}`))}</li>`);
   return html`
     ${count ? nothing : html`${id ? facts(idFacts(id)) : nothing}<ul class="reasons">${reasons}</ul>`}
+    ${transactions.length ? transactionsTable(transactions) : nothing}
     ${accounts.length || named.length ? html`<h2>${t("accounts")}</h2>` : nothing}
     ${named.length ? html`<ul>${named.map((each) => html`<li>${accountLink(each)}</li>`)}</ul>` : nothing}
     ${accounts.length ? accountsTable(accounts) : nothing}
-    ${transfers.length ? transfersTable(transfers) : nothing}
-    ${isCut ? html`<p class="note">${t("find.cut")}</p>` : nothing}
-    ${isNamedOnly ? html`<p class="quiet">${t("find.named_only")}</p>` : nothing}`;
+    ${transferById ? transferWithId(transferById) : nothing}
+    ${transfers.length ? transfersWithReference(transfers, found.is_cut) : nothing}
+    ${found.is_cut ? html`<p class="note">${t("find.cut")}</p>` : nothing}
+    ${found.is_named_only ? html`<p class="quiet">${t("find.named_only")}</p>` : nothing}`;
 }
 
-/** Returns the suffix that marks a hold, a post or a void, so that holds and voids don't look like payments. */
-function phaseSuffix({ flags }) {
-  if (flags.includes("pending")) return ` · ${t("event.two_phase_pending")}`;
-  if (flags.includes("post_pending_transfer")) return ` · ${t("event.two_phase_posted")}`;
-  return flags.includes("void_pending_transfer") ? ` · ${t("event.two_phase_voided")}` : "";
+function transferWithId(transfer) {
+  const refusal = html`<p>${transferLink(transfer.id, t("fate.refused"))}</p>`;
+  return html`<h2>${t("find.by_id")}</h2>${transfer.refused ? refusal : chainView([transfer])}`;
 }
 
-function transfersTable(transfers) {
-  const refusedRow = (transfer) =>
-    html`<tr><td>${transferLink(transfer.id)}</td><td colspan="2" class="cause">${t("fate.refused")}</td></tr>`;
-  const createdRow = (transfer) => html`<tr>
-    <td>${transferLink(transfer.id, dateTime(milliseconds(transfer.timestamp)))}</td>
-    <td>${purpose(transfer)}${phaseSuffix(transfer)}
-      <span class="party">${accountLink(transfer.debit_account_id)} → ${accountLink(transfer.credit_account_id)}</span>
-      ${texts(transfer)}</td>
-    <td class="number">${controlOf(transfer) ? "" : amount(transfer.amount, transfer.ledger)}</td>
-  </tr>`;
-  const row = (transfer) => (transfer.refused ? refusedRow(transfer) : createdRow(transfer));
-  return html`<h2>${t("transfers")}</h2>
-    <table class="transfers">
-      <thead><tr>
-        <th scope="col">${t("time")}</th><th scope="col">${t("what")}</th>
-        <th scope="col" class="number">${t("amount")}</th>
-      </tr></thead>
-      <tbody>${transfers.map(row)}</tbody>
-    </table>`;
+/** Renders who got how much, unless transfers are missing, and then each chain. */
+function transfersWithReference(transfers, isCut) {
+  const hasSums = !isCut && transfers.some(movesMoney);
+  return html`
+    ${hasSums ? html`${shares(transfers)}<p class="quiet">${t("find.sums")}</p>` : nothing}
+    <h2>${t("transfers")}</h2>
+    ${chainsOf(transfers).map(chainView)}`;
+}
+
+function chainView(chain) {
+  return booking({
+    title: t(chain.length > 1 ? "chain.title" : "transfer"),
+    when: dateTime(milliseconds(chain[0].timestamp)),
+    total: chainTotal(chain),
+    transfers: chain,
+  });
+}
+
+/** Renders the form that repeats the search with a ledger that the console doesn't know. */
+function otherLedgerForm(ledger, searchIn) {
+  const submit = (event) => {
+    event.preventDefault();
+    searchIn(event.target.elements.ledger.valueAsNumber);
+  };
+  return html`<p class="quiet aside">${t("find.ledgers")}</p>
+    <form class="periods" @submit=${submit}>
+      <label>${t("ledger")}
+        <input name="ledger" type="number" min="1" max="4294967295" required .value=${ledger}></label>
+      <button>${t("find.there")}</button>
+    </form>`;
 }

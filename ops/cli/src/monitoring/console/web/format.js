@@ -86,14 +86,30 @@ export function controlOf({ flags }) {
   return ["freezing", "unfreezing", "setting_limit", "closing_period"].find((flag) => flags.includes(flag));
 }
 
-/** Returns a transfer's label: what a control transfer does, "refund", or else the name of the transfer's code. */
+export function isRefund({ flags }) {
+  return flags.includes("refund");
+}
+
+/** Returns whether a created transfer changes posted balances. Holds, voids and control transfers don't. */
+export function movesMoney(transfer) {
+  const { flags } = transfer;
+  return !flags.includes("pending") && !flags.includes("void_pending_transfer") && !controlOf(transfer);
+}
+
+/** Returns the sentence that explains the status of a refusal. */
+export function reason(status) {
+  return t(hasMessage(`refusal.${status}`) ? `refusal.${status}` : "refusal.other");
+}
+
+/** Returns a transfer's label: what a control transfer does, or else the name of its code, marked if it is a refund. */
 export function purpose(transfer) {
   const control = controlOf(transfer);
   if (control === "closing_period") {
     return t("control.closing_period", { until: dateTime(milliseconds(transfer.closed_until)) });
   }
   if (control) return t(`control.${control}`, { limit: money(transfer.limit ?? "0", transfer.ledger) });
-  return transfer.flags.includes("refund") ? t("refund") : transferKind(transfer.code);
+  const kind = transferKind(transfer.code);
+  return isRefund(transfer) ? `${t("refund")}: ${kind}` : kind;
 }
 
 // --- numbers
@@ -137,6 +153,16 @@ export function plainAmount(amount, ledger) {
   const digits = amount.replace("-", "").padStart(places + 1, "0");
   const point = digits.length - places;
   return sign + digits.slice(0, point) + (places ? `.${digits.slice(point)}` : "");
+}
+
+/** Converts a decimal number such as `12.5` to the ledger's smallest unit. Returns null if it is no such amount. */
+export function parseAmount(text, ledger) {
+  const match = /^(\d+)(?:\.(\d*?)0*)?$/.exec(text);
+  if (!match) return null;
+  const [, whole, fraction = ""] = match;
+  if (fraction.length > decimals(ledger)) return null;
+  const amount = BigInt(whole + fraction.padEnd(decimals(ledger), "0"));
+  return amount < 1n << 128n ? amount : null;
 }
 
 /** Formats an amount of the ledger's smallest unit for people: `−1,234.50`. */

@@ -1,7 +1,19 @@
 /** Parts that several pages share. */
 
 import { html, nothing } from "./lit-html.js";
-import { accountName, currency, ledgerName, money, namedLedgers, shortId, t, uuid, validDate } from "./format.js";
+import {
+  accountName,
+  controlOf,
+  currency,
+  ledgerName,
+  money,
+  movesMoney,
+  namedLedgers,
+  shortId,
+  t,
+  uuid,
+  validDate,
+} from "./format.js";
 
 /** The ledger number that selects all ledgers. */
 const ALL_LEDGERS = "0";
@@ -74,9 +86,22 @@ export function accountLink(id, reference) {
   return html`<a href="/accounts/${id}" title=${id} class=${name ? "text" : "id"}>${name || shortId(id)}</a>`;
 }
 
+export function debitLink(transfer) {
+  return accountLink(transfer.debit_account_id, transfer.debit_account_reference);
+}
+
+export function creditLink(transfer) {
+  return accountLink(transfer.credit_account_id, transfer.credit_account_reference);
+}
+
+/** Renders who pays whom in a transfer. */
+export function parties(transfer) {
+  return html`${debitLink(transfer)} → ${creditLink(transfer)}`;
+}
+
 /** Renders a reference with a label. Any writer chooses references, so they must not look like configured names. */
 export function referenceAsName(reference) {
-  return html`<bdi class="reference" data-label=${t("reference")}>${reference}</bdi>`;
+  return html`<bdi class="reference" data-label=${t("reference.short")}>${reference}</bdi>`;
 }
 
 /** Renders a record's reference and memo on a line of their own. Clients write them, so they are never markup. */
@@ -127,6 +152,28 @@ export function ledgerChoice(ledger, choose) {
 
 export function transferLink(id, text) {
   return html`<a href="/transfers/${id}" title=${id} class=${text ? "" : "id"}>${text ?? shortId(id)}</a>`;
+}
+
+export function transactionAddress(ledger, id) {
+  return `/transactions/${ledger}/${id}`;
+}
+
+/** Renders a line that links to a transfer's transaction, if the transfer is a leg. */
+export function transactionLine({ ledger, leg }) {
+  if (!leg) return nothing;
+  const id = leg.transaction_id;
+  return html`<div class="quiet text part-of">
+    ${t("transaction")} <a href=${transactionAddress(ledger, id)}><code>${id}</code></a>
+  </div>`;
+}
+
+/** Renders a transfer's amount. That of a hold or a void is marked, so that it doesn't look like a payment. */
+export function transferAmount(transfer, { hasExpired = false } = {}) {
+  if (controlOf(transfer)) return nothing;
+  const sum = amount(transfer.amount, transfer.ledger);
+  if (movesMoney(transfer)) return sum;
+  const isHeld = transfer.flags.includes("pending") && !hasExpired;
+  return html`<span class="unmoved"><span class="tag">${t(isHeld ? "tag.hold" : "tag.released")}</span> ${sum}</span>`;
 }
 
 export function amount(number, ledger) {

@@ -35,7 +35,22 @@ function line(cells) {
   return cells.map((cell) => (/[",\r\n]/.test(cell) ? `"${cell.replaceAll('"', '""')}"` : cell)).join(",");
 }
 
-const COLUMNS = "date time kind party party_name out in balance currency transfer reference memo".split(" ");
+const COLUMNS = [
+  "date",
+  "time",
+  "kind",
+  "party",
+  "party_name",
+  "out",
+  "in",
+  "balance",
+  "currency",
+  "transfer",
+  "reference",
+  "memo",
+  "party_reference",
+  "transaction",
+];
 
 /**
  * Returns the statement as CSV: a header, the opening balance, the rows oldest first, and the closing balance. `rows`
@@ -48,7 +63,9 @@ export function sheet({ account, rows, opening, closing }, from, to) {
     currency: textCell(currency(ledger)),
   });
   const movement = ({ transfer, balance_after: after }) => {
-    const other = transfer.debit_account_id === account.id ? transfer.credit_account_id : transfer.debit_account_id;
+    const isDebited = transfer.debit_account_id === account.id;
+    const other = isDebited ? transfer.credit_account_id : transfer.debit_account_id;
+    const otherReference = isDebited ? transfer.credit_account_reference : transfer.debit_account_reference;
     const [date, time] = bookTime(milliseconds(transfer.timestamp));
     return {
       date,
@@ -61,6 +78,8 @@ export function sheet({ account, rows, opening, closing }, from, to) {
       transfer: numberCell(transfer.id),
       reference: textCell(transfer.reference),
       memo: textCell(transfer.memo),
+      party_reference: textCell(otherReference ?? ""),
+      transaction: textCell(transfer.leg?.transaction_id ?? ""),
     };
   };
   const records = [

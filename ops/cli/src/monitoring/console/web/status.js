@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./lit-html.js";
 import { line } from "./chart.js";
-import { dateTime, duration, group, rate, t } from "./format.js";
+import { dateTime, duration, group, hasMessage, rate, t } from "./format.js";
 import { reading, rich, shown } from "./parts.js";
 
 /** The pause between samples. Each costs every node a TLS handshake and its metrics (docs/operating/console.md). */
@@ -29,7 +29,7 @@ function view(status) {
       <h1 aria-live="polite">${t(key)}</h1>
       <p>${margin(status)}</p>
     </div>
-    ${above.map(problem)}
+    ${notices(above)}
     <div class="tiles">
       ${tile(
         t("paid"),
@@ -57,7 +57,7 @@ function view(status) {
       )}
     </div>
     <p class="quiet under">${t("ten_minutes")}</p>
-    ${below.map(problem)}
+    ${notices(below)}
     <h2>${t("nodes")}</h2>
     ${nodes(status)}
     <p class="quiet">${t("totals", {
@@ -91,10 +91,26 @@ function margin({ quorum_margin: margin, leader_id: leader, voters, nodes: all }
   return t(margin === 1 ? "margin.one" : "margin.more", { count: margin, voters });
 }
 
-function problem({ kind, page, critical, node, detail }) {
-  const values = { node, detail };
+/** Renders one notice for each kind of problem, however many nodes have it. */
+function notices(problems) {
+  return [...Map.groupBy(problems, (problem) => problem.kind).values()].map(notice);
+}
+
+/** Returns the detail for problems of one kind: the least that any node has left, or else each node's reason. */
+function commonDetail(problems) {
+  const details = new Set(problems.map((problem) => problem.detail));
+  if (details.size === 1) return problems[0].detail;
+  if (["disk_filling", "certificate_ends"].includes(problems[0].kind)) return Math.min(...details);
+  return problems.map(({ node, detail }) => `${detail} (${t("node")} ${node})`).join("; ");
+}
+
+function notice(problems) {
+  const { kind, page, critical } = problems[0];
+  const affected = [...new Set(problems.map((problem) => problem.node))];
+  const values = { node: affected.join(", "), detail: commonDetail(problems) };
+  const isPlural = affected.length > 1 && hasMessage(`problem.${kind}.title_many`);
   return html`<section class="problem ${critical ? "bad" : ""}">
-    <h2>${t(`problem.${kind}.title`, values)}</h2>
+    <h2>${t(`problem.${kind}.${isPlural ? "title_many" : "title"}`, values)}</h2>
     <p>${t(`problem.${kind}.effect`, values)}</p>
     <p>${rich(t(`problem.${kind}.do`, values))}
       <a href="/runbook/${page}">${t("runbook")}<span class="hidden">: ${page}</span></a></p>

@@ -1,31 +1,37 @@
 /** A transfer: what became of it, between which accounts, and which other transfers are linked to it. */
 
 import { html, nothing } from "./lit-html.js";
+import { booking, chainTotal } from "./flows.js";
 import {
   controlOf,
   dateTime,
-  hasMessage,
   ledgerName,
   milliseconds,
   money,
   parseId,
   purpose,
+  reason,
   shownBalance,
   t,
   transferKind,
 } from "./format.js";
 import {
-  accountLink,
   amount,
+  creditLink,
+  debitLink,
   facts,
   idFacts,
+  parties,
   reading,
   shown,
   staleness,
   textFacts,
   texts,
+  transactionLine,
+  transferAmount,
   transferLink,
 } from "./parts.js";
+import { stepTotal } from "./transaction.js";
 
 /** The amount that means all that is held, or all that is left to refund. */
 const AMOUNT_ALL = String((1n << 128n) - 1n);
@@ -85,7 +91,8 @@ function view(details) {
   return html`
     <div class="verdict ${isControl ? "" : style}">
       <h1>${isControl ? purpose(transfer) : t(key, { until })}</h1>
-      <p class="sum">${isControl ? accountLink(transfer.debit_account_id) : amount(settled.amount, ledger)}</p>
+      <p class="sum">${isControl ? debitLink(transfer) : amount(settled.amount, ledger)}</p>
+      ${transactionLine(transfer)}
     </div>
     ${textsOf(transfer)}
     ${staleness(readAt, dateTime(readAt.at_ms))}
@@ -94,13 +101,13 @@ function view(details) {
     ${original ? html`${related("refund.of", original)}${texts(original)}` : nothing}
     ${isControl ? nothing : balancesTable(transfer, sides, beforeAndAfter(sides))}
     ${details.refunds.length ? refunds(settled, details) : nothing}
-    ${chain.length ? chainTable(id, chain, "chain.why") : nothing}
+    ${chain.length ? createdChain(transfer, chain) : nothing}
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), dateTime(milliseconds(transfer.timestamp))],
       [t("kind"), transferKind(transfer.code)],
       [t("ledger"), ledgerName(ledger)],
-      [t("csv.party"), isControl ? accountLink(transfer.credit_account_id) : ""],
+      [t("csv.party"), isControl ? creditLink(transfer) : ""],
       ...idFacts(id),
       ...userData.map((name) => [name, html`<span class="id">${transfer[name]}</span>`]),
       [t("flags"), transfer.flags.join(" · ")],
@@ -117,20 +124,17 @@ function refunds({ amount: paid, ledger }, { refunded, refunds: listed }) {
   const listedSum = listed.reduce((sum, refund) => sum + BigInt(refund.amount), 0n);
   const older = BigInt(refunded) - listedSum;
   const row = (refund) => html`<tr>
-    <td>${transferLink(refund.id, dateTime(milliseconds(refund.timestamp)))}${texts(refund)}</td>
+    <td>${transferLink(refund.id, purpose(refund))}
+      <span class="party">${dateTime(milliseconds(refund.timestamp))}</span>${texts(refund)}</td>
     <td class="number">${amount(refund.amount, ledger)}</td>
   </tr>`;
   return html`<h2>${t("refunds")}</h2>
     <p>${t("refunds.sum", { sum: money(refunded, ledger), rest: money(rest, ledger) })}</p>
     <table class="chain refunds">
-      <thead><tr><th scope="col">${t("time")}</th><th scope="col" class="number">${t("amount")}</th></tr></thead>
+      <thead><tr><th scope="col">${t("what")}</th><th scope="col" class="number">${t("amount")}</th></tr></thead>
       <tbody>${listed.map(row)}</tbody>
     </table>
     ${older ? html`<p class="quiet">${t("refunds.older", { sum: money(older, ledger) })}</p>` : nothing}`;
-}
-
-function reason(status) {
-  return t(hasMessage(`refusal.${status}`) ? `refusal.${status}` : "refusal.other");
 }
 
 /** Returns whether a transfer was refused for a reason of its own, and not because a linked transfer was. */
@@ -195,7 +199,7 @@ function refusal(details) {
     ${chainCause(details)}
     <p>${t(isFinal ? "refusal.final" : "refusal.not_final")}</p>
     ${showsAmount ? balancesTable(transfer, sides, [{ key: "refusal.balance", field: "balance_after" }]) : nothing}
-    ${chain.length > 1 ? chainTable(id, chain, "chain.refused") : nothing}
+    ${chain.length > 1 ? refusedChain(id, chain) : nothing}
     <h2>${t("details")}</h2>
     ${facts([
       [t("time"), isKnown ? dateTime(milliseconds(transfer.timestamp)) : ""],
@@ -216,23 +220,33 @@ function resolution(transfer, { state, by }) {
   return html`<p>${t(state === "posted" ? posted : "resolved.voided", values)} ${transferLink(by.id)}</p>`;
 }
 
-/** Renders the transfers of a linked chain, and marks the transfer `id` as the current one. */
-function chainTable(id, chain, explanationKey) {
+/** Renders the linked chain of a transfer. The chain of a leg is its step. */
+function createdChain({ id, leg }, chain) {
+  return html`<h2>${t("chain")}</h2>
+    ${booking({
+      title: t(leg ? `step.${leg.step}` : "chain.title"),
+      when: t("chain.why"),
+      total: leg ? stepTotal(chain) : chainTotal(chain),
+      transfers: chain,
+      currentId: id,
+    })}`;
+}
+
+/** Renders the transfers of a refused chain, and marks the transfer `id` as the current one. */
+function refusedChain(id, chain) {
   // A refused post, void or refund is stored as it was sent, perhaps without accounts. So it shows what it names.
-  const parties = (other) =>
-    other.refused && namedId(other) !== "0"
-      ? html`${namedLabel(other)} ${transferLink(namedId(other))}`
-      : html`${accountLink(other.debit_account_id)} → ${accountLink(other.credit_account_id)}`;
+  const subject = (other) =>
+    namedId(other) === "0" ? parties(other) : html`${namedLabel(other)} ${transferLink(namedId(other))}`;
   const hasAmount = (other) => other.ledger && other.amount !== AMOUNT_ALL && !controlOf(other);
   const cause = (other) => (isCause(other) ? html`<div class="cause">${reason(other.refused)}</div>` : nothing);
   const row = (other) => html`<tr aria-current=${other.id === id ? "true" : nothing}>
     <td>${other.id === id ? t("chain.this") : transferLink(other.id)}</td>
     <td class="wide">${other.code ? purpose(other) : ""}</td>
-    <td>${parties(other)}${texts(other)}${cause(other)}</td>
-    <td class="number">${hasAmount(other) ? amount(other.amount, other.ledger) : "–"}</td>
+    <td>${subject(other)}${texts(other)}${cause(other)}</td>
+    <td class="number">${hasAmount(other) ? transferAmount(other) : "–"}</td>
   </tr>`;
   return html`<h2>${t("chain")}</h2>
-    <p class="quiet">${t(explanationKey)}</p>
+    <p class="quiet">${t("chain.refused")}</p>
     <table class="chain">
       <thead><tr>
         <th scope="col">${t("transfer")}</th><th scope="col" class="wide">${t("kind")}</th>
@@ -267,8 +281,8 @@ function balancesTable(transfer, sides, columns) {
     const sum = column.isHeld ? side[column.field] : shownBalance(side[column.field], side.code);
     return html`<td class=${style(column)}>${sum === null ? "–" : money(sum, transfer.ledger)}</td>`;
   };
-  const row = (key, id, side) => html`<tr>
-    <th scope="row"><span class="quiet">${t(key)}</span> ${accountLink(id)}</th>
+  const row = (key, link, side) => html`<tr>
+    <th scope="row"><span class="quiet">${t(key)}</span> ${link}</th>
     ${columns.map((column) => cell(side, column))}
   </tr>`;
   return html`<table class="sides">
@@ -277,8 +291,8 @@ function balancesTable(transfer, sides, columns) {
       ${columns.map((column) => html`<th scope="col" class=${style(column)}>${t(column.key)}</th>`)}
     </tr></thead>
     <tbody>
-      ${row("party.from", transfer.debit_account_id, debitSide)}
-      ${row("party.to", transfer.credit_account_id, creditSide)}
+      ${row("party.from", debitLink(transfer), debitSide)}
+      ${row("party.to", creditLink(transfer), creditSide)}
     </tbody>
   </table>`;
 }

@@ -47,7 +47,8 @@ export function trialBalancePage(page) {
           @change=${(event) => choose({ day: event.target.value })}></label>
     </div>
     <p class="actions">
-      <button ?disabled=${sums.isBusy} @click=${() => sums.load()}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
+      <button class="primary" ?disabled=${sums.isBusy}
+        @click=${() => sums.load()}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
     </p>
     ${sums.value || sums.problem ? shown(sums, (value) => view(value, Boolean(at))) : nothing}
     <p class="quiet">${zones()}</p>`;

@@ -1,4 +1,4 @@
-//! Verifies the source's certificate against a file of trusted certificates.
+//! Verifies a server's certificate against a file of trusted certificates.
 //!
 //! The usual OpenSSL commands make certificates that the web's rules refuse: a self-signed one is marked as an
 //! authority, and has its host only in the common name. So a certificate that is itself in the file needs no chain. Any
@@ -9,7 +9,6 @@
 
 use std::{io, net::IpAddr, path::Path, sync::Arc};
 
-use jangbu_shared::dialer;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
     client::{
@@ -21,6 +20,8 @@ use tokio_rustls::rustls::{
     server::ParsedCertificate,
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
+
+use crate::dialer;
 
 /// Returns a configuration for TLS 1.3 that trusts only the authorities and the servers in a PEM file.
 pub(super) fn tls_trusting(path: &Path) -> io::Result<ClientConfig> {

@@ -1,4 +1,4 @@
-//! Parses the address of the source, and opens a session with one of its servers.
+//! Parses the address of a database, and opens a session with one of its servers.
 //!
 //! Invariants
 //! * A session has all of `REQUIRED_SETTINGS`, as the server itself reports. So it doesn't pass through a connection
@@ -8,10 +8,6 @@
 
 use std::{env, net::IpAddr, path::Path, time::Duration};
 
-use jangbu_shared::{
-    dialer,
-    failure::{During as _, Failure, Kind},
-};
 use tokio::time::timeout;
 use tokio_postgres::{
     Client, Config, SimpleQueryMessage,
@@ -21,14 +17,18 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{certificate, failure};
+use crate::{
+    dialer,
+    failure::{During as _, Failure, Kind},
+};
 
 /// How long one server may take to open a session, unless the address has a `connect_timeout`.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
 const DEFAULT_PORT: u16 = 5432;
 
-/// The settings that a migration depends on. They are sent as startup options, because a pooler would pass a `SET` on
-/// to the application's sessions.
+/// The settings that the migration and the SQL copy depend on. They are sent as startup options, because a pooler would
+/// pass a `SET` on to the application's sessions.
 const REQUIRED_SETTINGS: [(&str, &str); 8] = [
     ("TimeZone", "UTC"),
     ("DateStyle", "ISO"),
@@ -57,10 +57,10 @@ const ADDRESS_ADVICE: &str = "write postgres://USER@HOST:PORT/DATABASE, with com
     authority comes from PGSSLROOTCERT";
 
 const POOLER_ADVICE: &str = "the address seems to be that of a connection pooler, such as PgBouncer, through which a \
-    migration can miss rows: name PostgreSQL's own host and port in `source`";
+    session loses its settings and locks: name PostgreSQL's own host and port";
 
-/// The servers that the setting `source` names: one, or a primary and its standbys.
-pub(super) struct Servers {
+/// The servers that an address names: one, or a primary and its standbys.
+pub struct Servers {
     config: Config,
     /// Whether the address has `target_session_attrs=primary`.
     asks_for_primary: bool,
@@ -76,7 +76,7 @@ enum State {
 
 /// Which server a session needs.
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum Role {
+pub enum Role {
     Primary,
     /// A standby suffices, if the address names only that server and doesn't ask for a primary.
     Any,
@@ -84,7 +84,7 @@ pub(super) enum Role {
 
 impl Servers {
     /// Parses a URL, or `key=value` pairs. An error repeats no part of the text, which may have a password.
-    pub(super) fn parse(address: &str) -> Result<Servers, &'static str> {
+    pub fn parse(address: &str) -> Result<Servers, &'static str> {
         // The library knows neither of these two values. Its `require` verifies everything here.
         let asks_for_primary = address.contains("target_session_attrs=primary");
         let address = address
@@ -115,13 +115,13 @@ impl Servers {
 
     /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the
     /// schema. It lacks the user, because `run` and `cutover` share a watermark, and have their own roles.
-    pub(super) fn identity(&self) -> String {
+    pub fn identity(&self) -> String {
         let config = &self.config;
         let database = config.get_dbname().or(config.get_user());
         format!("{:?}", (config.get_hosts(), config.get_ports(), database, config.get_options()))
     }
 
-    pub(super) fn has_several(&self) -> bool {
+    pub fn has_several(&self) -> bool {
         hosts_count(&self.config) > 1
     }
 
@@ -130,7 +130,7 @@ impl Servers {
     ///
     /// Returns the host's index too. Fails with `Kind::Unavailable` while there is no such server, as during a
     /// failover.
-    pub(super) async fn connect(&self, role: Role) -> Result<(usize, Client), Failure> {
+    pub async fn connect(&self, role: Role) -> Result<(usize, Client), Failure> {
         let count = hosts_count(&self.config);
         let needs_writes = self.config.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
         let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
@@ -163,11 +163,11 @@ impl Servers {
                 Kind::Unavailable,
                 "PostgreSQL: several hosts are primaries, and all are read-only",
             )
-            .advise("remove the former primary from `source`"));
+            .advise("remove the former primary from the database's address"));
         }
         read_only.pop().ok_or_else(|| {
             Failure::new(Kind::Unavailable, reasons.join("; "))
-                .advise("check that the primary runs, and that `source` names it")
+                .advise("check that the primary runs, and that the database's address names it")
         })
     }
 
@@ -240,7 +240,7 @@ async fn check_settings(client: &Client) -> Result<(), Failure> {
     let arrived = first_column(client, "SELECT name FROM pg_settings WHERE source = 'client'").await?;
     for (name, _) in REQUIRED_SETTINGS {
         if !arrived.iter().any(|arrived| arrived == name) {
-            let message = format!("source: the session's setting `{name}` didn't reach PostgreSQL");
+            let message = format!("the session's setting `{name}` didn't reach PostgreSQL");
             return Err(Failure::usage(message).advise(POOLER_ADVICE));
         }
     }

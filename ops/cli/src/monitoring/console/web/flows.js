@@ -1,0 +1,129 @@
+/** Who paid whom: transfers that were booked together, and what each account has paid or got in all. */
+
+import { html, nothing } from "./lit-html.js";
+import { currency, isRefund, money, movesMoney, purpose, t, transferKind } from "./format.js";
+import { accountLink, amount, parties, texts, transferAmount, transferLink } from "./parts.js";
+
+export function sum(amounts) {
+  return amounts.reduce((total, each) => total + BigInt(each), 0n);
+}
+
+/**
+ * Returns how the posted transfers of one ledger have changed each account, with credits positive: `payments` is the
+ * change by payments, and `refunds` is the change by refunds. An account that only passed money on is left out.
+ */
+function changesByAccount(transfers) {
+  const accounts = new Map();
+  const add = (id, reference, field, change) => {
+    if (!accounts.has(id)) accounts.set(id, { id, reference, payments: 0n, refunds: 0n });
+    accounts.get(id)[field] += change;
+  };
+  for (const transfer of transfers.filter(movesMoney)) {
+    const field = isRefund(transfer) ? "refunds" : "payments";
+    add(transfer.debit_account_id, transfer.debit_account_reference, field, -BigInt(transfer.amount));
+    add(transfer.credit_account_id, transfer.credit_account_reference, field, BigInt(transfer.amount));
+  }
+  return [...accounts.values()].filter(({ payments, refunds }) => payments !== 0n || refunds !== 0n);
+}
+
+/** Returns pairs of a ledger and its transfers, because amounts of different ledgers must not be added. */
+function byLedger(transfers) {
+  return [...Map.groupBy(transfers, (transfer) => transfer.ledger)];
+}
+
+/** Renders who got how much and who paid how much, before and after refunds. */
+export function shares(transfers) {
+  const isReceiver = ({ payments, refunds }) => (payments === 0n ? refunds < 0n : payments > 0n);
+  const negated = (account) => ({ ...account, payments: -account.payments, refunds: -account.refunds });
+  return byLedger(transfers).map(([ledger, ofLedger]) => {
+    const accounts = changesByAccount(ofLedger);
+    if (!accounts.length) return nothing;
+    const payers = accounts.filter((account) => !isReceiver(account));
+    return html`<div class="shares">
+      ${sharesTable("received", accounts.filter(isReceiver), ledger)}
+      ${sharesTable("paid", payers.map(negated), ledger)}
+    </div>`;
+  });
+}
+
+/** Renders the accounts of one `side`, which is "received" or "paid". The largest share comes first. */
+function sharesTable(side, accounts, ledger) {
+  const sorted = accounts.toSorted((one, other) => Number(other.payments - one.payments));
+  const row = ({ id, reference, payments, refunds }) => html`<tr>
+    <th scope="row">${accountLink(id, reference)}</th>
+    <td class="number wide">${money(payments, ledger)}</td>
+    <td class="number">${refunds === 0n ? "–" : money(-refunds, ledger)}</td>
+    <td class="number"><strong>${money(payments + refunds, ledger)}</strong></td>
+  </tr>`;
+  return html`<div>
+    <h2>${t(`shares.${side}`)}</h2>
+    <table class=${side}>
+      <thead><tr>
+        <th scope="col">${t("account")}</th><th scope="col" class="number wide">${t("amount")}</th>
+        <th scope="col" class="number">${t("sum.refunded")}</th>
+        <th scope="col" class="number">${t("sum.net")} ${currency(ledger)}</th>
+      </tr></thead>
+      <tbody>${sorted.map(row)}</tbody>
+    </table>
+  </div>`;
+}
+
+/** Splits transfers into linked chains, oldest first. A transfer that isn't linked is a chain of one. */
+export function chainsOf(transfers) {
+  const chains = [];
+  const sorted = transfers.toSorted((one, other) => Number(BigInt(one.timestamp) - BigInt(other.timestamp)));
+  for (const transfer of sorted) {
+    const last = chains.at(-1)?.at(-1);
+    const isLinked = last?.flags.includes("linked") && BigInt(last.timestamp) + 1n === BigInt(transfer.timestamp);
+    if (isLinked) chains.at(-1).push(transfer);
+    else chains.push([transfer]);
+  }
+  return chains;
+}
+
+/** Renders the money that a chain has moved in each ledger. Money that passes through an account counts once. */
+export function chainTotal(chain) {
+  const payments = chain.filter(movesMoney);
+  if (!payments.length) return html`<span class="unmoved">${t("total.none")}</span>`;
+  return byLedger(payments).map(([ledger, ofLedger]) => {
+    const changes = changesByAccount(ofLedger).map((account) => account.payments + account.refunds);
+    const total = sum(changes.filter((change) => change > 0n));
+    return html`<div>${totalLine(ofLedger.every(isRefund) ? "total.refund" : "total", total, ledger)}</div>`;
+  });
+}
+
+export function totalLine(key, total, ledger) {
+  return html`<span class="quiet">${t(key)}</span> <strong>${amount(total, ledger)}</strong>`;
+}
+
+/**
+ * Renders transfers that were booked together: a title, when that was, their total, and who paid whom. The transfer
+ * `currentId` is marked as the one whose page this is.
+ */
+export function booking({ title, when, total, transfers, currentId }) {
+  const [first] = transfers;
+  const hasOneText = transfers.every(({ reference, memo }) => reference === first.reference && memo === first.memo);
+  const row = (transfer) => {
+    // A leg's step says already whether it is a refund.
+    const kind = transfer.leg ? transferKind(transfer.code) : purpose(transfer);
+    const isCurrent = transfer.id === currentId;
+    // A split is a part of what the sources pay, so it is set apart from the rows that add up to the total.
+    const isSplit = transfer.leg?.role === "split";
+    return html`<li class=${isSplit ? "split" : nothing} aria-current=${isCurrent ? "true" : nothing}>
+      <div class="kind">${isCurrent ? `${kind} (${t("chain.this")})` : transferLink(transfer.id, kind)}
+        <span class="quiet text">${transfer.leg?.item}</span></div>
+      <div class="parties">${parties(transfer)}${hasOneText ? nothing : texts(transfer)}</div>
+      <div class="number">
+        ${isSplit ? html`<span class="quiet">${t("split")}</span>` : nothing} ${transferAmount(transfer)}
+      </div>
+    </li>`;
+  };
+  return html`<section class="booking ${transfers.some(movesMoney) ? "moved" : ""}">
+    <div class="top">
+      <h3>${title}</h3>
+      <div class="total number">${total}</div>
+      <div class="when"><div class="quiet">${when}</div>${hasOneText ? texts(first) : nothing}</div>
+    </div>
+    <ul>${transfers.map(row)}</ul>
+  </section>`;
+}

@@ -1,0 +1,147 @@
+/** A transaction: its state, what can still be refunded, who got how much, and its steps in order. */
+
+import { html, nothing } from "./lit-html.js";
+import { booking, shares, sum, totalLine } from "./flows.js";
+import { dateTime, ledgerName, milliseconds, money, movesMoney, reason, t } from "./format.js";
+import { accountLink, amount, facts, reading, shown, staleness, transactionAddress } from "./parts.js";
+
+export function transactionPage(page) {
+  const [ledger, id] = page.parameter.split("/");
+  const details = reading(page, () => page.call(`ledgers/${ledger}/transaction?id=${encodeURIComponent(id)}`));
+  page.title(`${t("transaction")} ${id}`);
+  details.load();
+  return () => {
+    if (details.problem?.kind !== "absent") return shown(details, view);
+    return html`<h1>${t("find.nothing")}</h1><p>${t("transaction.absent")}</p>`;
+  };
+}
+
+/** Returns the sum of a transaction's items, the sum of their refunds, and the rest. */
+function totals({ items }) {
+  const total = sum(items.map((item) => item.amount));
+  const refunded = sum(items.map((item) => item.refunded));
+  return { total, refunded, rest: total - refunded };
+}
+
+/** Returns the CSS class and the message key of the headline that says what became of a transaction. */
+function outcome(transaction) {
+  const { refusal, state } = transaction;
+  if (refusal) return { style: "bad", key: "fate.refused" };
+  if (state !== "posted") return { style: state === "held" ? "held" : "", key: `transaction.${state}` };
+  const { total, refunded, rest } = totals(transaction);
+  if (total === 0n) return { style: "", key: "transaction.zero" };
+  if (refunded === 0n) return { style: "well", key: "fate.paid" };
+  return { style: "", key: rest === 0n ? "fate.refunded" : "fate.refunded_part" };
+}
+
+function view(transaction) {
+  const { ledger, transaction_id: id, refusal, read_at: readAt } = transaction;
+  const { style, key } = outcome(transaction);
+  return html`
+    <div class="verdict ${style}">
+      <h1>${t(key)}</h1>
+      <p>${t("transaction")} <code>${id}</code> <span class="quiet">${ledgerName(ledger)}</span></p>
+    </div>
+    ${staleness(readAt, dateTime(readAt.at_ms))}
+    ${refusal ? refused(refusal) : booked(transaction)}`;
+}
+
+function refused({ cause, attempt, item, account_id: accountId, account_reference: reference }) {
+  return html`<p><strong>${reason(cause)}</strong></p>
+    ${facts([
+      [t("account"), accountId && accountLink(accountId, reference)],
+      [t("item"), item],
+      [t("attempt"), attempt],
+      [t("refusal.status"), html`<code>${cause}</code>`],
+    ])}`;
+}
+
+function booked(transaction) {
+  const { state, items, steps, is_cut: isCut } = transaction;
+  if (!steps.length) return html`<p>${t("transaction.voided_first")}</p>`;
+  return html`
+    <div class="figures">${state === "posted" ? paidFigures(transaction) : heldFigures(transaction)}</div>
+    ${isCut ? html`<p class="note">${t("transaction.cut")}</p>` : shares(steps.flatMap((step) => step.legs))}
+    ${state === "posted" && items.length > 1 ? itemsTable(transaction) : nothing}
+    <h2>${t("steps")}</h2>
+    ${steps.map(stepView)}`;
+}
+
+function paidFigures(transaction) {
+  const { total, refunded, rest } = totals(transaction);
+  return facts([
+    [t("sum.paid"), amount(total, transaction.ledger)],
+    [t("sum.refunded"), amount(refunded, transaction.ledger)],
+    [t("sum.refundable"), amount(rest, transaction.ledger)],
+  ]);
+}
+
+/** Renders the amount of a hold that wasn't captured, and when the hold expires or has expired. */
+function heldFigures(transaction) {
+  const { ledger, state, steps } = transaction;
+  const { timestamp, timeout } = steps[0].legs[0];
+  const until = timeout ? dateTime(milliseconds(timestamp) + timeout * 1000) : t("no_end");
+  return facts([
+    [t(state === "held" ? "held" : "sum.released"), amount(totals(transaction).total, ledger)],
+    [t("until"), state === "voided" ? "" : html`<span class="date">${until}</span>`],
+  ]);
+}
+
+function itemsTable({ ledger, items }) {
+  const row = (item) => html`<tr>
+    <th scope="row" class="text">${item.name || t("item.unnamed")}</th>
+    <td class="number wide">${money(item.amount, ledger)}</td>
+    <td class="number">${item.refunded === "0" ? "–" : money(item.refunded, ledger)}</td>
+    <td class="number"><strong>${money(BigInt(item.amount) - BigInt(item.refunded), ledger)}</strong></td>
+  </tr>`;
+  return html`<h2>${t("items")}</h2>
+    <table class="items">
+      <thead><tr>
+        <th scope="col">${t("item")}</th><th scope="col" class="number wide">${t("sum.paid")}</th>
+        <th scope="col" class="number">${t("sum.refunded")}</th>
+        <th scope="col" class="number">${t("sum.refundable")}</th>
+      </tr></thead>
+      <tbody>${items.map(row)}</tbody>
+    </table>`;
+}
+
+/** Renders the total of the legs of one step. Splits only pass money on, and a capture may release unused holds. */
+export function stepTotal(legs) {
+  const { step } = legs[0].leg;
+  const sources = legs.filter((transfer) => transfer.leg.role === "source");
+  const counted = step === "capture" ? sources.filter(movesMoney) : sources;
+  return totalLine(`total.${step}`, sum(counted.map((transfer) => transfer.amount)), legs[0].ledger);
+}
+
+function stepView({ step, refund_id: refundId, legs }, index) {
+  const { timestamp, leg } = legs[0];
+  const bookedAt = dateTime(milliseconds(timestamp));
+  const effectiveAt = dateTime(milliseconds(leg.effective_at));
+  return booking({
+    title: html`${index + 1}. ${t(`step.${step}`)} ${refundId ? html`<code>${refundId}</code>` : nothing}`,
+    when: bookedAt === effectiveAt ? bookedAt : t("step.backdated", { bookedAt, effectiveAt }),
+    total: stepTotal(legs),
+    transfers: legs,
+  });
+}
+
+/** Renders the transactions that a search has found. Only a transaction that has moved money shows an amount. */
+export function transactionsTable(transactions) {
+  const row = (transaction) => {
+    const { ledger, transaction_id: id, state } = transaction;
+    return html`<tr>
+      <td><a class="text" href=${transactionAddress(ledger, id)}>${id}</a>
+        <div class="quiet">${ledgerName(ledger)}</div></td>
+      <td>${t(outcome(transaction).key)}</td>
+      <td class="number">${state === "posted" ? amount(totals(transaction).rest, ledger) : "–"}</td>
+    </tr>`;
+  };
+  return html`<h2>${t("transactions")}</h2>
+    <table class="transactions">
+      <thead><tr>
+        <th scope="col">${t("transaction")}</th><th scope="col">${t("state")}</th>
+        <th scope="col" class="number">${t("sum.net")}</th>
+      </tr></thead>
+      <tbody>${transactions.map(row)}</tbody>
+    </table>`;
+}

@@ -1,0 +1,68 @@
+//! `jangbu-publish postgres` keeps a copy of the books in a PostgreSQL schema, and verifies it.
+//!
+//! ```text
+//!     cluster ──▶ books ──events, accounts──▶ rows ──▶ writer ──COPY──▶ database (schema.sql)
+//!                                               └────▶ verify ◀──one snapshot──┘
+//! ```
+//!
+//! The copy is no `Sink`: it follows accounts beside the events, and undoes the events that a restore has removed.
+
+mod books;
+mod database;
+mod rows;
+mod verify;
+mod writer;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use jangbu_client::{Client, Cursor};
+use jangbu_shared::{Failure, interruption::interruptible, metrics::MetricsListener, names::Names, postgres::Servers};
+
+use self::database::Schema;
+
+#[derive(Args)]
+pub(crate) struct Options {
+    /// The database: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD and PGSSLROOTCERT apply.
+    url: String,
+    /// The schema of the copy. At the first start it must be empty, or not exist.
+    #[arg(long, value_name = "NAME", default_value = "jangbu")]
+    schema: Schema,
+    /// Copy only this ledger. It is stored with the position, and can't be changed later. --verify needs it too.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    ledger: Option<u32>,
+    /// The console's names file. It replaces the copy's names, currencies and time zone; --verify compares them.
+    #[arg(long, value_name = "FILE")]
+    names: Option<PathBuf>,
+    /// After a restore has removed events or accounts (exit code 7): delete the copy's events after this cursor, and
+    /// the lost accounts.
+    ///
+    /// It is the event that the error named, or an earlier one that ends a chain. Remove the option then: it has no
+    /// effect while the history is unchanged, but would apply at a start after the next restore.
+    #[arg(long, value_name = "CURSOR")]
+    rewind_to: Option<Cursor>,
+    #[command(flatten)]
+    metrics: MetricsListener,
+    /// Exit when caught up, instead of waiting for more events.
+    #[arg(long)]
+    once: bool,
+    /// Write nothing: compare a snapshot of the copy with the cluster, print each difference, and exit with 3 if there
+    /// is any.
+    #[arg(long, conflicts_with_all = ["rewind_to", "metrics_listen", "once"])]
+    verify: bool,
+}
+
+/// Writes or verifies the copy. A signal ends either at once, because the database rolls back an unfinished write.
+pub(crate) async fn run(client: Client, options: Options) -> Result<(), Failure> {
+    let servers = Servers::parse(&options.url)
+        .map_err(|advice| Failure::usage("the database's URL is invalid").advise(advice))?;
+    let names = options.names.as_deref().map(Names::read).transpose()?;
+    if options.verify {
+        return interruptible(verify::run(client, &servers, names, &options)).await?;
+    }
+    match interruptible(writer::run(client, &servers, names, &options)).await.flatten() {
+        // Without `--once`, a signal is the normal way to end.
+        Err(failure) if failure.kind.is_signal() && !options.once => Ok(()),
+        ended => ended,
+    }
+}

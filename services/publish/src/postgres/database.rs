@@ -1,0 +1,335 @@
+//! A session with the database of a copy: its schema, its lock, its position, and the statements that change it.
+//!
+//! Invariants
+//! * An unqualified name is one of PostgreSQL's own, or is in the copy's schema.
+//! * Rows change only in a transaction that has moved the position by compare-and-set.
+//! * After an error the session is dropped, which rolls back its transaction.
+
+use std::{fmt, pin::pin, str::FromStr, time::Duration};
+
+use bytes::Bytes;
+use futures_util::SinkExt as _;
+use jangbu_client::{Account, AccountId, Cursor};
+use jangbu_shared::{
+    Failure,
+    failure::Kind,
+    names::Names,
+    postgres::{Role, Servers},
+};
+use ring::digest::{SHA256, digest};
+use tokio_postgres::{
+    Client, SimpleQueryMessage,
+    types::{FromSqlOwned, ToSql},
+};
+
+use super::{
+    books::AccountCursor,
+    rows::{self, EVENT_TABLES, Row, Rows},
+};
+use crate::source::{ALL_LEDGERS, describe_ledger};
+
+/// The version of `schema.sql`, and of the rows in it.
+const FORMAT: i32 = 1;
+
+/// PostgreSQL would cut a longer name.
+const NAME_BYTES_MAX: usize = 63;
+
+/// Makes PostgreSQL 14 and later end the session of a publisher that hangs, and so free its lock. A working publisher
+/// writes after each long poll.
+const LIMIT_IDLE_TIME: &str =
+    "SELECT set_config(name, '30s', false) FROM pg_settings WHERE name = 'idle_session_timeout' AND source <> 'client'";
+
+type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
+
+/// The name of a schema. It is displayed as a quoted identifier.
+#[derive(Clone)]
+pub(super) struct Schema(String);
+
+impl FromStr for Schema {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Schema, Self::Err> {
+        if name.is_empty() || name.len() > NAME_BYTES_MAX {
+            return Err("a schema's name has 1 to 63 bytes");
+        }
+        if name.starts_with("pg_") || name == "$user" {
+            return Err("PostgreSQL reserves this name");
+        }
+        Ok(Schema(name.to_owned()))
+    }
+}
+
+impl fmt::Display for Schema {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "\"{}\"", self.0.replace('"', "\"\""))
+    }
+}
+
+/// The copy has all events and all accounts up to here.
+#[derive(Clone, Copy)]
+pub(super) struct Position {
+    pub(super) event: Cursor,
+    pub(super) account: AccountCursor,
+}
+
+/// The row of `publisher_state`.
+pub(super) struct State {
+    pub(super) ledger: u32,
+    pub(super) position: Position,
+    /// The time since the copy was last caught up, if it ever was.
+    pub(super) age: Option<Duration>,
+}
+
+impl State {
+    pub(super) fn check_ledger(&self, ledger: u32) -> Result<(), Failure> {
+        if self.ledger == ledger {
+            return Ok(());
+        }
+        let message = format!("the copy is for {}, not for {}", describe_ledger(self.ledger), describe_ledger(ledger));
+        Err(Failure::usage(message).advise("give the same --ledger as before, or another --schema"))
+    }
+}
+
+pub(super) struct Database {
+    client: Client,
+    schema: Schema,
+}
+
+/// The session, and reads.
+impl Database {
+    pub(super) async fn connect(servers: &Servers, role: Role, schema: &Schema) -> Result<Database, Failure> {
+        let (_, client) = servers.connect(role).await?;
+        let database = Database { client, schema: schema.clone() };
+        // PostgreSQL searches `pg_catalog` first, as the path doesn't name it.
+        database.run(&format!("SET search_path = {schema}, pg_temp")).await?;
+
+        let encoding: String = database.value("SHOW server_encoding", &[]).await?;
+        if encoding != "UTF8" {
+            return Err(Failure::usage(format!("the database's encoding is {encoding}, which can't hold every text"))
+                .advise("use a database that was created with ENCODING 'UTF8'"));
+        }
+        Ok(database)
+    }
+
+    /// Takes the schema's advisory lock until the session ends. Returns false if another publisher has the lock.
+    pub(super) async fn try_lock(&self) -> Result<bool, Failure> {
+        self.run(LIMIT_IDLE_TIME).await?;
+        let hash = digest(&SHA256, format!("jangbu-publish {}", self.schema).as_bytes());
+        let key = i64::from_be_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"));
+        self.value("SELECT pg_try_advisory_lock($1)", &[&key]).await
+    }
+
+    /// Returns the state of the copy, or `None` if the schema has no copy.
+    pub(super) async fn state(&self) -> Result<Option<State>, Failure> {
+        let table = format!("{}.publisher_state", self.schema);
+        if self.value("SELECT to_regclass($1) IS NULL", &[&table]).await? {
+            return Ok(None);
+        }
+        let format: i32 = match self.query("SELECT format FROM publisher_state", &[]).await?.as_slice() {
+            [row] => column(row, "format")?,
+            rows => return Err(damaged(format!("{table} has {} rows instead of one", rows.len()))),
+        };
+        if format != FORMAT {
+            return Err(Failure::usage(format!(
+                "the copy has format {format}, and this program knows format {FORMAT}"
+            ))
+            .advise("use the version that wrote the copy, or make a new copy with another --schema"));
+        }
+
+        let query = "SELECT *, extract(epoch FROM now() - caught_up_at)::float8 AS age FROM publisher_state";
+        let row = self.client.query_one(query, &[]).await.map_err(failure)?;
+        let ledger: Option<i64> = column(&row, "ledger")?;
+        let age: Option<f64> = column(&row, "age")?;
+        Ok(Some(State {
+            ledger: ledger.map_or(ALL_LEDGERS, |ledger| ledger as u32),
+            position: Position { event: event_cursor(&row)?, account: account_cursor(&row)? },
+            age: age.map(|seconds| Duration::try_from_secs_f64(seconds).unwrap_or_default()),
+        }))
+    }
+
+    /// Returns the copy's last event whose number is at most that of `cursor`.
+    pub(super) async fn last_event_until(&self, cursor: Cursor) -> Result<Cursor, Failure> {
+        let query = "SELECT * FROM (
+                SELECT event_number, event_timestamp_ns FROM transfers
+                UNION ALL
+                SELECT event_number, expired_at_ns FROM expiries
+            ) AS events
+            WHERE event_number < $1 ORDER BY event_number DESC LIMIT 1";
+        let rows = self.query(query, &[&cursor.next_number().cast_signed()]).await?;
+        rows.first().map_or(Ok(Cursor::START), event_cursor)
+    }
+
+    /// Returns the newest of these accounts that the copy has too.
+    pub(super) async fn newest_account_among(&self, accounts: &[Account]) -> Result<Option<AccountCursor>, Failure> {
+        let query = "SELECT id AS account_id, created_at_ns AS account_timestamp_ns FROM accounts
+            WHERE (id, created_at_ns) IN (SELECT * FROM unnest($1::text[], $2::bigint[]))
+            ORDER BY created_at_ns DESC LIMIT 1";
+        let ids: Vec<String> = accounts.iter().map(|account| account.id.0.to_string()).collect();
+        let timestamps: Vec<i64> = accounts.iter().map(|account| account.timestamp.cast_signed()).collect();
+        self.query(query, &[&ids, &timestamps]).await?.first().map(account_cursor).transpose()
+    }
+
+    /// Returns the names that belong in the copy. A copy of one ledger names only that ledger, and its own accounts.
+    pub(super) async fn own_names(&self, names: &Names, ledger: u32) -> Result<Names, Failure> {
+        let mut names = names.clone();
+        if ledger != ALL_LEDGERS {
+            let named: Vec<String> = names.accounts.keys().map(u128::to_string).collect();
+            let query = "SELECT ARRAY(SELECT id FROM accounts WHERE id = ANY($1) ORDER BY id)";
+            let copied: Vec<String> = self.value(query, &[&named]).await?;
+            names.accounts.retain(|id, _| copied.binary_search(&id.to_string()).is_ok());
+            names.ledgers.retain(|number, _| *number == ledger);
+        }
+        Ok(names)
+    }
+
+    /// Runs statements, and returns their rows as PostgreSQL prints them.
+    pub(super) async fn run(&self, statements: &str) -> Result<Vec<Row>, Failure> {
+        let mut rows = Vec::new();
+        for message in self.client.simple_query(statements).await.map_err(failure)? {
+            if let SimpleQueryMessage::Row(row) = message {
+                rows.push((0..row.len()).map(|index| row.get(index).map(String::from)).collect());
+            }
+        }
+        Ok(rows)
+    }
+
+    async fn query(&self, query: &str, parameters: Parameters<'_>) -> Result<Vec<tokio_postgres::Row>, Failure> {
+        self.client.query(query, parameters).await.map_err(failure)
+    }
+
+    /// Runs a query that returns exactly one value.
+    async fn value<T: FromSqlOwned>(&self, query: &str, parameters: Parameters<'_>) -> Result<T, Failure> {
+        let row = self.client.query_one(query, parameters).await.map_err(failure)?;
+        row.try_get(0).map_err(failure)
+    }
+}
+
+/// Writes, which need the lock.
+impl Database {
+    /// Creates an empty copy, in a schema that is empty or doesn't exist.
+    pub(super) async fn create(&self, ledger: u32) -> Result<Position, Failure> {
+        let schema = &self.schema;
+        let query = "SELECT min(pg_describe_object(classid, objid, objsubid)) FROM pg_depend
+            WHERE refclassid = 'pg_namespace'::regclass AND refobjid = to_regnamespace($1) AND deptype = 'n'";
+        let foreign_object: Option<String> = self.value(query, &[&schema.to_string()]).await?;
+        if let Some(object) = foreign_object {
+            return Err(Failure::usage(format!("the schema {schema} is neither empty nor a copy: it has {object}"))
+                .advise("name a new or empty schema with --schema"));
+        }
+
+        self.run("BEGIN").await?;
+        // `IF NOT EXISTS` would need the right to create schemas, also if the schema exists.
+        if self.value("SELECT to_regnamespace($1) IS NULL", &[&schema.to_string()]).await? {
+            self.run(&format!("CREATE SCHEMA {schema}")).await?;
+        }
+        self.run(include_str!("schema.sql")).await?;
+        self.run(include_str!("comments.sql")).await?;
+        let insert = "INSERT INTO publisher_state
+            (format, ledger, event_number, event_timestamp_ns, account_id, account_timestamp_ns)
+            VALUES ($1, nullif($2::bigint, 0), 0, 0, '0', 0)";
+        self.query(insert, &[&FORMAT, &i64::from(ledger)]).await?;
+        self.commit().await?;
+        Ok(Position { event: Cursor::START, account: AccountCursor::START })
+    }
+
+    /// Begins a transaction that moves the position. Fails with `Kind::Unavailable` if the position isn't `from`.
+    pub(super) async fn begin(&self, from: Position, to: Position) -> Result<(), Failure> {
+        let columns = "(event_number, event_timestamp_ns, account_id, account_timestamp_ns)";
+        let [from, to] = [from, to].map(|Position { event, account }| {
+            format!("({}, {}, '{}', {})", event.number, event.timestamp, account.id.0, account.timestamp)
+        });
+        let update = format!("BEGIN; UPDATE publisher_state SET {columns} = {to} WHERE {columns} = {from} RETURNING 1");
+        if self.run(&update).await?.is_empty() {
+            return Err(Failure::new(Kind::Unavailable, "another session has changed the position of the copy"));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn commit(&self) -> Result<(), Failure> {
+        self.run("COMMIT").await.map(drop)
+    }
+
+    pub(super) async fn insert(&self, Rows { table, rows }: Rows) -> Result<(), Failure> {
+        if rows.is_empty() {
+            return Ok(());
+        }
+        let statement = format!("COPY {} ({}) FROM STDIN", table.name, table.columns);
+        let mut sink = pin!(self.client.copy_in(&statement).await.map_err(failure)?);
+        sink.send(Bytes::from(rows::copy_text(&rows))).await.map_err(failure)?;
+        sink.finish().await.map(drop).map_err(failure)
+    }
+
+    pub(super) async fn replace_names(&self, names: &Names, ledger: u32) -> Result<(), Failure> {
+        for rows in rows::of_names(&self.own_names(names, ledger).await?) {
+            self.run(&format!("DELETE FROM {}", rows.table.name)).await?;
+            self.insert(rows).await?;
+        }
+        self.check_time_zone(&names.time_zone).await
+    }
+
+    /// Refuses a time zone that PostgreSQL doesn't know, or would take for a fixed offset.
+    async fn check_time_zone(&self, time_zone: &str) -> Result<(), Failure> {
+        let is_abbreviation = "SELECT upper($1) IN (SELECT abbrev FROM pg_timezone_abbrevs)
+            AND upper($1) NOT IN ('UTC', 'GMT')";
+        if self.value(is_abbreviation, &[&time_zone]).await? {
+            return Err(Failure::usage(format!("time_zone: PostgreSQL reads {time_zone} without summer time"))
+                .advise("name the time zone by a city, such as Europe/Berlin"));
+        }
+        // An unknown time zone must fail here, and not in each report.
+        self.run("SELECT now() AT TIME ZONE time_zone FROM settings").await.map(drop)
+    }
+
+    /// Records that the copy has everything that the cluster had `age` ago.
+    pub(super) async fn mark_caught_up(&self, age: Duration) -> Result<(), Failure> {
+        let update = "UPDATE publisher_state SET caught_up_at = clock_timestamp() - make_interval(secs => $1)";
+        self.query(update, &[&age.as_secs_f64()]).await.map(drop)
+    }
+
+    /// Deletes all events and accounts after `to`, in one transaction.
+    pub(super) async fn rewind(&self, from: Position, to: Position) -> Result<(), Failure> {
+        self.begin(from, to).await?;
+        for table in EVENT_TABLES {
+            self.run(&format!("DELETE FROM {} WHERE event_number >= {}", table.name, to.event.next_number())).await?;
+        }
+        self.run(&format!("DELETE FROM accounts WHERE created_at_ns > {}", to.account.timestamp)).await?;
+        self.run("UPDATE publisher_state SET caught_up_at = NULL").await?;
+        self.commit().await
+    }
+}
+
+fn event_cursor(row: &tokio_postgres::Row) -> Result<Cursor, Failure> {
+    Ok(Cursor { number: unsigned(row, "event_number")?, timestamp: unsigned(row, "event_timestamp_ns")? })
+}
+
+fn account_cursor(row: &tokio_postgres::Row) -> Result<AccountCursor, Failure> {
+    let id: String = column(row, "account_id")?;
+    let id = id.parse().map_err(|_| damaged("the position's account_id is no id".to_owned()))?;
+    Ok(AccountCursor { id: AccountId(id), timestamp: unsigned(row, "account_timestamp_ns")? })
+}
+
+fn unsigned(row: &tokio_postgres::Row, name: &str) -> Result<u64, Failure> {
+    let number: i64 = column(row, name)?;
+    number.try_into().map_err(|_| damaged(format!("{name} is negative")))
+}
+
+fn column<T: FromSqlOwned>(row: &tokio_postgres::Row, name: &str) -> Result<T, Failure> {
+    row.try_get(name).map_err(|error| damaged(format!("{name}: {error}")))
+}
+
+fn damaged(why: String) -> Failure {
+    Failure::new(Kind::Unhealthy, format!("the copy is damaged: {why}"))
+        .advise("something else has changed the copy; make a new copy with another --schema")
+}
+
+/// Converts an error of PostgreSQL. Whatever an operator can cure while the publisher waits is `Kind::Unavailable`.
+fn failure(error: tokio_postgres::Error) -> Failure {
+    let code = error.code().map(|code| code.code().to_owned()).unwrap_or_default();
+    let failure = jangbu_shared::postgres::failure(error);
+    match code.as_bytes() {
+        // The disk or the memory is full, the disk fails, or the server has become read-only.
+        [b'5', b'3' | b'8', ..] | b"25006" => Failure { kind: Kind::Unavailable, ..failure },
+        // A key is taken.
+        b"23505" => failure.advise("something else has added a row to the copy: --verify names it"),
+        _ => failure,
+    }
+}

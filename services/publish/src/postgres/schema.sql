@@ -1,0 +1,414 @@
+-- The SQL copy of the books: its tables, indexes and views. `comments.sql` describes each relation and column.
+--
+-- The publisher runs both files in one transaction, with the search path set to its schema.
+--
+-- Invariants
+-- * The rows of the books are only inserted. Whatever changes later, such as a transaction's state, is a view.
+-- * Each row of a view belongs to one ledger, because the amounts of different ledgers have different units.
+-- * Days are those of `settings.time_zone`, whatever the time zone of the reader's session.
+
+-- The books. Each index slows down catching up, so only the lookups of one account, transfer or order have one.
+
+CREATE TABLE accounts (
+    id            text COLLATE "C" PRIMARY KEY,
+    ledger        bigint NOT NULL,
+    code          integer NOT NULL,
+    reference     text,
+    memo          text,
+    user_data_128 text COLLATE "C",
+    user_data_64  numeric,
+    user_data_32  bigint,
+    flags         text[] NOT NULL,
+    created_at    timestamptz NOT NULL,
+    created_at_ns bigint NOT NULL
+);
+
+CREATE INDEX ON accounts (created_at_ns);
+
+CREATE TABLE transfers (
+    event_number       bigint PRIMARY KEY,
+    id                 text COLLATE "C" NOT NULL,
+    kind               text NOT NULL,
+    debit_account_id   text COLLATE "C" NOT NULL,
+    credit_account_id  text COLLATE "C" NOT NULL,
+    amount             numeric NOT NULL,
+    ledger             bigint NOT NULL,
+    code               integer NOT NULL,
+    flags              text[] NOT NULL,
+    pending_id         text COLLATE "C",
+    original_id        text COLLATE "C",
+    overdraft_limit    numeric,
+    closed_until_ns    bigint,
+    user_data_128      text COLLATE "C",
+    user_data_64       numeric,
+    user_data_32       bigint,
+    reference          text COLLATE "C",
+    memo               text,
+    booked_at          timestamptz NOT NULL,
+    booked_at_ns       bigint NOT NULL,
+    effective_at       timestamptz NOT NULL,
+    effective_at_ns    bigint NOT NULL,
+    expires_at         timestamptz,
+    transaction_id     text COLLATE "C",
+    step               text,
+    refund_id          text COLLATE "C",
+    item               text,
+    role               text,
+    event_timestamp_ns bigint NOT NULL
+);
+
+CREATE INDEX ON transfers (id);
+CREATE INDEX ON transfers (transaction_id) WHERE transaction_id IS NOT NULL;
+CREATE INDEX ON transfers (reference) WHERE reference IS NOT NULL;
+CREATE INDEX ON transfers (pending_id) WHERE pending_id IS NOT NULL;
+CREATE INDEX ON transfers (original_id) WHERE original_id IS NOT NULL;
+
+CREATE TABLE expiries (
+    event_number   bigint PRIMARY KEY,
+    pending_id     text COLLATE "C" NOT NULL,
+    ledger         bigint NOT NULL,
+    transaction_id text COLLATE "C",
+    expired_at     timestamptz NOT NULL,
+    expired_at_ns  bigint NOT NULL
+);
+
+CREATE INDEX ON expiries (pending_id);
+
+CREATE TABLE postings (
+    event_number       bigint NOT NULL,
+    account_id         text COLLATE "C" NOT NULL,
+    amount             numeric NOT NULL,
+    ledger             bigint NOT NULL,
+    code               integer NOT NULL,
+    booked_at          timestamptz NOT NULL,
+    booked_at_ns       bigint NOT NULL,
+    effective_at       timestamptz NOT NULL,
+    effective_at_ns    bigint NOT NULL,
+    transfer_id        text COLLATE "C" NOT NULL,
+    counter_account_id text COLLATE "C" NOT NULL,
+    is_refund          boolean NOT NULL,
+    reference          text COLLATE "C",
+    transaction_id     text COLLATE "C",
+    step               text,
+    item               text,
+    role               text,
+    PRIMARY KEY (event_number, account_id)
+);
+
+CREATE INDEX ON postings (account_id);
+CREATE INDEX ON postings (transaction_id) WHERE transaction_id IS NOT NULL;
+-- Few postings are backdated. The view `calendar` looks up the earliest.
+CREATE INDEX ON postings (ledger, effective_at) WHERE effective_at < booked_at;
+
+-- The publisher's position.
+
+CREATE TABLE publisher_state (
+    format               integer NOT NULL,
+    ledger               bigint,
+    event_number         bigint NOT NULL,
+    event_timestamp_ns   bigint NOT NULL,
+    account_id           text COLLATE "C",
+    account_timestamp_ns bigint,
+    caught_up_at         timestamptz
+);
+
+-- The names file.
+
+CREATE TABLE settings (
+    time_zone text NOT NULL
+);
+
+INSERT INTO settings VALUES ('UTC');
+
+CREATE TABLE ledgers (
+    ledger   bigint PRIMARY KEY,
+    name     text,
+    currency text NOT NULL,
+    decimals integer NOT NULL
+);
+
+CREATE TABLE account_codes (
+    code          integer PRIMARY KEY,
+    name          text,
+    is_debit_side boolean NOT NULL
+);
+
+CREATE TABLE transfer_codes (
+    code integer PRIMARY KEY,
+    name text
+);
+
+CREATE TABLE account_names (
+    account_id text COLLATE "C" PRIMARY KEY,
+    name       text
+);
+
+-- Accounts and postings with their names, days and units.
+
+CREATE VIEW account_details AS
+SELECT
+    accounts.ledger,
+    accounts.id AS account_id,
+    coalesce(account_names.name, accounts.reference, accounts.id COLLATE "default") AS account_name,
+    accounts.code AS account_code,
+    coalesce(account_codes.name, accounts.code::text) AS account_code_name,
+    coalesce(account_codes.is_debit_side, false) AS is_debit_side,
+    ledgers.currency,
+    -- Unlike a division or a power, a product with this number is exact and has the currency's decimals.
+    coalesce(('1e-' || ledgers.decimals)::numeric, 1) AS unit
+FROM accounts
+LEFT JOIN account_names ON account_names.account_id = accounts.id
+LEFT JOIN account_codes USING (code)
+LEFT JOIN ledgers USING (ledger);
+
+CREATE VIEW posting_details AS
+SELECT
+    postings.*,
+    (booked_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS booked_day,
+    (effective_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS effective_day,
+    coalesce(transfer_codes.name, postings.code::text) AS code_name,
+    account_name,
+    account_code,
+    account_code_name,
+    currency,
+    unit
+FROM postings
+JOIN account_details USING (account_id)
+LEFT JOIN transfer_codes USING (code);
+
+-- The postings of an order, which is named by a transaction's id or by a reference.
+--
+-- A post, a refund or a later step doesn't inherit the reference, so the view follows their links.
+
+CREATE VIEW order_postings AS
+WITH named AS (
+    SELECT transaction_id AS order_id, id, event_number FROM transfers WHERE transaction_id IS NOT NULL
+    UNION
+    SELECT reference, id, event_number FROM transfers WHERE reference IS NOT NULL
+    UNION
+    SELECT transfers.reference, legs.id, legs.event_number
+    FROM transfers
+    JOIN transfers AS legs USING (ledger, transaction_id)
+    WHERE transfers.reference IS NOT NULL
+),
+order_events AS (
+    SELECT DISTINCT order_id, related.event_number
+    FROM named, LATERAL (
+        WITH RECURSIVE found AS (
+            SELECT named.id, named.event_number
+            UNION
+            SELECT later.id, later.event_number
+            FROM found
+            JOIN transfers AS later ON later.pending_id = found.id OR later.original_id = found.id
+        )
+        SELECT event_number FROM found
+    ) AS related
+)
+SELECT order_id, posting_details.*
+FROM order_events
+JOIN posting_details USING (event_number);
+
+-- Transactions and holds.
+
+CREATE VIEW transactions AS
+WITH totals AS (
+    SELECT
+        legs.ledger,
+        legs.transaction_id,
+        -- The state follows the step and not the kind, because a capture voids the held legs that it doesn't need.
+        CASE
+            WHEN bool_or(step IN ('pay', 'capture')) THEN 'posted'
+            WHEN bool_or(step = 'void') THEN 'voided'
+            WHEN count(expiries.pending_id) > 0 THEN 'expired'
+            ELSE 'held'
+        END AS state,
+        coalesce(sum(amount) FILTER (WHERE kind IN ('transfer', 'post')), 0) AS amount,
+        coalesce(sum(amount) FILTER (WHERE kind = 'refund'), 0) AS refunded,
+        sum(amount) FILTER (WHERE kind = 'hold') AS hold_amount,
+        min(booked_at) AS created_at,
+        min(booked_at) FILTER (WHERE step IN ('pay', 'capture')) AS booked_at,
+        min(effective_at) FILTER (WHERE step IN ('pay', 'capture')) AS effective_at
+    FROM transfers AS legs
+    LEFT JOIN expiries ON expiries.pending_id = legs.id
+    -- Splits only pass on what the sources paid, so they would count the money twice.
+    WHERE legs.transaction_id IS NOT NULL AND role = 'source'
+    GROUP BY legs.ledger, legs.transaction_id
+)
+SELECT
+    ledger,
+    transaction_id,
+    state,
+    amount,
+    refunded,
+    amount - refunded AS net_amount,
+    CASE WHEN state = 'held' THEN hold_amount ELSE 0 END AS held,
+    created_at,
+    booked_at,
+    effective_at,
+    (booked_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS booked_day,
+    (effective_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS effective_day,
+    currency,
+    coalesce(('1e-' || decimals)::numeric, 1) AS unit
+FROM totals
+LEFT JOIN ledgers USING (ledger);
+
+CREATE VIEW open_holds AS
+SELECT
+    ledger,
+    event_number,
+    id,
+    debit_account_id,
+    credit_account_id,
+    amount,
+    code,
+    reference,
+    transaction_id,
+    item,
+    booked_at,
+    expires_at
+FROM transfers AS holds
+WHERE kind = 'hold'
+    AND NOT EXISTS (SELECT FROM transfers WHERE transfers.pending_id = holds.id)
+    AND NOT EXISTS (SELECT FROM expiries WHERE expiries.pending_id = holds.id);
+
+-- Current balances.
+
+CREATE VIEW balances AS
+WITH posted AS (
+    SELECT account_id, sum(greatest(-amount, 0)) AS debits, sum(greatest(amount, 0)) AS credits
+    FROM postings
+    GROUP BY account_id
+),
+pending_debits AS (
+    SELECT debit_account_id AS account_id, sum(amount) AS amount FROM open_holds GROUP BY debit_account_id
+),
+pending_credits AS (
+    SELECT credit_account_id AS account_id, sum(amount) AS amount FROM open_holds GROUP BY credit_account_id
+)
+SELECT
+    account_details.*,
+    coalesce(posted.debits, 0) AS debits_posted,
+    coalesce(posted.credits, 0) AS credits_posted,
+    coalesce(pending_debits.amount, 0) AS debits_pending,
+    coalesce(pending_credits.amount, 0) AS credits_pending,
+    coalesce(posted.credits - posted.debits, 0) AS balance
+FROM account_details
+LEFT JOIN posted USING (account_id)
+LEFT JOIN pending_debits USING (account_id)
+LEFT JOIN pending_credits USING (account_id);
+
+CREATE VIEW trial_balance AS
+SELECT
+    ledger,
+    account_code,
+    account_code_name,
+    is_debit_side,
+    currency,
+    unit,
+    count(*) AS accounts,
+    sum(debits_posted) AS debits_posted,
+    sum(credits_posted) AS credits_posted,
+    sum(balance) AS balance
+FROM balances
+GROUP BY ledger, account_code, account_code_name, is_debit_side, currency, unit;
+
+-- Balances at the end of each day.
+--
+-- An account's running totals hold from one day with a movement until the next. The join with the calendar gives the
+-- days between them a row too, so that a sum for one day misses no account. An account's creation counts as a
+-- movement of 0. The two views differ only in the time by which a posting counts.
+
+CREATE VIEW calendar AS
+WITH beginnings AS (
+    SELECT ledger, least(
+        min(created_at),
+        (SELECT min(effective_at) FROM postings WHERE postings.ledger = accounts.ledger AND effective_at < booked_at)
+    ) AS began_at
+    FROM accounts
+    GROUP BY ledger
+)
+SELECT ledger, midnight::date AS day
+FROM beginnings, generate_series(
+    date_trunc('day', began_at AT TIME ZONE (SELECT time_zone FROM settings)),
+    now() AT TIME ZONE (SELECT time_zone FROM settings),
+    interval '1 day'
+) AS midnight;
+
+CREATE VIEW daily_balances AS
+WITH movements AS (
+    SELECT account_id, booked_at AS moved_at, amount FROM postings
+    UNION ALL
+    SELECT id, created_at, 0::numeric FROM accounts
+),
+daily_sums AS (
+    SELECT
+        account_id,
+        (moved_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS day,
+        sum(greatest(-amount, 0)) AS debits,
+        sum(greatest(amount, 0)) AS credits
+    FROM movements
+    GROUP BY account_id, day
+),
+running_totals AS (
+    SELECT
+        account_id,
+        day AS from_day,
+        lead(day, 1, 'infinity') OVER history AS until_day,
+        sum(debits) OVER history AS debits_posted,
+        sum(credits) OVER history AS credits_posted
+    FROM daily_sums
+    WINDOW history AS (PARTITION BY account_id ORDER BY day)
+)
+SELECT day, account_details.*, debits_posted, credits_posted, credits_posted - debits_posted AS balance
+FROM running_totals
+JOIN account_details USING (account_id)
+JOIN calendar ON calendar.ledger = account_details.ledger AND from_day <= day AND day < until_day;
+
+CREATE VIEW daily_balances_effective AS
+WITH movements AS (
+    SELECT account_id, effective_at AS moved_at, amount FROM postings
+    UNION ALL
+    SELECT id, created_at, 0::numeric FROM accounts
+),
+daily_sums AS (
+    SELECT
+        account_id,
+        (moved_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS day,
+        sum(greatest(-amount, 0)) AS debits,
+        sum(greatest(amount, 0)) AS credits
+    FROM movements
+    GROUP BY account_id, day
+),
+running_totals AS (
+    SELECT
+        account_id,
+        day AS from_day,
+        lead(day, 1, 'infinity') OVER history AS until_day,
+        sum(debits) OVER history AS debits_posted,
+        sum(credits) OVER history AS credits_posted
+    FROM daily_sums
+    WINDOW history AS (PARTITION BY account_id ORDER BY day)
+)
+SELECT day, account_details.*, debits_posted, credits_posted, credits_posted - debits_posted AS balance
+FROM running_totals
+JOIN account_details USING (account_id)
+JOIN calendar ON calendar.ledger = account_details.ledger AND from_day <= day AND day < until_day;
+
+-- Turnover.
+
+CREATE VIEW turnover AS
+SELECT
+    ledger,
+    booked_day,
+    effective_day,
+    code,
+    code_name,
+    currency,
+    unit,
+    sum(greatest(amount, 0)) AS amount,
+    sum(greatest(-amount, 0)) AS refunded,
+    sum(amount) AS net_amount
+FROM posting_details
+-- Each transfer counts once, on the payee's side: that is the credit of a payment, and the debit of a refund.
+WHERE CASE WHEN is_refund THEN amount < 0 ELSE amount > 0 END
+GROUP BY ledger, booked_day, effective_day, code, code_name, currency, unit;

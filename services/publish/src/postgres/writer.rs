@@ -1,0 +1,260 @@
+//! The loop that keeps a copy current: reads a page of events and the new accounts, and commits them with the position.
+//!
+//! Invariants
+//! * A commit ends between two chains, and the copy then has both accounts of each of its events.
+//! * Each session begins at the stored position. So neither a commit of unknown outcome nor a restored database makes
+//!   a duplicate or a gap.
+//! * One page of events and one page of accounts are in memory.
+
+use std::time::{Duration, Instant};
+
+use jangbu_client::{ChangeEvent, Client, Cursor};
+use jangbu_shared::{
+    Failure,
+    backoff::Backoff,
+    failure::Kind,
+    names::Names,
+    postgres::{Role, Servers},
+};
+use tokio::time::{sleep, timeout};
+use tracing::{info, warn};
+
+use super::{
+    Options,
+    books::{AccountCursor, AccountPage, Books},
+    database::{Database, Position},
+    rows,
+};
+use crate::{metrics::Metrics, source::ALL_LEDGERS};
+
+/// After this time without a response, the database is taken to hang, and the writer connects again.
+const DATABASE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a second publisher tries to take the lock.
+const LOCK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The least time between two commits of a writer that is caught up. Without it, each payment would be a commit.
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often a writer that is behind logs its position.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Writes until a failure that no retry can cure, or, with `--once`, until the copy is caught up.
+pub(super) async fn run(
+    client: Client,
+    servers: &Servers,
+    names: Option<Names>,
+    options: &Options,
+) -> Result<(), Failure> {
+    let metrics = Metrics::start(&options.metrics).await?;
+    let ledger = options.ledger.unwrap_or(ALL_LEDGERS);
+    let mut books = Books { client, ledger, backoff: Some(metrics.backoff("cluster")) };
+    // A credential that may not read the ledgers is refused here, before a copy is created for them.
+    books.accounts_after(AccountCursor::START).await?;
+
+    let backoff = metrics.backoff("sink");
+    let mut writer = Writer { books, names, options, rewind_to: options.rewind_to, backoff, metrics };
+    loop {
+        match writer.run_session(servers).await {
+            Err(failure) if failure.kind == Kind::Unavailable => writer.backoff.failed(&failure.message).await,
+            ended => return ended,
+        }
+    }
+}
+
+struct Writer<'a> {
+    books: Books,
+    names: Option<Names>,
+    options: &'a Options,
+    /// `--rewind-to` is forgotten at the first commit, because it was meant for a restore before this start.
+    rewind_to: Option<Cursor>,
+    backoff: Backoff,
+    metrics: Metrics,
+}
+
+/// A session that holds the lock.
+struct Session {
+    database: Database,
+    position: Position,
+    has_written_names: bool,
+}
+
+/// What one transaction adds to the copy.
+struct Batch<'a> {
+    accounts: &'a AccountPage,
+    events: &'a [ChangeEvent],
+    cursor: Cursor,
+    /// When the events were read, if the cluster had no further events then.
+    caught_up_at: Option<Instant>,
+}
+
+impl Writer<'_> {
+    async fn run_session(&mut self, servers: &Servers) -> Result<(), Failure> {
+        let mut session = self.open(servers).await?;
+        loop {
+            match self.follow(&mut session).await {
+                Err(changed) if changed.kind == Kind::Conflict => self.rewind(&mut session, changed).await?,
+                ended => return ended,
+            }
+        }
+    }
+
+    /// Connects, waits for the lock, and creates the copy if there is none.
+    async fn open(&mut self, servers: &Servers) -> Result<Session, Failure> {
+        let database = in_time(Database::connect(servers, Role::Primary, &self.options.schema)).await?;
+        if !in_time(database.try_lock()).await? {
+            self.stand_by(&database).await?;
+        }
+        let position = match in_time(database.state()).await? {
+            Some(state) => {
+                state.check_ledger(self.books.ledger)?;
+                state.position
+            }
+            None => in_time(database.create(self.books.ledger)).await?,
+        };
+        info!(schema = %self.options.schema, cursor = %position.event, "publishing");
+        Ok(Session { database, position, has_written_names: false })
+    }
+
+    /// Waits until it has the lock. Meanwhile, the metrics show the lag of the other publisher.
+    async fn stand_by(&mut self, database: &Database) -> Result<(), Failure> {
+        self.backoff.succeeded();
+        info!("another session has this copy's lock; waiting to take over");
+        while !in_time(database.try_lock()).await? {
+            if let Some(state) = in_time(database.state()).await? {
+                state.check_ledger(self.books.ledger)?;
+                if let Some(caught_up_at) = state.age.and_then(|age| Instant::now().checked_sub(age)) {
+                    self.metrics.caught_up(caught_up_at);
+                }
+            }
+            sleep(LOCK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Copies page after page. Fails with `Kind::Conflict` if the cluster's history has changed.
+    async fn follow(&mut self, session: &mut Session) -> Result<(), Failure> {
+        let mut stream = self.books.follow(session.position.event);
+        let mut reported_at = Instant::now();
+        loop {
+            let cursor = session.position.event;
+            let page = self.books.events(&mut stream, cursor).await?;
+            let read_at = Instant::now();
+
+            // The accounts are read after the events, and so include the accounts of these events.
+            let mut accounts = self.books.accounts_after(session.position.account).await?;
+            while accounts.has_more {
+                let batch = Batch { accounts: &accounts, events: &[], cursor, caught_up_at: None };
+                in_time(self.commit(session, batch)).await?;
+                accounts = self.books.accounts_after(accounts.cursor).await?;
+            }
+            let caught_up_at = if page.has_more { None } else { Some(read_at) };
+            let batch = Batch { accounts: &accounts, events: &page.events, cursor: page.cursor, caught_up_at };
+            in_time(self.commit(session, batch)).await?;
+
+            if !page.has_more {
+                self.metrics.caught_up(read_at);
+                if self.options.once {
+                    info!(cursor = %page.cursor, "caught up");
+                    return Ok(());
+                }
+                sleep(COMMIT_INTERVAL.saturating_sub(read_at.elapsed())).await;
+            } else if reported_at.elapsed() >= PROGRESS_INTERVAL {
+                info!(cursor = %page.cursor, "catching up");
+                reported_at = Instant::now();
+            }
+        }
+    }
+
+    async fn commit(&mut self, session: &mut Session, batch: Batch<'_>) -> Result<(), Failure> {
+        let database = &session.database;
+        let accounts = &batch.accounts.accounts;
+        let position = Position { event: batch.cursor, account: batch.accounts.cursor };
+        let event_rows = rows::of_events(batch.events);
+
+        database.begin(session.position, position).await?;
+        database.insert(rows::of_accounts(accounts)).await?;
+        for rows in event_rows {
+            database.insert(rows).await?;
+        }
+        if let Some(names) = &self.names {
+            // A copy of one ledger gets the name of an account only together with the account.
+            let adds_named_account = accounts.iter().any(|account| names.accounts.contains_key(&account.id.0));
+            if adds_named_account || !session.has_written_names {
+                database.replace_names(names, self.books.ledger).await?;
+            }
+        }
+        if let Some(caught_up_at) = batch.caught_up_at {
+            database.mark_caught_up(caught_up_at.elapsed()).await?;
+        }
+        database.commit().await?;
+
+        session.position = position;
+        session.has_written_names = true;
+        self.rewind_to = None;
+        self.backoff.succeeded();
+        self.metrics.events.inc_by(batch.events.len() as u64);
+        Ok(())
+    }
+
+    /// Rewinds the copy to `--rewind-to`. Without that option, or if its event isn't in both histories, fails with
+    /// `changed` and advice.
+    async fn rewind(&mut self, session: &mut Session, mut changed: Failure) -> Result<(), Failure> {
+        let from = session.position;
+        if let Some(cursor) = self.rewind_to {
+            let objection = match self.common_event(session, cursor).await? {
+                None => "is not an event of both the cluster and the copy",
+                Some(event) if self.books.is_within_chain(event).await? => "would leave half of a chain in the copy",
+                Some(event) => {
+                    let to = Position { event, account: self.last_common_account(session).await? };
+                    warn!(from = %from.event, to = %to.event, "the history has changed: rewinding");
+                    // This has no time limit, because it may delete any number of rows.
+                    session.database.rewind(from, to).await?;
+                    session.position = to;
+                    self.rewind_to = None;
+                    return Ok(());
+                }
+            };
+            changed.message += &format!("; --rewind-to {cursor} {objection}");
+        }
+
+        let last = self.books.last_event_until(from.event).await?;
+        let remedy = match self.common_event(session, last).await? {
+            Some(Cursor::START) => format!("--rewind-to {last}, which deletes ALL events of the copy"),
+            Some(_) => format!("--rewind-to {last}"),
+            None => format!("--rewind-to the last event that cluster and copy both have; {last} is not common"),
+        };
+        Err(changed.advise(format!("check that this is the right cluster; after a restore, start again with {remedy}")))
+    }
+
+    /// Returns the copy's last event up to `cursor`, if the copy and the cluster have the same history that far.
+    ///
+    /// That event is `cursor` itself, except in a copy of one ledger, which lacks the events of the others.
+    async fn common_event(&mut self, session: &Session, cursor: Cursor) -> Result<Option<Cursor>, Failure> {
+        let copied = in_time(session.database.last_event_until(cursor)).await?;
+        let may_be_of_other_ledger =
+            self.books.ledger != ALL_LEDGERS && cursor.next_number() <= session.position.event.next_number();
+        let is_common = (copied == cursor || may_be_of_other_ledger)
+            && self.books.last_event_until(cursor).await? == cursor
+            && self.books.last_event_until(copied).await? == copied;
+        Ok(is_common.then_some(copied))
+    }
+
+    /// Returns the newest account that both the cluster and the copy have.
+    async fn last_common_account(&mut self, session: &Session) -> Result<AccountCursor, Failure> {
+        let mut timestamp_max = session.position.account.timestamp;
+        loop {
+            let accounts = self.books.accounts_until(timestamp_max).await?;
+            let Some(oldest) = accounts.last() else { return Ok(AccountCursor::START) };
+            if let Some(common) = in_time(session.database.newest_account_among(&accounts)).await? {
+                return Ok(common);
+            }
+            timestamp_max = oldest.timestamp - 1;
+        }
+    }
+}
+
+/// Waits for work of the database, for at most `DATABASE_TIMEOUT`.
+async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    timeout(DATABASE_TIMEOUT, work).await.map_err(|_| Failure::new(Kind::Unavailable, "PostgreSQL: no response"))?
+}

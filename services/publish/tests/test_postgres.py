@@ -1,0 +1,669 @@
+"""End-to-end tests of `jangbu-publish postgres`. run.sh runs them, and benchmark_postgres.py has the full sizes."""
+
+import json
+import signal
+import unittest
+from datetime import datetime
+
+import shop
+from books import Books
+from harness import run, wait_for
+from postgresql import Proxy, Session, postgres
+from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
+
+AMOUNT_MAX = 2**128 - 1
+PAGE_RECORDS_MAX = 8189
+SUMS = ("debits_posted", "credits_posted", "debits_pending", "credits_pending")
+NAMES = f"""
+time_zone = "America/New_York"
+debit_side_codes = [1]
+ledgers.{LEDGER} = {{ name = "Shop", currency = "USD", decimals = 2 }}
+account_codes.1 = "cash"
+transfer_codes.5 = "fee"
+accounts.{MERCHANT} = "O'Hara 가게"
+"""
+
+
+def nanoseconds(time):
+    return int(datetime.fromisoformat(time).timestamp()) * 10**9
+
+
+class Case(unittest.TestCase):
+    maxDiff = None
+
+    def open_shop(self, nodes=1):
+        self.books = self.enterContext(Books(nodes))
+        shop.open_accounts(self.books)
+        return self.books
+
+    def assert_rows(self, query, *lines):
+        self.assertEqual(self.books.sql(query), list(lines))
+
+    def assert_balances_are_the_ledgers(self):
+        """Compares the view `balances` and the plain sums of postings with the HTTP API, and then runs `--verify`."""
+        for expected in self.books.call_api("GET", "/v1/accounts")["accounts"]:
+            condition = f"account_id = '{expected['id']}'"
+            balance = str(int(expected["credits_posted"]) - int(expected["debits_posted"]))
+            sums = ",".join(expected[name] for name in SUMS)
+            self.assert_rows(f"SELECT {', '.join(SUMS)}, balance FROM balances WHERE {condition}", f"{sums},{balance}")
+            self.assert_rows(f"SELECT coalesce(sum(amount), 0) FROM postings WHERE {condition}", balance)
+        self.books.verify()
+
+    def wait_for_output(self, process, text):
+        wait_for(text, lambda: process.check_running() or text in process.output())
+
+    def wait_for_expiries(self, count):
+        wait_for("the expiries", lambda: sum("expired" in event["type"] for event in self.books.events()) == count)
+
+    def wait_for_lock_waiter(self, process):
+        wait_for(
+            "a wait for the lock", lambda: process.check_running() or self.books.count("pg_locks WHERE NOT granted")
+        )
+
+    def dump(self, *options):
+        """Returns all definitions and rows. Recent versions of pg_dump add a random key, which is left out."""
+        lines = run("pg_dump", *options, self.books.address).stdout.splitlines()
+        return [line for line in lines if "restrict " not in line]
+
+
+class Contents(Case):
+    def test_of_all_kinds_of_transfers_only_posted_money_makes_postings(self):
+        books = self.open_shop()
+        books.create("accounts", [account(6, flags=["debits_must_not_exceed_credits"]), account(7)])
+        books.copy()  # before these accounts are frozen and closed
+        transfers = [
+            transfer(1, 100),
+            transfer(2, 0),
+            transfer(3, 50, "pending"),
+            transfer(4, 20, "post_pending_transfer", pending_id="3"),
+            transfer(5, 60, "pending"),
+            transfer(6, 60, "void_pending_transfer", pending_id="5"),
+            transfer(7, 70, "pending", timeout=1),
+            transfer(8, 80, "pending", timeout=3600),
+            transfer(9, 30, "refund", payer=MERCHANT, payee=WALLET, original_id="1"),
+            transfer(10, AMOUNT_MAX, "balancing_debit", payer=MERCHANT, payee="6"),
+            transfer(11, 0, "pending", "closing_debit", payer="7"),
+        ]
+        books.create("transfers", transfers)
+        books.jangbu("token", "create", "control", "--role", "controller", "--ledgers", "all", "--out", "control.token")
+        controls = [
+            transfer(12, 0, "freezing", payer="6"),
+            transfer(13, 0, "setting_limit", payer="6", limit="500"),
+            transfer(14, 0, "closing_period", closed_until=str(10**18)),
+        ]
+        books.create("transfers", controls, token="control.token")
+        self.wait_for_expiries(1)
+        books.copy()
+
+        self.assert_rows(
+            "SELECT kind, string_agg(id, ' ' ORDER BY event_number) FROM transfers GROUP BY kind ORDER BY kind",
+            *["control,12 13 14", "hold,3 5 7 8 11", "post,4", "refund,9", "transfer,1 2 10", "void,6"],
+        )
+        self.assert_rows(
+            "SELECT transfer_id, account_id, counter_account_id, amount, is_refund FROM postings "
+            "ORDER BY event_number, amount",
+            *["1,1,5,-100,f", "1,5,1,100,f"],
+            *["4,1,5,-20,f", "4,5,1,20,f"],
+            *["9,5,1,-30,t", "9,1,5,30,t"],
+            *["10,5,6,-90,f", "10,6,5,90,f"],
+        )
+        # These columns share their places in the ledger's record.
+        columns = "pending_id, original_id, overdraft_limit, user_data_128, closed_until_ns, user_data_64"
+        self.assert_rows(
+            f"SELECT id, {columns} FROM transfers WHERE num_nonnulls({columns}) > 0 ORDER BY event_number",
+            *["4,3,,,,,", "6,5,,,,,", "9,,1,,,,", "13,,,500,,,", f"14,,,,,{10**18},"],
+        )
+        self.assert_rows("SELECT id, expires_at - booked_at FROM open_holds ORDER BY event_number", "8,01:00:00", "11,")
+        self.assert_rows("SELECT pending_id FROM expiries", "7")
+        self.assertEqual(books.count("postings WHERE effective_at_ns <> booked_at_ns"), 0)
+        cursors = books.sql(
+            "SELECT event_number || '-' || event_timestamp_ns FROM transfers "
+            "UNION ALL SELECT event_number || '-' || expired_at_ns FROM expiries"
+        )
+        self.assertCountEqual(cursors, [event["cursor"] for event in books.events()])
+        self.assert_balances_are_the_ledgers()
+
+    def test_transactions_agree_with_the_ledger_and_later_steps_change_no_row(self):
+        books = self.open_shop()
+        books.create("accounts", [account(6, ledger=840), account(7, ledger=840)])
+        held = [item(2000, sources=[dict(account_id=VOUCHER, max="500"), dict(account_id=WALLET)])]
+        first_steps = [
+            *(step("hold", id, items=held, hold={}) for id in ("open", "ride", "less", "dropped", "voided")),
+            step("hold", "expired", items=held, hold=dict(timeout=1)),
+            step("pay", "free", items=[item(0)]),
+            step("pay", "ride", ledger=840, items=[item(9, sources=[dict(account_id="6")], to="7")]),
+            order(1, reference="A-1"),
+        ]
+        books.create("steps", first_steps)
+        books.copy()
+        row_versions = "SELECT xmin, * FROM accounts; SELECT xmin, * FROM transfers; SELECT xmin, * FROM postings"
+        earlier_rows = set(books.sql(row_versions))
+        later_steps = [
+            step("capture", "ride", items=[item(2150, splits=SPLITS), item(200, name="tip", to=MERCHANT)]),
+            step("refund", "ride", refund_id="a", items=[dict(name="goods", amount="700")]),
+            step("refund", "ride", refund_id="b", items=[dict(name="tip", amount="all")]),
+            step("capture", "less", items=[item(300)]),
+            step("capture", "dropped", items=[item(0)]),
+            step("void", "voided"),
+            step("refund", "order-1", refund_id="a", all=True),
+        ]
+        books.create("steps", later_steps)
+        self.wait_for_expiries(2)
+        books.copy()
+
+        self.assertLess(earlier_rows, set(books.sql(row_versions)))
+        rows = books.rows("SELECT * FROM transactions")
+        self.assertEqual(len(rows), len(first_steps))
+        for row in rows:
+            self.assert_is_the_ledgers_transaction(row)
+        self.assert_rows(
+            "SELECT net_amount FROM transactions WHERE transaction_id = 'ride' ORDER BY ledger", "1450", "9"
+        )
+        self.assert_rows("SELECT transaction_id, sum(amount) FROM open_holds GROUP BY 1", "open,2000")
+        self.assert_rows(
+            "SELECT account_id, amount, code, transaction_id, step, item, role FROM postings "
+            "WHERE reference = 'A-1' AND amount > 0 ORDER BY event_number",
+            f"{CLEARING},100,3,order-1,pay,goods,source",
+            f"{FEES},10,5,order-1,pay,goods,split",
+            f"{MERCHANT},90,4,order-1,pay,goods,split",
+        )
+        self.assert_balances_are_the_ledgers()
+
+    def assert_is_the_ledgers_transaction(self, row):
+        found = self.books.call_api("GET", f"/v1/ledgers/{row['ledger']}/transactions/{row['transaction_id']}")
+        total = sum(int(part["amount"]) for part in found["items"])
+        refunded = sum(int(part["refunded"]) for part in found["items"])
+        paid = total if found["state"] == "posted" else 0
+        held = total if found["state"] == "held" else 0
+        expected = dict(state=found["state"], amount=paid, refunded=refunded, net_amount=paid - refunded, held=held)
+        self.assertEqual(row, row | expected)
+
+    def test_hostile_text_and_extreme_numbers_arrive_unchanged(self):
+        books = self.open_shop()
+        # The publisher must not depend on the defaults of a session.
+        for setting in ("DateStyle = German", "standard_conforming_strings = off", "client_encoding = LATIN1"):
+            postgres().administer(f"ALTER DATABASE {books.name} SET {setting}")
+        texts = [
+            "\\N",
+            "\\.",
+            "a\\tb\\",
+            "'); DROP TABLE postings; --",
+            '"{,}"',
+            "NULL",
+            " ",
+            "장부 💸\ufeff\U0010fffd",
+        ]
+        fields = [dict(reference=text, memo=text * 3) for text in texts]
+        books.create("accounts", [account(id, **text) for id, text in enumerate(fields, 10)])
+        books.create("transfers", [transfer(id, 1, **text) for id, text in enumerate(fields, 10)])
+
+        payer, payee = str(AMOUNT_MAX - 1), str(AMOUNT_MAX - 2)
+        greatest = dict(
+            ledger=2**32 - 1,
+            code=2**16 - 1,
+            user_data_128=str(AMOUNT_MAX),
+            user_data_64=str(2**64 - 1),
+            user_data_32=2**32 - 1,
+        )
+        books.create("accounts", [account(payer, **greatest), account(payee, **greatest)])
+        books.create("transfers", [transfer(payer, AMOUNT_MAX, payer=payer, payee=payee, **greatest)])
+        books.create("transfers", [transfer(1, 1, "pending", timeout=2**32 - 1)])
+        books.copy()
+
+        for table in ("accounts", "transfers"):
+            self.assertEqual(books.rows(f"SELECT reference, memo FROM {table} WHERE memo <> '' ORDER BY id"), fields)
+            expected = ",".join(map(str, greatest.values()))
+            self.assert_rows(f"SELECT {', '.join(greatest)} FROM {table} WHERE id = '{payer}'", expected)
+        self.assert_rows("SELECT extract(epoch FROM expires_at - booked_at)::bigint FROM open_holds", str(2**32 - 1))
+        self.assert_balances_are_the_ledgers()
+
+    def test_days_are_those_of_the_names_file_up_to_their_last_nanosecond(self):
+        books = self.books = self.enterContext(Books())
+        (books.directory / "names.toml").write_text(NAMES)
+        midnight = nanoseconds("2020-12-01T00:00:00-05:00")
+        # The accounts have the earliest possible timestamps.
+        books.create("accounts", [account(id, flags=["imported"], timestamp=id) for id in shop.ACCOUNTS])
+        books.create("transfers", [transfer(1, 1, "imported", timestamp=str(midnight - 1))])
+        books.create("transfers", [transfer(2, 2, "imported", timestamp=str(midnight))])
+        books.create("steps", [order(1, effective_at=str(midnight - 1))])
+        books.copy("--names", "names.toml")
+
+        self.assert_rows(
+            "SELECT DISTINCT effective_at AT TIME ZONE 'UTC', effective_at_ns FROM postings ORDER BY 1",
+            f"2020-12-01 04:59:59.999999,{midnight - 1}",
+            f"2020-12-01 05:00:00,{midnight}",
+        )
+        days = f"account_id = '{MERCHANT}' AND day BETWEEN '2020-11-29' AND '2020-12-02' ORDER BY day"
+        self.assert_rows(f"SELECT balance FROM daily_balances WHERE {days}", "0", "1", "3", "3")
+        self.assert_rows(f"SELECT balance FROM daily_balances_effective WHERE {days}", "0", "91", "93", "93")
+        self.assert_rows("SELECT effective_day, net_amount FROM turnover WHERE code_name = 'fee'", "2020-11-30,10")
+        self.assert_rows(
+            "SELECT account_code_name, is_debit_side, debits_posted, balance FROM trial_balance", "cash,t,203,0"
+        )
+        merchant = f"SELECT account_name, balance * unit, currency FROM balances WHERE account_id = '{MERCHANT}'"
+        books.copy()  # keeps the names
+        self.assert_rows(merchant, "O'Hara 가게,0.93,USD")
+        books.verify("--names", "names.toml")
+
+        (books.directory / "names.toml").write_text("")
+        self.assertIn("time_zone", books.verify("--names", "names.toml", code=3))
+        books.copy("--names", "names.toml")
+        self.assert_rows(merchant, f"{MERCHANT},93,")
+        self.assert_rows(f"SELECT balance FROM daily_balances WHERE {days}", "0", "0", "3", "3")
+
+    def test_an_abbreviated_time_zone_is_refused(self):
+        books = self.open_shop()
+        for time_zone, code in (("UTC", 0), ("GMT", 0), ("CET", 2), ("cet", 2)):
+            (books.directory / "names.toml").write_text(f'time_zone = "{time_zone}"')
+            books.copy("--names", "names.toml", code=code)
+        self.assert_rows("SELECT time_zone FROM settings", "GMT")
+
+    def test_an_order_includes_later_postings_without_its_reference(self):
+        books = self.open_shop()
+        back = dict(payer=MERCHANT, payee=WALLET)
+        transfers = [
+            transfer(1, 50, "pending", reference="held"),
+            transfer(2, 40, "post_pending_transfer", pending_id="1"),
+            transfer(3, 5, "refund", original_id="2", **back),
+            transfer(4, 30, reference="paid"),
+            transfer(5, 6, "refund", original_id="4", **back),
+            transfer(6, 7, "refund", original_id="4", reference="paid", **back),
+        ]
+        books.create("transfers", transfers)
+        books.create("steps", [step("hold", "ride", items=[item(20)], hold={}, reference="R-1")])
+        books.create("steps", [step("capture", "ride", items=[item(20), item(2, name="tip")])])
+        books.copy()
+        self.assert_rows(
+            f"SELECT order_id, amount FROM order_postings WHERE account_id = '{WALLET}' ORDER BY 1, 2",
+            *["R-1,-20", "R-1,-2"],
+            *["held,-40", "held,5"],
+            *["paid,-30", "paid,6", "paid,7"],
+            *["ride,-20", "ride,-2"],
+        )
+
+    def test_a_backdated_payment_extends_only_its_own_ledgers_calendar(self):
+        books = self.open_shop()
+        books.create("accounts", [account(6, ledger=840)])
+        books.create("steps", [order(1, effective_at=str(nanoseconds("2020-12-01T12:00:00+00:00")))])
+        books.copy()
+        self.assert_rows("SELECT ledger FROM calendar WHERE day = '2020-12-01'", str(LEDGER))
+
+
+class Schemas(Case):
+    def test_every_relation_and_column_has_a_comment(self):
+        self.open_shop().copy()
+        columns = self.books.rows(
+            "SELECT relname, attname, obj_description(oid, 'pg_class'), col_description(oid, attnum) "
+            "FROM pg_class JOIN pg_attribute ON attrelid = oid "
+            "WHERE relnamespace = 'jangbu'::regnamespace AND relkind IN ('r', 'v') AND attnum > 0"
+        )
+        self.assertTrue(columns)
+        self.assertEqual([column for column in columns if not all(column.values())], [])
+
+    def test_nothing_but_its_own_schema_is_touched(self):
+        books = self.open_shop()
+        shop.pay_orders(books, range(1))
+        books.sql("CREATE SCHEMA finance; CREATE TABLE finance.postings AS SELECT 1 AS amount")
+        postgres().administer(f"ALTER DATABASE {books.name} SET search_path = finance")
+        before = self.dump()
+
+        self.assertIn("postings", books.copy("--schema", "finance", code=2))
+        self.assertIn("has no copy", books.start("--verify").finish(2))
+        books.copy(url=books.url("remote"), code=5)
+        self.assertEqual(self.dump(), before)
+
+        hostile = "books\"'; DROP SCHEMA finance CASCADE; --"
+        books.copy("--schema", hostile)
+        books.start("--verify", "--schema", hostile).finish()
+        self.assertEqual(self.dump("--exclude-schema=books*"), before)
+
+    def test_a_copy_of_one_ledger_needs_only_that_grant_and_an_empty_schema(self):
+        books = self.open_shop()
+        books.sql("CREATE SCHEMA jangbu")
+        postgres().administer(f"REVOKE ALL ON DATABASE {books.name} FROM owner")
+        books.jangbu("token", "create", "shop", "--role", "reader", "--ledgers", LEDGER, "--out", "shop.token")
+        books.copy(token="shop.token", code=5)
+        for number in range(2):  # the second run continues behind events of the other ledger
+            shop.pay_orders(books, [number])
+            books.pay(3, ledger=840)
+            books.copy("--ledger", LEDGER, token="shop.token")
+
+        self.assert_rows("SELECT ledger, count(*) FROM accounts GROUP BY ledger", f"{LEDGER},5")
+        self.assert_rows("SELECT ledger, count(*) FROM transfers GROUP BY ledger", f"{LEDGER},6")
+        books.verify("--ledger", LEDGER, token="shop.token")
+        self.assertIn("--ledger", books.copy(code=2))
+
+    def test_a_copy_of_one_ledger_gets_only_the_names_of_its_own_accounts(self):
+        books = self.open_shop()
+        books.create("accounts", [account(71) | {"ledger": 840}])
+        names = books.directory / "names.toml"
+        names.write_text(NAMES + 'ledgers.840.currency = "USD"\naccounts.70 = "later"\naccounts.71 = "foreign"')
+        publisher = books.start("--ledger", LEDGER, "--names", names)
+        self.wait_for_output(publisher, "publishing")
+        books.wait_for_rows("account_names", 1, publisher)
+
+        books.create("accounts", [account(70)])
+        books.wait_for_rows("accounts WHERE id = '70'", 1, publisher)
+        self.assert_rows("SELECT account_id FROM account_names ORDER BY 1", str(MERCHANT), "70")
+        self.assert_rows("SELECT ledger FROM ledgers", str(LEDGER))
+        books.verify("--ledger", LEDGER, "--names", names)
+
+    def test_a_wrong_password_certificate_or_format_ends_the_publisher(self):
+        books = self.open_shop()
+        self.assertIn("password", books.copy(PGPASSWORD="wrong", code=5))
+        self.assertIn("certificate", books.copy(PGSSLROOTCERT=str(postgres().directory / "other-ca.crt"), code=5))
+        books.copy()
+        books.sql("UPDATE publisher_state SET format = format + 1")
+        self.assertIn("format", books.copy(code=2))
+
+
+class ExactlyOnce(Case):
+    def test_the_copy_verifies_after_kills_of_publishers_database_and_leader(self):
+        shop.copy_through_kills(self.open_shop(nodes=3), orders_count=1200, kills_count=6)
+
+    def test_a_second_publisher_waits_and_takes_over_from_one_that_dies_within_a_write(self):
+        books = self.open_shop()
+        first = books.start()
+        self.wait_for_output(first, "publishing")
+        second = books.start()
+        self.wait_for_output(second, "waiting to take over")
+
+        blocker = Session(books)
+        blocker("BEGIN; LOCK postings IN SHARE MODE")
+        shop.pay_orders(books, range(2))
+        self.wait_for_lock_waiter(first)
+        self.assertEqual(books.count("transfers"), 0)
+        self.assertNotIn("publishing", second.output())
+        first.stop()
+        blocker("COMMIT")
+        books.wait_for_rows("transfers", 6, second)
+
+        books.create("accounts", [account(6)])  # makes no event
+        books.wait_for_rows("accounts", 6, second)
+        second.child.send_signal(signal.SIGTERM)
+        second.finish()
+        self.assert_balances_are_the_ledgers()
+
+    def test_a_commit_whose_request_or_response_is_lost_counts_once(self):
+        def break_connection():
+            raise ConnectionResetError
+
+        books = self.open_shop()
+        books.copy()
+        proxy = books.enter_context(Proxy())
+        for number, message in enumerate(("request", "response")):
+            shop.pay_orders(books, [number])
+            proxy.before(message, rb"COPY postings.*COMMIT", break_connection)
+            self.assertIn("sink failed", books.copy(url=books.url(port=proxy.port, sslmode="disable")))
+            self.assert_balances_are_the_ledgers()
+
+    def test_a_full_disk_is_waited_out(self):
+        books = self.open_shop()
+        books.copy()
+        books.sql("""
+            CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
+            CREATE TRIGGER refuse BEFORE INSERT ON postings EXECUTE FUNCTION refuse()""")
+        shop.pay_orders(books, [1])
+        publisher = books.start("--once")
+        self.wait_for_output(publisher, "sink failed")
+        books.sql("DROP TRIGGER refuse ON postings")
+        publisher.finish()
+        self.assert_balances_are_the_ledgers()
+
+    def test_a_backlog_of_several_pages_is_committed_in_whole_chains(self):
+        books = self.open_shop()
+        books.create("accounts", [account(10 + number) for number in range(PAGE_RECORDS_MAX)])
+        shop.pay_orders(books, range(3000))
+        # This chain has more text than a page. Only its last transfer empties the clearing account.
+        text = dict(reference="r" * 64, memo="m" * 255)
+        chain = [transfer(id, 1, "linked", payee=CLEARING, **text) for id in range(1, 4001)]
+        books.create("transfers", [*chain, transfer(4001, 4000, payer=CLEARING)])
+        books.copy()
+
+        self.assertEqual(books.count("accounts"), len(shop.ACCOUNTS) + PAGE_RECORDS_MAX)
+        self.assertEqual(books.count("transfers"), 3000 * shop.LEGS_PER_ORDER + 4001)
+        shop.assert_no_commit_splits_a_chain(books)
+        books.verify()
+
+    def test_a_payment_soon_appears_in_the_copy(self):
+        lags_ms = shop.measure_lags_ms(self.open_shop(), seconds=3)
+        # The p99 needs a quiet machine, and is left to the benchmark.
+        self.assertLess(lags_ms[len(lags_ms) // 2], 1000)
+
+    def test_while_the_database_is_down_payments_go_on_and_memory_stays_flat(self):
+        books = self.open_shop()
+        publisher = books.start()
+        self.wait_for_output(publisher, "publishing")
+        with postgres().stopped():
+            books.pay(1)
+            self.wait_for_output(publisher, "sink failed")
+            before_mib = shop.resident_mib(publisher)
+            books.pay(20_000)  # some 8 MiB of events
+            self.assertLess(shop.resident_mib(publisher), before_mib + 3)
+        books.wait_for_rows("transfers", 20_001, publisher)
+
+
+class Verification(Case):
+    def differences(self):
+        """Returns what `--verify` reports: the table, the key, and the altered column or else "missing" or "extra"."""
+        lines = self.books.verify("-o", "json", code=3).splitlines()
+        reports = [json.loads(line) for line in lines if '"difference"' in line]
+        return [(report["table"], report["key"], report.get("column", report["difference"])) for report in reports]
+
+    def test_each_of_twenty_changes_by_hand_is_named(self):
+        books = self.open_shop()
+        shop.pay_orders(books, range(5))  # events 0 to 14
+        books.create("transfers", [transfer(id, 1, "pending", timeout=1) for id in (1, 2)])
+        self.wait_for_expiries(2)  # events 17 and 18
+        books.copy()
+        books.verify()
+        expected = []
+
+        def event(number):
+            return dict(event_number=str(number))
+
+        def posting(number, account_id=CLEARING):
+            return event(number) | dict(account_id=account_id)
+
+        def where(key):
+            return " AND ".join(f"{column} = '{value}'" for column, value in key.items())
+
+        def alter(table, key, column, value):
+            books.sql(f"UPDATE {table} SET {column} = {value} WHERE {where(key)}")
+            expected.append((table, key, column))
+
+        def delete(table, key):
+            books.sql(f"DELETE FROM {table} WHERE {where(key)}")
+            expected.append((table, key, "missing"))
+
+        def add(table, key):
+            with_key = f"json_populate_record({table}, '{json.dumps(key)}')"
+            books.sql(f"INSERT INTO {table} SELECT ({with_key}).* FROM {table} LIMIT 1")
+            expected.append((table, key, "extra"))
+
+        alter("postings", posting(0, WALLET), "amount", "amount + 0.01")
+        alter("postings", posting(1), "code", "9")
+        alter("postings", posting(2), "effective_at", "effective_at - interval '1 month'")
+        alter("postings", posting(3), "booked_at", "booked_at + interval '1 microsecond'")
+        alter("postings", posting(4), "transaction_id", "NULL")
+        alter("transfers", event(5), "booked_at_ns", "booked_at_ns + 1")
+        alter("transfers", event(6), "memo", "''")
+        alter("transfers", event(7), "role", "'source'")
+        alter("expiries", event(17), "expired_at", "'infinity'")
+        alter("accounts", dict(id=FEES), "code", "2")
+        alter("accounts", dict(id=WALLET), "reference", "E'two\\nlines'")
+        delete("postings", posting(14))
+        delete("transfers", event(0))
+        delete("expiries", event(18))
+        delete("accounts", dict(id=VOUCHER))
+        add("postings", posting(8, VOUCHER))
+        add("postings", posting(-1))
+        add("transfers", event(1000))
+        add("expiries", event(9))
+        add("accounts", dict(id="no number"))
+
+        differences = self.differences()
+        self.assertCountEqual([difference for difference in differences if difference[0] != "balances"], expected)
+        self.assertIn(("balances", dict(account_id=WALLET), "debits_posted"), differences)
+        self.assertIn(f"postings event_number=1 account_id={CLEARING}: code is 9, expected 5", books.verify(code=3))
+
+    def test_the_stored_scope_cannot_hide_a_ledger(self):
+        books = self.open_shop()
+        books.create("accounts", [account(6, ledger=840)])
+        books.copy()
+        summary = books.verify()
+        books.sql("DELETE FROM accounts WHERE ledger <> 840; UPDATE publisher_state SET ledger = 840")
+        self.assertIn("ledger 840", books.verify(code=2))
+        self.assertIn("of all ledgers", summary)
+
+    def test_the_stored_position_cannot_hide_idle_accounts(self):
+        books = self.open_shop()
+        books.create("transfers", [transfer(1, 1)])
+        books.copy()
+        books.create("accounts", [account(6)])
+        summary = books.verify()
+        books.sql("UPDATE publisher_state SET account_id = '0', account_timestamp_ns = 0")
+        books.sql("DELETE FROM accounts WHERE id NOT IN (SELECT account_id FROM postings)")
+        self.assertEqual(self.differences(), [("publisher_state", {}, "account_beyond_position")] * 2)
+        self.assertIn("0 events and 1 accounts behind", summary)
+
+    def test_every_column_is_compared(self):
+        books = self.open_shop()
+        books.create("transfers", [transfer(1, 1), transfer(2, 1, "pending", timeout=1)])
+        self.wait_for_expiries(1)
+        books.copy()
+        columns = books.rows(
+            "SELECT table_name, column_name, udt_name FROM information_schema.columns "
+            "WHERE table_name IN ('accounts', 'transfers', 'postings', 'expiries') AND (table_name, column_name) "
+            "NOT IN (SELECT table_name, column_name FROM information_schema.key_column_usage)"
+        )
+        other_values = dict(bool="true", timestamptz="epoch", _text="{other}")
+        session, altered = Session(books), set()
+        for table, column, type in (row.values() for row in columns):
+            session(f"UPDATE {table} SET {column} = '{other_values.get(type, 77)}'")
+            altered.add((table, column))
+        self.assertEqual({(table, column) for table, _, column in self.differences() if table != "balances"}, altered)
+
+    def test_it_reads_one_snapshot_while_cluster_and_publisher_go_on(self):
+        books = self.open_shop()
+        shop.pay_orders(books, range(2))
+        books.copy()
+        publisher = books.start()
+
+        def go_on():
+            books.create("accounts", [account(6)])
+            books.create("transfers", [transfer(1, 1, payee="6")])
+            books.wait_for_rows("transfers", 7, publisher)
+
+        proxy = books.enter_context(Proxy())
+        proxy.before("request", rb"FROM transfers", go_on)
+        output = books.start("--verify", url=books.url(port=proxy.port, sslmode="disable")).finish()
+        self.assertIn("Compared 6 events", output)
+        self.assertIn("Compared 7 events", books.verify())
+
+
+class Restores(Case):
+    def last_cursor(self):
+        return self.books.events()[-1]["cursor"]
+
+    def back_up(self, name):
+        """Makes a backup, and returns the cursor of its last event."""
+        self.books.jangbu("backup", "run", name)
+        return self.last_cursor()
+
+    def test_lost_events_stop_the_publisher_until_it_is_rewound_to_a_common_event(self):
+        books = self.open_shop()
+        books.create("transfers", [transfer(1, 5, "pending")])
+        common = self.back_up("backup")
+        books.create("accounts", [account(6)])
+        books.create("transfers", [transfer(2, 5, "post_pending_transfer", pending_id="1")])
+        books.create("transfers", [transfer(3, 7, "pending", payee="6", timeout=1)])
+        self.wait_for_expiries(1)
+        lost = self.last_cursor()
+        books.copy()
+        books.sql("CREATE TABLE notes AS SELECT event_number FROM transfers; CREATE VIEW mine AS TABLE postings")
+        publisher = books.start()
+        self.wait_for_output(publisher, "publishing")
+        books.restore("backup", node=2)
+        publisher.finish(7)
+        books.verify(code=7)
+        before = self.dump()
+
+        self.assertIn(f"--rewind-to {common}", books.copy(code=7))
+        shop.pay_orders(books, range(2))  # reuses the lost numbers
+        for wrong in (lost, books.events()[3]["cursor"], self.last_cursor()):
+            self.assertIn(f"--rewind-to {common}", books.copy("--rewind-to", wrong, code=7))
+        self.assertEqual(self.dump(), before)
+
+        books.copy("--rewind-to", common)
+        self.assert_rows("SELECT id FROM open_holds", "1")
+        self.assertEqual(books.count("notes"), 3)
+        self.assertEqual(books.count("mine"), 12)
+        self.assert_balances_are_the_ledgers()
+
+    def test_a_restore_that_loses_only_accounts_is_noticed(self):
+        books = self.open_shop()
+        shop.pay_orders(books, range(1))
+        common = self.back_up("backup")
+        books.copy("--schema", "lossless")
+        books.create("accounts", [account(6), account(7)])
+        books.copy()
+        books.restore("backup", node=2)
+
+        books.copy("--schema", "lossless")
+        self.assertIn("account 7", books.copy(code=7))
+        books.create("accounts", [account(7, code=2)])  # reuses the last lost id
+        self.assertIn(f"--rewind-to {common}", books.copy(code=7))
+        books.verify(code=7)
+        books.copy("--rewind-to", common)
+        self.assert_rows("SELECT id, code FROM accounts WHERE id IN ('6', '7')", "7,2")
+        self.assert_balances_are_the_ledgers()
+
+    def test_a_rewind_is_refused_if_the_copy_never_had_the_event(self):
+        books = self.open_shop()
+        shop.pay_orders(books, [1])
+        common = self.back_up("old")
+        books.create("accounts", [account(6)])
+        shop.pay_orders(books, [2])
+        never_copied = self.back_up("new")
+        node = books.restore("old", node=2)
+        books.create("accounts", [account(7)])
+        shop.pay_orders(books, [3, 4])
+        copies = [[], ["--schema", "shop", "--ledger", LEDGER]]
+        for options in copies:
+            books.copy(*options)
+        node.stop()
+        books.restore("new", node=3)
+
+        for options in copies:
+            self.assertIn(f"{never_copied} is not common", books.copy(*options, "--rewind-to", never_copied, code=7))
+            books.copy(*options, "--rewind-to", common)
+        self.assert_rows("SELECT transaction_id FROM transactions ORDER BY 1", "order-1", "order-2")
+        self.assert_balances_are_the_ledgers()
+        books.verify("--ledger", LEDGER, schema="shop")
+
+    def test_a_rewind_to_an_imported_event_is_accepted(self):
+        books = self.books = self.enterContext(Books())
+        books.create("accounts", [account(id, flags=["imported"], timestamp=id) for id in shop.ACCOUNTS])
+        books.create("transfers", [transfer(1, 1, "imported", timestamp="100")])
+        common = self.back_up("backup")
+        books.create("transfers", [transfer(2, 2)])
+        books.copy()
+        books.restore("backup", node=2)
+
+        books.copy("--rewind-to", common)
+        self.assert_rows("SELECT id FROM transfers", "1")
+        books.verify()
+
+    def test_a_rewind_into_a_chain_is_refused(self):
+        books = self.open_shop()
+        shop.pay_orders(books, [1])
+        self.back_up("backup")
+        shop.pay_orders(books, [2])
+        books.copy()
+        books.restore("backup", node=2)
+
+        first_leg = books.events()[0]["cursor"]
+        self.assertIn("half of a chain", books.copy("--rewind-to", first_leg, code=7))
+        books.copy("--rewind-to", "0-0")
+        self.assert_balances_are_the_ledgers()
