@@ -4,7 +4,7 @@
 #   ops/test.sh            before a commit: format, unit, golden and property tests, a failover with real processes,
 #                          and ten simulated seeds. No root, no browser; 2 minutes
 #   ops/test.sh SUITE…     slower suites:
-#       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules
+#       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules, the Helm chart
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
@@ -13,8 +13,9 @@
 #       vouchers   the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
-#   ops/test.sh all        what CI runs: the default and all of these but vouchers and budget
-#   ops/test.sh nightly    vouchers, budget, advisories, all faults, fuzzing, planted bugs, fresh seeds with
+#       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
+#   ops/test.sh all        what CI runs: the default and all of these but vouchers, budget and kubernetes
+#   ops/test.sh nightly    vouchers, budget, kubernetes, advisories, all faults, fuzzing, planted bugs, fresh seeds with
 #                          openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
@@ -51,6 +52,7 @@ suite_lint() {
     stage "the node's dependencies" check_node
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
     stage "alert rules" check_alerts
+    stage "Helm chart" ops/deploy/tests/run.sh
 }
 
 suite_cluster() {
@@ -104,6 +106,11 @@ suite_sim() {
     stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 4
 }
 
+suite_kubernetes() {
+    build_for "all programs" --bins
+    stage "Kubernetes" tests/kubernetes/run.sh
+}
+
 suite_all() {
     local suite
     for suite in default lint cluster clients events migration console sim; do "suite_$suite"; done
@@ -113,6 +120,7 @@ suite_nightly() {
     local first=$((RANDOM * 100000))
     suite_vouchers
     suite_budget
+    suite_kubernetes
     stage "security advisories" deny advisories
     stage "all faults" tests/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600

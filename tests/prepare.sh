@@ -30,6 +30,18 @@ use_venv() {
     PATH=$venv/bin:$PATH
 }
 
+# Puts a fixed version of Helm first on the PATH. Without micromamba, the installed Helm is used.
+use_helm() {
+    local version=4.2.0
+    local prefix=$cache/helm-$version
+    if [ ! -x "$prefix/bin/helm" ] && command -v micromamba >/dev/null; then
+        say "installing Helm"
+        micromamba create -q -y -p "$prefix" -c conda-forge "kubernetes-helm=$version"
+    fi
+    PATH=$prefix/bin:$PATH
+    command -v helm >/dev/null || fail "there is no helm" "install Helm or micromamba, and run this again"
+}
+
 # Runs the Python tests of the current directory: all, or with `-k WORD` those that have the word in their name.
 python_suite() {
     python3 "$root/tests/python/run_suite.py" "$@"

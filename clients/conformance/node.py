@@ -346,6 +346,9 @@ class Script:
                 node.close()
         addresses = [f"{'https' if tls else 'http'}://{node.address}" for node in self.nodes]
         self.client = {"nodes": addresses, **credentials.files(self.script.get("client", {}))}
+        if replicas := self.script.get("read_endpoints"):
+            self.client["read_endpoints"] = [addresses[index] for index in replicas]
+            self.client["nodes"] = [address for index, address in enumerate(addresses) if index not in replicas]
 
     def play(self, runner):
         """Returns the faults, or `None` if the runner has ended."""
@@ -387,9 +390,14 @@ class Script:
         named = [request.headers.get("jangbu-cluster-id") for request in self.requests]
         if named != self.script.get("cluster_ids", named):
             yield f"the requests must name the clusters {self.script['cluster_ids']}, and named {named}"
+        shown = [request.headers.get("authorization") for request in self.requests]
+        if shown != self.script.get("authorizations", shown):
+            yield f"the requests must have the authorizations {self.script['authorizations']}, and had {shown}"
         count = sum(node.accepted_count for node in self.nodes)
         if count > self.script.get("connections", count):
             yield f"it may open {self.script['connections']} connections, and opened {count}"
+        if count < self.script.get("connections_min", count):
+            yield f"it must open {self.script['connections_min']} connections, and opened {count}"
         bodies = {}
         for request in self.requests:
             if bodies.setdefault(request.name, request.body) != request.body:

@@ -101,6 +101,11 @@ pub fn required_roles(path: &str) -> RequiredRoles {
     }
 }
 
+/// Returns whether a read replica serves the RPC at `path`: the ledger's reads, health checks and reflection.
+fn is_served_by_read_replica(path: &str) -> bool {
+    path.starts_with("/grpc.") || OPERATIONS.iter().any(|operation| operation.grpc_path == path && operation.is_read())
+}
+
 /// The origin of a call that another node has authorized and forwarded.
 #[derive(Debug, Clone)]
 struct Forwarded {
@@ -343,12 +348,23 @@ pub struct ClientAuthorizer {
     credentials: Option<Arc<Credentials>>,
     calls_per_second: u32,
     rate_limits: Mutex<BTreeMap<String, Arc<RateLimit>>>,
+    is_read_replica: bool,
 }
 
 impl ClientAuthorizer {
     /// Creates an authorizer that allows each caller `calls_per_second`. A rate of 0 means no limit.
     pub fn new(credentials: Option<Credentials>, calls_per_second: u32) -> Self {
-        Self { credentials: credentials.map(Arc::new), calls_per_second, rate_limits: Mutex::default() }
+        Self {
+            credentials: credentials.map(Arc::new),
+            calls_per_second,
+            rate_limits: Mutex::default(),
+            is_read_replica: false,
+        }
+    }
+
+    /// Makes the authorizer refuse writes and administration, so that their callers turn to a voter.
+    pub fn of_read_replica(self) -> Self {
+        Self { is_read_replica: true, ..self }
     }
 
     /// Authenticates the caller, and checks that it has a role that the RPC at `path` requires.
@@ -361,6 +377,11 @@ impl ClientAuthorizer {
         path: &str,
         read_token: impl FnOnce() -> Result<Option<BearerToken>, CallError>,
     ) -> Result<Authorization, CallError> {
+        if self.is_read_replica && !is_served_by_read_replica(path) {
+            let message = "this node is a read replica: send writes and administration to a voter";
+            return Err(CallError::unavailable(reason::READ_REPLICA, message));
+        }
+
         let address = client.address();
         let required = required_roles(path);
         let (RequiredRoles::AnyOf(roles) | RequiredRoles::OfAllLedgers(roles)) = required else {

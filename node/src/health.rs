@@ -94,6 +94,9 @@ impl Health {
 
     /// Returns why this node can't answer even reads that need no quorum, or `None` if it can.
     pub fn stale_reads_fail_because(&self) -> Option<String> {
+        if self.group.reader.is_starting_read_replica() {
+            return self.not_ready_because();
+        }
         let mut needed_checks = QUICK_CHECKS.iter().filter(|check| check.is_needed_for_any_read);
         needed_checks.find_map(|check| (check.run)(self).err())
     }
@@ -193,7 +196,9 @@ impl Health {
         let index = |id: &Option<jangbu_raft_store::LogId>| id.as_ref().map_or(0, |id| id.index);
         let head = self.group.state.head();
         let filters = self.group.state.filter_usage();
-        let peers = raft.membership_config.membership().nodes().map(|(id, _)| *id).filter(|id| *id != raft.id);
+        // A read replica's lag endangers no quorum, and its own staleness shows it.
+        let members = raft.membership_config.membership().nodes();
+        let peers = members.filter(|(id, node)| **id != raft.id && !node.read_replica).map(|(id, _)| *id);
         let mut busy_by_runtime = vec![(metrics::CORE, busy_seconds(&Handle::current()))];
         if let Some(runtime) = self.process.clients.runtime() {
             busy_by_runtime.push((metrics::CLIENTS, busy_seconds(&runtime)));
@@ -203,6 +208,7 @@ impl Health {
             busy_seconds: busy_by_runtime,
             ready: self.not_ready_because().is_none(),
             is_leader: raft.state == ServerState::Leader,
+            is_read_replica: self.process.identity.info.read_replica,
             has_leader: raft.current_leader.is_some(),
             term: raft.current_term,
             last_log_index: raft.last_log_index.unwrap_or(0),

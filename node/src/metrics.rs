@@ -166,6 +166,7 @@ struct RaftGauges {
     log_unsynced: FloatGauge,
     payments_pass: Gauge,
     is_healthy_voter: Gauge,
+    is_read_replica: Gauge,
     log_lines_lost: Counter,
     replication_lag: Family<PeerLabels, Gauge>,
 }
@@ -224,6 +225,7 @@ pub struct Readings {
     /// Whether payments get through from here.
     pub payments_pass: bool,
     pub is_healthy_voter: bool,
+    pub is_read_replica: bool,
     /// Lines that were dropped because the log's reader was too slow.
     pub log_lines_lost: u64,
     /// Each peer's id, and the number of entries that the peer has yet to receive. Only the leader reports these.
@@ -437,6 +439,7 @@ impl RaftGauges {
         registry.register("raft_snapshot_index", "Index of the newest snapshot", self.snapshot_index.clone());
         registry.register("raft_purged_index", "Index of the last purged entry", self.purged_index.clone());
         registry.register("raft_is_healthy_voter", "1 if it counts towards a quorum", self.is_healthy_voter.clone());
+        registry.register("raft_is_read_replica", "1 if it is a read replica", self.is_read_replica.clone());
         registry.register("raft_voters", "Voters in the membership", self.voters.clone());
         registry.register_with_unit(
             "staleness",
@@ -551,6 +554,7 @@ impl RaftGauges {
         self.snapshot_index.set(now.snapshot_index as i64);
         self.purged_index.set(now.purged_index as i64);
         self.is_healthy_voter.set(now.is_healthy_voter.into());
+        self.is_read_replica.set(now.is_read_replica.into());
         self.voters.set(now.voters as i64);
         self.staleness.set(now.staleness.map_or(-1.0, |staleness| staleness.as_secs_f64()));
         self.log_time_ahead.set(now.log_time_ahead.as_secs_f64());

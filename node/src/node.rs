@@ -103,7 +103,7 @@ impl Node {
         };
 
         let listeners = Listeners::open(peer_port, &config, &environment, tls.as_deref()).await?;
-        let info = node_info(&config, &listeners, &store);
+        let info = node_info(&config, &listeners, &store, tls.as_deref());
         let identity = Identity::new(config.node_id, info, store.directory.clone(), environment.store.blocking.clone());
         let (end, endings) = mpsc::unbounded_channel();
         let (notify, notices) = mpsc::channel(NOTICES_MAX);
@@ -281,7 +281,7 @@ fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {
     }
 }
 
-fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store) -> NodeInfo {
+fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store, tls: Option<&TlsIdentity>) -> NodeInfo {
     let identity = store.directory.identity();
     NodeInfo {
         peer_address: config.advertise.peer.clone().unwrap_or_else(|| listeners.peer.address.clone()),
@@ -289,5 +289,6 @@ fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store) -> NodeI
         data_center: config.data_center.clone(),
         incarnation: identity.incarnation,
         cluster_version_max: config.limits.cluster_version_max,
+        read_replica: tls.is_some_and(|tls| tls.is_read_replica),
     }
 }

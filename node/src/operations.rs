@@ -21,6 +21,13 @@ pub struct Operation {
     pub metric: &'static str,
 }
 
+impl Operation {
+    /// Returns whether the operation changes nothing.
+    pub fn is_read(&self) -> bool {
+        self.roles == READ
+    }
+}
+
 /// An HTTP method and path, and the endpoint that serves them.
 #[derive(Debug)]
 pub struct Route {

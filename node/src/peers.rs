@@ -7,6 +7,7 @@
 //! envelope                     checks both ends of each call
 //! convert, errors              openraft's types to messages and back, and its errors
 //! lost_entries                 detects a follower whose disk went back in time
+//! read_replica                 checks the responses of a read replica, which isn't trusted
 //! newcomers                    whether an unknown caller may be a member
 //! member_addresses             which new connections the peer port prefers
 //! ```
@@ -32,6 +33,7 @@ pub mod lost_entries;
 pub mod member_addresses;
 pub mod network;
 pub mod newcomers;
+pub mod read_replica;
 pub mod snapshot_receiver;
 pub mod snapshot_sender;
 
@@ -134,12 +136,18 @@ impl Common {
         self.is_silent.load(Ordering::Relaxed)
     }
 
-    /// Returns a transport to nodes. With TLS and an `id`, the transport accepts only that node's certificate.
-    fn transport_to(&self, id: Option<u64>) -> Arc<dyn Transport> {
-        match (&self.to_nodes, id) {
+    pub fn uses_tls(&self) -> bool {
+        self.to_nodes.is_some()
+    }
+
+    /// Returns a transport to nodes. With TLS and an `expected` node, the transport accepts only a certificate with
+    /// that node's id and role.
+    fn transport_to(&self, expected: Option<(u64, &NodeInfo)>) -> Arc<dyn Transport> {
+        match (&self.to_nodes, expected) {
             (None, _) => self.network.clone(),
             (Some(to_nodes), None) => Arc::new(to_nodes.clone()),
-            (Some(to_nodes), Some(id)) => Arc::new(to_nodes.to_node(id)),
+            (Some(to_nodes), Some((id, node))) if node.read_replica => Arc::new(to_nodes.to_read_replica(id)),
+            (Some(to_nodes), Some((id, _))) => Arc::new(to_nodes.to_node(id)),
         }
     }
 }
@@ -232,6 +240,7 @@ impl Peers {
                     link.follow(&self.present(*id, node));
                 }
             }
+            self.forget_read_replicas(|id| known(&id).is_none());
             // On a follower these metrics change with each message of the leader.
             while metrics.borrow_watched().membership_config.log_id() == membership.log_id() {
                 if metrics.changed().await.is_err() {
@@ -241,9 +250,19 @@ impl Peers {
         }
     }
 
+    /// Drops the unused connections to read replicas that have left. Under auto scaling their number has no bound.
+    fn forget_read_replicas(&self, has_left: impl Fn(u64) -> bool) {
+        let is_obsolete = |link: &Arc<Link>| link.is_read_replica && has_left(link.id) && Arc::strong_count(link) == 1;
+        self.links.lock().unwrap_or_else(poisoned).retain(|_, link| !is_obsolete(link));
+    }
+
     /// Returns a client of the operator's service at a peer port, to identify the node there.
-    pub fn operator(&self, peer_address: &str) -> Result<OperatorClient<Channel>, Malformed> {
-        Ok(OperatorClient::new(channel(self.common.transport_to(None), peer_address, &self.common.settings)?))
+    pub fn operator(
+        &self,
+        peer_address: &str,
+        expected: Option<(u64, &NodeInfo)>,
+    ) -> Result<OperatorClient<Channel>, Malformed> {
+        Ok(OperatorClient::new(channel(self.common.transport_to(expected), peer_address, &self.common.settings)?))
     }
 }
 
@@ -251,6 +270,8 @@ impl Peers {
 pub struct Link {
     pub common: Arc<Common>,
     pub id: u64,
+    /// Whether the peer is a read replica. A member's role never changes.
+    pub is_read_replica: bool,
     forwards: CallStream<ForwardRequest, ForwardReply>,
     read_indexes: CallStream<ReadIndexRequest, ReadIndexReply>,
     node: Mutex<NodeInfo>,
@@ -281,6 +302,7 @@ impl Link {
         Self {
             common,
             id,
+            is_read_replica: node.read_replica,
             forwards: CallStream::default(),
             read_indexes: CallStream::default(),
             node: Mutex::new(node),
@@ -333,7 +355,7 @@ impl Link {
             return Ok(cached.channel.clone());
         }
 
-        let transport = self.common.transport_to(Some(self.id));
+        let transport = self.common.transport_to(Some((self.id, &self.known())));
         let channel = channel(transport, &self.known().peer_address, &self.common.settings)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         *kept = Some(CachedChannel { channel: channel.clone(), certificate_expires_at_s: expiry });
@@ -413,8 +435,11 @@ impl Link {
     }
 
     /// Passes on what the peer reports about this node. If the queue is full, the peer will report it again.
+    /// A read replica isn't believed, because a notice can stop this node or keep its disk busy.
     pub fn notify(&self, notice: PeerNotice) {
-        let _ = self.common.notices.try_send(notice);
+        if !self.is_read_replica {
+            let _ = self.common.notices.try_send(notice);
+        }
     }
 
     pub fn envelope(&self) -> Envelope {

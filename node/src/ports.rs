@@ -10,7 +10,7 @@ use jangbu_proto::{
     cluster::v1::{operator_server::OperatorServer, peer_server::PeerServer},
     jangbu::v1::ledger_server::LedgerServer,
 };
-use jangbu_transport::{Listener, Server, Transport, serve, serve_http};
+use jangbu_transport::{Http2Settings, Listener, Server, Transport, serve, serve_http};
 use tokio::time::{MissedTickBehavior, interval};
 use tonic::service::Routes;
 use tonic_health::{
@@ -39,6 +39,9 @@ use crate::{
 
 /// How often gRPC's health service is updated from [`Health`].
 const HEALTH_EVERY: Duration = Duration::from_millis(100);
+
+/// How long a read replica keeps a client's connection. A new read replica gets its share of the clients in this time.
+const READ_REPLICA_CONNECTION_AGE: Duration = Duration::from_secs(30);
 
 /// Opens and serves the monitoring port, if one is configured.
 pub async fn open_monitoring(
@@ -157,7 +160,7 @@ fn spawn_peer_port(process: &Process, group: &Group, server: Server, listener: L
 fn spawn_client_port(process: &Process, server: Server, listener: Listener) {
     let stop = process.clients.stop.clone();
     let grace = process.config.limits.drain_max();
-    let settings = process.config.http2_of_clients();
+    let settings = settings_of_clients(process);
     let refusal = LedgerRefusal::new(process.concurrency.clone(), process.config.tls.is_on());
     let listener = listener.with_early_refusal(refusal, settings.streams_max);
     process.clients.spawn_to_end(async move {
@@ -169,10 +172,15 @@ fn spawn_client_port(process: &Process, server: Server, listener: Listener) {
 fn spawn_api_port(process: &Process, api: Arc<HttpApi>, listener: Listener) {
     let stop = process.clients.stop.clone();
     let grace = process.config.limits.drain_max();
-    let settings = process.config.http2_of_clients();
+    let settings = settings_of_clients(process);
     process.clients.spawn_to_end(async move {
         serve_http(api, listener, &settings, stop.cancelled(), grace).await;
     });
+}
+
+fn settings_of_clients(process: &Process) -> Http2Settings {
+    let connection_age_max = process.identity.info.read_replica.then_some(READ_REPLICA_CONNECTION_AGE);
+    Http2Settings { connection_age_max, ..process.config.http2_of_clients() }
 }
 
 async fn listen(transport: &dyn Transport, address: &str) -> Result<Listener, NodeError> {
@@ -190,7 +198,8 @@ fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
         clock: process.environment.clock.clone(),
         tokens: Arc::new(ReplicaTokens { state: group.state.clone(), reader: group.reader.clone() }),
     });
-    ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second)
+    let authorizer = ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second);
+    if process.identity.info.read_replica { authorizer.of_read_replica() } else { authorizer }
 }
 
 /// Builds the gRPC server of the client port, with the ledger, operator, health and reflection services. Also starts

@@ -7,6 +7,7 @@
 //!
 //! Invariants
 //! * A node whose peer certificate isn't of its own cluster and id doesn't start.
+//! * The peer certificate at the start decides whether the node is a read replica. New files can't change that.
 //! * A node whose certificate has expired does start, and says so: no other node or client accepts it, so it does no
 //!   harm, and it is back as soon as the files are replaced, or the machine's clock is right.
 //! * New files apply to new connections. The removal of an authority also applies to open connections.
@@ -40,6 +41,7 @@ const WARN_BEFORE: Duration = Duration::from_secs(7 * 24 * 3_600);
 /// The certificates and keys of a node's ports.
 pub struct TlsIdentity {
     cluster: String,
+    pub is_read_replica: bool,
     client: Arc<TlsCredentials>,
     peer: Arc<TlsCredentials>,
 }
@@ -53,11 +55,17 @@ impl TlsIdentity {
             return Ok(None);
         }
         let callers = tls.client_certificates.into();
-        let myself = OwnName::Node(Identity::Node { cluster: tls.cluster.clone(), id: config.node_id });
+        let is_read_replica = names_read_replica(peer)?;
+        let cluster = tls.cluster.clone();
+        let id = config.node_id;
+        let myself = if is_read_replica { Identity::Replica { cluster, id } } else { Identity::Node { cluster, id } };
+        let myself = OwnName::Node(myself);
         let address = OwnName::Address(config.advertise.client.as_ref().unwrap_or(&config.listen.client).clone());
+        // Clients reach read replicas by a name that all of them share, and not at their advertised addresses.
+        let address = if is_read_replica { None } else { Some(address) };
         let peer = TlsCredentials::open(peer.into(), ClientAuth::Required, Some(myself)).map_err(unusable)?;
-        let client = TlsCredentials::open(client.into(), callers, Some(address)).map_err(unusable)?;
-        Ok(Some(Self { cluster: tls.cluster.clone(), client, peer }))
+        let client = TlsCredentials::open(client.into(), callers, address).map_err(unusable)?;
+        Ok(Some(Self { cluster: tls.cluster.clone(), is_read_replica, client, peer }))
     }
 
     pub fn client_transport(&self, below: Arc<dyn Transport>) -> TlsTransport {
@@ -115,6 +123,12 @@ impl TlsIdentity {
             sleep(LOOK_EVERY).await;
         }
     }
+}
+
+/// Returns whether a peer certificate is that of a read replica. Blocks on the disk.
+fn names_read_replica(peer: &TlsFiles) -> Result<bool, NodeError> {
+    let credentials = TlsCredentials::open(peer.into(), ClientAuth::Required, None).map_err(unusable)?;
+    Ok(credentials.own().is_some_and(|own| matches!(own.identity, Ok(Identity::Replica { .. }))))
 }
 
 /// Returns a warning for each certificate in use that has expired, or soon will.

@@ -22,7 +22,7 @@ prepare_build
 need git help2man dpkg-shlibdeps:dpkg-dev python3 npm javac:default-jdk-headless
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
 
-programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers})
+programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers,controller})
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -120,6 +120,8 @@ write_libraries() {
 }
 
 git diff --quiet HEAD || say "warning: the artifacts will contain uncommitted changes"
+expect_version ops/deploy/helm/Chart.yaml "version: $version"
+expect_version ops/deploy/helm/Chart.yaml "appVersion: $version"
 expect_version clients/python/pyproject.toml "version = \"$version\""
 expect_version clients/typescript/package.json "  \"version\": \"$version\","
 expect_version clients/java/pom.xml "  <version>$version</version>"

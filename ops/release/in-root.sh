@@ -42,7 +42,7 @@ stop_node() {
 # Each program runs and has a manual page, and each unit names a program and a document that exist.
 check_files() { # PREFIX
     local program path
-    for program in jangbu jangbud jangbu-{publish,tlog,fraud,vouchers}; do
+    for program in jangbu jangbud jangbu-{publish,tlog,fraud,vouchers,controller}; do
         "$1/bin/$program" --version
         test -s "$1/share/man/man1/$program.1.gz"
     done

@@ -6,9 +6,10 @@
 //! command     a body (`batch`)
 //! membership  { version u8 = 2, zero [u8; 3], configs_count u32 }
 //!             per config { voters_count u32, zero u32 }, then the voters' ids, u64, ascending
-//!             { nodes_count u32, zero u32 }
+//!             { nodes_count u32, read_replicas_count u32 }
 //!             per node { node_id u64, incarnation [u8; 16], cluster_version_max u32 }, ascending by id,
 //!             each with three texts { bytes u16, UTF-8 }: peer address, client address, data centre
+//!             then the read replicas' ids, u64, ascending
 //! ```
 //!
 //! All integers are little-endian. There is no length and no checksum: the log record or peer message that holds an
@@ -80,6 +81,8 @@ pub struct NodeInfo {
     /// the lowest of its founders' values. An upgrade doesn't update the record, so ask the node itself for its present
     /// value.
     pub cluster_version_max: u32,
+    /// Whether the member is a read replica: a learner whose certificate lets it only follow the log. It never votes.
+    pub read_replica: bool,
 }
 
 impl fmt::Display for NodeInfo {
@@ -149,8 +152,9 @@ impl Membership {
             }
         }
 
+        let read_replicas = self.nodes.iter().filter(|(_, node)| node.read_replica);
         bytes.put_u32_le(self.nodes.len() as u32);
-        bytes.put_u32_le(0);
+        bytes.put_u32_le(read_replicas.clone().count() as u32);
         for (id, node) in &self.nodes {
             bytes.put_u64_le(*id);
             bytes.put_slice(&node.incarnation);
@@ -158,6 +162,9 @@ impl Membership {
             put_text(&mut bytes, &node.peer_address);
             put_text(&mut bytes, &node.client_address);
             put_text(&mut bytes, &node.data_center);
+        }
+        for (id, _) in read_replicas {
+            bytes.put_u64_le(*id);
         }
         bytes.freeze()
     }
@@ -173,7 +180,7 @@ impl Membership {
         }
 
         let nodes_count = reader.u32("nodes_count")?;
-        reader.expect(0, 4, "reserved")?;
+        let read_replicas_count = reader.u32("read_replicas_count")?;
         for _ in 0..nodes_count {
             let id = reader.u64("node_id")?;
             let node = NodeInfo {
@@ -182,10 +189,22 @@ impl Membership {
                 peer_address: read_text(&mut reader, "peer_address")?,
                 client_address: read_text(&mut reader, "client_address")?,
                 data_center: read_text(&mut reader, "data_center")?,
+                read_replica: false,
             };
             let last_id = membership.nodes.keys().next_back().copied();
             check_ascending(&reader, "node_id", last_id, id)?;
             membership.nodes.insert(id, node);
+        }
+
+        let mut last_id = None;
+        for _ in 0..read_replicas_count {
+            let id = reader.u64("read_replica")?;
+            check_ascending(&reader, "read_replica", last_id, id)?;
+            last_id = Some(id);
+            match membership.nodes.get_mut(&id) {
+                Some(node) => node.read_replica = true,
+                None => return Err(reader.malformed("read_replica", format!("{id} is not a member"))),
+            }
         }
         reader.end()?;
         Ok(membership)
@@ -234,13 +253,14 @@ mod tests {
     use super::*;
 
     fn node() -> impl Strategy<Value = NodeInfo> {
-        (".{0,20}", ".{0,20}", ".{0,8}", any::<[u8; 16]>(), any::<u32>()).prop_map(
-            |(peer_address, client_address, data_center, incarnation, cluster_version_max)| NodeInfo {
+        (".{0,20}", ".{0,20}", ".{0,8}", any::<[u8; 16]>(), any::<u32>(), any::<bool>()).prop_map(
+            |(peer_address, client_address, data_center, incarnation, cluster_version_max, read_replica)| NodeInfo {
                 peer_address,
                 client_address,
                 data_center,
                 incarnation,
                 cluster_version_max,
+                read_replica,
             },
         )
     }
@@ -294,6 +314,7 @@ mod tests {
             data_center: "a".into(),
             incarnation: [7; 16],
             cluster_version_max: 9,
+            read_replica: false,
         };
         let membership = Membership { configs: vec![[1].into(), [1, 2].into()], nodes: [(1, node)].into() };
         let expected = [

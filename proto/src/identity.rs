@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! jangbu://CLUSTER/node/3                                        node 3 of the cluster
+//! jangbu://CLUSTER/replica/4                                     node 4, which is a read replica
 //! jangbu://CLUSTER/client/shop?roles=reader+writer&ledgers=700   a client
 //! jangbu://CLUSTER/client/anna?roles=operator&ledgers=all        another
 //! ```
@@ -221,8 +222,19 @@ pub struct Grant {
 /// The holder of a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Identity {
-    Node { cluster: String, id: u64 },
-    Client { cluster: String, grant: Arc<Grant> },
+    Node {
+        cluster: String,
+        id: u64,
+    },
+    /// A read replica is a node that may only follow the log. Its id is a node id.
+    Replica {
+        cluster: String,
+        id: u64,
+    },
+    Client {
+        cluster: String,
+        grant: Arc<Grant>,
+    },
 }
 
 impl Identity {
@@ -245,7 +257,9 @@ impl Identity {
 
     pub fn cluster(&self) -> &str {
         match self {
-            Identity::Node { cluster, .. } | Identity::Client { cluster, .. } => cluster,
+            Identity::Node { cluster, .. } | Identity::Replica { cluster, .. } | Identity::Client { cluster, .. } => {
+                cluster
+            }
         }
     }
 }
@@ -254,6 +268,7 @@ impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Identity::Node { cluster, id } => write!(f, "{SCHEME}{cluster}/node/{id}"),
+            Identity::Replica { cluster, id } => write!(f, "{SCHEME}{cluster}/replica/{id}"),
             Identity::Client { cluster, grant } => {
                 let Grant { name, roles, ledgers } = &**grant;
                 write!(f, "{SCHEME}{cluster}/client/{name}?roles={roles}&ledgers={ledgers}")
@@ -267,8 +282,9 @@ impl FromStr for Identity {
     type Err = Malformed;
 
     fn from_str(uri: &str) -> Result<Self, Malformed> {
-        let malformed =
-            || Malformed::new("identity", format!("`{uri}` is not {SCHEME}CLUSTER/node/N or …/client/NAME?…"));
+        let malformed = || {
+            Malformed::new("identity", format!("`{uri}` is not {SCHEME}CLUSTER/node/N, …/replica/N or …/client/NAME?…"))
+        };
         let mut parts = uri.strip_prefix(SCHEME).ok_or_else(malformed)?.splitn(3, '/');
         let (Some(cluster), Some(kind), Some(rest)) = (parts.next(), parts.next(), parts.next()) else {
             return Err(malformed());
@@ -277,13 +293,18 @@ impl FromStr for Identity {
         let cluster = cluster.to_owned();
 
         match kind {
-            "node" => match rest.parse() {
-                Ok(id) if id > 0 => Ok(Identity::Node { cluster, id }),
-                _ => Err(Malformed::new("node", format!("`{rest}` is not a node id"))),
-            },
+            "node" => Ok(Identity::Node { cluster, id: parse_node_id(kind, rest)? }),
+            "replica" => Ok(Identity::Replica { cluster, id: parse_node_id(kind, rest)? }),
             "client" => Ok(Identity::Client { cluster, grant: Arc::new(parse_grant(rest)?) }),
             _ => Err(malformed()),
         }
+    }
+}
+
+fn parse_node_id(field: &str, text: &str) -> Result<u64, Malformed> {
+    match text.parse() {
+        Ok(id) if id > 0 => Ok(id),
+        _ => Err(Malformed::new(field, format!("`{text}` is not a node id"))),
     }
 }
 
@@ -314,6 +335,7 @@ mod tests {
     fn an_identity_parses_to_itself() {
         for uri in [
             "jangbu://demo/node/3",
+            "jangbu://demo/replica/4",
             "jangbu://demo.eu-1/client/shop?roles=reader+writer&ledgers=700+710",
             "jangbu://demo/client/anna?roles=operator+auditor+admin&ledgers=all",
             "jangbu://demo/client/nobody?roles=&ledgers=",

@@ -9,7 +9,7 @@
 //! | INVALID_ARGUMENT    | MALFORMED (with BadRequest)                            | no    | correct the request       |
 //! | RESOURCE_EXHAUSTED  | OVERLOADED (with RetryInfo)                            | no    | retry after the delay     |
 //! | UNAVAILABLE         | NO_LEADER, NO_QUORUM, NOT_LEADER, STALE, NOT_READY,    | no    | retry, here or at another |
-//! |                     | SHUTTING_DOWN, FENCED                                  |       | node                      |
+//! |                     | SHUTTING_DOWN, FENCED, READ_REPLICA                    |       | node                      |
 //! | DEADLINE_EXCEEDED   | NOT_PROPOSED                                           | no    | retry                     |
 //! | DEADLINE_EXCEEDED   | OUTCOME_UNKNOWN (with the ids)                         | maybe | retry with the same ids   |
 //! | UNAUTHENTICATED     | NO_IDENTITY, IDENTITY_EXPIRED, IDENTITY_REVOKED        | no    | use another certificate   |
@@ -84,6 +84,8 @@ reasons! {
     SHUTTING_DOWN,
     /// This replica has taken itself out of service because it can't be trusted.
     FENCED,
+    /// This node is a read replica, which takes no writes and no administration.
+    READ_REPLICA,
 
     /// The deadline passed before the request was proposed.
     NOT_PROPOSED,

@@ -96,7 +96,9 @@ impl SnapshotData {
             let reason = format!("this snapshot has no file {file:?}");
             return Err(StoreError::Refused { path: self.0.dir.clone(), reason });
         };
-        let count = info.bytes.saturating_sub(offset).min(bytes_max as u64) as usize;
+        // The receiver chooses the offset. One that the system refuses must not look like a fault of the disk.
+        let offset = offset.min(info.bytes);
+        let count = (info.bytes - offset).min(bytes_max as u64) as usize;
         let this = self.clone();
         let path = self.0.dir.join(file);
         let read = run_blocking(&*self.0.blocking, Lane::Read, move || {

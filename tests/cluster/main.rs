@@ -9,6 +9,7 @@
 //!     idempotency            a transfer id has at most one effect, however often and wherever it is sent
 //!     membership             nodes are added, removed and replaced, and a wiped or foreign node is refused
 //!     scaling                a cluster grows, shrinks and moves without an error for its clients
+//!     read_replicas          a read replica serves only reads, its key changes nothing, and it may be absent
 //!     malformed_requests     an invalid request is refused, and harms no other
 //!     access_control         authentication, roles and tokens on every call
 //!     peer_port              a certificate alone opens nothing between nodes, and a node that was away catches up
@@ -72,6 +73,7 @@ mod older_version;
 mod partitions;
 mod peer_port;
 mod quick_start;
+mod read_replicas;
 mod recover;
 mod restored_disk;
 mod scaling;

@@ -233,14 +233,14 @@ async fn a_node_that_was_away_elects_a_candidate_that_it_does_not_know_when_all_
 }
 
 /// The holder of a node's key, who knows all that belongs in an envelope.
-struct KeyHolder {
-    channel: Channel,
-    envelope: Envelope,
+pub(crate) struct KeyHolder {
+    pub(crate) channel: Channel,
+    pub(crate) envelope: Envelope,
 }
 
 impl KeyHolder {
     /// With the key of node `from`, at the peer port of node `to`.
-    async fn of(cluster: &Cluster, from: u64, to: u64) -> KeyHolder {
+    pub(crate) async fn of(cluster: &Cluster, from: u64, to: u64) -> KeyHolder {
         let (certs, status) = (cluster.certs.as_ref().expect("it has TLS"), cluster.status(to).await);
         let incarnation = |id| {
             let mut nodes = status.members.iter().filter_map(|member| member.node.as_ref());
@@ -269,7 +269,7 @@ impl KeyHolder {
     }
 
     /// Makes a call whose message has at most an envelope.
-    async fn call(&self, service: &str, method: &str) -> Result<(), Status> {
+    pub(crate) async fn call(&self, service: &str, method: &str) -> Result<(), Status> {
         let envelope = ForwardRequest { envelope: Some(self.envelope.clone()), ..ForwardRequest::default() };
         // The envelope is field 1 of each message between nodes, and of the offer that is field 1 of a snapshot's first
         // message.
@@ -296,7 +296,7 @@ impl KeyHolder {
 }
 
 /// The names of the calls in a .proto file.
-fn methods(proto: &str) -> Vec<&str> {
+pub(crate) fn methods(proto: &str) -> Vec<&str> {
     let calls = proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
     let names: Vec<&str> = calls.map(|(name, _)| name).collect();
     assert!(names.len() >= 11, "{names:?}");
@@ -316,7 +316,7 @@ fn token(id: &str) -> CreateTokenRequest {
 }
 
 /// The reason of a PERMISSION_DENIED; any other answer in words.
-fn refusal(answer: Result<(), Status>) -> String {
+pub(crate) fn refusal(answer: Result<(), Status>) -> String {
     match answer {
         Err(status) if status.code() == Code::PermissionDenied => reason::details(&status).reason,
         other => format!("{other:?}"),

@@ -19,7 +19,7 @@ use jangbu_ledger::{
     CreateTransferStatus, Cursor, QueryFilter, Step, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
-    CLIENT_REPLY_BYTES_MAX, Malformed,
+    CLIENT_REPLY_BYTES_MAX, Malformed, Secret,
     convert::{self, ChangeEvents, Consistency, CreateStatus, PostedBalance, TransferDetails},
     jangbu::v1::{self, AppliedAt, ReadAt, ledger_client::LedgerClient},
     reason,
@@ -34,6 +34,7 @@ use crate::{
     cluster_pin::ClusterPin,
     endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
+    read_endpoints::ReadEndpoints,
     retry::{Reply, Retrier, RetryPolicy},
 };
 use batching::Batcher;
@@ -62,6 +63,18 @@ pub struct ClientConfig {
     pub cluster_id: Option<ClusterId>,
     /// The consistency of reads. The default is linearizable.
     pub consistency: Consistency,
+    /// The addresses of read replicas, or of a load balancer before them, as `host:port`. The default is none.
+    ///
+    /// * A read goes there first, on one of 32 connections for each address, and keeps its consistency.
+    /// * After any error, or 250 ms of silence, the read goes to the voters. That counts as no attempt.
+    /// * Writes, [`Client::resolve`], [`Client::lookup_refusals`] and event streams use only the voters. So does every
+    ///   call until the cluster's id is known.
+    pub read_endpoints: Vec<String>,
+    /// The bearer token for the read endpoints. Give it only the role `reader`, because a replica could replay it.
+    ///
+    /// The transport's token goes only to the voters. If there is one, read endpoints need this token, and the two must
+    /// differ. A client that has only a certificate takes no read token.
+    pub read_token: Option<Secret>,
     /// Whether concurrent small calls share requests, as they do by default. Turn this off only for experiments: each
     /// call is then sent at once, however many calls are waiting.
     pub batching: bool,
@@ -86,6 +99,8 @@ impl Default for ClientConfig {
             attempts_max: 4,
             cluster_id: None,
             consistency: Consistency::Linearizable,
+            read_endpoints: Vec::new(),
+            read_token: None,
             batching: true,
             http2: None,
             transport: Arc::new(TcpTransport),
@@ -116,6 +131,7 @@ pub struct Client {
     shared: Arc<Shared>,
     pub(crate) deadline: Duration,
     pub(crate) consistency: Consistency,
+    uses_read_endpoints: bool,
     /// How long a call is repeated after transient errors.
     retry_timeout: Duration,
 }
@@ -123,6 +139,7 @@ pub struct Client {
 /// The state that all clones of a client share.
 struct Shared {
     retrier: Retrier,
+    read_endpoints: ReadEndpoints,
     /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
     posts_and_voids: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
@@ -133,8 +150,10 @@ struct Shared {
     ids: IdGenerator,
     attempts_max: u32,
     batching: bool,
-    /// The highest log index in a reply so far.
+    /// The highest log index in a voter's reply so far.
     seen_log_index: AtomicU64,
+    /// The highest log index in a read replica's reply so far.
+    replica_log_index: AtomicU64,
 }
 
 /// The reply to a request to create accounts or transfers.
@@ -168,17 +187,20 @@ impl Client {
     /// Returns a client of the nodes at `endpoints`, which are their client ports as `host:port`. The first endpoint is
     /// preferred. No connection is made yet.
     ///
-    /// Fails with [`ClientError::InvalidRequest`] if the list is empty, or if an endpoint isn't a valid address.
+    /// Fails with [`ClientError::InvalidRequest`] if the list is empty, if an endpoint isn't a valid address, or if
+    /// [`ClientConfig::read_token`] is needed and missing.
     pub fn connect(
         endpoints: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
     ) -> Result<Self, ClientError> {
         let addresses = endpoints.into_iter().map(Into::into);
         let cluster = ClusterPin::new(config.cluster_id);
+        let read_endpoints = ReadEndpoints::new(&config, &cluster).map_err(ClientError::InvalidRequest)?;
         let endpoints = Endpoints::new(addresses, &config.transport, config.http2, &cluster)
             .map_err(ClientError::InvalidRequest)?;
         let shared = Shared {
             retrier: Retrier::new(endpoints, config.entropy.clone()),
+            read_endpoints,
             posts_and_voids: Batcher::new(Kind::PostOrVoid),
             other_transfers: Batcher::new(Kind::Write),
             payments: Batcher::new(Kind::Write),
@@ -188,11 +210,13 @@ impl Client {
             attempts_max: config.attempts_max,
             batching: config.batching,
             seen_log_index: AtomicU64::new(0),
+            replica_log_index: AtomicU64::new(0),
         };
         Ok(Self {
             shared: Arc::new(shared),
             deadline: config.deadline,
             consistency: config.consistency,
+            uses_read_endpoints: !config.read_endpoints.is_empty(),
             retry_timeout: Duration::ZERO,
         })
     }
@@ -205,6 +229,11 @@ impl Client {
     /// Returns a clone whose reads have another consistency.
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         Self { consistency, ..self.clone() }
+    }
+
+    /// Returns a clone whose reads go only to the voters. Use it for a read that decides whether money moves.
+    pub fn without_read_endpoints(&self) -> Self {
+        Self { uses_read_endpoints: false, ..self.clone() }
     }
 
     /// Returns a clone that repeats each call after transient errors, until `retry_timeout` has passed since the call
@@ -224,13 +253,16 @@ impl Client {
 
     /// Returns a token for the newest state that this client has seen.
     pub fn session(&self) -> SessionToken {
-        SessionToken { log_index: self.shared.seen_log_index.load(Ordering::Relaxed) }
+        // The replica's index is loaded first, because it is forgotten only after the voters' index has risen.
+        let replica_log_index = self.shared.replica_log_index.load(Ordering::Acquire);
+        SessionToken { log_index: self.shared.seen_log_index.load(Ordering::Relaxed), replica_log_index }
     }
 
     /// Makes later reads with bounded staleness show at least the state of `token`. Linearizable reads always show that
     /// state, and local reads may not.
     pub fn observe(&self, token: &SessionToken) {
         self.shared.seen_log_index.fetch_max(token.log_index, Ordering::Relaxed);
+        self.shared.replica_log_index.fetch_max(token.replica_log_index, Ordering::Relaxed);
     }
 }
 
@@ -328,7 +360,7 @@ impl Client {
     ) -> Result<Created<S>, ClientError> {
         let at = at.ok_or_else(|| missing("applied_at"))?;
         let results = convert::results(results, events_count).map_err(ClientError::InvalidReply)?;
-        self.observe(&SessionToken { log_index: at.log_index });
+        self.observe(&SessionToken::of_voter(at.log_index));
         Ok(Created { at, results })
     }
 
@@ -385,7 +417,7 @@ impl Client {
             let request = limit.request(v1::LookupRefusalsRequest { ids, read });
             async move { stub(&node).lookup_refusals(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
+        self.without_read_endpoints().read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
     }
 
     /// Returns the transfers of one account. The page is empty if there is no such account.
@@ -489,7 +521,8 @@ impl Client {
     /// `NotRecorded` isn't final while a request may still be in progress. To reach a final outcome, create the
     /// transfer again with the same id ([`create_transfers`](Self::create_transfers)).
     pub async fn resolve(&self, ids: &[TransferId]) -> Result<Vec<Resolution>, ClientError> {
-        let found = self.with_consistency(Consistency::Linearizable).lookup_transfers(ids).await?.value;
+        let voters = self.without_read_endpoints().with_consistency(Consistency::Linearizable);
+        let found = voters.lookup_transfers(ids).await?.value;
         // Transfers come in the order of the ids, so each id is either the next one found or absent.
         let mut found = found.into_iter().peekable();
         let mut resolutions = Vec::with_capacity(ids.len());
@@ -502,7 +535,8 @@ impl Client {
         Ok(resolutions)
     }
 
-    /// Sends a read with retries. `send` makes one attempt, and `decode` splits a reply into its position and value.
+    /// Sends a read to a read endpoint, or else to the voters. `send` makes one attempt, and `decode` splits a reply
+    /// into its position and value.
     ///
     /// With bounded staleness, a reply that is older than the client's session counts as a failed attempt.
     async fn read<W, T, F>(
@@ -513,33 +547,67 @@ impl Client {
     where
         F: Future<Output = Result<Response<W>, Status>>,
     {
-        let read = Some(convert::consistency_to_wire(self.consistency));
+        let deadline = Instant::now() + self.deadline;
         let floor = match self.consistency {
             Consistency::BoundedStaleness(_) => self.session(),
             Consistency::Linearizable | Consistency::Local => SessionToken::default(),
         };
 
-        // Each attempt's future takes these references, instead of the values.
-        let floor = &floor;
+        // Each attempt's future takes this reference, instead of the value.
         let decode = &decode;
-        let mut attempt = |node, limit| {
-            let reply = send(node, limit, read);
+        let mut attempt = |node, limit, consistency, log_index_min: u64| {
+            let reply = send(node, limit, Some(convert::consistency_to_wire(consistency)));
             async move {
                 let reply = reply.await?.map(decode);
                 let (read_at, _) = reply.get_ref();
-                check_not_before(floor, *read_at)?;
+                check_not_before(log_index_min, *read_at)?;
                 Ok(reply)
             }
         };
 
-        let kind = Kind::of_read(self.consistency);
+        if self.uses_read_endpoints {
+            let log_index_min = floor.log_index.max(floor.replica_log_index);
+            let at_replica = |node, limit| attempt(node, limit, self.consistency, log_index_min);
+            if let Some((Some(at), Ok(value))) = self.shared.read_endpoints.try_read(self.deadline, at_replica).await {
+                self.shared.replica_log_index.fetch_max(at.log_index, Ordering::Relaxed);
+                return Ok(Read { at, value });
+            }
+        }
+
+        let at_voter = |node, limit| attempt(node, limit, self.consistency, floor.log_index);
+        let read = self.read_from_voters(Kind::of_read(self.consistency), deadline, at_voter).await?;
+        if read.at.log_index >= floor.replica_log_index {
+            return Ok(read);
+        }
+
+        // Either the voter is behind a replica, or the replica's index is false. A linearizable read is new enough in
+        // both cases, so the replica's index is then forgotten, unless it has risen meanwhile.
+        let linearizable = |node, limit| attempt(node, limit, Consistency::Linearizable, 0);
+        let read = self.read_from_voters(Kind::Read, deadline, linearizable).await?;
+        let replica_log_index = &self.shared.replica_log_index;
+        let _ = replica_log_index.compare_exchange(floor.replica_log_index, 0, Ordering::Release, Ordering::Relaxed);
+        Ok(read)
+    }
+
+    /// Sends a read to the voters, with retries until `deadline`. Each repetition after that has the full time limit.
+    async fn read_from_voters<T, F>(
+        &self,
+        kind: Kind,
+        deadline: Instant,
+        mut attempt: impl FnMut(Arc<Endpoint>, TimeLimit) -> F,
+    ) -> Result<Read<T>, ClientError>
+    where
+        F: Future<Output = Result<Response<(Option<ReadAt>, Result<T, Malformed>)>, Status>>,
+    {
+        let mut policy = RetryPolicy { deadline: deadline - Instant::now(), ..self.retry_policy() };
         let mut timer = RetryTimer::start(self.retry_timeout);
         let (at, value) = loop {
-            let error = match self.shared.retrier.call(self.retry_policy(), kind, &mut attempt).await {
+            let error = match self.shared.retrier.call(policy, kind, &mut attempt).await {
                 Ok(reply) => break reply.value,
                 Err(failed) => failed.read_error(),
             };
             timer.wait_or_give_up(error).await?;
+            policy = self.retry_policy();
         };
         self.finish_read(at, value)
     }
@@ -547,7 +615,7 @@ impl Client {
     /// Advances the session to the log index of a read, and returns the read's value unless it is malformed.
     fn finish_read<T>(&self, at: Option<ReadAt>, value: Result<T, Malformed>) -> Result<Read<T>, ClientError> {
         let at = at.ok_or_else(|| missing("read_at"))?;
-        self.observe(&SessionToken { log_index: at.log_index });
+        self.observe(&SessionToken::of_voter(at.log_index));
         Ok(Read { at, value: value.map_err(ClientError::InvalidReply)? })
     }
 }
@@ -581,12 +649,11 @@ fn missing(field: &str) -> ClientError {
     ClientError::InvalidReply(Malformed::new(field, "is missing"))
 }
 
-/// Fails if the node's state is older than `floor`, so that another node is tried.
-fn check_not_before(floor: &SessionToken, at: Option<ReadAt>) -> Result<(), Status> {
+/// Fails if the node's state is older than `log_index_min`, so that another node is tried.
+fn check_not_before(log_index_min: u64, at: Option<ReadAt>) -> Result<(), Status> {
     match at {
-        Some(at) if at.log_index < floor.log_index => {
-            let message =
-                format!("the node is at log index {}; this client has seen {}", at.log_index, floor.log_index);
+        Some(at) if at.log_index < log_index_min => {
+            let message = format!("the node is at log index {}; this client has seen {log_index_min}", at.log_index);
             Err(reason::status(Code::Unavailable, reason::STALE, message))
         }
         _ => Ok(()),

@@ -33,6 +33,10 @@ impl ClusterPin {
         pin
     }
 
+    pub(crate) fn is_known(&self) -> bool {
+        self.0.get().is_some()
+    }
+
     /// Takes the cluster's id from a node's refusal, unless one is known already.
     ///
     /// Returns true if that node belongs to this client's cluster. It then refused only because the request didn't name

@@ -45,6 +45,14 @@ use crate::{Client, ClientConfig};
 #[derive(Clone, Default)]
 pub(crate) struct Network {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::UnboundedSender<Io>>>>,
+    connections_count: Arc<Mutex<usize>>,
+}
+
+impl Network {
+    /// How many connections were attempted.
+    pub(crate) fn connections_count(&self) -> usize {
+        *self.connections_count.lock().unwrap()
+    }
 }
 
 impl Transport for Network {
@@ -56,6 +64,7 @@ impl Transport for Network {
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
+        *self.connections_count.lock().unwrap() += 1;
         let (here, there) = tokio::io::duplex(1 << 20);
         let refused = || io::Error::from(io::ErrorKind::ConnectionRefused);
         let called = match self.listeners.lock().unwrap().get(&address) {
@@ -150,6 +159,7 @@ struct NodeState {
     acts: VecDeque<Act>,
     received: Vec<Received>,
     lookups_count: usize,
+    lookup_headers: MetadataMap,
     /// The reply to each read of change events, instead of the true one.
     events_reply: Option<v1::GetChangeEventsReply>,
     /// It answers no more payments and lookups for now.
@@ -256,6 +266,11 @@ impl Node {
     /// How many account lookups and reads of change events reached it.
     pub(crate) fn lookups_count(&self) -> usize {
         self.lock().lookups_count
+    }
+
+    /// Returns a header of the latest lookup of accounts.
+    pub(crate) fn lookup_header(&self, name: &str) -> Option<String> {
+        self.lock().lookup_headers.get(name).map(|value| value.to_str().unwrap().to_owned())
     }
 
     pub(crate) fn set_events_reply(&self, reply: v1::GetChangeEventsReply) {
@@ -454,6 +469,7 @@ impl Ledger for Node {
         &self,
         request: Request<v1::LookupAccountsRequest>,
     ) -> Result<Response<v1::LookupAccountsReply>, Status> {
+        self.lock().lookup_headers = request.metadata().clone();
         self.lock().lookups_count += 1;
         self.until_not_silent().await;
         let ids = convert::ids(&request.get_ref().ids).map_err(|refusal| reason::malformed(&refusal))?;

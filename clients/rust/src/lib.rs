@@ -44,6 +44,7 @@ mod error;
 mod fake;
 mod id_generator;
 mod page;
+mod read_endpoints;
 mod response_time;
 mod retry;
 mod retry_timer;

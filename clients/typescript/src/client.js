@@ -28,7 +28,9 @@ export class Client {
       certificate,
       key,
       token,
+      readToken,
       clusterId,
+      readEndpoints = [],
       timeoutMs = 10_000,
       attemptTimeoutMs = 2_000,
       read = "linearizable",
@@ -46,7 +48,8 @@ export class Client {
     if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
     if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
     this.#settings = { timeoutMs, attemptTimeoutMs, read, batching, batchesMax, connectionsMax, queueMax };
-    this.#cluster = new Cluster(nodes, { ca, certificate, key, token, clusterId }, this.#settings);
+    const access = { ca, certificate, key, token, readToken, clusterId, readEndpoints };
+    this.#cluster = new Cluster(nodes, access, this.#settings);
     this.#queue = new Queue(this.#cluster, this.#settings);
   }
 

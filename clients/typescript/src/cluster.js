@@ -8,6 +8,8 @@
 //     of another cluster                         ─► the next node
 //     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 //
+// A read first makes one short attempt at a read endpoint, if there is any. That attempt and its error don't count.
+//
 // Invariants
 // * A retry has the same ids and the same content, byte for byte.
 // * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
@@ -18,6 +20,7 @@
 import { Connections } from "#platform";
 
 import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.js";
+import { REPLICA_WAIT_MAX_MS, ReadEndpoints } from "./read-endpoints.js";
 import { fromJson } from "./records.js";
 import { Reason } from "./schema.js";
 
@@ -33,6 +36,8 @@ const UNKNOWN_CLUSTER = "unknown";
 const TOO_LARGE_FOR_PROXY =
   "is too large for a proxy (HTTP 413): send smaller requests with the same ids, or raise the proxy's limit";
 
+const listOf = (addresses) => (Array.isArray(addresses) ? [...addresses] : [addresses]);
+const isRead = (method, path) => method === "GET" || /^\/v1\/\w+\/lookup\?/.test(path);
 const isClusterId = (value) => typeof value === "string" && /^[0-9a-f]{32}$/.test(value);
 
 // An attempt that may be followed by another one.
@@ -64,36 +69,42 @@ export class Absent extends InvalidRequest {}
 
 export class Cluster {
   #nodes;
-  #headers = { Accept: "application/json", "Content-Type": "application/json" };
+  #readEndpoints;
+  #voterHeaders;
+  #replicaHeaders;
   // The cluster's id is set once: by the application, or else by the first node that reports one.
   #clusterId;
   #settings;
 
-  constructor(nodes, { token: tokenText, clusterId, ...tls }, settings) {
+  constructor(nodes, { token: tokenText, readToken: readTokenText, clusterId, readEndpoints, ...tls }, settings) {
     this.#settings = settings;
     if (clusterId !== undefined && !isClusterId(clusterId)) {
       throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
     }
     this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
-    const token = tokenText?.trim(); // a token's file ends with a newline
-    if (token && /[^!-~]/.test(token)) throw new InvalidRequest("token", "has characters that no token has");
-    const addresses = Array.isArray(nodes) ? [...nodes] : [nodes];
-    this.#nodes = addresses.map((address) => ({
-      url: urlOf(address),
+    const nodeOf = (setting, address) => ({
+      url: urlOf(setting, address),
       // Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response.
       avoidedUntil: 0,
       connections: new Connections(tls, settings.connectionsMax),
       pollConnections: new Connections(tls, Infinity),
-    }));
+    });
+    this.#nodes = listOf(nodes).map((address) => nodeOf("nodes", address));
+    this.#readEndpoints = new ReadEndpoints(listOf(readEndpoints), (address) => nodeOf("readEndpoints", address));
     if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
-    if (token && this.#nodes.some(({ url }) => url.protocol === "http:")) {
-      throw new InvalidRequest("token", "would be sent in plain text: use https");
-    }
-    if (token) this.#headers.Authorization = `Bearer ${token}`;
+    const token = checkedToken("token", tokenText, this.#nodes);
+    const readToken = checkedToken("readToken", readTokenText, this.#readEndpoints.nodes);
+    if (this.#readEndpoints.nodes.length > 0) checkReadToken(token, readToken);
+    this.#voterHeaders = headersWith(token);
+    this.#replicaHeaders = headersWith(readToken);
+  }
+
+  #allNodes() {
+    return [...this.#nodes, ...this.#readEndpoints.nodes];
   }
 
   close() {
-    for (const node of this.#nodes) {
+    for (const node of this.#allNodes()) {
       node.connections.close();
       node.pollConnections.close();
     }
@@ -108,6 +119,14 @@ export class Cluster {
    * - `payload` has the body and parses the response. Its calls may change until there is a connection.
    */
   async send({ method, path, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch, pause, payload }) {
+    // Only a voter may tell the client its cluster.
+    const mayUseReplica = isRead(method, path) && !waitMs && this.#clusterId !== UNKNOWN_CLUSTER;
+    const replica = mayUseReplica ? this.#readEndpoints.nextNode() : undefined;
+    if (replica) {
+      const outcome = await this.#tryReplica(replica, { method, path, waitMs, timeoutMs, payload }, endsAt, signal);
+      if (outcome) return { ...outcome, inDoubt: false };
+    }
+
     // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
     const tries = new Map(this.#nodes.map((node) => [node, 0]));
@@ -142,6 +161,20 @@ export class Cluster {
       await pause(pauseMs, signal);
       if (signal.aborted || performance.now() >= retriesEndAt) return { error, inDoubt };
     }
+  }
+
+  /** Makes a read's attempt at a read endpoint. Returns its outcome, or `undefined` if the voters must be asked. */
+  async #tryReplica(node, request, endsAt, signal) {
+    const sentAt = performance.now();
+    const limitMs = Math.min(REPLICA_WAIT_MAX_MS, (endsAt - sentAt) / 4);
+    const outcome = await this.#exchange(node, request, this.#clusterId, limitMs, signal);
+    if (signal.aborted) return { error: new Unavailable("no call waits for the response") };
+    if (outcome instanceof Failed || outcome instanceof WrongCluster) {
+      this.#readEndpoints.noteFailure(node, performance.now() - sentAt);
+      return undefined;
+    }
+    // Only a voter's error is final.
+    return !outcome.error || outcome.error instanceof Absent ? outcome : undefined;
   }
 
   /** Returns the node that was tried least often. A tie goes to the first node that is avoided least long. */
@@ -186,7 +219,8 @@ export class Cluster {
   /** Sends the request once. Returns what `#attempt` does, or `WrongCluster`. */
   async #exchange(node, { method, path, waitMs, timeoutMs, payload }, clusterId, limitMs, signal) {
     const requestId = Math.random().toString(36).slice(2);
-    const headers = { ...this.#headers, "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
+    const fixedHeaders = this.#nodes.includes(node) ? this.#voterHeaders : this.#replicaHeaders;
+    const headers = { ...fixedHeaders, "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
     // The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
@@ -285,18 +319,45 @@ function errorOf(node, { path, transactionId }, { status, type }, problem) {
   return new InvalidRequest(field, message);
 }
 
-function urlOf(address) {
+function urlOf(setting, address) {
   const text = `${address}`.includes("://") ? address : `https://${address}`;
   try {
     if (/^https?:\/\/(\[[^\]]+\]|[\p{L}\p{N}_.-]+):[1-9]\d*\/?$/u.test(text)) return new URL(text);
   } catch {
     // `URL` refuses more than the pattern does, such as a port above 65,535.
   }
-  throw new InvalidRequest("nodes", `"${address}" must be host:port or https://host:port (listen.api of a node)`);
+  throw new InvalidRequest(setting, `"${address}" must be host:port or https://host:port (listen.api of a node)`);
 }
 
 /** Returns the random pause before the next attempt: none until each node was tried once. */
 function pauseAfter(retriesAfterFirstRound) {
   if (retriesAfterFirstRound < 0) return 0;
   return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);
+}
+
+/** Returns a setting's token, if it has one. */
+function checkedToken(setting, text, receivers) {
+  const token = text?.trim(); // a token's file ends with a newline
+  if (token && /[^!-~]/.test(token)) throw new InvalidRequest(setting, "has characters that no token has");
+  if (token && receivers.some(({ url }) => url.protocol === "http:")) {
+    throw new InvalidRequest(setting, "would be sent in plain text: use https");
+  }
+  return token;
+}
+
+/** Checks that a client with read endpoints has either two different tokens, or none. */
+function checkReadToken(token, readToken) {
+  if (token && (!readToken || readToken === token)) {
+    throw new InvalidRequest(
+      "readToken",
+      "must be a separate token with only the role reader, " +
+        "because a read replica could replay the client's own token at a voter",
+    );
+  }
+  if (readToken && !token) throw new InvalidRequest("readToken", "is only for a client that has a token of its own");
+}
+
+function headersWith(token) {
+  const headers = { Accept: "application/json", "Content-Type": "application/json" };
+  return token ? { ...headers, Authorization: `Bearer ${token}` } : headers;
 }

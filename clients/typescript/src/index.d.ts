@@ -163,6 +163,10 @@ export interface Settings {
   key?: string | Uint8Array;
   /** The only cluster that the client may use. If left out, it is that of the first node that responds. */
   clusterId?: string;
+  /** The addresses of read replicas. A read goes there first, and after any failure to the other nodes. */
+  readEndpoints?: string | readonly string[];
+  /** A reader's token for `readEndpoints`, which never get `token`. It is required if both are given. */
+  readToken?: string;
   /** How long a call may take, with its time in the queue and its retries: 10,000 if left out. */
   timeoutMs?: number;
   /** How long each attempt may take: 2,000 if left out. */

@@ -177,6 +177,12 @@ test("a bad address or setting is refused", () => {
   }
 });
 
+test("read endpoints need two different tokens, or none", () => {
+  for (const tokens of [{ token: "w" }, { token: "w", readToken: "w" }, { readToken: "r" }]) {
+    assert.throws(() => new Client("a:1", { readEndpoints: "b:1", ...tokens }), { field: "readToken" });
+  }
+});
+
 test("an aborted write that was sent is in doubt; anything else ends with the signal's reason", async (t) => {
   let abort;
   const silent = createServer(() => abort.abort("shutting down")).listen(0, "127.0.0.1");

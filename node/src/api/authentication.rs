@@ -5,6 +5,7 @@
 //! * Every request of the client port, and every forwarded one, carries an [`Authorization`].
 //! * Only a node can call the peer port, and only a member can name another caller than itself.
 //! * The peer port serves `cluster.v1.Peer`, `Identify` and `FORWARDED_CALLS`, and nothing else.
+//! * A read replica gets only `READ_REPLICA_CALLS`. Its certificate decides that, whatever the membership says.
 //! * The peer port refuses a removed or unknown node before it reads the node's message, which may be large.
 //!
 //! Not here: what a caller may do (`authorization.rs`).
@@ -38,6 +39,10 @@ const REFLECTION: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionI
 
 /// The calls whose messages have an envelope, which their service checks.
 const PEER_CALLS: &str = "/cluster.v1.Peer/";
+
+/// The calls that a read replica may make. None of them changes anything.
+const READ_REPLICA_CALLS: &[&str] =
+    &["/cluster.v1.Peer/Digests", "/cluster.v1.Peer/ReadIndex", "/cluster.v1.Peer/ReadIndexStream"];
 
 const IDENTIFY: &str = "/cluster.v1.Operator/Identify";
 
@@ -157,6 +162,13 @@ impl PeerAuthorizer {
     fn admit(&self, peer: PeerIdentity, path: &str, headers: &HeaderMap) -> Result<Option<Authorization>, CallError> {
         let metadata = || MetadataMap::from_headers(headers.clone());
         match (path, peer) {
+            (_, PeerIdentity::ReadReplica(id)) if READ_REPLICA_CALLS.contains(&path) => {
+                self.envelope_check.check_read_replica(id)?
+            }
+            (_, PeerIdentity::ReadReplica(id)) => {
+                let message = format!("node {id} is a read replica, which may only ask for read indexes and digests");
+                return Err(CallError::denied(reason::ROLE_MISSING, message));
+            }
             (_, PeerIdentity::Node(id)) if path.starts_with(PEER_CALLS) => self.envelope_check.check_replica(id)?,
             (_, PeerIdentity::Unauthenticated) if path.starts_with(PEER_CALLS) => {}
             (IDENTIFY, _) => self.envelope_check.check_identify(peer, &envelope::of_header(&metadata())?)?,
@@ -186,6 +198,7 @@ impl PeerAuthorizer {
         })?;
         match verify(certificate, cluster, &*self.clock)? {
             Identity::Node { id, .. } => Ok(PeerIdentity::Node(*id)),
+            Identity::Replica { id, .. } => Ok(PeerIdentity::ReadReplica(*id)),
             client @ Identity::Client { .. } => {
                 let message = format!("the peer port is for nodes, and {client} isn't one");
                 Err(CallError::denied(reason::ROLE_MISSING, message))

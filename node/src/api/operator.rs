@@ -109,6 +109,7 @@ impl Operator for OperatorApi {
             warnings: self.health.warnings(),
             log_time_ahead_ms: self.process.clock_skew.log_time_ahead().as_millis() as u64,
             http_port: self.http_port.into(),
+            highest_node_id: self.group.state.highest_node_id(),
         }))
     }
 

@@ -17,6 +17,7 @@
 //! * A change of tokens or quotas is checked against the state first, and isn't proposed if the state refuses it. So
 //!   the limits on a tenant's tokens also limit the administrative entries that the tenant can cause.
 //! * The cluster version is raised only when every member reports that its binary supports the new version.
+//!   Read replicas don't count: one with an older binary stops, and is replaced.
 //!
 //! Not here: what the actions mean (`jangbu_control`), who may request them (`authorization.rs`).
 
@@ -299,11 +300,12 @@ impl Administration {
                 format!("node {behind} supports versions up to {version}, and the cluster is at {version_before}");
             return Err(CallError::precondition(reason::WRONG_VERSION, message));
         }
+        let warnings = self.membership.read_replica_warnings(version, deadline).await;
         if version > version_before && !dry_run {
             let command = Command::RaiseVersion(RaiseVersion { version });
             self.propose(self.command(caller, command), deadline).await?;
         }
-        Ok(FinalizeUpgradeReply { version_before, version, nodes })
+        Ok(FinalizeUpgradeReply { version_before, version, nodes, warnings })
     }
 
     /// Returns whether the cluster's version supports administrative entries. Before it returns false, it catches up

@@ -21,6 +21,7 @@
 //!   and couldn't be undone.
 //! * A member's address changes only if that member answers at the new address, and no other process answers for it at
 //!   the old address. Two processes with one id could vote twice, and so elect two leaders.
+//! * A node's certificate decides whether it is a read replica. A read replica never becomes a voter.
 //!
 //! Not here: refusing calls of nodes that aren't members (`peers/envelope.rs`), how a node learns that it was removed
 //! (`removal_notice.rs`).
@@ -67,6 +68,13 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// The most voters that a cluster may have. More voters would slow down every write for little benefit.
 const VOTERS_MAX: usize = 9;
+
+/// The most read replicas, and the most other learners, because each costs the leader CPU time. The two are counted
+/// separately, so that read replicas can't prevent the replacement of a voter.
+const LEARNERS_MAX: usize = 8;
+
+/// How far a new node's id may be above the highest so far. Ids only grow, so a huge one would use up all below it.
+const ID_JUMP_MAX: u64 = 1_000;
 
 /// The time limit of an attempt to finish an interrupted change, and the pause before the next.
 const FINISH_LIMIT: Duration = Duration::from_secs(1);
@@ -155,12 +163,18 @@ impl Membership {
                     let message = format!("node id {id} may have been used before; ids above {highest} are free");
                     return Err(CallError::precondition(reason::NODE_IN_USE, message));
                 }
+                None if id - highest > ID_JUMP_MAX => {
+                    let message =
+                        format!("node id {id} is more than {ID_JUMP_MAX} above the highest so far, {highest}");
+                    return Err(CallError::precondition(reason::REFUSED, message));
+                }
                 None => {
                     fresh.insert(id, node);
                 }
             }
         }
         if !fresh.is_empty() {
+            check_learners_count(&self.metrics().membership_config, &fresh)?;
             self.change(ChangeMembers::AddNodes(fresh), deadline).await?;
         }
         Ok(ids)
@@ -211,6 +225,9 @@ impl Membership {
         let voters = final_voters(&metrics);
         if let Some(id) = ids.iter().find(|id| self.member(**id).is_none()) {
             return Err(unknown_node(*id));
+        }
+        if let Some(id) = ids.iter().find(|id| self.member(**id).is_some_and(|node| node.read_replica)) {
+            return Err(never_votes(*id));
         }
         let learners: BTreeSet<u64> = ids.iter().copied().filter(|id| !voters.contains(id)).collect();
         if learners.is_empty() {
@@ -373,11 +390,20 @@ impl Membership {
         self.changing.try_lock().map_err(|_| busy())
     }
 
-    /// Asks each member for the version of its binary. Blocks on all members.
+    /// Asks each member for the version of its binary, except the read replicas. Blocks on all of those members.
     pub async fn versions(&self, deadline: Instant) -> Result<Vec<NodeVersion>, CallError> {
         let metrics = self.metrics();
         let mut versions = Vec::new();
-        for (id, node) in metrics.membership_config.membership().nodes() {
+        for (id, node) in metrics.membership_config.membership().nodes().filter(|(_, node)| !node.read_replica) {
+            if *id == self.identity.node_id {
+                // Some networks don't let a node reach its own advertised address.
+                versions.push(NodeVersion {
+                    node_id: *id,
+                    binary_version: env!("CARGO_PKG_VERSION").into(),
+                    cluster_version_max: self.identity.info.cluster_version_max,
+                });
+                continue;
+            }
             let reply = self.request_identity(&node.peer_address, deadline).await?;
             let (answering, present) = convert::node_from_wire(reply.node.as_ref())?;
             if answering != *id {
@@ -391,6 +417,25 @@ impl Membership {
             });
         }
         Ok(versions)
+    }
+
+    /// Returns a warning for each read replica that doesn't respond, or doesn't support the cluster version `version`.
+    /// Blocks on them briefly.
+    pub async fn read_replica_warnings(&self, version: u32, deadline: Instant) -> Vec<String> {
+        let membership = self.metrics().membership_config;
+        let limit = Instant::now() + self.answer_limit(deadline);
+        let mut warnings = Vec::new();
+        for (&id, node) in membership.nodes().filter(|(_, node)| node.read_replica) {
+            warnings.push(async move {
+                let reply = self.call_identify(&node.peer_address, Some((id, node)), limit).await;
+                match reply.ok().and_then(|reply| reply.node) {
+                    Some(present) if present.cluster_version_max >= version => None,
+                    Some(_) => Some(format!("read replica {id} can't run at version {version}: upgrade its binary")),
+                    None => Some(format!("read replica {id} doesn't answer")),
+                }
+            });
+        }
+        join_all(warnings).await.into_iter().flatten().collect()
     }
 
     /// Returns the id and the details of the node at an address. Fails if that node belongs to another cluster, or if
@@ -416,6 +461,10 @@ impl Membership {
         let known = self.member(id).ok_or_else(|| unknown_node(id))?;
         if known.incarnation != node.incarnation {
             return Err(another_directory(id));
+        }
+        if known.read_replica != node.read_replica {
+            let message = format!("node {id} has the certificate of another role now; it must join under a new id");
+            return Err(CallError::precondition(reason::NODE_IN_USE, message));
         }
         if known.peer_address != node.peer_address {
             self.check_old_address_is_vacant(id, &known, &node, deadline).await?;
@@ -456,10 +505,30 @@ impl Membership {
         usual.min(deadline.saturating_duration_since(Instant::now()) / 2)
     }
 
+    /// Asks the node at an address for its identity. With TLS, the node's certificate has proved the id and the role in
+    /// the reply: the node is asked a second time, on a connection that accepts only the certificate that it claims.
+    async fn request_identity(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {
+        let claimed = self.call_identify(peer_address, None, deadline).await?;
+        if !self.peers.common.uses_tls() {
+            return Ok(claimed);
+        }
+        let (id, node) = convert::node_from_wire(claimed.node.as_ref())?;
+        let proved = self.call_identify(peer_address, Some((id, &node)), deadline).await?;
+        if proved.node != claimed.node {
+            return Err(unreachable_node(peer_address, "two different nodes have answered there"));
+        }
+        Ok(proved)
+    }
+
     /// Asks the node at an address for its identity, without checking the reply. Retries while that node refuses the
     /// call only because it doesn't know this node yet. Blocks on it for at most five seconds.
-    async fn request_identity(&self, peer_address: &str, deadline: Instant) -> Result<IdentifyReply, CallError> {
-        let mut operator = self.peers.operator(peer_address)?;
+    async fn call_identify(
+        &self,
+        peer_address: &str,
+        expected: Option<(u64, &NodeInfo)>,
+        deadline: Instant,
+    ) -> Result<IdentifyReply, CallError> {
+        let mut operator = self.peers.operator(peer_address, expected)?;
         let limit = deadline.min(Instant::now() + Duration::from_secs(5));
         loop {
             let request = envelope::in_header(&envelope::from(&self.identity), IdentifyRequest {});
@@ -483,11 +552,14 @@ impl Membership {
         }
     }
 
-    /// Checks that the nodes of a new cluster aren't too many, and that they include this node.
+    /// Checks that the nodes of a new cluster aren't too many, that all may vote, and that they include this node.
     fn check_founders(&self, nodes: &BTreeMap<u64, NodeInfo>) -> Result<(), CallError> {
         if nodes.len() > VOTERS_MAX {
             let message = format!("{} nodes are named; at most {VOTERS_MAX} may vote", nodes.len());
             return Err(CallError::precondition(reason::NODE_IN_USE, message));
+        }
+        if let Some((id, _)) = nodes.iter().find(|(_, node)| node.read_replica) {
+            return Err(never_votes(*id));
         }
         let this = &self.identity;
         match nodes.get(&this.node_id) {
@@ -555,6 +627,20 @@ impl Membership {
         // Cloned at once: a borrow blocks the Raft core.
         self.raft.metrics().borrow_watched().clone()
     }
+}
+
+/// Refuses `fresh` nodes with which there would be too many read replicas, or too many other learners.
+fn check_learners_count(membership: &StoredMembership, fresh: &BTreeMap<u64, NodeInfo>) -> Result<(), CallError> {
+    let voters: BTreeSet<u64> = membership.voter_ids().collect();
+    for (read_replica, kind) in [(true, "read replicas"), (false, "learners")] {
+        let learners = membership.nodes().chain(fresh).filter(|(id, _)| !voters.contains(id));
+        let count = learners.filter(|(_, node)| node.read_replica == read_replica).count();
+        if count > LEARNERS_MAX {
+            let message = format!("there would be {count} {kind}, and {LEARNERS_MAX} are allowed; remove some first");
+            return Err(CallError::precondition(reason::REFUSED, message));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the leader that `vote` names has proposed the entry. Comparing terms isn't enough, because openraft
@@ -648,6 +734,10 @@ fn unknown_node(id: u64) -> CallError {
     CallError::precondition(reason::UNKNOWN_NODE, format!("node {id} isn't a member"))
 }
 
+fn never_votes(id: u64) -> CallError {
+    CallError::precondition(reason::REFUSED, format!("node {id} is a read replica, which never votes"))
+}
+
 fn named_twice(address: &str, id: u64) -> CallError {
     CallError::precondition(reason::NODE_IN_USE, format!("{address}: node {id} is named twice"))
 }
@@ -672,6 +762,21 @@ mod tests {
     use jangbu_raft_store::log_id;
 
     use super::*;
+
+    #[test]
+    fn read_replicas_are_limited_and_leave_room_for_a_new_voter() {
+        let node = |id, read_replica| (id, NodeInfo { read_replica, ..NodeInfo::default() });
+        let nodes: BTreeMap<u64, NodeInfo> = (1..=11).map(|id| node(id, id > 3)).collect();
+        let members = openraft::Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap();
+        let full = StoredMembership::new(None, members);
+        let allows = |count: u64, read_replica| {
+            let fresh = (12..12 + count).map(|id| node(id, read_replica)).collect();
+            check_learners_count(&full, &fresh).is_ok()
+        };
+        assert!(!allows(1, true));
+        assert!(allows(8, false));
+        assert!(!allows(9, false));
+    }
 
     #[test]
     fn an_entry_of_an_earlier_leader_of_the_same_term_is_not_this_leaders() {

@@ -171,6 +171,10 @@ impl Reader {
             CallError::Overloaded { what: "reads in flight", retry_after: Duration::from_millis(50) }
         })?;
         match consistency {
+            Consistency::Local if self.is_starting_read_replica() => {
+                let message = "this read replica has yet to catch up; use another node";
+                return Err(CallError::unavailable(reason::NOT_READY, message));
+            }
             Consistency::Local => {}
             // The rounds of `stay_fresh` go on and notice when a leader can be reached again.
             Consistency::Linearizable if self.staleness().is_some_and(|staleness| staleness > self.cut_off_after) => {
@@ -213,6 +217,11 @@ impl Reader {
     /// started.
     pub fn staleness(&self) -> Option<Duration> {
         staleness_of(self.fresh())
+    }
+
+    /// Returns whether this node is a read replica that hasn't caught up since it started, and so serves no reads.
+    pub fn is_starting_read_replica(&self) -> bool {
+        self.client.peers.common.identity.info.read_replica && self.fresh().is_none()
     }
 
     pub fn staleness_ns(&self) -> u64 {

@@ -10,6 +10,7 @@
 //! Not here: the encoding of an entry (`proto::entry`).
 
 use std::{
+    collections::VecDeque,
     sync::{Arc, Mutex},
     time::Duration,
 };
@@ -38,8 +39,9 @@ use tonic::Streaming;
 
 use super::{
     Link, convert,
-    errors::{network_error, rpc_error, silent},
+    errors::{ignored_response, network_error, rpc_error, silent},
     lost_entries::Baseline,
+    read_replica::SentRange,
 };
 
 /// How long the notice of a commit waits for the next entries. Clients that were just answered have sent their next
@@ -89,9 +91,13 @@ fn requests<S>(
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 {
-    let first = first_to_wire(link, first);
-    let rest = piggyback_commits(rest, link.commit_wanted.clone()).map(to_wire);
-    stream::iter([first]).chain(rest).inspect(move |_| progress.asked())
+    let first = (SentRange::of(&first), first_to_wire(link, first));
+    let rest = piggyback_commits(rest, link.commit_wanted.clone());
+    let rest = rest.map(|request| (SentRange::of(&request), to_wire(request)));
+    stream::iter([first]).chain(rest).map(move |(sent, request)| {
+        progress.asked(sent);
+        request
+    })
 }
 
 /// Drops a request without entries if another request follows within `NOTICE_DELAY`. `wanted` ends that wait early.
@@ -136,8 +142,8 @@ fn answers_of<'s>(
         };
         match answer {
             Ok(Some(reply)) => {
-                let answer = answer_of(&link, baseline, reply);
-                progress.answered();
+                let sent = progress.answered();
+                let answer = answer_of(&link, baseline, sent, reply);
                 Some((answer, Some((answers, progress, link))))
             }
             Ok(None) => None,
@@ -147,11 +153,18 @@ fn answers_of<'s>(
     Box::pin(unfolded)
 }
 
-/// Decodes a follower's reply to entries or to a heartbeat, and notes what it says about the follower.
-pub fn answer_of(link: &Link, baseline: Baseline, reply: AppendReply) -> Answer {
+/// Decodes a follower's reply to entries or to a heartbeat, and notes what it says about the follower. `sent` is
+/// `None` if no request was unanswered.
+pub fn answer_of(link: &Link, baseline: Baseline, sent: Option<SentRange>, reply: AppendReply) -> Answer {
     let result = convert::append_result_from_wire(reply).map_err(|error| network_error(error.to_string()))?;
     // A conflict that proves a lost entry becomes an error. openraft would take it as a sign of a healthy follower.
     link.common.follower_logs.observe(baseline, &result).map_err(|lost| network_error(lost.to_string()))?;
+    if link.is_read_replica {
+        let acknowledged = link.common.follower_logs.acknowledged_now(baseline);
+        if !sent.is_some_and(|sent| sent.allows(&result, acknowledged)) {
+            return Err(ignored_response());
+        }
+    }
     Ok(result)
 }
 
@@ -167,24 +180,26 @@ struct Progress(Mutex<Unanswered>);
 
 #[derive(Default)]
 struct Unanswered {
-    count: usize,
+    requests: VecDeque<SentRange>,
     /// When the oldest unanswered request was sent, or the last response arrived, whichever was later.
     since: Option<Instant>,
 }
 
 impl Progress {
-    fn asked(&self) {
+    fn asked(&self, sent: SentRange) {
         let mut state = self.state();
-        state.count += 1;
-        if state.count == 1 {
+        state.requests.push_back(sent);
+        if state.requests.len() == 1 {
             state.since = Some(Instant::now());
         }
     }
 
-    fn answered(&self) {
+    /// Removes the oldest unanswered request, and returns it.
+    fn answered(&self) -> Option<SentRange> {
         let mut state = self.state();
-        state.count = state.count.saturating_sub(1);
-        state.since = if state.count > 0 { Some(Instant::now()) } else { None };
+        let sent = state.requests.pop_front();
+        state.since = if state.requests.is_empty() { None } else { Some(Instant::now()) };
+        sent
     }
 
     /// Returns once a request has been unanswered for `limit`.
@@ -294,7 +309,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_stream_that_idles_is_not_stalled() {
         let progress = Progress::default();
-        progress.asked();
+        progress.asked(SentRange::of(&request(None, &[])));
         progress.answered();
         assert!(tokio::time::timeout(LIMIT * 3_600, progress.stalled(LIMIT)).await.is_err());
     }
@@ -302,7 +317,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_request_without_a_response_stalls_the_stream() {
         let progress = Progress::default();
-        progress.asked();
+        progress.asked(SentRange::of(&request(None, &[])));
         let before = Instant::now();
         progress.stalled(LIMIT).await;
         assert_eq!(before.elapsed(), LIMIT);
@@ -311,8 +326,8 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_response_resets_the_timeout() {
         let progress = Progress::default();
-        progress.asked();
-        progress.asked();
+        progress.asked(SentRange::of(&request(None, &[])));
+        progress.asked(SentRange::of(&request(None, &[])));
         tokio::time::advance(LIMIT / 2).await;
         progress.answered();
         let before = Instant::now();

@@ -16,6 +16,9 @@
 //! unknown otherwise                                       refused                            refused
 //! ```
 //!
+//! A read replica is served only while it is in the newest membership here, and only a few calls
+//! (`api/authentication.rs`).
+//!
 //! Invariants
 //! * A caller is checked for each message of a stream.
 //! * With TLS, the caller has proved to be the node that it names (`api/authentication.rs`).
@@ -83,6 +86,7 @@ pub struct EnvelopeCheck {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PeerIdentity {
     Node(u64),
+    ReadReplica(u64),
     /// The nodes don't use TLS, so the caller has proved nothing.
     Unauthenticated,
 }
@@ -90,7 +94,7 @@ pub enum PeerIdentity {
 impl PeerIdentity {
     fn check_is(self, node_id: u64) -> Result<(), CallError> {
         match self {
-            Self::Node(proved) if proved != node_id => {
+            Self::Node(proved) | Self::ReadReplica(proved) if proved != node_id => {
                 let message =
                     format!("the caller names itself node {node_id}, and has the certificate of node {proved}");
                 Err(CallError::denied(reason::WRONG_NODE, message))
@@ -161,6 +165,17 @@ impl EnvelopeCheck {
     /// Refuses a node that isn't a member now.
     pub fn check_member(&self, node: u64) -> Result<(), CallError> {
         self.incarnation_of(node).map(drop).ok_or_else(|| self.not_a_member(node))
+    }
+
+    /// Refuses a read replica's certificate unless its id is that of a read replica in the membership. So its holder
+    /// can't speak for a voter, nor make a fresh node join a cluster.
+    pub fn check_read_replica(&self, node: u64) -> Result<(), CallError> {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        match membership.membership().get_node(&node) {
+            Some(member) if member.read_replica => Ok(()),
+            Some(_) => Err(CallError::denied(reason::WRONG_NODE, format!("node {node} isn't a read replica"))),
+            None => Err(self.not_a_member(node)),
+        }
     }
 
     /// Refuses a node that may not make Raft's calls now.

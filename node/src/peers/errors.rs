@@ -14,6 +14,8 @@ pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
         Code::PermissionDenied | Code::FailedPrecondition | Code::Unavailable | Code::Unknown => {
             Unreachable::from_string(status.message()).into()
         }
+        // A read replica must not keep the leader busy with retries.
+        _ if link.is_read_replica => Unreachable::from_string(status.message()).into(),
         _ => network_error(status.message().to_owned()),
     }
 }
@@ -22,6 +24,11 @@ pub fn rpc_error(link: &Link, status: Status) -> RPCError<TypeConfig> {
 /// it tries again.
 pub fn silent() -> RPCError<TypeConfig> {
     Unreachable::from_string("this leader has suspended its heartbeats").into()
+}
+
+/// Returns the error for a read replica's response that openraft must not see. openraft waits before it tries again.
+pub fn ignored_response() -> RPCError<TypeConfig> {
+    Unreachable::from_string("the read replica follows another leader, or its response doesn't fit the request").into()
 }
 
 pub fn network_error(message: String) -> RPCError<TypeConfig> {

@@ -21,6 +21,7 @@ use super::{
     Link,
     append::{Answer, answer_of, first_to_wire, to_wire},
     errors::{rpc_error, silent},
+    read_replica::SentRange,
 };
 
 type Stream = OpenStream<AppendRequest, AppendReply>;
@@ -58,6 +59,7 @@ impl Heartbeats {
             return Err(silent());
         }
         let baseline = link.common.follower_logs.baseline(link.id, heartbeat.vote.leader_id);
+        let sent = SentRange::of(&heartbeat);
         let (reply, stream) = match self.idle.take().and_then(Stream::reusable) {
             Some(mut stream) => (stream.call(to_wire(heartbeat)).await, stream),
             None => {
@@ -70,7 +72,7 @@ impl Heartbeats {
                 (stream.reply().await, stream)
             }
         };
-        let result = answer_of(link, baseline, reply.map_err(failed)?)?;
+        let result = answer_of(link, baseline, Some(sent), reply.map_err(failed)?)?;
         match result {
             Ok(_) => self.idle = Some(stream),
             Err(_) => stream.end(),

@@ -70,6 +70,18 @@ impl FollowerLogs {
         Baseline { follower, leader, acknowledged }
     }
 
+    /// Returns the last entry that the follower of `baseline` has acknowledged to the same leader by now.
+    pub fn acknowledged_now(&self, baseline: Baseline) -> Option<LogId> {
+        self.baseline(baseline.follower, baseline.leader).acknowledged
+    }
+
+    /// Notes that a follower has acknowledged `entry` by installing a snapshot that ends with it.
+    pub fn note_installed(&self, follower: u64, leader: LeaderId, entry: LogId) {
+        let mut logs = self.lock();
+        let log = logs.entry(follower).or_default();
+        log.acknowledged = log.acknowledged.max(Some((leader, entry)));
+    }
+
     /// Notes a follower's response. Fails if the response proves that the follower has lost an entry.
     pub fn observe(&self, baseline: Baseline, response: &AppendResult<TypeConfig>) -> Result<(), EntryLost> {
         let mut logs = self.lock();

@@ -11,12 +11,15 @@
 //! * After the receiver reports that it can't open a snapshot, this node verifies its own files, and offers the same
 //!   snapshot again only after `OFFER_AGAIN_AFTER`. If the receiver finds a damaged file, this node takes another
 //!   snapshot.
+//! * Read replicas get their snapshots one at a time, and get no chunk while another member receives a snapshot. No
+//!   other member waits for them. Their refusals cause neither a verification nor another snapshot.
 //! * A transfer without progress ends after `snapshot_progress_timeout`. Where the receiver reads all files before it
 //!   replies, the limit grows with their size.
 //!
 //! Not here: the receiving side (`snapshot_receiver.rs`), the contents of a snapshot (`raft-store`).
 
 use std::{
+    collections::BTreeSet,
     pin::pin,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -37,14 +40,14 @@ use openraft::{
     raft::SnapshotResponse,
 };
 use tokio::{
-    sync::{Notify, mpsc},
+    sync::{Notify, mpsc, watch},
     time::{Instant, timeout},
 };
 use tonic::{Code, Streaming};
 
 use super::{
     Link, convert,
-    errors::{network_error, rpc_error},
+    errors::{ignored_response, network_error, rpc_error},
 };
 
 /// The size of one chunk: a few of them fit the stream's window.
@@ -78,6 +81,10 @@ pub struct OutgoingSnapshots {
     transfers: Mutex<Transfers>,
     /// This is notified when a peer refuses a snapshot because a file is damaged. That peer needs a new snapshot.
     pub refused: Notify,
+    /// A transfer to a read replica holds this lock.
+    read_replica_turn: tokio::sync::Mutex<()>,
+    /// Each transfer to another member subscribes to this channel, which is therefore closed while there is none.
+    urgent: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -93,6 +100,13 @@ impl OutgoingSnapshots {
     pub fn begin(&self) -> OutgoingSnapshot<'_> {
         self.state().in_progress += 1;
         OutgoingSnapshot(self)
+    }
+
+    /// Waits until no other snapshot is being sent to a member. Other read replicas wait until the guard is dropped.
+    async fn take_read_replica_turn(&self) -> tokio::sync::MutexGuard<'_, ()> {
+        let turn = self.read_replica_turn.lock().await;
+        self.urgent.closed().await;
+        turn
     }
 
     /// Runs `work`, which counts as a transfer once it has taken `SLOW`.
@@ -134,6 +148,8 @@ pub async fn send(
     if link.unusable_snapshot().as_ref() == Some(&manifest) {
         return Err(Unreachable::from_string("the peer can't open this snapshot").into());
     }
+    let outgoing = &link.common.outgoing_snapshots;
+    let _turn = if link.is_read_replica { Some(outgoing.take_read_replica_turn().await) } else { None };
     let sent = Transfer::open(link.clone(), vote, &snapshot).await;
     let sent = match sent {
         Ok(transfer) => transfer.run(&snapshot).await,
@@ -142,7 +158,17 @@ pub async fn send(
     if sent.is_err() {
         link.drop_channel();
     }
-    sent.map_err(Failure::from)
+    let response = sent?;
+    if link.is_read_replica {
+        // As with entries, a read replica must not depose the leader, nor take back its acknowledgement later.
+        if response.vote != vote {
+            return Err(ignored_response().into());
+        }
+        if let Some(last) = snapshot.description().last_log_id() {
+            link.common.follower_logs.note_installed(link.id, vote.leader_id, last);
+        }
+    }
+    Ok(response)
 }
 
 /// One `InstallSnapshot` call to a peer.
@@ -183,10 +209,15 @@ impl Transfer {
             // The receiver has this state already, or a newer one.
             Replied::Installed(installed) => return response(installed),
         };
+        let names: BTreeSet<_> = want.files.iter().map(|wanted| &wanted.file).collect();
+        if names.len() < want.files.len() {
+            return Err(network_error("the receiver requested a file twice".into()));
+        }
 
         // The transfer counts only from here on. A dead peer is offered a snapshot again and again, and no log should
         // be kept for it.
         let _sending = outgoing.begin();
+        let _urgent = if self.link.is_read_replica { None } else { Some(outgoing.urgent.subscribe()) };
         for file in want.files {
             self.send_file(snapshot, file).await?;
         }
@@ -202,6 +233,10 @@ impl Transfer {
     async fn send_file(&mut self, snapshot: &SnapshotData, want: FileWant) -> Result<(), RPCError<TypeConfig>> {
         let mut offset = want.from_offset;
         loop {
+            if self.link.is_read_replica {
+                // If the receiver gives up meanwhile, the next attempt resumes the transfer.
+                self.link.common.outgoing_snapshots.urgent.closed().await;
+            }
             let data = snapshot.read(&want.file, offset, CHUNK_BYTES).await;
             let data = data.map_err(|error| network_error(format!("reading the snapshot: {error}")))?;
             if data.is_empty() {
@@ -238,9 +273,10 @@ impl Transfer {
     }
 
     fn note_refusal(&self, status: &tonic::Status) {
-        if reason::details(status).reason == reason::SNAPSHOT_UNUSABLE {
+        let is_damaged = status.code() == Code::InvalidArgument;
+        if reason::details(status).reason == reason::SNAPSHOT_UNUSABLE || (is_damaged && self.link.is_read_replica) {
             self.link.note_unusable_snapshot(self.manifest.clone(), OFFER_AGAIN_AFTER);
-        } else if status.code() == Code::InvalidArgument {
+        } else if is_damaged {
             // The same file would be refused again: the peer needs another snapshot.
             self.link.common.outgoing_snapshots.refused.notify_one();
         }
@@ -293,6 +329,19 @@ mod tests {
         assert!(!snapshots.retain_log_if_slow(is_retained_after(SLOW / 2)).await);
         assert!(!snapshots.need_log(Instant::now()));
         assert!(snapshots.retain_log_if_slow(is_retained_after(CATCH_UP_LIMIT * 2)).await);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_read_replica_waits_for_another_and_for_a_voter() {
+        let snapshots = OutgoingSnapshots::default();
+        let first = snapshots.take_read_replica_turn().await;
+        let mut second = pin!(snapshots.take_read_replica_turn());
+        assert!(timeout(SLOW, &mut second).await.is_err());
+        let to_voter = snapshots.urgent.subscribe();
+        drop(first);
+        assert!(timeout(SLOW, &mut second).await.is_err());
+        drop(to_voter);
+        assert!(timeout(SLOW, &mut second).await.is_ok());
     }
 
     #[test]

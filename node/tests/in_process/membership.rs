@@ -137,3 +137,16 @@ async fn a_cluster_is_initialized_once() {
     let status = cluster.operator(1).await.initialize(InitializeRequest { peer_addresses }).await.unwrap_err();
     assert_eq!(reason(&status), "ALREADY_INITIALIZED");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_id_may_jump_by_at_most_a_thousand() {
+    let mut cluster = Cluster::with_accounts(1).await;
+    let mut operator = cluster.operator(1).await;
+    cluster.start(1_001).await;
+    cluster.start(1_002).await;
+    let add = |id: u64| AddMemberRequest { peer_addresses: vec![cluster.nodes[&id].peer_address.clone()] };
+
+    assert_eq!(reason(&operator.add_member(add(1_002)).await.unwrap_err()), "REFUSED");
+    operator.add_member(add(1_001)).await.unwrap();
+    cluster.until(1, "it reports the highest id", |status| status.highest_node_id == 1_001).await;
+}

@@ -13,7 +13,9 @@ use crate::harness::{Cluster, PATIENCE};
 
 /// Whether a metric is of a service, whose own tests compare it with what the service exports.
 fn is_of_a_service(name: &str) -> bool {
-    ["jangbu_publish_", "jangbu_tlog_", "jangbu_fraud_"].iter().any(|prefix| name.starts_with(prefix))
+    ["jangbu_publish_", "jangbu_tlog_", "jangbu_fraud_", "jangbu_vouchers_", "jangbu_controller_"]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// Name and type, as told by any of the nodes.

@@ -68,6 +68,7 @@ async fn group_in(directory: &TempDir, adjust: fn(&mut NodeConfig)) -> (Arc<Proc
         data_center: String::new(),
         incarnation: [1; 16],
         cluster_version_max: config.limits.cluster_version_max,
+        read_replica: false,
     };
     let identity = Identity::new(1, info.clone(), store.directory.clone(), environment.store.blocking.clone());
     let ((notify, notices), (end, _)) = (mpsc::channel(1), mpsc::unbounded_channel());

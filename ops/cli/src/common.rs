@@ -2,12 +2,10 @@
 //!
 //! ```text
 //!     connection          the global options: which cluster, with which credentials
-//!     operator            a client of one node's operator API
 //!     nodes               asks all nodes, any node, or the leader
 //!     http                plain HTTP requests to a node
 //!     query               options and views of accounts and transfers
 //!     ids                 ids that are derived from a name and a number
-//!     issuer              issues and parses certificates
 //!     local_cluster       the directory of a development cluster
 //!     process             processes that outlive the command
 //!     private_directory   working directories that no other user controls
@@ -19,10 +17,8 @@
 pub mod connection;
 pub mod http;
 pub mod ids;
-pub mod issuer;
 pub mod local_cluster;
 pub mod nodes;
-pub mod operator;
 pub mod private_directory;
 pub mod process;
 pub mod query;

@@ -763,3 +763,96 @@ tests:
               summary: "fraud has left accounts unfrozen, as the hour's budget of freezes was used up"
               runbook_url: docs/operating/runbook/JangbuFraudBudgetUsedUp.md
       - { alertname: JangbuFraudBudgetUsedUp, eval_time: 150m, exp_alerts: [] }
+
+  - name: an empty volume without a quorum is critical, and a voter that is down is a warning
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_controller_problems{job="controller-jangbu",reason="EmptyVolume"}', values: '1x7 0' }
+      - { series: 'jangbu_controller_problems{job="controller-jangbu",reason="VoterDown"}', values: '1x8' }
+      - { series: 'jangbu_controller_problems{job="controller-jangbu",reason="StateLost"}', values: '0x8' }
+    alert_rule_test:
+      - { alertname: JangbuControllerProblem, eval_time: 4m, exp_alerts: [] }
+      - alertname: JangbuClusterLost
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: controller-jangbu, reason: EmptyVolume }
+            exp_annotations:
+              summary: "controller-jangbu finds no quorum, and repairs nothing: EmptyVolume"
+              runbook_url: docs/operating/runbook/JangbuClusterLost.md
+      - alertname: JangbuControllerProblem
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: controller-jangbu, reason: VoterDown }
+            exp_annotations:
+              summary: "controller-jangbu needs an operator: VoterDown"
+              runbook_url: docs/operating/runbook/JangbuControllerProblem.md
+      - { alertname: JangbuClusterLost, eval_time: 8m, exp_alerts: [] }
+
+  - name: a controller whose pod is gone fires, until another pod answers
+    interval: 1m
+    input_series:
+      - { series: 'up{job="controller-jangbu",instance="a"}', values: '1 stale' }
+      - { series: 'up{job="controller-jangbu",instance="b"}', values: '_x8 0 1' }
+      - { series: 'up{job="controller-manager"}', values: '0x9' }
+    alert_rule_test:
+      - { alertname: JangbuControllerDown, eval_time: 4m, exp_alerts: [] }
+      - alertname: JangbuControllerDown
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: controller-jangbu }
+            exp_annotations:
+              summary: "controller-jangbu doesn't answer: nothing is renewed or repaired"
+              runbook_url: docs/operating/runbook/JangbuControllerDown.md
+      - alertname: JangbuControllerDown
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: controller-jangbu }
+            exp_annotations:
+              summary: "controller-jangbu doesn't answer: nothing is renewed or repaired"
+              runbook_url: docs/operating/runbook/JangbuControllerDown.md
+      - { alertname: JangbuControllerDown, eval_time: 9m, exp_alerts: [] }
+
+  - name: an upgrade fires after an hour, until it has finished
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_controller_voters_outdated{job="controller-jangbu"}', values: '3 2x61 0' }
+    alert_rule_test:
+      - { alertname: JangbuUpgradeStalled, eval_time: 59m, exp_alerts: [] }
+      - alertname: JangbuUpgradeStalled
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: controller-jangbu }
+            exp_annotations:
+              summary: "controller-jangbu has had voters to upgrade for an hour"
+              runbook_url: docs/operating/runbook/JangbuUpgradeStalled.md
+      - { alertname: JangbuUpgradeStalled, eval_time: 63m, exp_alerts: [] }
+
+  - name: a missing read replica is only a warning
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu",node="1"}', values: '1x5' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu",node="2"}', values: '1x5' }
+      - { series: 'jangbu_raft_is_healthy_voter{job="jangbu",node="3"}', values: '1x5' }
+      - { series: 'jangbu_raft_voters{job="jangbu",node="1"}', values: '3x5' }
+      - { series: 'up{job="jangbu",instance="jangbu-1"}', values: '1x5' }
+      - { series: 'up{job="jangbu",instance="jangbu-replica-a"}', values: '0x5' }
+    alert_rule_test:
+      - { alertname: JangbuNoLeader, eval_time: 5m, exp_alerts: [] }
+      - { alertname: JangbuQuorumMarginZero, eval_time: 5m, exp_alerts: [] }
+      - alertname: JangbuNodeDown
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, instance: jangbu-replica-a }
+            exp_annotations:
+              summary: "jangbu-replica-a of jangbu doesn't answer"
+              runbook_url: docs/operating/runbook/JangbuNodeDown.md
+
+  - name: the clock and the disk of a read replica page nobody
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_raft_is_read_replica{job="jangbu",node="4"}', values: '1x20' }
+      - { series: 'jangbu_clock_wrong{job="jangbu",node="4"}', values: '1x20' }
+      - { series: 'jangbu_log_unsynced_seconds{job="jangbu",node="4"}', values: '60x20' }
+    alert_rule_test:
+      - { alertname: JangbuClockWrong, eval_time: 20m, exp_alerts: [] }
+      - { alertname: JangbuDiskHangs, eval_time: 20m, exp_alerts: [] }

@@ -4,6 +4,11 @@
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// Returns the seconds since the Unix epoch, as certificates count them.
+pub fn now_s() -> i64 {
+    (now_ns() / 1_000_000_000) as i64
+}
+
 /// Returns the nanoseconds since the Unix epoch, or 0 if the clock is set to an earlier time.
 pub fn now_ns() -> u64 {
     let elapsed = SystemTime::now().duration_since(UNIX_EPOCH);

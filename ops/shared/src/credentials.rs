@@ -1,7 +1,8 @@
 //! Credentials of a program (certificate or token), and the connections that they open.
 //!
-//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued
-//! (`ops/cli/src/security/cert.rs`).
+//! Not here: what they allow (`node/src/authorization.rs`), how certificates are issued (`issuer.rs`).
+
+mod renewal;
 
 use std::{path::PathBuf, sync::Arc};
 
@@ -9,6 +10,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
 use jangbu_proto::{Secret, token::BearerToken};
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 
+use self::renewal::RenewingTransport;
 use crate::{
     failure::{Failure, Kind},
     small_file,
@@ -102,11 +104,12 @@ impl Credentials {
                 Failure::new(Kind::Denied, error.to_string())
                     .advise("issue certificates with `jangbu cert`, or name others")
             })?;
-        let tls = TlsTransport::to_hosts(plain_text(), credentials);
-        Ok(Some(Arc::new(match token {
+        let tls = TlsTransport::to_hosts(plain_text(), credentials.clone());
+        let tls = match token {
             Some(token) => tls.with_token(token),
             None => tls,
-        })))
+        };
+        Ok(Some(Arc::new(RenewingTransport { tls, credentials })))
     }
 
     /// Returns the bearer token, if one is given and `--cert` doesn't override it.

@@ -26,7 +26,12 @@ use tokio::{
 };
 use tokio_rustls::{
     TlsConnector,
-    rustls::{ClientConfig, RootCertStore, crypto::ring, pki_types::ServerName, version::TLS13},
+    rustls::{
+        ClientConfig, RootCertStore,
+        crypto::ring,
+        pki_types::{CertificateDer, ServerName, pem::PemObject as _},
+        version::TLS13,
+    },
 };
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
@@ -37,6 +42,10 @@ pub fn tls() -> io::Result<ClientConfig> {
     let mut roots = RootCertStore::empty();
     // A certificate that can't be parsed is not trusted.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    tls_with_roots(roots)
+}
+
+fn tls_with_roots(roots: RootCertStore) -> io::Result<ClientConfig> {
     #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
@@ -84,6 +93,15 @@ impl Dialer {
     /// allow it.
     pub fn new(plain_text_advice: Option<&'static str>) -> io::Result<Dialer> {
         Ok(Dialer { tls: Arc::new(tls()?).into(), plain_text_advice, proxy: None })
+    }
+
+    /// Returns a dialer without a proxy that trusts only these certificate authorities (PEM).
+    pub fn trusting(authorities: &[u8]) -> io::Result<Dialer> {
+        let mut roots = RootCertStore::empty();
+        for certificate in CertificateDer::pem_slice_iter(authorities) {
+            roots.add(certificate.map_err(io::Error::other)?).map_err(io::Error::other)?;
+        }
+        Ok(Dialer { tls: Arc::new(tls_with_roots(roots)?).into(), plain_text_advice: None, proxy: None })
     }
 
     /// Sets the proxy of all connections. TLS still ends at the destination.

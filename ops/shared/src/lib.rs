@@ -7,6 +7,8 @@
 //! | [`temporary_directory`] | directories that are removed, also after a signal |
 //! | [`connection`] | a client of the cluster that the options name |
 //! | [`credentials`] | the client's certificate or token |
+//! | [`operator`] | a client of one node's operator API |
+//! | [`issuer`] | the issuing and parsing of certificates |
 //! | [`storage`] | objects in a directory or a bucket |
 //! | [`atomic_file`] | files that are either complete or absent |
 //! | [`small_file`] | the reading of secrets and keys |
@@ -30,8 +32,10 @@ pub mod credentials;
 pub mod dialer;
 pub mod failure;
 pub mod interruption;
+pub mod issuer;
 pub mod metrics;
 pub mod names;
+pub mod operator;
 pub mod output;
 pub mod postgres;
 pub mod posting;

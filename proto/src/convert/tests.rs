@@ -241,6 +241,7 @@ fn a_node_round_trips() {
         data_center: "seoul".into(),
         incarnation: [9; 16],
         cluster_version_max: 2,
+        read_replica: true,
     };
     assert_eq!(node_from_wire(Some(&over_the_wire(node_to_wire(3, &node)))), Ok((3, node)));
 }
@@ -538,6 +539,8 @@ fn an_incomplete_node_is_refused() {
         refused(node_from_wire(Some(&crate::cluster::v1::NodeInfo { node_id: 0, ..node.clone() }))),
         "node.node_id"
     );
+    let long = crate::cluster::v1::NodeInfo { data_center: "a".repeat(70_000), ..node.clone() };
+    assert_eq!(node_from_wire(Some(&long)).unwrap_err().field, "node.data_center");
     let short = crate::cluster::v1::NodeInfo { incarnation: vec![0; 15].into(), ..node };
     assert_eq!(refused(node_from_wire(Some(&short))), "node.incarnation");
 }

@@ -144,6 +144,9 @@ pub struct Http2Settings {
     pub stall_timeout: Duration,
     /// The most concurrent calls on one connection. tonic's default is no limit.
     pub streams_max: u32,
+    /// The age, give or take a quarter, after which a server ends a connection gracefully at its next call. Clients
+    /// then connect again, and so spread over the servers behind one address. With `None`, connections stay open.
+    pub connection_age_max: Option<Duration>,
 }
 
 impl Default for Http2Settings {
@@ -164,6 +167,7 @@ impl Default for Http2Settings {
             stall_timeout: Duration::from_secs(30),
             // Each call may have a response of megabytes in flight. A client with more calls queues them.
             streams_max: 256,
+            connection_age_max: None,
         }
     }
 }

@@ -11,7 +11,10 @@
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
-use http::{HeaderValue, Request, Response, header::DATE};
+use http::{
+    HeaderValue, Request, Response, Version,
+    header::{CONNECTION, DATE},
+};
 use hyper::{body::Incoming, rt::Executor, service::service_fn};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -36,6 +39,10 @@ const RESETS_MAX: usize = 256;
 /// How long a stopping server keeps a connection without calls. In this time GOAWAY reaches the client, and the calls
 /// that were sent before that arrive. It is two round trips across a continent.
 const STOP_NOTICE: Duration = Duration::from_millis(200);
+
+/// Successive connections get these percentages of `connection_age_max`, so that connections which were opened together
+/// don't end together.
+const AGE_PERCENTAGES: [u32; 11] = [100, 75, 115, 90, 125, 80, 105, 95, 120, 85, 110];
 
 pub(crate) type Builder = auto::Builder<CallExecutor>;
 
@@ -83,6 +90,7 @@ pub(crate) async fn serve_port(
     let mut incoming = AcceptQueue::new(listener.incoming, settings.connections_max, protocol.connection_gate());
     let mut open = JoinSet::new();
     let mut stop = pin!(stop);
+    let mut age_percentages = AGE_PERCENTAGES.into_iter().cycle();
 
     loop {
         let accepted = tokio::select! {
@@ -100,7 +108,9 @@ pub(crate) async fn serve_port(
         let close = permit.close.clone();
         let client = accepted.info.clone();
         let connection = Connection::new(accepted, starting, permit, disconnected.clone(), settings.stall_timeout);
-        let serving = serve_connection(protocol.clone(), connection, settings.clone(), stopping.clone());
+        let age_percentage = age_percentages.next().expect("a cycle has no end");
+        let old_at = settings.connection_age_max.map(|age| Instant::now() + age * age_percentage / 100);
+        let serving = serve_connection(protocol.clone(), connection, settings.clone(), stopping.child_token(), old_at);
         // The future is boxed, because each of the two wrappers would otherwise reserve twice its size.
         open.spawn(close.run_until_cancelled_owned(client.metered(serving.boxed())));
     }
@@ -126,12 +136,13 @@ async fn drain(limit: &ConnectionLimit, grace: Duration) {
 }
 
 /// Serves one connection with hyper until it ends, and tracks its calls and unread responses. Once `stopping` is
-/// cancelled, the connection shuts down gracefully.
+/// cancelled, or a call arrives after `old_at`, the connection shuts down gracefully.
 async fn serve_connection(
     protocol: Arc<dyn Protocol>,
     connection: Connection,
     settings: Http2Settings,
     stopping: CancellationToken,
+    old_at: Option<Instant>,
 ) {
     let client = connection.info().clone();
     let fixed_date = settings.fixed_date;
@@ -146,12 +157,23 @@ async fn serve_connection(
         .max_pending_accept_reset_streams(RESETS_MAX);
     let builder = protocol.configure(builder);
 
+    let go_away = stopping.clone();
     let service = service_fn(move |mut request: Request<Incoming>| {
+        // HTTP/2 announces the end by GOAWAY. HTTP/1.1 must announce it in a response, or a request could be lost.
+        let is_old = old_at.is_some_and(|old_at| Instant::now() >= old_at);
+        let is_http1 = request.version() < Version::HTTP_2;
+        if is_old && !is_http1 {
+            go_away.cancel();
+        }
+
         let call = client.usage().open_call(protocol.is_auxiliary(request.uri().path()));
         request.extensions_mut().insert(client.clone());
         let answering = protocol.call(request, &client);
         let client = client.clone();
         answering.map(move |mut response| {
+            if is_old && is_http1 {
+                response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            }
             if fixed_date {
                 response.headers_mut().insert(DATE, HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"));
             }

@@ -438,6 +438,25 @@ async fn the_date_is_fixed_if_so_configured() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_old_connection_ends_without_a_failed_call() {
+    let connection_age_max = Some(Duration::from_secs(30));
+    let served = served(Http2Settings { connection_age_max, ..Http2Settings::default() }, Duration::ZERO);
+    let script = Arc::new(Script::default());
+    let channel = through(&script);
+    for connections_count in 1..=3 {
+        let (here, there) = tokio::io::duplex(1 << 16);
+        script.prepare(Box::new(here));
+        served.connections.send(Box::new(there)).unwrap();
+        // The third call finds its connection old.
+        for _ in 0..3 {
+            assert!(is_echo(ask(&channel).await));
+            assert_eq!(script.connects().len(), connections_count);
+            sleep(Duration::from_secs(20)).await;
+        }
+    }
+}
+
 // --- TCP
 
 #[tokio::test]

@@ -23,7 +23,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture};
-use jangbu_proto::{Malformed, Secret};
+use jangbu_proto::{Malformed, Secret, identity::Identity};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream, rustls::pki_types::ServerName};
 
@@ -50,7 +50,7 @@ impl TlsTransport {
 
     /// Returns a transport that connects to the nodes of `cluster`.
     pub fn to_nodes(inner: Arc<dyn Transport>, credentials: Arc<TlsCredentials>, cluster: &str) -> Self {
-        let expected = ExpectedServer::Node(ExpectedNode { cluster: cluster.to_owned(), id: None });
+        let expected = ExpectedServer::Node(ExpectedNode { cluster: cluster.to_owned(), identity: None });
         Self { inner, credentials, expected, token: None, accepts_http1: false }
     }
 
@@ -69,12 +69,21 @@ impl TlsTransport {
         self.credentials.expires_at_s()
     }
 
-    /// Returns a copy that connects only to the node with this id. A transport made by [`Self::to_hosts`] is copied
-    /// unchanged.
+    /// Returns a copy that connects only to the node with this id, and to no read replica. A transport made by
+    /// [`Self::to_hosts`] is copied unchanged.
     pub fn to_node(&self, id: u64) -> Self {
+        self.expecting(|cluster| Identity::Node { cluster, id })
+    }
+
+    /// Returns a copy that connects only to the read replica with this id.
+    pub fn to_read_replica(&self, id: u64) -> Self {
+        self.expecting(|cluster| Identity::Replica { cluster, id })
+    }
+
+    fn expecting(&self, identity_in: impl FnOnce(String) -> Identity) -> Self {
         let mut to_node = self.clone();
         if let ExpectedServer::Node(expected) = &mut to_node.expected {
-            expected.id = Some(id);
+            expected.identity = Some(identity_in(expected.cluster.clone()));
         }
         to_node
     }

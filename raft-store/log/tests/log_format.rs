@@ -42,6 +42,7 @@ fn membership(term: u64, index: u64) -> Entry {
         data_center: format!("dc-{id}"),
         incarnation: [id as u8; 16],
         cluster_version_max: 2,
+        read_replica: false,
     };
     let nodes: BTreeMap<u64, NodeInfo> = (1..=3).map(|id| (id, node(id))).collect();
     let membership = Membership::new(vec![(1..=3).collect()], nodes).unwrap();

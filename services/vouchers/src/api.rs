@@ -6,7 +6,7 @@
 //! both                  GET  /v1/payments/{id}      POST /v1/payments/{id}/capture, …/cancel
 //!                       GET  /v1/wallets/{number}, …/vouchers, …/transactions
 //!                       GET  /v1/merchants/{number}, …/balance, …/transactions     POST /v1/notes/check
-//!                       GET  /v1/status, /v1/terms, without a token or an actor
+//!                       GET  /v1/status, /v1/terms, /livez, /readyz, without a token or an actor
 //! operator's listener   POST /v1/compensations/{id} PUT  /v1/paper-sales/{id}
 //! ```
 //!
@@ -16,10 +16,13 @@
 //! * Payments, purchases and inquiries have bounds of their own. So a bank that is slow holds up no payment, and
 //!   payments no inquiry.
 //! * A purchase, refund or cancel passes its wallet's limit (`api/wallet_limit.rs`) before it takes a shared permit.
+//! * Read replicas answer only what is displayed (`Api::inquirer`). No decision about money rests on them, and neither
+//!   does the check of a note, on which a merchant hands over goods.
 //!
 //! Not here: who is let in (`api/call.rs`); what the operations do, and which actor may (`service.rs`).
 
 mod call;
+mod keep_alive;
 mod pages;
 mod shops;
 mod wallet_limit;
@@ -37,7 +40,7 @@ use axum::{
         StatusCode,
         header::{CACHE_CONTROL, CONTENT_TYPE},
     },
-    middleware::{Next, from_fn},
+    middleware::{Next, from_fn, map_response_with_state},
     response::{IntoResponse, Response},
     routing::{get, post, put},
 };
@@ -52,13 +55,14 @@ use tokio::{
 };
 
 pub use self::call::Access;
-use self::{call::Call, wallet_limit::WalletLimit};
+use self::{call::Call, keep_alive::Connection, wallet_limit::WalletLimit};
 use crate::{
     actor::Actor,
     bank::http::HttpBank,
     chart::Kind,
     json,
     ledger::{Aged, Ledger as _},
+    metrics::Metrics,
     problem::Problem,
     service::{Failure, Made, Payment, PaymentKey, PaymentState, Purchase, Receipt, Vouchers},
     statement::{History, Movement, Voucher},
@@ -75,6 +79,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state that all listeners of an instance share.
 pub struct Api {
     pub vouchers: Vouchers<Client, HttpBank>,
+    /// The same service for balances, histories and names. Only its client uses the read replicas.
+    pub inquirer: Vouchers<Client, HttpBank>,
     /// The permits for payments, and for redemptions of notes.
     pub payments: Semaphore,
     /// The permits for purchases, refunds, compensations and sales of paper.
@@ -83,9 +89,14 @@ pub struct Api {
     /// The permits for checks of notes. They are separate, so that a crowd that asks for its balances can't stop paper.
     pub checks: Semaphore,
     pub status: Status,
+    pub metrics: Metrics,
+    /// The age by which a connection ends with its next response. Without it, callers may keep their connections.
+    pub connection_age_max: Option<Duration>,
     /// This is set once the ledger has confirmed the secret. Until then only the status, the terms and the pages are
     /// served.
     pub secret_checked: OnceLock<()>,
+    /// This is set once a signal has arrived. The instance still serves, but sends its callers to other instances.
+    pub shutting_down: OnceLock<()>,
 }
 
 impl Api {
@@ -111,11 +122,13 @@ impl Api {
             return Err(Problem::starting());
         }
         let Ok(_permit) = permits.try_acquire() else {
-            self.status.record(function, Outcome::Failed);
+            self.record(function, Outcome::Shed);
             return Err(Problem::overloaded());
         };
 
+        let began = Instant::now();
         let result = work.await;
+        self.metrics.observe_duration(function, began.elapsed());
         let outcome = match &result {
             Ok(_) => Outcome::Worked,
             Err(Failure::Ledger(ClientError::InvalidRequest(_))) => Outcome::Refused,
@@ -128,8 +141,13 @@ impl Api {
             ) => Outcome::Failed,
             Err(_) => Outcome::Refused,
         };
-        self.status.record(function, outcome);
+        self.record(function, outcome);
         Ok(result?)
+    }
+
+    fn record(&self, function: Function, outcome: Outcome) {
+        self.status.record(function, outcome);
+        self.metrics.count(function, outcome);
     }
 
     /// Asks a quorum, any replica, and the bank. Changes nothing.
@@ -143,8 +161,8 @@ impl Api {
         }
         let Vouchers { ledger, bank, chart, .. } = &self.vouchers;
         let ids = [chart.trust];
-        let (quorum, replica, bank) =
-            tokio::join!(works(ledger.accounts(&ids)), works(ledger.balances(&ids)), works(bank.probe()));
+        let inquiry = self.inquirer.ledger.balances(&ids);
+        let (quorum, replica, bank) = tokio::join!(works(ledger.accounts(&ids)), works(inquiry), works(bank.probe()));
         Probes { quorum, replica, bank }
     }
 
@@ -172,6 +190,7 @@ pub async fn serve(
 ) -> io::Result<()> {
     let common = Router::new()
         .route("/livez", get(|| async { "ok\n" }))
+        .route("/readyz", get(readiness))
         .route("/v1/status", get(status))
         .route("/v1/terms", get(terms))
         .route("/v1/payments/{id}", get(receipt))
@@ -196,6 +215,7 @@ pub async fn serve(
             .route("/v1/purchases/{id}/refund", post(refund))
             .route("/v1/payments/{id}", put(pay))
     };
+    let router = router.layer(map_response_with_state(api.clone(), keep_alive::close_when_due));
     let router: Router = router.with_state(Listener { api, access: Arc::new(access), wallets: Arc::default() });
     serve_and_drain(socket, router, stop).await
 }
@@ -209,8 +229,8 @@ async fn serve_and_drain(
 ) -> io::Result<()> {
     let (begin_drain, drain_begun) = oneshot::channel::<()>();
     // Given a plain `Router`, axum rebuilds all routes for each connection.
-    let server =
-        axum::serve(socket, router.into_make_service()).with_graceful_shutdown(async move { _ = drain_begun.await });
+    let service = router.into_make_service_with_connect_info::<Connection>();
+    let server = axum::serve(socket, service).with_graceful_shutdown(async move { _ = drain_begun.await });
     let deadline = async move {
         stop.await;
         _ = begin_drain.send(());
@@ -283,6 +303,18 @@ struct Number(#[serde(deserialize_with = "json::read_number")] u128);
 
 async fn actor(call: Call) -> Handled {
     Ok(json_response(StatusCode::OK, json!({"actor": call.without_input()?.to_string()})))
+}
+
+/// Tells a load balancer whether to send requests here. An outage of the ledger or the bank doesn't count: it would
+/// remove all instances at once, and with them the inquiries, the status and the notice.
+async fn readiness(State(Listener { api, .. }): State<Listener>) -> (StatusCode, &'static str) {
+    if api.shutting_down.get().is_some() {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready: shutting down\n")
+    } else if api.secret_checked.get().is_none() {
+        (StatusCode::SERVICE_UNAVAILABLE, "not ready: no node has confirmed the secret yet\n")
+    } else {
+        (StatusCode::OK, "ok\n")
+    }
 }
 
 async fn status(State(Listener { api, .. }): State<Listener>) -> Response {
@@ -391,7 +423,7 @@ async fn compensate(State(Listener { api, .. }): State<Listener>, Path(id): Path
 async fn balance(State(Listener { api, .. }): State<Listener>, Path(wallet): Path<String>, call: Call) -> Handled {
     let wallet = number("wallet", &wallet)?;
     let actor = call.without_input()?;
-    let found = api.run(Function::Inquiry, api.vouchers.balance(actor, wallet)).await?;
+    let found = api.run(Function::Inquiry, api.inquirer.balance(actor, wallet)).await?;
     let balance = found.value.ok_or_else(|| Problem::not_found("there is no such wallet"))?;
     Ok(json_response(
         StatusCode::OK,
@@ -414,7 +446,7 @@ async fn vouchers(
     let wallet = number("wallet", &wallet)?;
     let actor = call.without_input()?;
     let _wallet_permit = wallets.admit(actor, wallet)?;
-    let found = api.run(Function::Inquiry, api.vouchers.vouchers(actor, wallet)).await?;
+    let found = api.run(Function::Inquiry, api.inquirer.vouchers(actor, wallet)).await?;
     let vouchers = found.value.iter().map(|Voucher { lot, refund }| {
         // An opening balance may have no day.
         let has_day = lot.day.to_string().parse::<Day>().is_ok();
@@ -438,7 +470,7 @@ async fn history(State(Listener { api, .. }): State<Listener>, Path(wallet): Pat
     let wallet = number("wallet", &wallet)?;
     let (actor, query) = call.with_query::<HistoryQuery>()?;
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
-    let found = api.run(Function::Inquiry, api.vouchers.history(actor, wallet, limit, query.before)).await?;
+    let found = api.run(Function::Inquiry, api.inquirer.history(actor, wallet, limit, query.before)).await?;
     Ok(history_response(&api, found))
 }
 

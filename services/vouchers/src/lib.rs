@@ -11,7 +11,7 @@
 //!   │        └────► bank        takes money from people, and pays them and the merchants; simulated
 //!   │    recovery               finishes what interrupted operations left
 //!   ├──► statement              balances and histories, also without a quorum
-//!   └──► status                 what works now
+//!   └──► status, metrics        what works now
 //! serial, note                   serials and codes of paper
 //! audit                         checks the rules over the whole ledger
 //! opening                       converts the lots of another operator, for an import
@@ -29,6 +29,7 @@ pub mod chart;
 mod day;
 pub mod json;
 pub mod ledger;
+pub mod metrics;
 pub mod note;
 pub mod opening;
 pub mod problem;

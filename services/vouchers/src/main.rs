@@ -15,20 +15,23 @@ use std::{
 use clap::{Arg, Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
 use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, Text, system_clock, system_entropy};
-use jangbu_proto::json::parse_number;
+use jangbu_proto::{json::parse_number, token::BearerToken};
 use jangbu_shared::{
     atomic_file, connection,
     failure::{self, Kind},
     interruption::{self, signalled},
+    metrics::{MeteredAllocator, MetricsListener},
     output::Stdout,
     program::{self, print},
     small_file::read_secret,
+    text,
 };
 use jangbu_vouchers::{
     api::{self, Access, Api},
     audit::Audit,
     bank::http::{self, HttpBank},
     chart,
+    metrics::Metrics,
     opening::Import,
     recovery::ABANDONED_AFTER,
     secret::Secret,
@@ -43,6 +46,9 @@ use tokio::{
     sync::Semaphore,
     time::{MissedTickBehavior, interval, sleep},
 };
+
+#[global_allocator]
+static ALLOCATOR: MeteredAllocator = MeteredAllocator;
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
@@ -91,7 +97,7 @@ enum Command {
         #[command(flatten)]
         cluster: Cluster,
         #[command(flatten)]
-        options: ServeOptions,
+        options: Box<ServeOptions>,
     },
     /// Print, cancel and expire paper notes.
     #[command(subcommand)]
@@ -182,6 +188,29 @@ struct ServeOptions {
     /// Concurrency limit of inquiries, and apart from them of checks of notes; further ones are refused.
     #[arg(long, default_value_t = 256)]
     inquiries_max: usize,
+    #[command(flatten)]
+    replicas: ReadReplicas,
+    /// End each connection with a response at about this age, as 30s, so that a load balancer of connections can use
+    /// new instances. Default: no limit.
+    #[arg(long, value_name = "DURATION", value_parser = text::duration)]
+    connection_age_max: Option<Duration>,
+    /// After a signal, fail /readyz and keep serving for so long, while the load balancer removes this instance.
+    #[arg(long, value_name = "DURATION", default_value = "0s", value_parser = text::duration)]
+    shutdown_delay: Duration,
+    #[command(flatten)]
+    metrics: MetricsListener,
+}
+
+#[derive(Args, Default)]
+struct ReadReplicas {
+    /// Client addresses of read replicas, host:port, separated by commas. They answer inquiries of balances and
+    /// histories; if they fail, --endpoints do.
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', env = "JANGBU_READ_ENDPOINTS")]
+    read_endpoints: Vec<String>,
+    /// A file with a reader's token for --read-endpoints. They never get the token of --token-file, because a replica
+    /// could replay it at a voter.
+    #[arg(long, value_name = "FILE", env = "JANGBU_READ_TOKEN_FILE")]
+    read_token_file: Option<PathBuf>,
 }
 
 #[derive(Args)]
@@ -209,20 +238,25 @@ struct Files {
 }
 
 impl Cluster {
-    fn connect(&self) -> Result<Client, Error> {
-        let config = ClientConfig { batching: !self.no_batching, ..self.nodes.config()? };
+    fn connect(&self, replicas: &ReadReplicas) -> Result<Client, Error> {
+        let read_token = match &replicas.read_token_file {
+            Some(path) => Some(read_secret(path, BearerToken::parse)?.to_secret()),
+            None => None,
+        };
+        let read_endpoints = replicas.read_endpoints.clone();
+        let config = ClientConfig { batching: !self.no_batching, read_endpoints, read_token, ..self.nodes.config()? };
         Ok(Client::connect(&self.nodes.endpoints, config)?)
     }
 
-    fn vouchers(&self, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
+    fn vouchers(&self, client: Client, bank: &str) -> Result<Vouchers<Client, HttpBank>, Error> {
         let bank = HttpBank::new(bank.into());
         let secret = self.files.secret()?;
-        Ok(Vouchers::new(self.connect()?, bank, self.files.scheme()?, &secret, system_clock(), system_entropy()))
+        Ok(Vouchers::new(client, bank, self.files.scheme()?, &secret, system_clock(), system_entropy()))
     }
 
     /// Connects and checks the secret, for a command that needs no bank. Blocks on a node.
     async fn checked(&self) -> Result<Vouchers<Client, HttpBank>, Error> {
-        let vouchers = self.vouchers("")?;
+        let vouchers = self.vouchers(self.connect(&ReadReplicas::default())?, "")?;
         vouchers.check_secret().await?;
         Ok(vouchers)
     }
@@ -270,13 +304,13 @@ async fn run(command: Command) -> Result<(), Error> {
                 Some(path) => parse_lines(&path, parse_merchant)?,
                 None => Vec::new(),
             };
-            let vouchers = cluster.vouchers("")?;
+            let vouchers = cluster.vouchers(cluster.connect(&ReadReplicas::default())?, "")?;
             vouchers.set_up(&[]).await?;
             vouchers.open_merchants(&merchants).await?;
             let text = format!("{} merchants and the accounts of the service are open", merchants.len());
             print(&json!({"merchants": merchants.len()}), &text)?;
         }
-        Command::Serve { cluster, options } => serve(cluster, options).await?,
+        Command::Serve { cluster, options } => serve(cluster, *options).await?,
         Command::Paper(command) => command.run().await?,
         Command::Settle(command) => command.run().await?,
         Command::PrepareImport { cluster, lots, out } => prepare_import(&cluster, &lots, &out).await?,
@@ -294,18 +328,24 @@ async fn run(command: Command) -> Result<(), Error> {
 async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     let _shutdown = interruption::graceful_shutdown("finishing the requests in progress");
     let listeners = options.listeners(&cluster.files.secret()?).await?;
-    let vouchers = cluster.vouchers(&options.bank)?;
+    let client = cluster.connect(&options.replicas)?;
     let status = Status::default();
     status.set_notice(read_notice(options.notice_file.as_deref())?);
     let api = Arc::new(Api {
-        vouchers,
+        vouchers: cluster.vouchers(client.without_read_endpoints(), &options.bank)?,
+        inquirer: cluster.vouchers(client, "")?,
         payments: Semaphore::new(options.payments_max),
         purchases: Semaphore::new(options.purchases_max),
         inquiries: Semaphore::new(options.inquiries_max),
         checks: Semaphore::new(options.inquiries_max),
         status,
+        metrics: Metrics::default(),
+        connection_age_max: options.connection_age_max,
         secret_checked: OnceLock::new(),
+        shutting_down: OnceLock::new(),
     });
+    let scraped = api.clone();
+    options.metrics.serve(move || scraped.metrics.registry(&scraped.status.report())).await?;
 
     // If no node answers, the status and the pages are served meanwhile.
     if check_secret(&api).await? {
@@ -316,12 +356,19 @@ async fn serve(cluster: Cluster, options: ServeOptions) -> Result<(), Error> {
     let mut servers = Vec::new();
     for (address, access) in listeners {
         let socket = bind(address, access.is_for_operator)?;
-        servers.push(api::serve(socket, api.clone(), access, async { _ = signalled().await }));
+        servers.push(api::serve(socket, api.clone(), access, shutdown(api.clone(), options.shutdown_delay)));
     }
     tokio::select! {
         served = try_join_all(servers) => Ok(served.map(drop)?),
         failure = recover(&api) => Err(failure.into()),
     }
+}
+
+/// Waits for a signal, announces the shutdown to callers, and returns after `delay`, when the listeners are to close.
+async fn shutdown(api: Arc<Api>, delay: Duration) {
+    signalled().await;
+    _ = api.shutting_down.set(());
+    sleep(delay).await;
 }
 
 impl ServeOptions {
@@ -463,7 +510,7 @@ async fn print_ids(cluster: &Cluster, wallets: Option<PathBuf>, merchants: Optio
 
 /// Audits all transfers of the vouchers' ledger, and prints the report. Fails if it has a breach.
 async fn audit(cluster: &Cluster, bank: Option<String>) -> Result<(), Error> {
-    let client = cluster.connect()?;
+    let client = cluster.connect(&ReadReplicas::default())?;
     let vouchers = cluster.checked().await?;
     let mut audit = Audit::new(&vouchers.scheme, &vouchers.chart);
     let mut next =

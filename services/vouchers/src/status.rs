@@ -45,6 +45,8 @@ pub enum Outcome {
     /// The request was invalid, or the rules said no.
     Refused,
     Failed,
+    /// The request exceeded a concurrency limit, and wasn't begun.
+    Shed,
 }
 
 /// What the operator tells people.
@@ -100,7 +102,7 @@ impl Status {
         match outcome {
             Outcome::Worked => results.worked += 1,
             Outcome::Refused => results.refused += 1,
-            Outcome::Failed => results.failed += 1,
+            Outcome::Failed | Outcome::Shed => results.failed += 1,
         }
     }
 

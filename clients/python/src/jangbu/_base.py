@@ -23,7 +23,9 @@ class BaseClient:
         self,
         nodes: Sequence[str],
         *,
+        read_endpoints: Sequence[str] = (),
         token: str | None = None,
+        read_token: str | None = None,
         ca: str | None = None,
         certificate: str | None = None,
         key: str | None = None,
@@ -39,7 +41,9 @@ class BaseClient:
         """Checks the settings, and reads the files. Connections are made when calls need them.
 
         nodes: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text.
-        token: goes with each request; refused for `http://`.
+        read_endpoints: the addresses of read replicas. A read goes there first, and after any failure to `nodes`.
+        token: goes with each request to `nodes`; refused for `http://`.
+        read_token: a reader's token for `read_endpoints`, which never get `token`; required if both are given.
         ca: the PEM file of the cluster's own authority.
         certificate, key: the PEM files of a client certificate.
         cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
@@ -62,6 +66,7 @@ class BaseClient:
         _check_seconds("attempt_timeout", attempt_timeout)
         first_tls = _tls_context(ca, certificate, key)
         addresses = [nodes] if isinstance(nodes, str) else list(nodes)
+        read_addresses = [read_endpoints] if isinstance(read_endpoints, str) else list(read_endpoints)
         shared_cluster_id = ClusterId(cluster_id)  # a child process keeps the cluster that its parent has learned
 
         def new_dispatcher() -> Dispatcher:
@@ -69,7 +74,7 @@ class BaseClient:
             # a child process may have lost the right to read them.
             is_usable = type(first_tls) is ssl.SSLContext
             tls = first_tls if is_usable else _tls_context(ca, certificate, key)
-            cluster = Cluster(addresses, tls, token, shared_cluster_id, attempt_timeout)
+            cluster = Cluster(addresses, read_addresses, tls, token, read_token, shared_cluster_id, attempt_timeout)
             return Dispatcher(cluster, read, batching, batches_max, connections_max, queue_max)
 
         self._new_dispatcher = new_dispatcher

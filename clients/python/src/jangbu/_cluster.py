@@ -8,6 +8,8 @@
     of another cluster                         ─► the next node
     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 
+A read first makes one short attempt at a read endpoint, if there is any. That attempt and its error don't count.
+
 Invariants
 * A retry has the same ids and the same content, byte for byte.
 * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
@@ -20,6 +22,7 @@ from __future__ import annotations
 
 import http.client
 import json
+import math
 import random
 import ssl
 import time
@@ -31,6 +34,7 @@ from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
 from ._connection import NotSent
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable
 from ._node import Node
+from ._read_endpoints import REPLICA_WAIT_MAX, ReadEndpoints
 from ._refused import refusal
 from ._request import Request
 from ._schema import Reason
@@ -42,6 +46,8 @@ _PAUSE_MIN = 0.02
 _PAUSE_MAX = 0.5
 #: How long a failed node is avoided, on average: about as long as a restart takes.
 _AVOIDED_FOR = 5.0
+#: The outcome of a request that no read replica has served.
+_ASK_VOTERS = object()
 
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 
@@ -88,31 +94,63 @@ class Cluster:
     def __init__(
         self,
         addresses: Sequence[str],
+        read_addresses: Sequence[str],
         tls: ssl.SSLContext,
         token: str | None,
+        read_token: str | None,
         cluster_id: ClusterId,
         attempt_timeout: float,
     ):
-        self.nodes = [Node(address, tls, attempt_timeout) for address in addresses]
+        self.nodes = [Node(address, tls, attempt_timeout, "nodes") for address in addresses]
+        self._read_endpoints = ReadEndpoints(read_addresses, tls, attempt_timeout)
         if not self.nodes:
             raise InvalidRequest("nodes", "is empty")
-        if token:
-            token = token.strip()  # a token's file ends with a newline
-        if token and not all("!" <= character <= "~" for character in token):
-            raise InvalidRequest("token", "has characters that no token has")
-        if token and any(node.is_plain for node in self.nodes):
-            raise InvalidRequest("token", "would be sent in plain text: use https")
-        self._headers = "Accept: application/json\r\nContent-Type: application/json\r\n"
-        if token:
-            self._headers += f"Authorization: Bearer {token}\r\n"
+        token = _checked_token("token", token, self.nodes)
+        read_token = _checked_token("read_token", read_token, self._read_endpoints.nodes)
+        if read_addresses:
+            _check_read_token(token, read_token)
+        self._voter_headers = _headers(token)
+        self._replica_headers = _headers(read_token)
         self._cluster_id = cluster_id
         self._attempt_timeout = attempt_timeout
+
+    def close(self) -> None:
+        """Closes the idle connections, and ends the waits for a connection."""
+        for node in self.nodes + self._read_endpoints.nodes:
+            node.close()
 
     def send(self, request: Request) -> Any:
         """Blocks until the request has a result or an `Error`, and returns either. Sets `request.in_doubt`.
 
         If `request.is_paused` afterwards, the error isn't final: the request is to be sent again after the pause.
         """
+        outcome = self._try_replica(request)
+        return self._send_to_voters(request) if outcome is _ASK_VOTERS else outcome
+
+    def _try_replica(self, request: Request) -> Any:
+        """Makes a read's first attempt at a read endpoint. Returns the result, `Absent` or `_ASK_VOTERS`."""
+        cluster_id = self._cluster_id.get()
+        # Only a voter may tell the client its cluster.
+        if request.is_write or request.is_long_poll or request.tries or cluster_id == UNKNOWN:
+            return _ASK_VOTERS
+        node = self._read_endpoints.next_node()
+        sent_at = time.monotonic()
+        wait = min(REPLICA_WAIT_MAX, (request.ends_at() - sent_at) / 4)
+        if not node or wait <= 0:
+            return _ASK_VOTERS
+
+        try:
+            outcome = self._exchange(node, request, cluster_id, sent_at + wait)
+        except (_Failed, _WrongCluster):
+            self._read_endpoints.note_failure(node, time.monotonic() - sent_at)
+            return _ASK_VOTERS
+        if isinstance(outcome, Error) and not isinstance(outcome, Absent):
+            request.status = None  # only a voter's error is final
+            return _ASK_VOTERS
+        return outcome
+
+    def _send_to_voters(self, request: Request) -> Any:
+        """Makes attempts on one voter after another, and returns what `send` does."""
         node = request.node or self._pick(request.tries)
         if request.error and time.monotonic() >= request.retries_end_at():
             return request.error  # the retry has waited too long for a slot
@@ -189,12 +227,13 @@ class Cluster:
                 request.note_wrong_cluster(message)
                 raise _Failed(Unavailable(message)) from None
 
-    def _exchange(self, node: Node, request: Request, cluster_id: str) -> Any:
+    def _exchange(self, node: Node, request: Request, cluster_id: str, ends_by: float = math.inf) -> Any:
         """Sends the request once, and returns its result or its final error. Raises `_Failed` or `_WrongCluster`."""
+        connect_ends_at = min(self._wait_ends_at(request), ends_by)
         try:
-            with node.connection(self._wait_ends_at(request), request.is_long_poll, request.is_cancelled) as connection:
+            with node.connection(connect_ends_at, request.is_long_poll, request.is_cancelled) as connection:
                 # The response gets its full time. Otherwise a connection that came late would be lost to a timeout.
-                ends_at = self._wait_ends_at(request)
+                ends_at = min(self._wait_ends_at(request), ends_by)
                 call = request.seal()
                 if not call:
                     return Unavailable("timed out")
@@ -229,8 +268,36 @@ class Cluster:
             node_timeout = (ends_at - time.monotonic()) * 0.9
             separator = "&" if "?" in path else "?"
             path += f"{separator}timeout={milliseconds(node_timeout)}"
+        headers = self._voter_headers if node in self.nodes else self._replica_headers
         request_line = f"{call.method} {path} HTTP/1.1\r\n"
-        return f"{request_line}Host: {node.address}\r\n{self._headers}jangbu-cluster-id: {cluster_id}\r\n"
+        return f"{request_line}Host: {node.address}\r\n{headers}jangbu-cluster-id: {cluster_id}\r\n"
+
+
+def _checked_token(setting: str, text: str | None, receivers: Sequence[Node]) -> str:
+    """Returns a setting's token, or an empty string if it has none."""
+    token = (text or "").strip()  # a token's file ends with a newline
+    if not all("!" <= character <= "~" for character in token):
+        raise InvalidRequest(setting, "has characters that no token has")
+    if token and any(node.is_plain for node in receivers):
+        raise InvalidRequest(setting, "would be sent in plain text: use https")
+    return token
+
+
+def _check_read_token(token: str, read_token: str) -> None:
+    """Checks that a client with read endpoints has either two different tokens, or none."""
+    if token and read_token in ("", token):
+        raise InvalidRequest(
+            "read_token",
+            "must be a separate token with only the role reader, "
+            "because a read replica could replay the client's own token at a voter",
+        )
+    if read_token and not token:
+        raise InvalidRequest("read_token", "is only for a client that has a token of its own")
+
+
+def _headers(token: str) -> str:
+    authorization = f"Authorization: Bearer {token}\r\n" if token else ""
+    return f"Accept: application/json\r\nContent-Type: application/json\r\n{authorization}"
 
 
 def _outcome(node: Node, call: Call[Any], status: int, content_type: str, content: bytes) -> Any:

@@ -159,8 +159,7 @@ class Dispatcher:
             self._paused.clear()
             ended = _end((ticket, self._interrupted(ticket, "the client is closed")) for ticket in tickets)
         _wake(ended)
-        for node in self._cluster.nodes:
-            node.close()
+        self._cluster.close()
 
     def _interrupted(self, ticket: Ticket, why: str) -> Error:
         """Returns the error of a call that ends before its response, and takes it out of its queue. Needs the lock."""

@@ -24,10 +24,11 @@ _ADDRESS = re.compile(
 class Node:
     """A node of the cluster. Thread-safe: each request has a connection of its own, which is kept for the next one."""
 
-    def __init__(self, address: str, tls: ssl.SSLContext, attempt_timeout: float):
+    def __init__(self, address: str, tls: ssl.SSLContext, attempt_timeout: float, setting: str):
+        """`setting` names the list that has the address, for an error's message."""
         parts = _ADDRESS.fullmatch(address) if isinstance(address, str) else None
         if not parts or not 0 < int(parts["port"]) < 65536:
-            raise InvalidRequest("nodes", f"{address!r} must be host:port or https://host:port (listen.api of a node)")
+            raise InvalidRequest(setting, f"{address!r} must be host:port or https://host:port (listen.api of a node)")
         self.address = f"{parts['host']}:{parts['port']}"
         self.is_plain = parts["scheme"] == "http://"
         #: Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response.

@@ -67,6 +67,7 @@ class Request:
         self.tickets = tickets
         self.lane = first.call.lane
         self.wait = first.call.wait
+        self.is_write = first.call.is_write
         self.is_long_poll = first.call.is_long_poll
         self.timeout = max(ticket.timeout for ticket in tickets)
         #: When the request loses its slot, even if no thread has run it.

@@ -228,13 +228,15 @@ struct Batch<T: Item> {
 }
 
 impl<T: Item> Call<T> {
-    /// Returns whether both calls have the same consistency and similar deadlines, and neither must be sent alone.
+    /// Returns whether both calls read in the same way and have similar deadlines, and neither must be sent alone.
     fn can_share_request_with(&self, other: &Self) -> bool {
         let now = Instant::now();
         let time_left = self.deadline - now;
         let other_time_left = other.deadline - now;
         let is_similar = time_left <= 2 * other_time_left && other_time_left <= 2 * time_left;
-        is_similar && self.client.consistency == other.client.consistency && !self.must_go_alone && !other.must_go_alone
+        let reads_alike = self.client.consistency == other.client.consistency
+            && self.client.uses_read_endpoints == other.client.uses_read_endpoints;
+        is_similar && reads_alike && !self.must_go_alone && !other.must_go_alone
     }
 }
 

@@ -56,7 +56,7 @@ enum State {
 impl Client {
     /// Returns an event stream that begins at the filter's start. The filter's `limit` is the size of a page.
     pub fn follow(&self, filter: ChangeEventsFilter) -> EventStream {
-        EventStream { client: self.clone(), filter, state: State::Behind }
+        EventStream { client: self.without_read_endpoints(), filter, state: State::Behind }
     }
 }
 

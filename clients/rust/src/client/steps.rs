@@ -62,7 +62,7 @@ impl Client {
 
         let at = reply.value.applied_at.ok_or_else(|| missing("applied_at"))?;
         let results = decode_results(&reply.value.results, steps.len()).map_err(ClientError::InvalidReply)?;
-        self.observe(&SessionToken { log_index: at.log_index });
+        self.observe(&SessionToken::of_voter(at.log_index));
         Ok(Reply { value: (at, results), in_doubt: reply.in_doubt })
     }
 

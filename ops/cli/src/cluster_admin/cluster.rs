@@ -137,6 +137,9 @@ pub struct Health {
     /// The time by which log time is ahead of the clocks. It isn't a problem, because the clocks catch up.
     log_time_ahead_ms: u64,
     pub problems: Vec<String>,
+    pub read_replicas: usize,
+    /// The read replicas that are silent or behind. They don't make the cluster unhealthy.
+    pub warnings: Vec<String>,
 }
 
 impl Health {
@@ -183,6 +186,8 @@ impl Health {
             quorum_margin: Some(quorum_margin),
             log_time_ahead_ms: statuses(nodes).map(|status| status.log_time_ahead_ms).max().unwrap_or(0),
             problems,
+            read_replicas: newest.read_replicas.len(),
+            warnings: nodes::read_replica_warnings(nodes),
         }
     }
 
@@ -286,6 +291,10 @@ fn health_text(health: &Health) -> String {
         ]),
         _ => output::pairs([("healthy", "unknown: no node is reachable".into())]),
     }];
+    if health.read_replicas > 0 {
+        lines.push(format!("{} read replica(s): see `jangbu member list`", health.read_replicas));
+    }
+    lines.extend(health.warnings.iter().map(|warning| format!("warning: {warning}")));
     lines.extend(health.log_time_note());
     lines.extend(health.problems.iter().map(|problem| format!("- {problem}")));
     lines.join("\n")

@@ -7,12 +7,13 @@ use futures_util::future::join_all;
 use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
 use jangbu_shared::{
     failure::{Failure, Kind},
+    operator::Operator,
     output::{self, Output},
 };
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 
-use crate::common::{connection::Global, nodes, operator::Operator};
+use crate::common::{connection::Global, nodes};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -221,10 +222,23 @@ struct Member {
     peer_address: String,
     client_address: String,
     voter: bool,
+    read_replica: bool,
     lag_entries: Option<u64>,
     /// The time since the member last answered the present leader. It is `None` if the member never did, or if no
     /// leader was reached.
     last_answer_age_ms: Option<u64>,
+}
+
+impl Member {
+    fn role(&self) -> &'static str {
+        if self.voter {
+            "voter"
+        } else if self.read_replica {
+            "read replica"
+        } else {
+            "learner"
+        }
+    }
 }
 
 impl From<&MemberStatus> for Member {
@@ -236,6 +250,7 @@ impl From<&MemberStatus> for Member {
             peer_address: node.peer_address,
             client_address: node.client_address,
             voter: status.voter,
+            read_replica: node.read_replica,
             lag_entries: status.lag_entries,
             last_answer_age_ms: status.last_answer_age_ms,
         }
@@ -254,7 +269,7 @@ pub fn show(output: Output, reply: &MembershipReply) -> Result<(), Failure> {
                 member.data_center.clone(),
                 member.client_address.clone(),
                 member.peer_address.clone(),
-                if member.voter { "voter".into() } else { "learner".into() },
+                member.role().into(),
                 member.lag_entries.map_or_else(|| "-".into(), |lag| lag.to_string()),
                 match member.last_answer_age_ms {
                     Some(age_ms) => format!("{:.1} s ago", age_ms as f64 / 1_000.0),

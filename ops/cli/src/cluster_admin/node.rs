@@ -87,6 +87,11 @@ impl Command {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let nodes = nodes::ask_all(global).await?;
         nodes::check_any_answer(&nodes)?;
+        let (Command::Drain { node, .. }
+        | Command::Undrain { node }
+        | Command::Decommission { node, .. }
+        | Command::Replace { node, .. }) = self;
+        refuse_read_replica(&nodes, node)?;
         match self {
             Command::Drain { node, dry_run } => {
                 let plan = Plan::new(&nodes, node, vec![Step::Drain], None)?;
@@ -133,6 +138,16 @@ impl Command {
             }
         }
     }
+}
+
+/// Fails if node `id` is a read replica, which takes no operator's calls and has no part in the quorum.
+fn refuse_read_replica(nodes: &[Node], id: u64) -> Result<(), Failure> {
+    let mut read_replicas = nodes::statuses(nodes).flat_map(|status| &status.read_replicas);
+    if read_replicas.any(|replica| replica.node_id == id) {
+        return Err(Failure::new(Kind::Conflict, format!("node {id} is a read replica"))
+            .advise(format!("stop it at any time; to remove it: jangbu member remove {id}")));
+    }
+    Ok(())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -30,6 +30,7 @@ struct Upgrade {
     version: u32,
     raised: bool,
     nodes: Vec<NodeVersion>,
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -51,6 +52,7 @@ impl Upgrade {
             version: reply.version,
             raised: !dry_run && reply.version > reply.version_before,
             nodes: nodes.collect(),
+            warnings: reply.warnings,
         }
     }
 
@@ -68,7 +70,9 @@ impl Upgrade {
             ),
             (false, false) => format!("the cluster is at version {}, the newest that all nodes support", self.version),
         };
-        format!("{table}\n{verdict}")
+        let mut lines = vec![table, verdict];
+        lines.extend(self.warnings.iter().map(|warning| format!("warning: {warning}")));
+        lines.join("\n")
     }
 }
 

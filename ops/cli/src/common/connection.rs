@@ -10,14 +10,12 @@ pub use jangbu_shared::connection::{client, failure, is_denial};
 use jangbu_shared::{
     credentials::{self, Credentials, SharedTransport},
     failure::{Failure, Kind},
+    operator::Operator,
     output::Output,
     text,
 };
 
-use crate::common::{
-    local_cluster::{self, LocalCluster},
-    operator::Operator,
-};
+use crate::common::local_cluster::{self, LocalCluster};
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]

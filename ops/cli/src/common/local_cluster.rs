@@ -27,15 +27,13 @@ use jangbu_shared::{
     atomic_file,
     credentials::{self, Credentials, SharedTransport},
     failure::{During as _, Failure, Kind},
+    issuer::{self, Files},
+    operator::Operator,
 };
 use serde::{Deserialize, Serialize};
 
 use super::process::ProcessHandle;
-use crate::common::{
-    issuer::{self, Files},
-    operator::Operator,
-    private_directory::{self, is_taken},
-};
+use crate::common::private_directory::{self, is_taken};
 
 pub const DEFAULT: &str = "jangbu-dev";
 const DESCRIPTION: &str = "cluster.toml";

@@ -1,4 +1,6 @@
 //! Asks nodes for their status: all of them, any of them, or the leader.
+//!
+//! A read replica is never asked, because it would see the caller's token. The leader's status says how it is doing.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,9 +9,10 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use jangbu_proto::cluster::v1::{NodeInfo, StatusReply};
+use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo, StatusReply};
 use jangbu_shared::{
     failure::{Failure, Kind},
+    operator::{Operator, USE_A_CERTIFICATE},
     output, text,
 };
 use serde::Serialize;
@@ -18,10 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::common::{
-    connection::Global,
-    operator::{Operator, USE_A_CERTIFICATE},
-};
+use crate::common::connection::Global;
 
 /// The advice for an error that occurs because too few voters are ready.
 pub const NO_QUORUM: &str = "start nodes until more than half of the voters are ready; if too many are lost for good, \
@@ -235,7 +235,9 @@ pub struct NodeStatus {
     pub pendings_open_count: u64,
     pub staleness_ns: String,
     pub voters: Vec<u64>,
+    /// The learners that aren't read replicas.
     pub learners: Vec<u64>,
+    pub read_replicas: Vec<ReadReplica>,
     /// The members that this node has seen to lose entries which they had acknowledged.
     pub members_with_lost_entries: Vec<u64>,
     pub ready: bool,
@@ -249,6 +251,49 @@ pub struct NodeStatus {
     pub log_time_ahead_ms: u64,
     /// The port for metrics and health checks, or 0 if they are disabled.
     pub http_port: u32,
+}
+
+/// What a node knows of a read replica. Only a leader knows more than its id.
+#[derive(Clone, Debug, Serialize)]
+pub struct ReadReplica {
+    pub node_id: u64,
+    pub lag_entries: Option<u64>,
+    pub last_answer_age_ms: Option<u64>,
+}
+
+impl ReadReplica {
+    /// A read replica that is silent for longer has missed several heartbeats on any network.
+    const SILENCE_MS_MAX: u64 = 3_000;
+    /// A read replica that lacks more entries is still catching up.
+    const LAG_ENTRIES_MAX: u64 = 1_000;
+
+    fn of(member: &MemberStatus) -> Option<ReadReplica> {
+        let node_id = member.node.as_ref().filter(|node| node.read_replica)?.node_id;
+        Some(ReadReplica { node_id, lag_entries: member.lag_entries, last_answer_age_ms: member.last_answer_age_ms })
+    }
+
+    fn warning(&self) -> Option<String> {
+        let id = self.node_id;
+        if self.last_answer_age_ms.is_none_or(|age_ms| age_ms > Self::SILENCE_MS_MAX) {
+            return Some(format!("read replica {id} doesn't answer the leader"));
+        }
+        if self.lag_entries.is_none_or(|lag| lag > Self::LAG_ENTRIES_MAX) {
+            return Some(format!("read replica {id} has yet to catch up"));
+        }
+        None
+    }
+}
+
+/// Returns a warning for each read replica that is silent or behind, if the leader is among the nodes.
+pub fn read_replica_warnings(nodes: &[Node]) -> Vec<String> {
+    let leaders = statuses(nodes).filter(|status| status.role == "Leader");
+    let Some(leader) = leaders.max_by_key(|status| status.recency()) else { return Vec::new() };
+    leader.read_replicas.iter().filter_map(ReadReplica::warning).collect()
+}
+
+/// Returns the members in a status that aren't read replicas.
+fn full_members(status: &StatusReply) -> impl Iterator<Item = &MemberStatus> {
+    status.members.iter().filter(|member| ReadReplica::of(member).is_none())
 }
 
 /// The longest time for which a node calls itself ready without hearing from a quorum (`node/src/health.rs`).
@@ -276,7 +321,7 @@ impl NodeStatus {
         self.ready && self.payments_fail_because.is_empty()
     }
 
-    /// Returns whether node `id` is a member, as far as this node knows.
+    /// Returns whether node `id` is a member other than a read replica, as far as this node knows.
     pub fn is_member(&self, id: u64) -> bool {
         self.voters.contains(&id) || self.learners.contains(&id)
     }
@@ -285,12 +330,12 @@ impl NodeStatus {
 impl From<StatusReply> for NodeStatus {
     fn from(reply: StatusReply) -> NodeStatus {
         let ids = |voter: bool| {
-            let members = reply.members.iter().filter(|member| member.voter == voter);
+            let members = full_members(&reply).filter(|member| member.voter == voter);
             members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect()
         };
         let voters = ids(true);
         let learners = ids(false);
-        let with_lost_entries = reply.members.iter().filter(|member| member.has_lost_entries);
+        let with_lost_entries = full_members(&reply).filter(|member| member.has_lost_entries);
         let members_with_lost_entries =
             with_lost_entries.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
         let node = reply.node.unwrap_or_default();
@@ -316,6 +361,7 @@ impl From<StatusReply> for NodeStatus {
             staleness_ns: reply.staleness_ns.to_string(),
             voters,
             learners,
+            read_replicas: reply.members.iter().filter_map(ReadReplica::of).collect(),
             members_with_lost_entries,
             ready: reply.ready,
             not_ready_because: reply.not_ready_because,
@@ -329,13 +375,13 @@ impl From<StatusReply> for NodeStatus {
     }
 }
 
-/// Asks the named nodes and every member that they know, concurrently.
+/// Asks the named nodes and every member that they know, except read replicas, concurrently.
 pub async fn ask_all(global: &Global) -> Result<Vec<Node>, Failure> {
     let mut answers = collect_statuses(global).await?;
     let members: BTreeMap<String, Member> = answers
         .values()
         .flatten()
-        .flat_map(|status| &status.members)
+        .flat_map(full_members)
         .filter_map(|member| member.node.as_ref())
         .map(|node| (node.client_address.clone(), Member::from(node)))
         .collect();
@@ -383,7 +429,7 @@ async fn collect_statuses(global: &Global) -> Result<BTreeMap<String, Result<Sta
             answers.insert(endpoint, answer);
         }
         cluster_id = common_cluster_id(&answers)?;
-        let members = answers.values().flatten().flat_map(|status| &status.members);
+        let members = answers.values().flatten().flat_map(full_members);
         let known = members.filter_map(|member| Some(member.node.as_ref()?.client_address.clone()));
         to_ask.extend(known.filter(|address| !answers.contains_key(address)));
     }
@@ -424,7 +470,7 @@ fn of_cluster(cluster_id: Option<&str>, address: &str, status: StatusReply) -> R
 /// Replaces a node's status with an error if the node is in no cluster but has a member's id, as a wiped node has.
 /// Otherwise that node would be taken for the member.
 fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>>) {
-    let members = answers.values().flatten().flat_map(|status| &status.members);
+    let members = answers.values().flatten().flat_map(full_members);
     let ids: BTreeSet<u64> = members.filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
     for (address, answer) in answers {
         if let Ok(StatusReply { cluster_id, node: Some(node), .. }) = answer
@@ -442,7 +488,7 @@ fn reject_reused_ids(answers: &mut BTreeMap<String, Result<StatusReply, Failure>
 fn displaced_members(answers: &BTreeMap<String, Result<StatusReply, Failure>>) -> Vec<Node> {
     let id_of = |status: &StatusReply| status.node.as_ref().map(|node| node.node_id);
     let newest = answers.values().flatten().max_by_key(|status| NodeStatus::from((*status).clone()).recency());
-    let members = newest.into_iter().flat_map(|status| &status.members).filter_map(|member| member.node.as_ref());
+    let members = newest.into_iter().flat_map(full_members).filter_map(|member| member.node.as_ref());
 
     let mut displaced = Vec::new();
     for node in members {
@@ -472,12 +518,11 @@ fn is_refusal(failure: &Failure) -> bool {
 pub mod tests {
     use std::collections::HashMap;
 
-    use jangbu_proto::cluster::v1::MemberStatus;
+    use jangbu_shared::operator::status_failure;
     use tonic::{Code, Status};
     use tonic_types::{ErrorDetails, StatusExt as _};
 
     use super::*;
-    use crate::common::operator::status_failure;
 
     #[test]
     fn a_member_is_absent_if_another_node_answers_at_its_address() {

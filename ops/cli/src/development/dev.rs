@@ -17,6 +17,7 @@ use jangbu_shared::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
     interruption,
+    operator::Operator,
     output::{self, Output},
     text,
 };
@@ -24,7 +25,6 @@ use serde::Serialize;
 
 use crate::common::{
     local_cluster::{self, ClusterSpec, LocalCluster, Node},
-    operator::Operator,
     process::{self, Lifetime, ProcessHandle},
 };
 

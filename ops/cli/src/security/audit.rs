@@ -11,13 +11,14 @@ use jangbu_proto::{
 };
 use jangbu_shared::{
     failure::{Failure, Kind},
+    operator::Operator,
     output::{self, Output},
     text,
 };
 use prost::Message as _;
 use serde::Serialize;
 
-use crate::common::{connection::Global, nodes, operator::Operator};
+use crate::common::{connection::Global, nodes};
 
 /// The number of records that one request reads.
 const PAGE: u32 = audit_chain::RECORDS_MAX as u32;

@@ -25,15 +25,13 @@ use clap::{Args, Subcommand};
 use jangbu_proto::identity::{Grant, Ledgers, Roles};
 use jangbu_shared::{
     failure::Failure,
+    issuer::{self, CertificateInfo, Files},
     output::{self, Output},
     text,
 };
 use serde::Serialize;
 
-use crate::{
-    common::issuer::{self, CertificateInfo, Files},
-    security::token,
-};
+use crate::security::token;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -105,6 +103,9 @@ pub struct NodeArgs {
     /// A host name or address under which clients reach it. May be repeated.
     #[arg(long = "host", value_name = "HOST", required = true)]
     pub hosts: Vec<String>,
+    /// Make it a read replica, which serves only reads and never votes.
+    #[arg(long)]
+    pub read_replica: bool,
     #[command(flatten)]
     pub dir: DirArg,
     #[command(flatten)]
@@ -151,7 +152,8 @@ impl Command {
                 ["client-authority", "peer-authority"].map(|name| Files::of(&args.dir.dir, name)).to_vec()
             }
             Command::Node(args) => {
-                issuer::node(&args.dir.dir, args.id, &hosts(&args.hosts)?, (&args.days).into())?.to_vec()
+                let issue = if args.read_replica { issuer::read_replica } else { issuer::node };
+                issue(&args.dir.dir, args.id, &hosts(&args.hosts)?, (&args.days).into())?.to_vec()
             }
             Command::Client(args) => {
                 let grant = Grant { name: args.name, roles: args.roles, ledgers: args.ledgers };

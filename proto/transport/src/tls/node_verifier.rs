@@ -29,14 +29,26 @@ pub(super) enum ExpectedServer {
 #[derive(Debug, Clone)]
 pub(super) struct ExpectedNode {
     pub(super) cluster: String,
-    /// The node's id, or `None` if any node of the cluster is accepted.
-    pub(super) id: Option<u64>,
+    /// The node's identity, or `None` if any node of the cluster is accepted, even a read replica.
+    pub(super) identity: Option<Identity>,
+}
+
+impl ExpectedNode {
+    fn accepts(&self, shown: &Identity) -> bool {
+        match &self.identity {
+            Some(expected) => shown == expected,
+            None => {
+                matches!(shown, Identity::Node { .. } | Identity::Replica { .. }) && shown.cluster() == self.cluster
+            }
+        }
+    }
 }
 
 impl fmt::Display for ExpectedNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.id {
-            Some(id) => write!(f, "node {id} of cluster {}", self.cluster),
+        match &self.identity {
+            Some(Identity::Node { id, .. }) => write!(f, "node {id} of cluster {}", self.cluster),
+            Some(other) => write!(f, "{other}"),
             None => write!(f, "a node of cluster {}", self.cluster),
         }
     }
@@ -70,13 +82,8 @@ impl ServerCertVerifier for NodeVerifier {
         let algorithms = self.provider.signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.authority, intermediates, now, algorithms)?;
 
-        let ExpectedNode { cluster: expected_cluster, id: expected_id } = &self.expected;
         match certificate_info(end_entity).map_err(TlsError::General)?.identity {
-            Ok(Identity::Node { cluster, id })
-                if cluster == *expected_cluster && expected_id.is_none_or(|expected| expected == id) =>
-            {
-                Ok(ServerCertVerified::assertion())
-            }
+            Ok(shown) if self.expected.accepts(&shown) => Ok(ServerCertVerified::assertion()),
             Ok(other) => Err(rejected(format!("expected {}, but the certificate is of {other}", self.expected))),
             Err(malformed) => Err(rejected(malformed.to_string())),
         }

@@ -111,7 +111,7 @@ pub(super) async fn name(
 ) -> Handled {
     let merchant = number("merchant", &merchant)?;
     call.without_input()?;
-    let name = api.run(Function::Inquiry, api.vouchers.merchant_name(merchant)).await?;
+    let name = api.run(Function::Inquiry, api.inquirer.merchant_name(merchant)).await?;
     Ok(json_response(StatusCode::OK, json!({"merchant": merchant.to_string(), "name": name})))
 }
 
@@ -123,7 +123,7 @@ pub(super) async fn balance(
 ) -> Handled {
     let number = number("merchant", &merchant)?;
     let actor = call.without_input()?;
-    let found = api.run(Function::Inquiry, api.vouchers.merchant_balance(actor, number)).await?;
+    let found = api.run(Function::Inquiry, api.inquirer.merchant_balance(actor, number)).await?;
     let MerchantBalance { merchant, paper_cap_left, next_payout } = found.value;
     let unpaid = merchant.unpaid();
     let body = json!({
@@ -149,7 +149,7 @@ pub(super) async fn history(
     let merchant = number("merchant", &merchant)?;
     let (actor, query) = call.with_query::<HistoryQuery>()?;
     let limit = query.limit.unwrap_or(HISTORY_LIMIT_DEFAULT);
-    let found = api.run(Function::Inquiry, api.vouchers.merchant_history(actor, merchant, limit, query.before)).await?;
+    let found = api.run(Function::Inquiry, api.inquirer.merchant_history(actor, merchant, limit, query.before)).await?;
     Ok(history_response(&api, found))
 }
 

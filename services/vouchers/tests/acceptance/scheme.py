@@ -111,11 +111,11 @@ class Scheme(World):
         wait_for(f"the listeners of {words[0]}", is_listening)
         return process
 
-    def serve(self, **environment):
+    def serve(self, *options, **environment):
         public = ["--listen", "127.0.0.1:0", "--gateway-token-file", "gateway"]
         operator = ["--operator-listen", "127.0.0.1:0", "--operator-token-file", "operator"]
         words = ["serve", *self.options(), *public, *operator, "--bank", self.bank, "--notice-file", "notice.toml"]
-        return self.start(words, 2, **environment)
+        return self.start([*words, *options], 2, **environment)
 
     def request(self, address, route, body=None, headers=None):
         """Makes one attempt, on this thread's connection. Returns the HTTP status and the body."""

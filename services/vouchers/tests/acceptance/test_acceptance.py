@@ -150,6 +150,9 @@ class Outage(unittest.TestCase):
             for node in sorted(nodes(), key=lambda node: node["role"] != "Leader")[:2]:
                 os.kill(node["pid"], signal.SIGKILL)
             self.shows(scheme, "the loss of the quorum", ["down", "down", "ok", "down"])
+            # An instance stays ready without a quorum, and a new one becomes ready.
+            for instance in (scheme.instances[0], scheme.serve()):
+                wait_for("readiness", lambda at=instance.addresses[0]: scheme.request(at, "GET /readyz")[0] == 200)
 
             def check(note):
                 response = scheme.attempt("merchant:2", "POST /v1/notes/check", code=signed(note))
@@ -173,6 +176,7 @@ class Outage(unittest.TestCase):
             self.assertEqual([status[function] for function in FUNCTIONS], ["down"] * 4)
             self.assertEqual(status["notice"], dict(ko="복구 중입니다.", en="We are working on it."))
             self.assertEqual(scheme.request(scheme.instances[1].addresses[0], "GET /merchant")[0], 200)
+            self.assertEqual(scheme.request(scheme.instances[1].addresses[0], "GET /readyz")[0], 503)
             self.assertEqual(scheme.attempt("merchant:1", "GET /v1/merchants/1/balance", 1)["http"], 503)
             self.shows(scheme, "the loss of all nodes", ["down"] * 4)
 

@@ -22,7 +22,7 @@ const CPU_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the nodes are left alone, to see what they use by themselves.
 const IDLE: Duration = Duration::from_secs(2);
 
-/// As in ops/deploy/kubernetes/jangbu.yaml.
+/// As in ops/deploy/helm/templates/_node.tpl.
 const PROBES: [(&str, Duration, Duration); 2] = [
     ("/livez", Duration::from_secs(10), Duration::from_secs(5)),
     ("/readyz", Duration::from_secs(2), Duration::from_secs(3)),

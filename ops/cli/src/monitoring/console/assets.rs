@@ -69,6 +69,7 @@ const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "JangbuReplicaBehind" "JangbuReplicasDiffer" "JangbuRestarts" "JangbuSheddingOthers" "JangbuSheddingPayments"
     "JangbuIdFiltersFilling" "JangbuPublisherBehind" "JangbuSnapshotRefused" "JangbuTlogBehind" "JangbuUnknownOutcomes"
     "JangbuFraudBehind" "JangbuFraudBudgetUsedUp" "JangbuFraudFreezeOverdue"
+    "JangbuClusterLost" "JangbuControllerDown" "JangbuControllerProblem" "JangbuUpgradeStalled"
 };
 
 static ASSETS: LazyLock<BTreeMap<&str, Asset>> = LazyLock::new(|| {

@@ -45,6 +45,7 @@ pub const PAGES: &[(&str, &str)] = &[
     ("disk_filling", "JangbuDiskFilling"),
     ("log_time_ahead", "JangbuLogTimeAhead"),
     ("certificate_ends", "JangbuCertificateExpires"),
+    ("read_replica_away", "JangbuReplicaBehind"),
     ("backup_old", "JangbuBackupOld"),
     ("backup_never", "JangbuBackupOld"),
 ];
@@ -205,6 +206,9 @@ fn problems(view: &View, nodes: &[NodeSample], now_s: f64) -> Vec<Problem> {
         wrong.extend(node_problems(view, sample, now_s));
     }
     wrong.extend(backup_problem(nodes));
+    if !view.warnings.is_empty() {
+        wrong.push(Problem::new("read_replica_away", "", view.warnings.len()));
+    }
     wrong.sort_by_key(|problem| PAGES.iter().position(|(kind, _)| *kind == problem.kind));
     wrong
 }

@@ -45,7 +45,7 @@ const DISK_FREE_SHARE_MIN: f64 = 0.15;
 
 /// Draws the summary, the throughput chart, the table of nodes and the problems, from top to bottom.
 pub fn draw(frame: &mut Frame<'_>, view: &View, throughput: &[u64]) {
-    let problems = view.problems.iter().chain(&view.note).count() as u16;
+    let problems = view.problems.iter().chain(&view.warnings).chain(&view.note).count() as u16;
     let [head, chart, nodes, troubles, keys] = Layout::vertical([
         Constraint::Length(2),
         Constraint::Length(5),
@@ -65,8 +65,13 @@ pub fn draw(frame: &mut Frame<'_>, view: &View, throughput: &[u64]) {
     let rows =
         view.nodes.iter().map(|row| TableRow::new(cells(row).map(|(text, style)| Cell::from(text).style(style))));
     frame.render_widget(Table::new(rows, widths).header(heading), nodes);
-    let lines: Vec<Line<'_>> =
-        view.problems.iter().chain(&view.note).map(|problem| Line::styled(format!("- {problem}"), BAD)).collect();
+    let lines: Vec<Line<'_>> = view
+        .problems
+        .iter()
+        .chain(&view.warnings)
+        .chain(&view.note)
+        .map(|problem| Line::styled(format!("- {problem}"), BAD))
+        .collect();
     frame.render_widget(ratatui::widgets::Paragraph::new(lines), troubles);
     frame.render_widget(Line::from("q: quit").dim(), keys);
 }
@@ -77,7 +82,7 @@ pub fn text(view: &View) -> String {
     let rows = view.nodes.iter().map(|row| cells(row).map(|(text, _)| text));
     let mut lines = vec![plain(cluster_summary(view)), plain(traffic(view)), String::new()];
     lines.push(output::table(&COLUMNS.map(|(name, _)| name), rows));
-    lines.extend(view.problems.iter().chain(&view.note).map(|problem| format!("- {problem}")));
+    lines.extend(view.problems.iter().chain(&view.warnings).chain(&view.note).map(|problem| format!("- {problem}")));
     lines.join("\n")
 }
 

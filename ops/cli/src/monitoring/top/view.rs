@@ -41,6 +41,8 @@ pub struct View {
     /// A remark about an unusual condition that needs no action.
     pub note: Option<String>,
     pub problems: Vec<String>,
+    /// The read replicas that are silent or behind.
+    pub warnings: Vec<String>,
     pub nodes: Vec<Row>,
 }
 
@@ -115,6 +117,7 @@ impl View {
             replicas: replicas(&statuses),
             note: health.log_time_note(),
             problems: health.problems,
+            warnings: health.warnings,
             nodes,
         }
     }

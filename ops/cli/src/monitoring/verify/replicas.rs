@@ -64,6 +64,9 @@ pub async fn ask(global: &Global) -> Result<Replicas, Failure> {
     for _ in 0..ATTEMPTS_MAX {
         let nodes = nodes::ask_all(global).await?;
         nodes::check_any_answer(&nodes)?;
+        for warning in nodes::read_replica_warnings(&nodes) {
+            output::note(format!("warning: {warning}"));
+        }
         let applied = highest_applied_index(&nodes);
         // Without traffic no later index is ever reached, so the first attempt uses the current one.
         let attempt = recount_at(global, &nodes, applied + lead).await?;

@@ -17,6 +17,7 @@ use jangbu_proto::{
 use jangbu_raft_store::control::backup_of;
 use jangbu_shared::{
     failure::{Failure, Kind},
+    operator::Operator,
     text,
 };
 use prost::Message as _;
@@ -24,7 +25,7 @@ use serde::Serialize;
 
 use super::catalog::Catalog;
 use crate::{
-    common::{connection::Global, nodes, operator::Operator},
+    common::{connection::Global, nodes},
     recovery::recover,
 };
 

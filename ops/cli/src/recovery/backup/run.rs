@@ -36,6 +36,7 @@ use jangbu_shared::{
     clock::now_ns,
     failure::{Failure, Kind},
     interruption::{self, Shutdown},
+    operator,
     output::{self, Output},
     progress, text,
 };
@@ -50,7 +51,7 @@ use super::{
     recorded_end::{Newest, is_abandoned, recovered_after_full, recovered_since},
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
-use crate::common::{connection::Global, operator};
+use crate::common::connection::Global;
 
 /// A segment is stored when it has this size, before `--every` is over.
 const SEGMENT_BYTES: usize = 8 << 20;

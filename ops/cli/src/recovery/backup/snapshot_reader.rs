@@ -7,6 +7,7 @@ use jangbu_raft_store::manifest::FileInfo;
 use jangbu_shared::{
     credentials,
     failure::{Failure, Kind},
+    operator::{self, Operator},
 };
 use jangbu_transport::RateLimiter;
 use tokio::{
@@ -19,7 +20,6 @@ use tonic::Streaming;
 use crate::common::{
     connection::Global,
     nodes::{self, NodeStatus},
-    operator::{self, Operator},
 };
 
 /// The longest wait for the next part of a file.

@@ -13,6 +13,8 @@ use jangbu_proto::{cluster::v1::VerifyReply, entry::NodeInfo};
 use jangbu_shared::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
+    issuer::{self, Files},
+    operator::Operator,
     output,
     temporary_directory::TemporaryDirectory,
     text,
@@ -27,9 +29,7 @@ use super::{
 use crate::{
     common::{
         connection::Global,
-        issuer::{self, Files},
         local_cluster::free_ports,
-        operator::Operator,
         private_directory,
         process::{self, Lifetime},
     },

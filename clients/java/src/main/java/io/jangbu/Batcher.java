@@ -67,13 +67,15 @@ final class Batcher {
     /** The paused requests whose pause is over, and which wait for a connection. */
     private final Set<Batch> due = new LinkedHashSet<>();
     private final List<Node> nodes;
+    private final ReadEndpoints readEndpoints;
     private final Settings settings;
     final Reads reads;
     private long callCount;
     private boolean isClosed;
 
-    Batcher(List<Node> nodes, Settings settings) {
+    Batcher(List<Node> nodes, ReadEndpoints readEndpoints, Settings settings) {
         this.nodes = nodes;
+        this.readEndpoints = readEndpoints;
         this.settings = settings;
         reads = new Reads(settings.read());
     }
@@ -166,6 +168,7 @@ final class Batcher {
             }
         }
         nodes.forEach(Node::close);
+        readEndpoints.close();
     }
 
     /** Starts requests while the bounds allow it: first the retries that are due, then for the oldest call. */
@@ -242,7 +245,7 @@ final class Batcher {
 
     private void start(List<Call<?, ?>> calls) {
         boolean isShared = calls.size() > 1;
-        Batch batch = new Batch(calls, new Retries(nodes, settings.attemptTimeout(), isShared), this);
+        Batch batch = new Batch(calls, new Retries(nodes, readEndpoints, settings.attemptTimeout(), isShared), this);
         batch.lane().started.add(batch);
         if (execute(batch)) {
             // The request's thread runs already, but it can't proceed while this thread holds the lock.

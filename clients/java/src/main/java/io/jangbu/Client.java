@@ -3,6 +3,7 @@ package io.jangbu;
 import io.jangbu.JangbuException.InvalidRequest;
 import io.jangbu.JangbuException.Refused;
 import io.jangbu.JangbuException.Unavailable;
+import io.jangbu.Node.Role;
 import java.math.BigInteger;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -44,7 +45,9 @@ public final class Client implements AutoCloseable {
 
     public static final class Builder {
         private final List<String> nodes;
+        private List<String> readEndpoints = List.of();
         private String token;
+        private String readToken;
         private Path ca;
         private Path certificate;
         private Path key;
@@ -61,12 +64,28 @@ public final class Client implements AutoCloseable {
             this.nodes = nodes;
         }
 
-        public Builder token(String token) {
-            if (token != null && !token.strip().matches("[!-~]*")) {
-                throw new InvalidRequest("token", "has characters that no token has");
-            }
-            this.token = token == null ? null : token.strip(); // a token's file ends with a newline
+        /** Sets the addresses of read replicas. A read goes there first, and after any failure to the other nodes. */
+        public Builder readEndpoints(String... addresses) {
+            readEndpoints = List.of(addresses);
             return this;
+        }
+
+        public Builder token(String token) {
+            this.token = checkedToken("token", token);
+            return this;
+        }
+
+        /** Sets a reader's token for the read endpoints, which never get the client's own token. */
+        public Builder readToken(String token) {
+            readToken = checkedToken("readToken", token);
+            return this;
+        }
+
+        private static String checkedToken(String setting, String token) {
+            if (token != null && !token.strip().matches("[!-~]*")) {
+                throw new InvalidRequest(setting, "has characters that no token has");
+            }
+            return token == null ? null : token.strip(); // a token's file ends with a newline
         }
 
         /** Sets the cluster's own authority, a PEM file. */
@@ -139,16 +158,33 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
+        /** Checks that a client with read endpoints has either two different tokens, or none. */
+        private void checkReadToken() {
+            if (token != null && (readToken == null || readToken.isEmpty() || readToken.equals(token))) {
+                throw new InvalidRequest("readToken", "must be a separate token with only the role reader, "
+                        + "because a read replica could replay the client's own token at a voter");
+            }
+            if (readToken != null && token == null) {
+                throw new InvalidRequest("readToken", "is only for a client that has a token of its own");
+            }
+        }
+
         public Client build() {
             if (nodes.isEmpty()) {
                 throw new InvalidRequest("nodes", "is empty");
             }
+            if (!readEndpoints.isEmpty()) {
+                checkReadToken();
+            }
             SSLContext tls = Tls.context(ca, certificate, key);
             ClusterId cluster = new ClusterId(clusterId);
-            List<Node> members =
-                    nodes.stream().map(address -> new Node(address, tls, attemptTimeout, token, cluster)).toList();
+            ReadEndpoints replicas = new ReadEndpoints(readEndpoints, cluster,
+                    address -> new Node(Role.READ_REPLICA, address, tls, attemptTimeout, readToken, cluster));
+            List<Node> voters = nodes.stream()
+                    .map(address -> new Node(Role.VOTER, address, tls, attemptTimeout, token, cluster))
+                    .toList();
             Settings settings = new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax);
-            return new Client(new Batcher(members, settings), new IdGenerator(), timeout);
+            return new Client(new Batcher(voters, replicas, settings), new IdGenerator(), timeout);
         }
     }
 

@@ -14,21 +14,25 @@ import javax.net.ssl.SSLContext;
 final class Connections {
     private final SSLContext tls;
     private final Duration attemptTimeout;
-    /** The pool for new requests, or {@code null} if it was discarded and no request has come since. */
+    /** The pool for new requests, or {@code null} until a request needs one. */
     private Pool current;
     private boolean isClosed;
 
     Connections(SSLContext tls, Duration attemptTimeout) {
         this.tls = tls;
         this.attemptTimeout = attemptTimeout;
-        current = new Pool(tls, attemptTimeout);
+    }
+
+    /** Makes the pool and its thread now, so that the next request needn't. Opens no connection. */
+    synchronized void prepare() {
+        if (current == null) {
+            current = new Pool(tls, attemptTimeout);
+        }
     }
 
     /** Returns the pool for one request. The caller must {@link #release} it. */
     synchronized Pool acquire() {
-        if (current == null) {
-            current = new Pool(tls, attemptTimeout);
-        }
+        prepare();
         current.requestCount++;
         return current;
     }

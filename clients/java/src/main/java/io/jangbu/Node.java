@@ -35,28 +35,36 @@ final class Node {
     private static final String TOO_LARGE_FOR_PROXY =
             "is too large for a proxy (HTTP 413): send smaller requests with the same ids, or raise the proxy's limit";
 
-    private final URI uri;
+    enum Role { VOTER, READ_REPLICA }
+
+    final URI uri;
+    private final Role role;
     private final Connections connections;
     private final String token;
     private final ClusterId clusterId;
     /** Other nodes are preferred until this time of {@link Threads#now}. It is 0 while the node works. */
     volatile double avoidedUntil;
 
-    Node(String address, SSLContext tls, Duration attemptTimeout, String token, ClusterId clusterId) {
-        uri = parse(address);
+    Node(Role role, String address, SSLContext tls, Duration attemptTimeout, String token, ClusterId clusterId) {
+        this.role = role;
+        uri = parse(role == Role.VOTER ? "nodes" : "readEndpoints", address);
         this.token = token;
         this.clusterId = clusterId;
         if (token != null && uri.getScheme().equals("http")) {
-            throw new InvalidRequest("token", "would be sent in plain text: use https");
+            String setting = role == Role.VOTER ? "token" : "readToken";
+            throw new InvalidRequest(setting, "would be sent in plain text: use https");
         }
         connections = new Connections(tls, attemptTimeout);
+        if (role == Role.VOTER) {
+            connections.prepare();
+        }
     }
 
     void close() {
         connections.close();
     }
 
-    private static URI parse(String address) {
+    private static URI parse(String setting, String address) {
         String text = address.contains("://") ? address : "https://" + address;
         String message = "\"" + address + "\" must be host:port or https://host:port (listen.api of a node)";
         try {
@@ -67,7 +75,7 @@ final class Node {
         } catch (URISyntaxException error) {
             message += ": " + error.getReason();
         }
-        throw new InvalidRequest("nodes", message);
+        throw new InvalidRequest(setting, message);
     }
 
     /**
@@ -92,6 +100,9 @@ final class Node {
                 throw failed;
             } catch (WrongCluster refused) {
                 batch.unseal();
+                if (role == Role.READ_REPLICA) {
+                    throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
+                }
                 clusterId.learn(refused.clusterId);
                 // This holds at most once, because the id is known from now on.
                 boolean isLearned =

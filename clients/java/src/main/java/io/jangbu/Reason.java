@@ -15,6 +15,7 @@ final class Reason {
     static final String NOT_READY = "NOT_READY";
     static final String SHUTTING_DOWN = "SHUTTING_DOWN";
     static final String FENCED = "FENCED";
+    static final String READ_REPLICA = "READ_REPLICA";
     static final String NOT_PROPOSED = "NOT_PROPOSED";
     static final String OUTCOME_UNKNOWN = "OUTCOME_UNKNOWN";
     static final String WRONG_CLUSTER = "WRONG_CLUSTER";

@@ -36,6 +36,7 @@ final class Retries {
     private static final double AVOIDED_FOR_MS = 5_000;
 
     private final List<Node> nodes;
+    private final ReadEndpoints readEndpoints;
     private final Duration attemptTimeout;
     /** Whether the request carries several calls. */
     private final boolean isShared;
@@ -58,8 +59,9 @@ final class Retries {
     /** No retry starts after this time of {@link Threads#now}: without time for a response, it could only add doubt. */
     double retriesEndAt;
 
-    Retries(List<Node> nodes, Duration attemptTimeout, boolean isShared) {
+    Retries(List<Node> nodes, ReadEndpoints readEndpoints, Duration attemptTimeout, boolean isShared) {
         this.nodes = nodes;
+        this.readEndpoints = readEndpoints;
         this.attemptTimeout = attemptTimeout;
         this.isShared = isShared;
     }
@@ -76,6 +78,11 @@ final class Retries {
         // With less time than this, because the call waited in the queue, silence isn't the node's fault.
         double fairLimit = Math.min(attemptTimeout.toMillis(), timeout.toMillis()) / 2.0;
         if (node == null) {
+            // An attempt at a read endpoint doesn't count, and its error is never reported.
+            List<?> fromReplica = readEndpoints.tryRead(request, batch, endsAt, abandoned);
+            if (fromReplica != null) {
+                return fromReplica;
+            }
             node = pick();
         }
         isRetryPlanned = false;

@@ -297,6 +297,14 @@ final class ClientTest {
         }
     }
 
+    public void readEndpointsNeedASeparateToken() throws Exception {
+        for (String readToken : new String[] {null, "", "w"}) {
+            Client.Builder builder = Client.builder("a:1").readEndpoints("b:1").token("w").readToken(readToken);
+            Throwable error = error(CompletableFuture.runAsync(builder::build));
+            assert error instanceof InvalidRequest invalid && invalid.field().equals("readToken") : error;
+        }
+    }
+
     public void aMalformedClusterIdIsRefused() throws Exception {
         for (String id : List.of("unknown", "A1".repeat(16), "a1".repeat(16) + "\n")) {
             Throwable error = error(CompletableFuture.runAsync(() -> Client.builder("a:1").clusterId(id)));

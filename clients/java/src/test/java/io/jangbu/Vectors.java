@@ -53,7 +53,9 @@ final class Vectors {
                 case "timeout_ms" -> builder.timeout(Duration.ofMillis(((Number) value).longValue()));
                 case "attempt_timeout_ms" -> builder.attemptTimeout(Duration.ofMillis(((Number) value).longValue()));
                 case "token" -> builder.token((String) value);
+                case "read_token" -> builder.readToken((String) value);
                 case "cluster_id" -> builder.clusterId((String) value);
+                case "read_endpoints" -> builder.readEndpoints(((List<String>) value).toArray(String[]::new));
                 case "read" -> builder.read((String) value);
                 case "ca" -> builder.ca(Path.of((String) value));
                 case "certificate" ->

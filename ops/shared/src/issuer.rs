@@ -8,18 +8,19 @@ use std::{
 };
 
 use jangbu_proto::identity::{Grant, Identity, Ledgers};
-use jangbu_shared::{
-    atomic_file::{self, FileSet},
-    failure::{During as _, Failure, Kind},
-};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, SanType, SignatureAlgorithm,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData as _, SanType, SignatureAlgorithm, SubjectPublicKeyInfo,
 };
 use time::{Duration, OffsetDateTime};
 use x509_parser::{
     pem::{Pem, parse_x509_pem},
     prelude::{GeneralName, ParsedExtension, X509Certificate},
+};
+
+use crate::{
+    atomic_file::{self, FileSet},
+    failure::{During as _, Failure, Kind},
 };
 
 /// How long before its creation a certificate becomes valid, so that a machine whose clock is late accepts it.
@@ -92,9 +93,31 @@ impl Files {
 }
 
 /// A certificate and its key, as text (PEM).
-struct PemPair {
-    certificate: String,
-    key: String,
+pub struct PemPair {
+    pub certificate: String,
+    pub key: String,
+}
+
+/// A new key pair, as text (PEM).
+pub struct NewKey {
+    pub private: String,
+    pub public: String,
+}
+
+impl NewKey {
+    pub fn generate() -> Result<NewKey, Failure> {
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
+        Ok(NewKey { private: key.serialize_pem(), public: key.public_key_pem() })
+    }
+}
+
+/// What a certificate says about its holder.
+pub struct Subject<'a> {
+    pub common_name: &'a str,
+    /// A certificate with an identity can be shown by a TLS client.
+    pub identity: Option<&'a Identity>,
+    /// The names and addresses at which the holder is a TLS server.
+    pub hosts: &'a [String],
 }
 
 /// Creates the files of one command, all or none: a key without its certificate would block the next attempt.
@@ -147,31 +170,47 @@ pub fn authorities(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> 
     let clients = Files::client_authority(dir);
     let peers = Files::peer_authority(dir);
     let installation = Installation::begin(dir, "authorities", &[&clients, &peers], false)?;
-    let make = |signs: &str| {
-        let mut params = params(&format!("{cluster} authority for {signs}"), cluster, days);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
-        let certificate = params.self_signed(&key).map_err(not_issued)?;
-        Ok::<_, Failure>(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
-    };
+    let make = |signs: &str| Authority::generate(cluster, signs, days);
     installation.put(&[(&clients, make("clients")?), (&peers, make("nodes")?)])
 }
 
 /// Issues the certificates that a node shows to peers and to clients.
 pub fn node(dir: &Path, id: u64, hosts: &[String], validity: Validity) -> Result<[Files; 2], Failure> {
+    member(dir, id, hosts, validity, |cluster| Identity::Node { cluster, id })
+}
+
+/// Issues the certificates that a read replica shows to peers and to clients.
+pub fn read_replica(dir: &Path, id: u64, hosts: &[String], validity: Validity) -> Result<[Files; 2], Failure> {
+    member(dir, id, hosts, validity, |cluster| Identity::Replica { cluster, id })
+}
+
+/// Fails if a renewal would give a read replica the rights of a voter.
+fn refuse_to_promote(files: &Files, new: &Identity) -> Result<(), Failure> {
+    let pem = atomic_file::read(&files.certificate).unwrap_or_default();
+    let old: Option<Identity> = read(&pem).ok().and_then(|old| old.identity.parse().ok());
+    if let (Some(Identity::Replica { id, .. }), Identity::Node { .. }) = (old, new) {
+        return Err(Failure::new(Kind::Conflict, format!("node {id} is a read replica")).advise("add --read-replica"));
+    }
+    Ok(())
+}
+
+fn member(
+    dir: &Path,
+    id: u64,
+    hosts: &[String],
+    validity: Validity,
+    identity_in: impl FnOnce(String) -> Identity,
+) -> Result<[Files; 2], Failure> {
     let peers = Authority::open(Files::peer_authority(dir))?;
     let clients = Authority::open(Files::client_authority(dir))?;
     let to_peers = Files::node_to_peers(dir, id);
     let to_clients = Files::node_to_clients(dir, id);
+    let identity = identity_in(peers.cluster.clone());
+    refuse_to_promote(&to_peers, &identity)?;
     let installation = Installation::begin(dir, &format!("node-{id}"), &[&to_peers, &to_clients], validity.renew)?;
-    let identity = Identity::Node { cluster: peers.cluster.clone(), id };
-    let server_and_client = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    let names = hosts.iter().map(|host| host_name(host)).collect::<Result<Vec<_>, _>>()?;
-    let name = format!("node {id}");
-    let shown_to_peers =
-        peers.sign(&name, [vec![uri(&identity)?], names.clone()].concat(), &server_and_client, validity)?;
-    let shown_to_clients = clients.sign(&name, names, &[ExtendedKeyUsagePurpose::ServerAuth], validity)?;
+    let common_name = &format!("node {id}");
+    let shown_to_peers = peers.issue(&Subject { common_name, identity: Some(&identity), hosts }, validity)?;
+    let shown_to_clients = clients.issue(&Subject { common_name, identity: None, hosts }, validity)?;
     installation.put(&[(&to_peers, shown_to_peers), (&to_clients, shown_to_clients)])?;
     Ok([to_peers, to_clients])
 }
@@ -189,31 +228,44 @@ pub fn client(dir: &Path, grant: Grant, validity: Validity) -> Result<Files, Fai
     let name = grant.name.clone();
     let installation = Installation::begin(dir, &format!("client-{name}"), &[&files], validity.renew)?;
     let identity = Identity::Client { cluster: authority.cluster.clone(), grant: Arc::new(grant) };
-    let shown = authority.sign(&name, vec![uri(&identity)?], &[ExtendedKeyUsagePurpose::ClientAuth], validity)?;
+    let shown = authority.issue(&Subject { common_name: &name, identity: Some(&identity), hosts: &[] }, validity)?;
     installation.put(&[(&files, shown)])?;
     Ok(files)
 }
 
 /// A certificate authority with its key, ready to sign.
-struct Authority {
-    cluster: String,
+pub struct Authority {
+    pub cluster: String,
+    pub expires_at_s: i64,
     issuer: Issuer<'static, KeyPair>,
-    expires_at_s: i64,
 }
 
 impl Authority {
-    /// Reads an authority's key and the certificate of that key, whose organization is the cluster's name.
+    /// Generates the key and the certificate of a new authority. `signs` says for whom it is: "clients" or "nodes".
+    pub fn generate(cluster: &str, signs: &str, days: u32) -> Result<PemPair, Failure> {
+        let mut params = params(&format!("{cluster} authority for {signs}"), cluster, Duration::days(days.into()));
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
+        let certificate = params.self_signed(&key).map_err(not_issued)?;
+        Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
+    }
+
     fn open(files: Files) -> Result<Authority, Failure> {
         let read = |path: &Path| {
             fs::read_to_string(path).map_err(|error| {
                 Failure::unreadable(path, &error).advise("create the authorities first: jangbu cert authority")
             })
         };
-        let certificate = read(&files.certificate)?;
-        let key = read(&files.key)?;
+        Authority::parse(&read(&files.certificate)?, &read(&files.key)?, &files)
+    }
+
+    /// Parses an authority's key and the certificate of that key, whose organization is the cluster's name. Errors name
+    /// the `files`.
+    pub fn parse(certificate: &str, key: &str, files: &Files) -> Result<Authority, Failure> {
         let invalid = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
         let key =
-            KeyPair::from_pem(&key).map_err(|error| Failure::usage(format!("{}: {error}", files.key.display())))?;
+            KeyPair::from_pem(key).map_err(|error| Failure::usage(format!("{}: {error}", files.key.display())))?;
         // The file has two certificates while an authority is replaced.
         let has_key = |pem: &Pem| {
             pem.parse_x509().is_ok_and(|parsed| parsed.public_key().subject_public_key.data == key.public_key_raw())
@@ -229,36 +281,46 @@ impl Authority {
         Ok(Authority { cluster: cluster.to_owned(), issuer, expires_at_s: parsed.validity().not_after.timestamp() })
     }
 
-    /// Generates a key and signs its certificate, with the common name `name` and the alternative names `names`. Fails
-    /// if the certificate would outlive the authority.
-    fn sign(
-        &self,
-        name: &str,
-        names: Vec<SanType>,
-        usages: &[ExtendedKeyUsagePurpose],
-        validity: Validity,
-    ) -> Result<PemPair, Failure> {
-        let mut params = params(name, &self.cluster, validity.days);
-        if params.not_after.unix_timestamp() > self.expires_at_s {
+    /// Generates a key and signs its certificate. Fails if the certificate would outlive the authority.
+    fn issue(&self, subject: &Subject, validity: Validity) -> Result<PemPair, Failure> {
+        let lifetime_s = i64::from(validity.days) * 86_400;
+        if OffsetDateTime::now_utc().unix_timestamp() + lifetime_s > self.expires_at_s {
             let days_left = (self.expires_at_s - OffsetDateTime::now_utc().unix_timestamp()) / 86_400;
             return Err(Failure::usage(format!("the authority itself expires in {days_left} days"))
                 .advise(format!("use a shorter time, as --days {}, or create a new authority", days_left.max(0))));
         }
-        params.subject_alt_names = names;
+        let key = NewKey::generate()?;
+        Ok(PemPair { certificate: self.sign(subject, &key.public, lifetime_s)?, key: key.private })
+    }
+
+    /// Signs a certificate for a public key (PEM), which must be of the kind that [`NewKey`] generates.
+    pub fn sign(&self, subject: &Subject, public_key: &str, lifetime_s: i64) -> Result<String, Failure> {
+        let public_key = SubjectPublicKeyInfo::from_pem(public_key).map_err(not_issued)?;
+        if public_key.algorithm() != KEY_ALGORITHM {
+            return Err(Failure::usage("the public key isn't of the curve P-256"));
+        }
+        let mut params = params(subject.common_name, &self.cluster, Duration::seconds(lifetime_s));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = usages.to_vec();
         params.use_authority_key_identifier_extension = true;
-        let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(not_issued)?;
-        Ok(PemPair { certificate: certificate.pem(), key: key.serialize_pem() })
+        if !matches!(subject.identity, Some(Identity::Client { .. })) {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        if let Some(identity) = subject.identity {
+            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+            params.subject_alt_names.push(uri(identity)?);
+        }
+        for host in subject.hosts {
+            params.subject_alt_names.push(host_name(host)?);
+        }
+        Ok(params.signed_by(&public_key, &self.issuer).map_err(not_issued)?.pem())
     }
 }
 
-fn params(name: &str, cluster: &str, days: u32) -> CertificateParams {
+fn params(name: &str, cluster: &str, lifetime: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     let now = OffsetDateTime::now_utc();
     params.not_before = now - BACKDATED;
-    params.not_after = now + Duration::days(days.into());
+    params.not_after = now + lifetime;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     params.distinguished_name.push(DnType::OrganizationName, cluster);

@@ -2,7 +2,7 @@
 //!
 //! Unlike the ledger's client, which falls back to any node that answers, it addresses one node.
 //!
-//! Not here: which nodes there are (`nodes.rs`).
+//! Not here: which nodes there are (`ops/cli/src/common/nodes.rs`).
 
 use std::{error::Error as _, iter, time::Duration};
 
@@ -13,14 +13,15 @@ use jangbu_proto::{
     cluster_id::{self, ClusterId},
     reason,
 };
-use jangbu_shared::{
+use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
+use tonic::{Code, ConnectError, Request, Status, Streaming};
+use tonic_types::StatusExt as _;
+
+use crate::{
     credentials::{self, SharedTransport},
     failure::{Failure, Kind},
     interruption, text,
 };
-use jangbu_transport::{Channel, HandshakeRefused, Http2Settings};
-use tonic::{Code, ConnectError, Request, Status, Streaming};
-use tonic_types::StatusExt as _;
 
 /// The size limit of a reply. It is enough for the list of all tokens, and a page of the largest audit records.
 const REPLY_BYTES_MAX: usize = 32 << 20;

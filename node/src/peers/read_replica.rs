@@ -1,0 +1,61 @@
+//! Checks a read replica's responses to entries and heartbeats before openraft sees them.
+//!
+//! openraft trusts every member. A higher vote in a response deposes the leader, and a log id that the request didn't
+//! name can make the leader panic. A read replica's key must allow neither.
+//!
+//! Invariants
+//! * A read replica can only accept a request, or report that it lacks the request's preceding entry. It can't take
+//!   back an acknowledgement.
+//! * Ignoring its vote is safe: it is in no quorum, so a deposed leader learns of its successor from the voters.
+//!
+//! Not here: the calls that a read replica may make (`api/authentication.rs`), its snapshots (`snapshot_sender.rs`).
+
+use jangbu_raft_store::{LogId, TypeConfig};
+use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
+
+/// The two log ids that a response to a request may name.
+#[derive(Debug, Clone, Copy)]
+pub struct SentRange {
+    /// The entry before the request's entries.
+    previous: Option<LogId>,
+    /// The request's last entry. Without entries, it equals `previous`.
+    last: Option<LogId>,
+}
+
+impl SentRange {
+    pub fn of(request: &AppendEntriesRequest<TypeConfig>) -> Self {
+        let last_entry = request.entries.last().map(|entry| entry.log_id);
+        Self { previous: request.prev_log_id, last: last_entry.or(request.prev_log_id) }
+    }
+
+    /// Returns whether openraft may see this response of a read replica, which has `acknowledged` an entry before.
+    pub fn allows(&self, response: &AppendResult<TypeConfig>, acknowledged: Option<LogId>) -> bool {
+        match response {
+            Ok(matched) => *matched == self.last,
+            Err(AppendError::Conflict { log_id, .. }) => Some(*log_id) == self.previous && self.previous > acknowledged,
+            Err(AppendError::HigherVote(_)) => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use jangbu_raft_store::{Vote, log_id};
+
+    use super::*;
+
+    #[test]
+    fn a_response_must_fit_its_request() {
+        let entry = |index| Some(log_id(1, 1, index));
+        let conflict = |index| Err(AppendError::Conflict { log_id: log_id(1, 1, index), hint: None });
+        let sent = SentRange { previous: entry(7), last: entry(9) };
+        assert!(sent.allows(&Ok(entry(9)), entry(7)));
+        assert!(sent.allows(&conflict(7), entry(6)));
+
+        assert!(!sent.allows(&Ok(entry(10)), None), "entry 10 wasn't sent");
+        assert!(!sent.allows(&conflict(3), None), "entry 3 wasn't named");
+        assert!(!sent.allows(&conflict(7), entry(7)), "entry 7 was acknowledged");
+        assert!(!sent.allows(&Err(AppendError::HigherVote(Vote::new(9, 2))), None));
+        assert!(!SentRange { previous: None, last: None }.allows(&conflict(0), None));
+    }
+}

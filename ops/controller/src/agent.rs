@@ -1,0 +1,254 @@
+//! The commands in a node's pod: `enroll` before the node starts, and `renew` beside it.
+//!
+//! ```text
+//! VOLUME/data/                               the node's data directory
+//! VOLUME/identity/volume-id                  tells a repeated request from that of a new volume
+//!                 client.pem, peer.pem       a port's key and certificate, in one file so that both change at once
+//!                 client-authority.crt, peer-authority.crt
+//!                 enrolled.json              the controller's last reply
+//!                 restore.json               the command that restored the data directory, if any
+//!                 node.toml                  the node's configuration, written at each start of the pod
+//! ```
+//!
+//! Invariants
+//! * `enrolled.json` is written after the certificates, and the node never starts without it.
+//! * With `enrolled.json`, `enroll` doesn't call the controller, even if the certificates have expired. The node then
+//!   starts, and serves as soon as `renew` has replaced them.
+
+use std::{
+    fs::{self, File},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use http::Method;
+use jangbu_shared::{Failure, atomic_file, failure::During as _, issuer::NewKey, small_file};
+use serde::de::DeserializeOwned;
+use serde_json::json;
+use tokio::{process::Command, time::sleep};
+use toml::{Table, Value};
+
+use crate::{
+    PodOptions,
+    enrollment::{self, Assignment, Contents, EnrollReply, EnrollRequest, Enrolled},
+    https::{self, Https},
+};
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+const VOLUME_ID_FILE: &str = "volume-id";
+const ENROLLED_FILE: &str = "enrolled.json";
+const RESTORE_FILE: &str = "restore.json";
+
+pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &[String]) -> Result<(), Failure> {
+    let parsed = small_file::read(settings)?.parse::<Table>();
+    let settings = parsed.map_err(|error| Failure::usage(format!("{}: {error}", settings.display())))?;
+    let volume = Volume::open(&pod.volume)?;
+    loop {
+        if let Some(enrolled) = volume.read(ENROLLED_FILE)? {
+            return volume.configure_node(settings, &enrolled);
+        }
+        volume.check_restored_by(restore_command)?;
+        if let EnrollReply::Restore(assignment) = request_until_admitted(pod, &volume).await {
+            volume.write(RESTORE_FILE, &json!(restore_command).to_string())?;
+            restore(restore_command, &volume.data, &assignment).await?;
+        }
+    }
+}
+
+pub(crate) async fn renew(pod: &PodOptions) -> Result<(), Failure> {
+    let volume = Volume::open(&pod.volume)?;
+    loop {
+        let EnrollReply::Enrolled(enrolled) = request_until_admitted(pod, &volume).await else {
+            return Err(Failure::usage("the volume has no identity").advise("run `jangbu-controller enroll` first"));
+        };
+        sleep(Duration::from_secs(enrolled.renew_after_s)).await;
+    }
+}
+
+/// Blocks until the controller admits this pod, and logs each new reason why it doesn't.
+async fn request_until_admitted(pod: &PodOptions, volume: &Volume) -> EnrollReply {
+    let mut last_message = String::new();
+    loop {
+        match request(pod, volume).await {
+            Ok(reply) => return reply,
+            Err(failure) if failure.message == last_message => {}
+            Err(failure) => {
+                tracing::warn!("waiting for certificates: {failure}");
+                last_message = failure.message;
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Asks for the certificates of a new key, and stores them.
+async fn request(pod: &PodOptions, volume: &Volume) -> Result<EnrollReply, Failure> {
+    let key = NewKey::generate()?;
+    let contents = volume.contents()?;
+    let request = EnrollRequest { volume_id: volume.id()?, contents, public_key: key.public };
+    let controller = Https::new(&pod.controller, &pod.ca, &pod.token_file)?;
+    let response = controller.call(Method::POST, enrollment::PATH, Some(&json!(request))).await?;
+    let reply = https::parse(enrollment::PATH, &response)?;
+    if let EnrollReply::Enrolled(enrolled) = &reply {
+        let node_id = enrolled.assignment.node_id;
+        if let Contents::Node { id } = contents
+            && id != node_id
+        {
+            return Err(Failure::general(format!("this is node {id}, but the controller takes it for node {node_id}")));
+        }
+        volume.install(enrolled, &key.private)?;
+        tracing::info!(node_id, "stored new certificates");
+    }
+    Ok(reply)
+}
+
+/// Runs the command that restores a backup. It creates the data directory only when that is complete.
+async fn restore(command: &[String], data: &Path, assignment: &Assignment) -> Result<(), Failure> {
+    let Some((program, arguments)) = command.split_first() else {
+        return Err(Failure::usage("the controller asks for a restore, and no command for it follows `--`"));
+    };
+    let status = Command::new(program)
+        .args(arguments)
+        .arg("--into")
+        .arg(data)
+        .args(["--node-id", &assignment.node_id.to_string()])
+        .args(["--peer-address", &assignment.peer_address])
+        .args(["--client-address", &assignment.client_address])
+        .args(["--data-center", &assignment.data_center])
+        .kill_on_drop(true)
+        .status()
+        .await
+        .during(|| program.clone())?;
+    if !status.success() {
+        return Err(Failure::general(format!("the restore has failed ({status})")));
+    }
+    Ok(())
+}
+
+/// The two directories on a node's volume.
+struct Volume {
+    identity: PathBuf,
+    data: PathBuf,
+}
+
+impl Volume {
+    fn open(root: &Path) -> Result<Volume, Failure> {
+        let identity = root.join("identity");
+        fs::create_dir_all(&identity).during(|| identity.display().to_string())?;
+        File::open(root).and_then(|root| root.sync_all()).during(|| root.display().to_string())?;
+        Ok(Volume { identity, data: root.join("data") })
+    }
+
+    fn id(&self) -> Result<u64, Failure> {
+        if let Some(id) = self.read(VOLUME_ID_FILE)? {
+            return Ok(id);
+        }
+        let id: u64 = rand::random();
+        self.write(VOLUME_ID_FILE, &id.to_string())?;
+        Ok(id)
+    }
+
+    fn contents(&self) -> Result<Contents, Failure> {
+        Ok(match self.read::<Enrolled>(ENROLLED_FILE)? {
+            Some(enrolled) => Contents::Node { id: enrolled.assignment.node_id },
+            None if exists(&self.data)? => Contents::Data,
+            None => Contents::Empty,
+        })
+    }
+
+    /// Refuses data that an earlier pod has restored from another backup, or up to another time.
+    fn check_restored_by(&self, command: &[String]) -> Result<(), Failure> {
+        match self.read::<Vec<String>>(RESTORE_FILE)? {
+            Some(earlier) if earlier != command && exists(&self.data)? => {
+                Err(Failure::usage(format!("the volume has the data of another restore: {}", earlier.join(" ")))
+                    .advise("set the values `restore` as they were, or delete this pod and its claim to start again"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn install(&self, enrolled: &Enrolled, private_key: &str) -> Result<(), Failure> {
+        for (port, certificates) in [("client", &enrolled.client), ("peer", &enrolled.peer)] {
+            self.write(&format!("{port}-authority.crt"), &certificates.authority)?;
+            self.write(&format!("{port}.pem"), &format!("{}{private_key}", certificates.certificate))?;
+        }
+        self.write(ENROLLED_FILE, &json!(enrolled).to_string())
+    }
+
+    /// Writes the node's configuration: the settings, and what differs from node to node.
+    fn configure_node(&self, mut settings: Table, enrolled: &Enrolled) -> Result<(), Failure> {
+        let Assignment { node_id, peer_address, client_address, data_center } = &enrolled.assignment;
+        set(&mut settings, "node_id", *node_id as i64)?;
+        set(&mut settings, "data_dir", self.data.display().to_string())?;
+        set(&mut settings, "data_center", data_center.as_str())?;
+        set(&mut settings, "advertise.peer", peer_address.as_str())?;
+        set(&mut settings, "advertise.client", client_address.as_str())?;
+        set(&mut settings, "tls.mode", "on")?;
+        set(&mut settings, "tls.cluster", enrolled.cluster.as_str())?;
+        let directory = self.identity.display();
+        for port in ["client", "peer"] {
+            set(&mut settings, &format!("tls.{port}.authority"), format!("{directory}/{port}-authority.crt"))?;
+            set(&mut settings, &format!("tls.{port}.certificate"), format!("{directory}/{port}.pem"))?;
+            set(&mut settings, &format!("tls.{port}.key"), format!("{directory}/{port}.pem"))?;
+        }
+        let text = settings.to_string();
+        // An unchanged file isn't written, so that a node can restart on a full disk.
+        if small_file::read(&self.identity.join("node.toml")).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        self.write("node.toml", &text)
+    }
+
+    /// Parses a JSON file of the identity, if it exists.
+    fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Failure> {
+        let path = self.identity.join(name);
+        if !exists(&path)? {
+            return Ok(None);
+        }
+        let parsed = serde_json::from_str(&small_file::read(&path)?);
+        parsed.map(Some).map_err(|error| Failure::general(format!("{}: {error}", path.display())))
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+        let path = self.identity.join(name);
+        atomic_file::replace(&path, text.as_bytes(), 0o600).during(|| path.display().to_string())
+    }
+}
+
+fn exists(path: &Path) -> Result<bool, Failure> {
+    path.try_exists().during(|| path.display().to_string())
+}
+
+/// Sets a key such as `tls.peer.key`. Fails if the settings give it another value.
+fn set(settings: &mut Table, key: &str, value: impl Into<Value>) -> Result<(), Failure> {
+    let conflict = || Failure::usage(format!("the setting {key} comes from the controller, and can't be changed"));
+    let mut table = settings;
+    let mut rest = key;
+    while let Some((section, tail)) = rest.split_once('.') {
+        table = table.entry(section).or_insert(Table::new().into()).as_table_mut().ok_or_else(conflict)?;
+        rest = tail;
+    }
+    let value = value.into();
+    match table.insert(rest.to_owned(), value.clone()) {
+        Some(old) if old != value => Err(conflict()),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_can_be_changed_only_until_it_has_produced_data() {
+        let root = tempfile::tempdir().unwrap();
+        let volume = Volume::open(root.path()).unwrap();
+        volume.write(RESTORE_FILE, r#"["monday"]"#).unwrap();
+        assert!(volume.check_restored_by(&["tuesday".into()]).is_ok());
+
+        fs::create_dir(&volume.data).unwrap();
+        assert!(volume.check_restored_by(&["monday".into()]).is_ok());
+        assert!(volume.check_restored_by(&["tuesday".into()]).is_err());
+    }
+}

@@ -1,0 +1,230 @@
+//! The controller's loop. Each round reads the state, observes, replies to the queued pods, and takes one action.
+//!
+//! Invariants
+//! * The state is stored by compare-and-set before a certificate is issued or a cluster is founded. So neither a crash
+//!   nor a second controller gives one id to two volumes.
+//! * A request is decided on an observation that began after the request arrived.
+//! * No new authorities are made while the ConfigMap of earlier ones exists.
+//! * While the configuration contradicts the state, nothing is issued, published or done. A controller that starts so
+//!   doesn't open the enrolment port, and therefore isn't ready.
+
+use std::{
+    env,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use jangbu_shared::{
+    Failure,
+    credentials::{SharedTransport, plain_text},
+    interruption,
+    operator::Operator,
+    text,
+};
+use jangbu_transport::{TlsCredentials, TlsTransport};
+use serde_json::json;
+use tokio::time::sleep;
+
+use crate::{
+    admission::{Refusal, admit},
+    authorities::{self, Authorities},
+    config::Config,
+    decision::{Action, decide},
+    enrollment::{EnrollmentPort, Queued},
+    kubernetes::{Document, EventType, Kubernetes, Store},
+    metrics::Metrics,
+    observation::{Observation, observe},
+    problems::{Problem, Problems, Reason, diagnose},
+    state::State,
+};
+
+const ROUND_PAUSE: Duration = Duration::from_secs(1);
+
+/// How often the controller's own certificates, the clients' Secrets and the keys of tokens are brought up to date.
+const REFRESH_EVERY: Duration = Duration::from_secs(10);
+
+/// The time limit of a change of the membership.
+const CHANGE_LIMIT: Duration = Duration::from_secs(10);
+
+const STATE_KEY: &str = "state.json";
+
+pub(crate) async fn run(config: Config, metrics: Metrics) -> Result<(), Failure> {
+    let mut controller = Controller {
+        config: &config,
+        kubernetes: Kubernetes::in_cluster(&config)?,
+        port: EnrollmentPort::new(&config, metrics.enrollments_denied.clone()),
+        metrics,
+        problems: Problems::default(),
+        last_secret: None,
+        server_credentials: None,
+        transport: plain_text(),
+        refresh_at: Instant::now(),
+    };
+    loop {
+        if let Err(failure) = controller.round().await {
+            controller.note_failure("complete a round", &failure);
+        }
+        controller.problems.report(&controller.kubernetes, &controller.metrics).await;
+        // The operator's client lists its changes for the report of an interruption. Here the list would only grow.
+        interruption::rolled_back();
+        sleep(ROUND_PAUSE).await;
+    }
+}
+
+struct Controller<'a> {
+    config: &'a Config,
+    kubernetes: Kubernetes,
+    port: Arc<EnrollmentPort>,
+    metrics: Metrics,
+    problems: Problems,
+    /// The controller's Secret, as it was last read or written.
+    last_secret: Option<Document>,
+    /// The certificate of the enrolment port, once that is served.
+    server_credentials: Option<Arc<TlsCredentials>>,
+    /// The transport to the voters. Each refresh replaces it, and the first refresh precedes the first call.
+    transport: SharedTransport,
+    refresh_at: Instant,
+}
+
+impl Controller<'_> {
+    async fn round(&mut self) -> Result<(), Failure> {
+        let requests = self.port.take_requests();
+        let Some(mut secret) = self.read_secret().await? else {
+            self.problems.note(Problem::new(Reason::StateLost, &self.config.name));
+            return Ok(());
+        };
+        let mut state: State = serde_json::from_str(&secret.get(STATE_KEY).unwrap_or_default())
+            .map_err(|error| Failure::general(format!("{STATE_KEY} of the controller's Secret: {error}")))?;
+        let authorities = Authorities::read(self.config, &self.kubernetes, &secret).await?;
+        let restore_source = self.config.restore_node_id.map(|_| self.config.restore_source.as_str());
+        if let Err(problem) = state.accept(authorities.trust(), restore_source) {
+            self.problems.note(problem);
+            return Ok(());
+        }
+        self.store(&mut secret, &state).await?;
+        if self.refresh_at <= Instant::now() {
+            self.refresh(&authorities).await?;
+        }
+
+        let seen = observe(self.config, &self.kubernetes, &self.transport, &state.phase).await?;
+        self.metrics.voters_outdated.set(seen.voters.iter().filter(|voter| voter.is_outdated).count() as i64);
+        for problem in diagnose(&state, &seen).into_iter().chain(authorities.problems()) {
+            self.problems.note(problem);
+        }
+
+        for (pod_uid, Queued { request, reply }) in requests {
+            let outcome = match admit(&mut state, &seen, self.config.restore_node_id, &pod_uid, &request) {
+                Ok(admission) => {
+                    if self.store(&mut secret, &state).await? {
+                        tracing::info!(?admission, "enrolled a node");
+                    }
+                    authorities.reply(admission, &request.public_key).map_err(|failure| failure.message)
+                }
+                Err(Refusal::Wait(why)) => Err(why.to_owned()),
+                Err(Refusal::Problem(problem)) => {
+                    self.problems.note(problem.clone());
+                    Err(problem.to_string())
+                }
+            };
+            // A pod that no longer waits asks again, and gets the same id.
+            let _ = reply.send(outcome);
+        }
+        self.act(&mut secret, &state, &seen).await;
+        Ok(())
+    }
+
+    /// Returns the controller's Secret, which it creates at the first installation. Returns `None` if it is lost.
+    async fn read_secret(&mut self) -> Result<Option<Document>, Failure> {
+        let mut secret = self.kubernetes.read(Store::Secret, &self.config.name_of("controller")).await?;
+        if !secret.exists() {
+            if let Some(last) = &self.last_secret {
+                tracing::warn!("the controller's Secret was deleted, and is written again");
+                secret.copy_data_from(last);
+            } else if self.kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?.exists() {
+                return Ok(None);
+            } else {
+                authorities::generate(self.config, &mut secret)?;
+                secret.set(STATE_KEY, &json!(State::default()).to_string());
+            }
+            self.kubernetes.write(&mut secret).await?;
+        }
+        self.last_secret = Some(secret.clone());
+        Ok(Some(secret))
+    }
+
+    /// Stores the state if it has changed, and returns whether it has.
+    async fn store(&mut self, secret: &mut Document, state: &State) -> Result<bool, Failure> {
+        let text = json!(state).to_string();
+        if secret.get(STATE_KEY).as_ref() == Some(&text) {
+            return Ok(false);
+        }
+        secret.set(STATE_KEY, &text);
+        self.kubernetes.write(secret).await?;
+        self.last_secret = Some(secret.clone());
+        Ok(true)
+    }
+
+    /// Brings keys and certificates up to date. The first call also opens the enrolment port.
+    async fn refresh(&mut self, authorities: &Authorities<'_>) -> Result<(), Failure> {
+        self.port.set_keys(self.kubernetes.token_keys().await?);
+        let directory = env::temp_dir();
+        self.transport = Arc::new(authorities.operator_transport(&directory)?);
+        let server_files = authorities.issue_server_files(&directory)?;
+        if let Some(credentials) = &self.server_credentials {
+            authorities::reload(credentials)?;
+        } else {
+            let credentials = authorities::load(server_files)?;
+            self.port.clone().start(TlsTransport::to_hosts(plain_text(), credentials.clone())).await?;
+            self.server_credentials = Some(credentials);
+        }
+        // A client's Secret that can't be written must not keep the nodes from renewing.
+        match authorities.publish(&self.kubernetes).await {
+            Ok(()) => self.refresh_at = Instant::now() + REFRESH_EVERY,
+            Err(failure) => self.note_failure("publish the clients' certificates", &failure),
+        }
+        Ok(())
+    }
+
+    /// Tries the actions that are safe now, until one succeeds.
+    async fn act(&mut self, secret: &mut Document, state: &State, seen: &Observation) {
+        for action in decide(state, seen) {
+            match self.execute(&action, secret, state, seen).await {
+                Ok(()) => {
+                    self.metrics.actions.inc();
+                    self.kubernetes.report(EventType::Normal, "Reconciled", &format!("done: {action}")).await;
+                    return;
+                }
+                Err(failure) => self.note_failure(&action.to_string(), &failure),
+            }
+        }
+    }
+
+    async fn execute(
+        &mut self,
+        action: &Action,
+        secret: &mut Document,
+        state: &State,
+        seen: &Observation,
+    ) -> Result<(), Failure> {
+        let operator = |address: &str| Operator::new(&self.transport, address, CHANGE_LIMIT);
+        let leader = || operator(&seen.leader.as_ref().expect("members change only under a leader").client_address);
+        match action {
+            Action::EnterPhase(phase) => {
+                self.store(secret, &State { phase: phase.clone(), ..state.clone() }).await.map(drop)
+            }
+            Action::Found { client_address, peer_addresses } => {
+                operator(client_address)?.initialize(peer_addresses.clone()).await.map(drop)
+            }
+            Action::Add { peer_address, .. } => leader()?.add_members(vec![peer_address.clone()]).await.map(drop),
+            Action::Promote { id } => leader()?.promote_members(vec![*id]).await.map(drop),
+            Action::Remove { id } => leader()?.remove_member(*id, false).await.map(drop),
+            Action::EvictPod { name, uid } => self.kubernetes.evict_pod(name, uid).await,
+            Action::DeletePod { name, uid, .. } => self.kubernetes.delete_pod(name, uid).await,
+        }
+    }
+
+    fn note_failure(&mut self, task: &str, failure: &Failure) {
+        tracing::warn!("failed to {task}, and will try again: {}", text::printable(&failure.message));
+        self.problems.note(Problem::new(Reason::ReconcileFailed, task));
+    }
+}

@@ -1,0 +1,219 @@
+//! Decides what to do next, from the stored state and one observation. It is pure.
+//!
+//! No plan is kept between rounds, so a restarted controller continues wherever the last one was killed.
+//!
+//! Invariants
+//! * A cluster is founded only by the volumes that were enrolled before [`Phase::Founding`] was stored.
+//! * A voter is removed only when its successor at the same address votes. Silence and scaling down remove no voter.
+//! * A voter that serves is stopped only while all voters serve.
+//! * No replica is added while an enrolled voter has yet to be added, because a higher id would lock that voter out.
+
+use std::fmt;
+
+use crate::{
+    config::PEER_PORT,
+    https,
+    observation::{Leader, Observation, Pod, Role, Voter},
+    state::{Phase, State},
+};
+
+/// How long all voters must be ready before one is evicted. In this time clients reconnect to the last one.
+const READY_S_MIN: i64 = 5;
+
+/// How long replicas wait for a replica with a lower id, before they overtake it.
+const JOIN_WAIT_S: i64 = 60;
+
+/// The most replicas that the leader accepts. Further pods wait for a place.
+const REPLICAS_MAX: usize = 8;
+
+/// After this many restarts, a replica that is down is given up.
+const REPLICA_RESTARTS_MAX: u64 = 3;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Action {
+    EnterPhase(Phase),
+    Found { client_address: String, peer_addresses: Vec<String> },
+    Add { id: u64, peer_address: String },
+    Promote { id: u64 },
+    Remove { id: u64 },
+    EvictPod { name: String, uid: String },
+    DeletePod { name: String, uid: String, why: &'static str },
+}
+
+/// Returns the actions that are safe now, the most urgent first. The caller ends the round after the first that
+/// succeeds, so an action that keeps failing holds up no other. At most one of them concerns the voters.
+pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
+    let Some(leader) = &seen.leader else {
+        return found(state, seen).or_else(|| recreate_down_voter(seen)).into_iter().collect();
+    };
+    if !matches!(state.phase, Phase::Running { .. }) {
+        return vec![Action::EnterPhase(Phase::Running { cluster_id: leader.cluster_id.clone() })];
+    }
+    let for_voters = recreate_down_voter(seen)
+        .or_else(|| seen.voters.iter().find_map(|voter| join_voter(state, leader, voter)))
+        .or_else(|| evict_voter(seen, leader));
+
+    let mut actions = Vec::from_iter(for_voters);
+    actions.extend(remove_replica(state, seen, leader));
+    actions.extend(seen.replicas.iter().find_map(|pod| give_up_replica(state, leader, pod)));
+    actions.extend(add_replicas(state, seen, leader));
+    actions
+}
+
+/// Returns the next step of the founding, if all voters are enrolled, answer, and are in no cluster.
+fn found(state: &State, seen: &Observation) -> Option<Action> {
+    let first = seen.voters.first()?;
+    for voter in &seen.voters {
+        let node = voter.node.as_ref()?;
+        if node.has_members || node.id != state.voters.get(&voter.name)?.node_id {
+            return None;
+        }
+    }
+    match state.phase {
+        Phase::New => Some(Action::EnterPhase(Phase::Founding)),
+        // Every attempt goes to the same node, which founds at most once.
+        Phase::Founding => Some(Action::Found {
+            client_address: first.client_address(),
+            peer_addresses: seen.voters.iter().map(Voter::peer_address).collect(),
+        }),
+        Phase::Restoring | Phase::Restored | Phase::Running { .. } => None,
+    }
+}
+
+/// Returns the next step that makes a voter's enrolled node vote, in place of the earlier nodes at its address.
+fn join_voter(state: &State, leader: &Leader, voter: &Voter) -> Option<Action> {
+    let id = state.voters.get(&voter.name)?.node_id;
+    if !voter.answers_as(id) {
+        return None;
+    }
+    let remove_earlier = |role| {
+        let earlier = leader.members_at(voter).find(|member| member.id < id && member.role == role)?;
+        Some(Action::Remove { id: earlier.id })
+    };
+    // An earlier learner has lost its volume while it was joining.
+    remove_earlier(Role::Learner).or_else(|| match leader.member(id) {
+        None if leader.can_add(id) => Some(Action::Add { id, peer_address: voter.peer_address() }),
+        Some(member) if member.role == Role::Learner && member.has_caught_up => Some(Action::Promote { id }),
+        Some(member) if member.role == Role::Voter => remove_earlier(Role::Voter),
+        _ => None,
+    })
+}
+
+/// Deletes a pod that is down anyway, if its successor will differ. So a bad image can be rolled back.
+fn recreate_down_voter(seen: &Observation) -> Option<Action> {
+    seen.voters.iter().find_map(|voter| {
+        let pod = voter.pod.as_ref()?;
+        let is_ready = pod.ready_since_s.is_some() || voter.node.as_ref().is_some_and(|node| node.is_ready);
+        if is_ready || pod.is_terminating {
+            return None;
+        }
+        let is_spare = others_have_quorum(seen, voter);
+        if voter.is_claim_deleted {
+            // The pod keeps its volume from being deleted, and without a quorum that may be the last copy.
+            let is_scheduled = pod.data_center.is_some();
+            return (is_scheduled && is_spare).then(|| delete(pod, "its claim was deleted"));
+        }
+        // A node that runs without being ready may still be needed for a quorum.
+        let is_stopped = !pod.is_running && voter.node.is_none();
+        (voter.is_outdated && (is_stopped || is_spare)).then(|| delete(pod, "it is outdated and down"))
+    })
+}
+
+fn others_have_quorum(seen: &Observation, voter: &Voter) -> bool {
+    let Some(leader) = &seen.leader else { return false };
+    let serving = seen.voters.iter().filter(|other| other.name != voter.name && leader.is_served_by(other));
+    serving.count() > leader.members_with(Role::Voter).count() / 2
+}
+
+/// Evicts a voter that is outdated or whose claim was deleted, the leader last.
+fn evict_voter(seen: &Observation, leader: &Leader) -> Option<Action> {
+    if leader.members_with(Role::Voter).count() != seen.voters.len() {
+        return None;
+    }
+    for voter in &seen.voters {
+        let ready_for_s = seen.now_s - voter.pod.as_ref()?.ready_since_s?;
+        if !leader.is_served_by(voter) || ready_for_s < READY_S_MIN {
+            return None;
+        }
+    }
+    let due = seen.voters.iter().filter(|voter| match voter.is_claim_deleted {
+        true => others_have_quorum(seen, voter),
+        false => voter.is_outdated,
+    });
+    let pod = due.min_by_key(|voter| voter.answers_as(leader.id))?.pod.as_ref()?;
+    Some(Action::EvictPod { name: pod.name.clone(), uid: pod.uid.clone() })
+}
+
+/// Removes a replica whose pod has ended.
+fn remove_replica(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
+    let enrolled = seen.replicas.iter().filter_map(|pod| state.replicas.get(&pod.uid));
+    let ids_with_pod: Vec<u64> = enrolled.map(|replica| replica.node_id).collect();
+    let member = leader.members_with(Role::Replica).find(|member| !ids_with_pod.contains(&member.id))?;
+    Some(Action::Remove { id: member.id })
+}
+
+/// Deletes the pod of a replica that can't serve under its id. The Deployment then creates another pod.
+fn give_up_replica(state: &State, leader: &Leader, pod: &Pod) -> Option<Action> {
+    if pod.is_terminating {
+        return None;
+    }
+    let Some(enrolled) = state.replicas.get(&pod.uid) else {
+        return (pod.is_running || pod.restarts_count > 0).then(|| delete(pod, "its node is unknown"));
+    };
+    let why = match leader.member(enrolled.node_id) {
+        None if !leader.can_add(enrolled.node_id) => "its node was removed, or overtaken by a higher id",
+        Some(_) if !pod.is_running && pod.restarts_count >= REPLICA_RESTARTS_MAX => "its node keeps stopping",
+        Some(member) if member.peer_address != peer_address(pod)? => "its address has changed",
+        _ => return None,
+    };
+    Some(delete(pod, why))
+}
+
+/// Adds enrolled replicas in the order of their ids.
+fn add_replicas(state: &State, seen: &Observation, leader: &Leader) -> Vec<Action> {
+    let mut voters = seen.voters.iter().filter_map(|voter| state.voters.get(&voter.name));
+    let is_voter_waiting = voters.any(|voter| leader.can_add(voter.node_id));
+    if is_voter_waiting || leader.members_with(Role::Replica).count() >= REPLICAS_MAX {
+        return Vec::new();
+    }
+    let mut waiting: Vec<_> =
+        seen.replicas.iter().filter_map(|pod| Some((pod, state.replicas.get(&pod.uid)?))).collect();
+    waiting.retain(|(pod, replica)| !pod.is_terminating && leader.can_add(replica.node_id));
+    waiting.sort_by_key(|(_, replica)| replica.node_id);
+
+    let mut actions = Vec::new();
+    for (pod, replica) in waiting {
+        if pod.is_running
+            && let Some(peer_address) = peer_address(pod)
+        {
+            actions.push(Action::Add { id: replica.node_id, peer_address });
+        }
+        if seen.now_s - replica.enrolled_at_s < JOIN_WAIT_S {
+            break;
+        }
+    }
+    actions
+}
+
+fn peer_address(replica: &Pod) -> Option<String> {
+    Some(https::address(replica.ip.as_ref()?, PEER_PORT))
+}
+
+fn delete(pod: &Pod, why: &'static str) -> Action {
+    Action::DeletePod { name: pod.name.clone(), uid: pod.uid.clone(), why }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Action::EnterPhase(Phase::Running { cluster_id }) => write!(f, "record the cluster's id, {cluster_id}"),
+            Action::EnterPhase(phase) => write!(f, "enter the phase {phase:?}"),
+            Action::Found { peer_addresses, .. } => write!(f, "found a cluster of {}", peer_addresses.join(", ")),
+            Action::Add { id, peer_address } => write!(f, "add node {id} at {peer_address}"),
+            Action::Promote { id } => write!(f, "make node {id} a voter"),
+            Action::Remove { id } => write!(f, "remove node {id}"),
+            Action::EvictPod { name, .. } => write!(f, "evict pod {name}"),
+            Action::DeletePod { name, why, .. } => write!(f, "delete pod {name}, because {why}"),
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! A client for JSON over HTTPS that authenticates with a service account token.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::{
+    Method, Request, Response,
+    header::{AUTHORIZATION, CONTENT_TYPE},
+};
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper_util::client::legacy::Client;
+use jangbu_shared::{
+    Failure,
+    dialer::{Dialer, root_cause},
+    failure::{During as _, Kind},
+    small_file,
+};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::time::timeout;
+
+const CALL_LIMIT: Duration = Duration::from_secs(20);
+
+/// The size limit of a response. It is enough for a list of a thousand pods.
+const RESPONSE_BYTES_MAX: usize = 32 << 20;
+
+pub(crate) struct Https {
+    client: Client<Dialer, Full<Bytes>>,
+    address: String,
+    /// The token is read for each call, because the kubelet replaces it.
+    token_file: PathBuf,
+}
+
+impl Https {
+    pub(crate) fn new(address: &str, authority_file: &Path, token_file: &Path) -> Result<Https, Failure> {
+        let dialer = fs::read(authority_file).and_then(|authorities| Dialer::trusting(&authorities));
+        let dialer = dialer.during(|| authority_file.display().to_string())?;
+        Ok(Https { client: dialer.client(), address: address.to_owned(), token_file: token_file.to_owned() })
+    }
+
+    /// Makes a call, and returns its response whatever the status is.
+    pub(crate) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<Response<Bytes>, Failure> {
+        let url = format!("https://{}{path}", self.address);
+        let failed = |why: String| Failure::new(Kind::Unavailable, format!("{url}: {why}"));
+        let token = small_file::read(&self.token_file)?;
+        let request = Request::builder()
+            .method(method)
+            .uri(&url)
+            .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
+            .header(CONTENT_TYPE, "application/json")
+            .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
+            .map_err(|error| failed(error.to_string()))?;
+        let exchange = async {
+            let response = self.client.request(request).await.map_err(|error| failed(root_cause(&error)))?;
+            let (head, body) = response.into_parts();
+            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+            Ok(Response::from_parts(head, body.map_err(|error| failed(error.to_string()))?.to_bytes()))
+        };
+        timeout(CALL_LIMIT, exchange).await.map_err(|_| failed("no response in time".into()))?
+    }
+}
+
+/// Parses the body of a successful response. Any other response is a failure with the `message` of its body.
+pub(crate) fn parse<T: DeserializeOwned>(path: &str, response: &Response<Bytes>) -> Result<T, Failure> {
+    if !response.status().is_success() {
+        let body: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let message = body["message"].as_str().unwrap_or_default();
+        return Err(Failure::general(format!("{path}: {}: {message}", response.status())));
+    }
+    serde_json::from_slice(response.body()).map_err(|error| Failure::general(format!("{path}: {error}")))
+}
+
+/// Returns host:port, with an IPv6 address in brackets.
+pub(crate) fn address(host: &str, port: impl std::fmt::Display) -> String {
+    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+}

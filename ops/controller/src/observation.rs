@@ -1,0 +1,276 @@
+//! What one round sees: the pods and claims in Kubernetes, and the statuses of the voters.
+//!
+//! Invariants
+//! * A replica is never called. What is known about it comes from its pod and from the leader.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use jangbu_proto::cluster::v1::{MemberStatus, StatusReply};
+use jangbu_shared::{Failure, clock, credentials::SharedTransport, operator::Operator, text};
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::{
+    config::{CLIENT_PORT, Config, PEER_PORT},
+    https,
+    kubernetes::Kubernetes,
+    state::Phase,
+};
+
+const STATUS_LIMIT: Duration = Duration::from_secs(3);
+
+/// How long a member, or a leader's quorum, may be silent and still count as answering.
+const SILENCE_MAX: Duration = Duration::from_secs(2);
+
+/// The most entries that a member lacks when it counts as caught up. The leader has the same limit for a promotion.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observation {
+    pub(crate) now_s: i64,
+    /// One entry for each voter that the StatefulSet asks for, in the order of their ordinals.
+    pub(crate) voters: Vec<Voter>,
+    /// The replicas' pods that haven't ended.
+    pub(crate) replicas: Vec<Pod>,
+    /// The leader, if it has a quorum and belongs to the recorded cluster.
+    pub(crate) leader: Option<Leader>,
+}
+
+/// One ordinal of the StatefulSet. Its name and address stay, while its pod, its volume and its node are replaced.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Voter {
+    pub(crate) ordinal: u64,
+    pub(crate) name: String,
+    pub(crate) host: String,
+    pub(crate) pod: Option<Pod>,
+    /// Whether the pod was made from another template than the StatefulSet's present one.
+    pub(crate) is_outdated: bool,
+    /// Whether the claim was deleted. Kubernetes keeps such a claim for as long as its pod exists.
+    pub(crate) is_claim_deleted: bool,
+    /// The node that answers at the voter's address.
+    pub(crate) node: Option<Node>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Pod {
+    pub(crate) name: String,
+    pub(crate) uid: String,
+    pub(crate) ip: Option<String>,
+    /// The zone, or else the machine. It is `None` until the pod is scheduled.
+    pub(crate) data_center: Option<String>,
+    pub(crate) is_terminating: bool,
+    /// Whether the node's container runs.
+    pub(crate) is_running: bool,
+    pub(crate) restarts_count: u64,
+    pub(crate) ready_since_s: Option<i64>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Node {
+    pub(crate) id: u64,
+    pub(crate) has_members: bool,
+    pub(crate) is_ready: bool,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leader {
+    pub(crate) id: u64,
+    pub(crate) client_address: String,
+    pub(crate) cluster_id: String,
+    pub(crate) highest_node_id: u64,
+    pub(crate) members: Vec<Member>,
+}
+
+/// What the leader knows about a member.
+#[derive(Clone, Debug)]
+pub(crate) struct Member {
+    pub(crate) id: u64,
+    pub(crate) peer_address: String,
+    pub(crate) role: Role,
+    pub(crate) answers: bool,
+    pub(crate) has_caught_up: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Role {
+    Voter,
+    /// A learner is a node that has yet to become a voter.
+    Learner,
+    Replica,
+}
+
+impl Voter {
+    pub(crate) fn peer_address(&self) -> String {
+        https::address(&self.host, PEER_PORT)
+    }
+
+    pub(crate) fn client_address(&self) -> String {
+        https::address(&self.host, CLIENT_PORT)
+    }
+
+    pub(crate) fn answers_as(&self, node_id: u64) -> bool {
+        self.node.as_ref().is_some_and(|node| node.id == node_id)
+    }
+}
+
+impl Leader {
+    pub(crate) fn member(&self, id: u64) -> Option<&Member> {
+        self.members.iter().find(|member| member.id == id)
+    }
+
+    pub(crate) fn members_with(&self, role: Role) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(move |member| member.role == role)
+    }
+
+    /// Returns the voters and learners with a voter's address. There are several during a replacement.
+    pub(crate) fn members_at(&self, voter: &Voter) -> impl Iterator<Item = &Member> {
+        let address = voter.peer_address();
+        self.members.iter().filter(move |member| member.role != Role::Replica && member.peer_address == address)
+    }
+
+    /// Returns whether a node with this id can still be added: ids are added in ascending order.
+    pub(crate) fn can_add(&self, id: u64) -> bool {
+        id > self.highest_node_id && self.member(id).is_none()
+    }
+
+    /// Returns whether a voter's node is ready, votes and has caught up, and isn't being stopped.
+    pub(crate) fn is_served_by(&self, voter: &Voter) -> bool {
+        let (Some(pod), Some(node)) = (&voter.pod, &voter.node) else { return false };
+        let Some(member) = self.member(node.id) else { return false };
+        !pod.is_terminating && node.is_ready && member.role == Role::Voter && member.answers && member.has_caught_up
+    }
+}
+
+/// Asks Kubernetes and the voters. Blocks on both, and fails only if Kubernetes does.
+pub(crate) async fn observe(
+    config: &Config,
+    kubernetes: &Kubernetes,
+    transport: &SharedTransport,
+    phase: &Phase,
+) -> Result<Observation, Failure> {
+    let stateful_set = kubernetes.stateful_set().await?;
+    let pods = kubernetes.list("pods").await?;
+    let claims = kubernetes.list("persistentvolumeclaims").await?;
+    let now_s = clock::now_s();
+
+    let ordinals = 1..=stateful_set["spec"]["replicas"].as_u64().unwrap_or(0);
+    let mut voters: Vec<Voter> =
+        ordinals.map(|ordinal| voter(config, ordinal, &stateful_set, &pods, &claims)).collect();
+    let replicas = pods.iter().filter(|pod| runs_as(pod, &config.name_of("replica")) && !has_ended(pod, now_s));
+    let replicas = replicas.map(pod).collect();
+
+    let statuses = join_all(voters.iter().map(|voter| status(transport, voter))).await;
+    let mut leaders = Vec::new();
+    for (voter, status) in voters.iter_mut().zip(statuses) {
+        let Some(status) = status else { continue };
+        let id = status.node.as_ref().map_or(0, |node| node.node_id);
+        voter.node = Some(Node { id, has_members: !status.members.is_empty(), is_ready: status.ready });
+        leaders.extend(leader(id, voter, &status));
+    }
+    if let Phase::Running { cluster_id } = phase {
+        leaders.retain(|leader| leader.cluster_id == *cluster_id);
+    }
+    // Two nodes claim to lead only around an election. The next round will know which of them does.
+    let leader = if leaders.len() == 1 { leaders.pop() } else { None };
+    Ok(Observation { now_s, voters, replicas, leader })
+}
+
+async fn status(transport: &SharedTransport, voter: &Voter) -> Option<StatusReply> {
+    let operator = Operator::new(transport, &voter.client_address(), STATUS_LIMIT).ok()?;
+    timeout(STATUS_LIMIT, operator.status()).await.ok()?.ok()
+}
+
+/// Returns what a node knows as the leader, if it leads a quorum.
+fn leader(id: u64, voter: &Voter, status: &StatusReply) -> Option<Leader> {
+    let has_quorum = Duration::from_nanos(status.staleness_ns) <= SILENCE_MAX;
+    (status.role == "Leader" && has_quorum).then(|| Leader {
+        id,
+        client_address: voter.client_address(),
+        cluster_id: text::hex(&status.cluster_id),
+        highest_node_id: status.highest_node_id,
+        members: status.members.iter().filter_map(|status| member(status, id)).collect(),
+    })
+}
+
+fn member(status: &MemberStatus, leader_id: u64) -> Option<Member> {
+    let node = status.node.as_ref()?;
+    let is_leader = node.node_id == leader_id;
+    let role = match (status.voter, node.read_replica) {
+        (true, _) => Role::Voter,
+        (false, false) => Role::Learner,
+        (false, true) => Role::Replica,
+    };
+    Some(Member {
+        id: node.node_id,
+        peer_address: node.peer_address.clone(),
+        role,
+        answers: is_leader || status.last_answer_age_ms.is_some_and(|age| Duration::from_millis(age) <= SILENCE_MAX),
+        has_caught_up: is_leader || status.lag_entries.is_some_and(|lag| lag <= LAG_ENTRIES_MAX),
+    })
+}
+
+fn voter(config: &Config, ordinal: u64, stateful_set: &Value, pods: &[Value], claims: &[Value]) -> Voter {
+    let name = config.name_of(&ordinal.to_string());
+    let object = pods.iter().find(|pod| pod["metadata"]["name"] == name && runs_as(pod, &config.name_of("voter")));
+    let claim_name = format!("data-{name}");
+    let claim = claims.iter().find(|claim| claim["metadata"]["name"] == claim_name);
+    Voter {
+        ordinal,
+        host: config.host(&name),
+        name,
+        pod: object.map(pod),
+        is_outdated: object.is_some_and(|pod| is_outdated(pod, stateful_set)),
+        is_claim_deleted: claim.is_some_and(|claim| deletion_time_s(claim).is_some()),
+        node: None,
+    }
+}
+
+fn is_outdated(pod: &Value, stateful_set: &Value) -> bool {
+    let status = &stateful_set["status"];
+    let is_status_current = status["observedGeneration"] == stateful_set["metadata"]["generation"];
+    is_status_current && pod["metadata"]["labels"]["controller-revision-hash"] != status["updateRevision"]
+}
+
+fn pod(object: &Value) -> Pod {
+    let string = |value: &Value| value.as_str().map(str::to_owned);
+    let metadata = &object["metadata"];
+    let container = find(&object["status"]["containerStatuses"], "name", "jangbud");
+    let ready = find(&object["status"]["conditions"], "type", "Ready");
+    let zone = string(&metadata["labels"]["topology.kubernetes.io/zone"]);
+    Pod {
+        name: string(&metadata["name"]).unwrap_or_default(),
+        uid: string(&metadata["uid"]).unwrap_or_default(),
+        ip: string(&object["status"]["podIP"]),
+        data_center: zone.or(string(&object["spec"]["nodeName"])),
+        is_terminating: deletion_time_s(object).is_some(),
+        is_running: container["state"]["running"].is_object(),
+        restarts_count: container["restartCount"].as_u64().unwrap_or(0),
+        ready_since_s: if ready["status"] == "True" { time_s(&ready["lastTransitionTime"]) } else { None },
+    }
+}
+
+fn runs_as(pod: &Value, service_account: &str) -> bool {
+    pod["spec"]["serviceAccountName"] == service_account
+}
+
+/// Returns whether a pod will never serve again. On a dead machine, a deleted pod outlasts its grace period.
+fn has_ended(pod: &Value, now_s: i64) -> bool {
+    let phase = &pod["status"]["phase"];
+    phase == "Failed" || phase == "Succeeded" || deletion_time_s(pod).is_some_and(|time_s| time_s < now_s)
+}
+
+/// Returns the end of a deleted object's grace period.
+fn deletion_time_s(object: &Value) -> Option<i64> {
+    time_s(&object["metadata"]["deletionTimestamp"])
+}
+
+fn time_s(time: &Value) -> Option<i64> {
+    let time_ns = text::timestamp(time.as_str()?).ok()?;
+    Some(Duration::from_nanos(time_ns).as_secs() as i64)
+}
+
+/// Returns the item of a list whose `field` has this value, or null.
+fn find<'a>(list: &'a Value, field: &str, value: &str) -> &'a Value {
+    list.as_array().into_iter().flatten().find(|item| item[field] == value).unwrap_or(&Value::Null)
+}

@@ -1,0 +1,188 @@
+//! Finds the problems that the controller must not repair, and reports those that last: as a log line, a metric and a
+//! Kubernetes Event.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    time::{Duration, Instant},
+};
+
+use crate::{
+    kubernetes::{EventType, Kubernetes},
+    metrics::Metrics,
+    observation::{Observation, Role},
+    state::{Phase, State},
+};
+
+/// How long a problem lasts before it is reported, so that an election isn't.
+const REPORTED_AFTER: Duration = Duration::from_secs(20);
+
+/// How long a voter is down before it is reported, so that its restart in an upgrade usually isn't.
+const VOTER_REPORTED_AFTER: Duration = Duration::from_mins(1);
+
+/// How often a report is repeated. Kubernetes deletes Events after an hour.
+const REPEATED_AFTER: Duration = Duration::from_mins(10);
+
+/// In how many rounds in a row a problem must be absent to be over. A refused pod doesn't ask in each round.
+const ABSENT_ROUNDS_MAX: u32 = 5;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Reason {
+    VoterDown,
+    QuorumLost,
+    EmptyVolume,
+    UnknownVolume,
+    SurplusVoter,
+    StateLost,
+    AuthorityExpiring,
+    AuthorityChanged,
+    RestoreRefused,
+    RestoreUnfinished,
+    ReconcileFailed,
+}
+
+impl Reason {
+    const ALL: [Reason; 11] = [
+        Reason::VoterDown,
+        Reason::QuorumLost,
+        Reason::EmptyVolume,
+        Reason::UnknownVolume,
+        Reason::SurplusVoter,
+        Reason::StateLost,
+        Reason::AuthorityExpiring,
+        Reason::AuthorityChanged,
+        Reason::RestoreRefused,
+        Reason::RestoreUnfinished,
+        Reason::ReconcileFailed,
+    ];
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Problem {
+    pub(crate) reason: Reason,
+    /// What the message names: a pod, a node, a Secret, an authority, a cluster, a backup or a task.
+    subject: String,
+}
+
+impl Problem {
+    pub(crate) fn new(reason: Reason, subject: impl ToString) -> Problem {
+        Problem { reason, subject: subject.to_string() }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let subject = &self.subject;
+        match self.reason {
+            Reason::VoterDown => write!(
+                f,
+                "voter {subject} doesn't serve: see its pod and its log; if it has stopped for good, delete the claim \
+                 data-{subject}, and the voter is replaced"
+            ),
+            Reason::QuorumLost => write!(
+                f,
+                "no leader with a quorum answers for {subject}: bring the voters back with their volumes, or restore a \
+                 backup into a new namespace; delete no claim"
+            ),
+            Reason::EmptyVolume => write!(
+                f,
+                "{subject} has an empty volume, and there is no quorum: it isn't enrolled, and no second cluster is \
+                 founded; bring the other volumes back, or restore a backup into a new namespace"
+            ),
+            Reason::UnknownVolume => write!(
+                f,
+                "{subject} has a volume that the controller hasn't enrolled, and gets no certificates: restore the \
+                 controller's Secret that belongs to the volume"
+            ),
+            Reason::SurplusVoter => write!(
+                f,
+                "node {subject} is a voter without a pod: raise voters.count again, or remove the node with `jangbu \
+                 node decommission {subject}` and delete its claim"
+            ),
+            Reason::StateLost => write!(
+                f,
+                "the Secret {subject}-controller is gone, though the ConfigMap {subject}-ca shows that it existed: \
+                 restore the Secret before the certificates expire; to begin anew, delete the ConfigMap and the claims"
+            ),
+            Reason::AuthorityExpiring => {
+                write!(f, "{subject} expires soon, and all its certificates with it: restore into a new namespace")
+            }
+            Reason::AuthorityChanged => write!(
+                f,
+                "the authorities aren't those that the nodes of cluster {subject} trust: the controller does nothing \
+                 until certificates.authoritiesSecret and that Secret are as they were at the installation"
+            ),
+            Reason::RestoreRefused => write!(
+                f,
+                "nothing is restored, because this cluster has begun with {subject}: the controller does nothing until \
+                 the value `restore` is removed; restore into a new namespace"
+            ),
+            Reason::RestoreUnfinished => write!(
+                f,
+                "the restore of {subject} hasn't finished, and no empty cluster is founded in its place: set the value \
+                 `restore` again, or install into a new namespace"
+            ),
+            Reason::ReconcileFailed => write!(f, "the controller fails to {subject}: see its log"),
+        }
+    }
+}
+
+/// Returns the problems of the voters. It is pure.
+pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
+    let Some(leader) = &seen.leader else {
+        return match &state.phase {
+            Phase::New | Phase::Restoring => Vec::new(),
+            Phase::Founding | Phase::Restored => vec![Problem::new(Reason::QuorumLost, "the new cluster")],
+            Phase::Running { cluster_id } => vec![Problem::new(Reason::QuorumLost, format!("cluster {cluster_id}"))],
+        };
+    };
+    let mut problems = Vec::new();
+    for voter in &seen.voters {
+        let is_catching_up = leader.members_at(voter).any(|member| member.role == Role::Learner && member.answers);
+        if !leader.is_served_by(voter) && !is_catching_up {
+            problems.push(Problem::new(Reason::VoterDown, &voter.name));
+        }
+    }
+    for member in leader.members_with(Role::Voter) {
+        if !seen.voters.iter().any(|voter| voter.peer_address() == member.peer_address) {
+            problems.push(Problem::new(Reason::SurplusVoter, member.id));
+        }
+    }
+    problems
+}
+
+/// The problems of the last rounds.
+#[derive(Default)]
+pub(crate) struct Problems(BTreeMap<Problem, History>);
+
+struct History {
+    report_at: Instant,
+    is_reported: bool,
+    absent_rounds: u32,
+}
+
+impl Problems {
+    /// Records that this round has met a problem.
+    pub(crate) fn note(&mut self, problem: Problem) {
+        let delay = if problem.reason == Reason::VoterDown { VOTER_REPORTED_AFTER } else { REPORTED_AFTER };
+        let new = History { report_at: Instant::now() + delay, is_reported: false, absent_rounds: 0 };
+        self.0.entry(problem).or_insert(new).absent_rounds = 0;
+    }
+
+    /// Ends a round: reports the problems that are due, and forgets those that are over.
+    pub(crate) async fn report(&mut self, kubernetes: &Kubernetes, metrics: &Metrics) {
+        self.0.retain(|_, history| history.absent_rounds < ABSENT_ROUNDS_MAX);
+        for (problem, history) in &mut self.0 {
+            if history.absent_rounds == 0 && history.report_at <= Instant::now() {
+                history.is_reported = true;
+                history.report_at = Instant::now() + REPEATED_AFTER;
+                kubernetes.report(EventType::Warning, &format!("{:?}", problem.reason), &problem.to_string()).await;
+            }
+            history.absent_rounds += 1;
+        }
+        for reason in Reason::ALL {
+            let reported = self.0.iter().filter(|(problem, history)| problem.reason == reason && history.is_reported);
+            metrics.problems.get_or_create(&[("reason", format!("{reason:?}"))]).set(reported.count() as i64);
+        }
+    }
+}

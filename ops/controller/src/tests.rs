@@ -1,0 +1,398 @@
+//! Tests of the controller's decisions, on a model of the pods and the cluster. `tests/kubernetes` has the real ones.
+
+use crate::{
+    admission::{Admission, Refusal, admit},
+    decision::{Action, decide},
+    enrollment::{Contents, EnrollRequest},
+    observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
+    problems::{Problem, Reason, diagnose},
+    state::{Phase, State, Trust},
+};
+
+#[derive(Default)]
+struct World {
+    state: State,
+    seen: Observation,
+    restore_node_id: Option<u64>,
+}
+
+fn pod(name: &str) -> Pod {
+    Pod { name: name.into(), uid: name.into(), ip: Some(name.into()), data_center: Some("a".into()), ..Pod::default() }
+}
+
+fn member(id: u64, peer_address: String, role: Role) -> Member {
+    Member { id, peer_address, role, answers: true, has_caught_up: true }
+}
+
+fn problem(reason: Reason, name: &str) -> Result<u64, Refusal> {
+    Err(Refusal::Problem(Problem::new(reason, name)))
+}
+
+impl World {
+    /// Returns a new installation, whose pods `v1`, `v2`, … have empty volumes.
+    fn installed(count: u64) -> World {
+        let mut world = World::default();
+        world.seen.now_s = 100;
+        world.grow_to(count);
+        world
+    }
+
+    /// Returns a healthy cluster that node 1 leads. Each volume's id is its ordinal.
+    fn running(count: u64) -> World {
+        let mut world = World::installed(count);
+        for ordinal in 1..=count {
+            world.enroll_and_start(ordinal, ordinal);
+        }
+        world.settle();
+        world
+    }
+
+    fn grow_to(&mut self, count: u64) {
+        for ordinal in self.seen.voters.len() as u64 + 1..=count {
+            let name = format!("v{ordinal}");
+            self.seen.voters.push(Voter {
+                ordinal,
+                host: name.clone(),
+                pod: Some(pod(&name)),
+                name,
+                ..Voter::default()
+            });
+        }
+    }
+
+    fn voter(&mut self, ordinal: u64) -> &mut Voter {
+        &mut self.seen.voters[ordinal as usize - 1]
+    }
+
+    fn leader(&mut self) -> &mut Leader {
+        self.seen.leader.as_mut().unwrap()
+    }
+
+    fn ask(&mut self, pod_uid: &str, volume_id: u64, contents: Contents) -> Result<Admission, Refusal> {
+        let request = EnrollRequest { volume_id, contents, public_key: String::new() };
+        admit(&mut self.state, &self.seen, self.restore_node_id, pod_uid, &request)
+    }
+
+    fn enroll(&mut self, pod_uid: &str, volume_id: u64, contents: Contents) -> Result<u64, Refusal> {
+        match self.ask(pod_uid, volume_id, contents)? {
+            Admission::Voter { assignment, .. } | Admission::Replica(assignment) => Ok(assignment.node_id),
+            Admission::Restore(_) => panic!("{pod_uid} is told to restore"),
+        }
+    }
+
+    fn enroll_and_start(&mut self, ordinal: u64, volume_id: u64) {
+        let id = self.enroll(&format!("v{ordinal}"), volume_id, Contents::Empty).unwrap();
+        self.start(ordinal, id);
+    }
+
+    fn start(&mut self, ordinal: u64, id: u64) {
+        let voter = self.voter(ordinal);
+        voter.node = Some(Node { id, has_members: false, is_ready: true });
+        voter.pod = Some(Pod { is_running: true, ready_since_s: Some(0), ..pod(&voter.name) });
+    }
+
+    fn stop(&mut self, ordinal: u64) {
+        let voter = self.voter(ordinal);
+        let id = voter.node.take().unwrap().id;
+        voter.pod = Some(pod(&voter.name));
+        for member in &mut self.leader().members {
+            member.answers &= member.id != id;
+        }
+    }
+
+    fn add_replica(&mut self, name: &str, is_running: bool) {
+        self.seen.replicas.push(Pod { is_running, ..pod(name) });
+        self.enroll(name, 0, Contents::Empty).unwrap();
+    }
+
+    fn upgrade(&mut self) {
+        self.seen.voters.iter_mut().for_each(|voter| voter.is_outdated = true);
+    }
+
+    fn elect(&mut self, members: Vec<Member>) {
+        let highest_node_id = members.last().unwrap().id;
+        self.seen.leader =
+            Some(Leader { id: members[0].id, cluster_id: "c".into(), highest_node_id, members, ..Leader::default() });
+    }
+
+    /// Takes the most urgent action, and returns its description.
+    fn step(&mut self) -> Option<String> {
+        let action = decide(&self.state, &self.seen).into_iter().next()?;
+        match action.clone() {
+            Action::EnterPhase(phase) => self.state.phase = phase,
+            Action::Found { peer_addresses, .. } => {
+                self.elect((1..).zip(peer_addresses).map(|(id, address)| member(id, address, Role::Voter)).collect());
+            }
+            Action::Add { id, peer_address } => {
+                let role = if peer_address.starts_with('v') { Role::Learner } else { Role::Replica };
+                assert!(id > self.leader().highest_node_id);
+                self.leader().highest_node_id = id;
+                self.leader().members.push(member(id, peer_address, role));
+            }
+            Action::Promote { id } => {
+                self.leader().members.iter_mut().find(|member| member.id == id).unwrap().role = Role::Voter
+            }
+            Action::Remove { id } => self.leader().members.retain(|member| member.id != id),
+            Action::EvictPod { uid, .. } | Action::DeletePod { uid, .. } => {
+                let voters = self.seen.voters.iter_mut().filter_map(|voter| voter.pod.as_mut());
+                voters.chain(&mut self.seen.replicas).find(|pod| pod.uid == uid).unwrap().is_terminating = true;
+            }
+        }
+        Some(action.to_string())
+    }
+
+    /// Takes actions until none is left.
+    fn settle(&mut self) -> Vec<String> {
+        std::iter::from_fn(|| self.step()).take(20).collect()
+    }
+
+    fn configure_restore(&mut self, source: Option<&str>) -> Result<(), Reason> {
+        self.state.accept(Trust::default(), source).map_err(|problem| problem.reason)
+    }
+
+    fn reasons(&self) -> Vec<Reason> {
+        diagnose(&self.state, &self.seen).iter().map(|problem| problem.reason).collect()
+    }
+}
+
+#[test]
+fn founding_waits_for_all_voters_and_is_recorded_first() {
+    let mut world = World::installed(3);
+    world.enroll_and_start(3, 3);
+    world.enroll_and_start(1, 1);
+    assert_eq!(world.step(), None);
+    world.enroll_and_start(2, 2);
+    assert_eq!(
+        world.settle(),
+        ["enter the phase Founding", "found a cluster of v1:7401, v2:7401, v3:7401", "record the cluster's id, c"]
+    );
+    assert_eq!(world.reasons(), []);
+}
+
+#[test]
+fn empty_volumes_get_no_id_without_a_quorum() {
+    for phase in [Phase::Founding, Phase::Restored, Phase::Running { cluster_id: "c".into() }] {
+        let mut world = World { state: State { phase, ..World::running(3).state }, ..World::installed(3) };
+        assert_eq!(world.enroll("v1", 77, Contents::Empty), problem(Reason::EmptyVolume, "v1"));
+        assert_eq!(world.reasons(), [Reason::QuorumLost]);
+    }
+}
+
+#[test]
+fn nodes_that_kept_only_their_identities_found_no_second_cluster() {
+    let mut world = World::running(3);
+    world.seen.leader = None;
+    assert_eq!(world.step(), None);
+}
+
+#[test]
+fn one_old_volume_prevents_founding_after_the_state_was_lost() {
+    let mut world = World::installed(3);
+    world.enroll_and_start(1, 1);
+    world.enroll_and_start(2, 2);
+    for contents in [Contents::Node { id: 3 }, Contents::Data] {
+        assert_eq!(world.enroll("v3", 3, contents), problem(Reason::UnknownVolume, "v3"));
+    }
+    assert_eq!(world.step(), None);
+    // With supplied authorities, the old node still answers the controller.
+    world.voter(3).node = Some(Node { id: 3, has_members: true, is_ready: false });
+    assert_eq!(world.enroll("v3", 3, Contents::Node { id: 3 }), Ok(3));
+    assert_eq!(world.step(), None);
+}
+
+#[test]
+fn a_renewal_needs_no_quorum() {
+    let mut world = World { state: World::running(3).state, ..World::installed(3) };
+    assert_eq!(world.enroll("v2", 2, Contents::Node { id: 2 }), Ok(2));
+}
+
+#[test]
+fn a_silent_voter_is_only_reported() {
+    let mut world = World::running(3);
+    world.stop(2);
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::VoterDown]);
+}
+
+#[test]
+fn a_lost_volume_is_replaced_once_the_old_node_is_silent() {
+    let mut world = World::running(3);
+    assert!(matches!(world.enroll("v2", 77, Contents::Empty), Err(Refusal::Wait(_))));
+    world.stop(2);
+    assert_eq!(world.enroll("v2", 77, Contents::Empty), Ok(4));
+    world.enroll_and_start(2, 77);
+    assert_eq!(world.settle(), ["add node 4 at v2:7401", "make node 4 a voter", "remove node 2"]);
+}
+
+#[test]
+fn a_volume_that_is_lost_at_any_step_of_a_replacement_leaves_no_stray_member() {
+    for steps_count in 0..=3 {
+        let mut world = World::running(5);
+        world.stop(2);
+        world.enroll_and_start(2, 77);
+        for _ in 0..steps_count {
+            world.step().unwrap();
+        }
+        world.stop(2);
+        world.enroll_and_start(2, 78);
+        world.settle();
+        assert_eq!(world.leader().members.iter().map(|member| member.id).collect::<Vec<_>>(), [1, 3, 4, 5, 7]);
+    }
+}
+
+#[test]
+fn voters_are_added_one_at_a_time_and_never_removed_by_scaling_down() {
+    let mut world = World::running(3);
+    world.grow_to(5);
+    world.enroll_and_start(5, 5);
+    for _ in ["add", "promote"] {
+        assert_eq!(world.enroll("v4", 4, Contents::Empty), Err(Refusal::Wait("another voter is joining")));
+        world.step().unwrap();
+    }
+    world.enroll_and_start(4, 4);
+    assert_eq!(world.settle(), ["add node 5 at v4:7401", "make node 5 a voter"]);
+
+    world.seen.voters.truncate(3);
+    world.upgrade();
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::SurplusVoter; 2]);
+}
+
+#[test]
+fn an_upgrade_evicts_one_voter_at_a_time_and_the_leader_last() {
+    let mut world = World::running(3);
+    world.upgrade();
+    for ordinal in [2, 3, 1] {
+        assert_eq!(world.settle(), [format!("evict pod v{ordinal}")]);
+        world.voter(ordinal).is_outdated = false;
+        world.start(ordinal, ordinal);
+    }
+    assert_eq!(world.step(), None);
+}
+
+#[test]
+fn a_bad_image_stops_the_upgrade_and_can_be_rolled_back() {
+    let mut world = World::running(3);
+    world.upgrade();
+    world.stop(2);
+    world.voter(2).is_outdated = false;
+    assert_eq!(world.step(), None);
+    world.upgrade();
+    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and down"]);
+}
+
+#[test]
+fn without_a_quorum_neither_a_running_voter_nor_a_deleted_claim_is_given_up() {
+    let mut world = World::running(3);
+    world.upgrade();
+    (1..=3).for_each(|ordinal| world.stop(ordinal));
+    world.seen.leader = None;
+    world.voter(1).pod.as_mut().unwrap().is_running = true;
+    world.voter(2).is_claim_deleted = true;
+    assert_eq!(world.settle(), ["delete pod v3, because it is outdated and down"]);
+}
+
+#[test]
+fn deleted_claims_are_released_one_at_a_time() {
+    let mut world = World::running(3);
+    world.seen.voters.iter_mut().for_each(|voter| voter.is_claim_deleted = true);
+    assert_eq!(world.settle(), ["evict pod v2"]);
+    world.stop(2);
+    assert_eq!(world.settle(), ["delete pod v2, because its claim was deleted"]);
+}
+
+#[test]
+fn a_restored_cluster_is_adopted_and_never_restored_again() {
+    let mut world = World { restore_node_id: Some(1_000), ..World::installed(3) };
+    world.configure_restore(Some("monday")).unwrap();
+    assert!(matches!(world.ask("v2", 2, Contents::Empty), Err(Refusal::Wait(_))));
+    assert!(matches!(world.ask("v1", 1, Contents::Empty), Ok(Admission::Restore(_))));
+    world.seen.voters[0].is_outdated = true;
+    assert!(world.enroll("v1", 1, Contents::Data).is_err(), "an outdated pod may have restored another backup");
+    world.seen.voters[0].is_outdated = false;
+    assert_eq!(world.enroll("v1", 1, Contents::Data), Ok(1_000));
+    assert_eq!(world.enroll("v1", 77, Contents::Empty), problem(Reason::EmptyVolume, "v1"));
+
+    world.start(1, 1_000);
+    world.elect(vec![member(1_000, "v1:7401".into(), Role::Voter)]);
+    world.enroll_and_start(2, 2);
+    assert_eq!(world.settle(), ["record the cluster's id, c", "add node 1001 at v2:7401", "make node 1001 a voter"]);
+}
+
+#[test]
+fn a_replica_is_a_member_while_its_pod_exists() {
+    let mut world = World::running(3);
+    world.add_replica("r1", true);
+    assert_eq!(world.settle(), ["add node 4 at r1:7401"]);
+    world.seen.replicas[0].is_terminating = true;
+    assert_eq!(world.step(), None);
+    world.seen.replicas.clear();
+    assert_eq!(world.settle(), ["remove node 4"]);
+    assert!(world.enroll("r1", 0, Contents::Node { id: 4 }).is_err());
+}
+
+#[test]
+fn a_replica_gets_no_other_identity_whatever_it_claims() {
+    let mut world = World::running(3);
+    world.add_replica("r1", true);
+    let admission = world.ask("r1", 1, Contents::Node { id: 1 });
+    assert!(matches!(admission, Ok(Admission::Replica(assignment)) if assignment.node_id == 4));
+}
+
+#[test]
+fn a_stuck_replica_is_overtaken_and_deleted() {
+    let mut world = World::running(3);
+    world.add_replica("r1", false);
+    world.add_replica("r2", true);
+    assert_eq!(world.step(), None);
+    world.seen.now_s += 60;
+    assert_eq!(world.step().unwrap(), "add node 5 at r2:7401");
+    assert!(world.step().unwrap().starts_with("delete pod r1"));
+}
+
+#[test]
+fn a_voter_is_never_overtaken() {
+    let mut world = World::running(3);
+    world.stop(2);
+    assert_eq!(world.enroll("v2", 77, Contents::Empty), Ok(4));
+    world.add_replica("r1", true);
+    world.seen.now_s += 3_600;
+    assert_eq!(world.step(), None);
+    world.start(2, 4);
+    assert_eq!(world.settle().last().unwrap(), "add node 5 at r1:7401");
+}
+
+#[test]
+fn another_name_or_authority_is_refused_until_it_is_taken_back() {
+    let mut state = State::default();
+    state.accept(Trust::default(), None).unwrap();
+    for changed in [
+        Trust { cluster: "other".into(), ..Trust::default() },
+        Trust { client_authority: "other".into(), ..Trust::default() },
+        Trust { peer_authority: "other".into(), ..Trust::default() },
+    ] {
+        assert_eq!(state.accept(changed, None).unwrap_err().reason, Reason::AuthorityChanged);
+        assert_eq!(state.accept(Trust::default(), None), Ok(()));
+    }
+}
+
+#[test]
+fn an_unfinished_restore_never_becomes_an_empty_cluster() {
+    let mut world = World::installed(3);
+    world.configure_restore(Some("monday")).unwrap();
+    assert_eq!(world.configure_restore(None), Err(Reason::RestoreUnfinished));
+    assert!(world.enroll("v1", 1, Contents::Empty).is_err());
+}
+
+#[test]
+fn a_restore_can_be_changed_only_until_the_cluster_begins() {
+    assert_eq!(World::running(3).configure_restore(Some("monday")), Err(Reason::RestoreRefused));
+
+    let mut world = World { restore_node_id: Some(1_000), ..World::installed(3) };
+    world.configure_restore(Some("monday")).unwrap();
+    world.configure_restore(Some("tuesday")).unwrap();
+    world.enroll("v1", 1, Contents::Data).unwrap();
+    assert_eq!(world.configure_restore(Some("monday")), Err(Reason::RestoreRefused));
+    assert_eq!(world.configure_restore(Some("tuesday")), Ok(()));
+    assert_eq!(world.configure_restore(None), Ok(()));
+}

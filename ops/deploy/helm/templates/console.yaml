@@ -1,0 +1,69 @@
+{{- if .Values.console.enabled }}
+{{- $tlsSecret := .Values.console.tlsSecret }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "jangbu.metadata" (list . "console") | nindent 2 }}
+data:
+  names.toml: {{ toJson .Values.console.names }}
+---
+# The console has no credential of its own: it passes on the token of each browser.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "jangbu.metadata" (list . "console") | nindent 2 }}
+spec:
+  {{- include "jangbu.singleton" (list . "console") | nindent 2 }}
+  template:
+    metadata:
+      labels:
+        {{- include "jangbu.labels" (list . "console") | nindent 8 }}
+      annotations:
+        checksum/names: {{ sha256sum .Values.console.names | quote }}
+    spec:
+      {{- include "jangbu.pod" . | nindent 6 }}
+      automountServiceAccountToken: false
+      containers:
+        - name: console
+          {{- include "jangbu.container" (list . .Values.console) | nindent 10 }}
+          command: [jangbu, console, --names, /etc/jangbu/names.toml]
+          {{- if $tlsSecret }}
+          args: [--listen, "0.0.0.0:7480", --listen-cert, /etc/console/tls.crt, --listen-key, /etc/console/tls.key]
+          ports:
+            - { name: console, containerPort: 7480 }
+          readinessProbe:
+            tcpSocket: { port: console }
+          {{- else }}
+          args: [--listen, "127.0.0.1:7480"]
+          {{- end }}
+          env:
+            - { name: JANGBU_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
+            - { name: JANGBU_CA, value: /etc/jangbu-ca/ca.crt }
+          volumeMounts:
+            - { name: names, mountPath: /etc/jangbu, readOnly: true }
+            - { name: ca, mountPath: /etc/jangbu-ca, readOnly: true }
+            {{- if $tlsSecret }}
+            - { name: tls, mountPath: /etc/console, readOnly: true }
+            {{- end }}
+      volumes:
+        - name: names
+          configMap: { name: {{ .Release.Name }}-console }
+        - name: ca
+          configMap: { name: {{ .Release.Name }}-ca }
+        {{- if $tlsSecret }}
+        - name: tls
+          secret: { secretName: {{ quote $tlsSecret }}, defaultMode: 0440 }
+        {{- end }}
+{{- if $tlsSecret }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "jangbu.metadata" (list . "console") | nindent 2 }}
+spec:
+  selector:
+    {{- include "jangbu.labels" (list . "console") | nindent 4 }}
+  ports:
+    - { name: https, port: 443, targetPort: console }
+{{- end }}
+{{- end }}

@@ -1,0 +1,115 @@
+{{/* Returns controller.toml, which ops/controller/src/config.rs describes. */}}
+{{- define "jangbu.controller.config" -}}
+name = {{ quote .Release.Name }}
+namespace = {{ quote .Release.Namespace }}
+cluster_domain = {{ quote .Values.clusterDomain }}
+certificate_lifetime = {{ quote .Values.certificates.lifetime }}
+extra_hosts = {{ toJson .Values.certificates.extraHosts }}
+{{- with .Values.certificates.authoritiesSecret }}
+authorities_secret = {{ quote . }}
+{{- end }}
+{{- if .Values.restore.enabled }}
+restore_node_id = {{ int64 .Values.restore.nodeId }}
+{{- with .Values.restore }}
+{{- $place := .s3 | default (printf "%s/%s" .existingClaim .directory) }}
+restore_source = {{ printf "%s up to %s" $place (.time | default "its end") | quote }}
+{{- end }}
+{{- end }}
+{{- range $name, $client := .Values.clients }}
+clients.{{ $name }}.roles = {{ toJson $client.roles }}
+clients.{{ $name }}.ledgers = {{ toJson $client.ledgers | trimAll "[]\"" | quote }}
+{{- end }}
+{{- if .Values.backup.enabled }}
+clients.backup = { roles = ["operator"], ledgers = "all" }
+{{- end }}
+{{- if .Values.publisher.enabled }}
+clients.publisher = { roles = ["reader"], ledgers = "all" }
+{{- end }}
+{{- end }}
+
+{{- $name := printf "%s-controller" .Release.Name }}
+{{- $metadata := include "jangbu.metadata" (list . "controller") -}}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- $metadata | nindent 2 }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- $metadata | nindent 2 }}
+rules:
+  - { apiGroups: [""], resources: [pods], verbs: [list, delete] }
+  - { apiGroups: [""], resources: [pods/eviction, events], verbs: [create] }
+  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list] }
+  - { apiGroups: [""], resources: [secrets, configmaps], verbs: [get, create, update] }
+  - { apiGroups: [apps], resources: [statefulsets], verbs: [get] }
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- $metadata | nindent 2 }}
+roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }} }
+subjects:
+  - { kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }} }
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- $metadata | nindent 2 }}
+data:
+  controller.toml: |
+    {{- include "jangbu.controller.config" . | nindent 4 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- $metadata | nindent 2 }}
+spec:
+  selector:
+    {{- include "jangbu.labels" (list . "controller") | nindent 4 }}
+  ports:
+    - { name: enrollment, port: 7410, targetPort: enrollment, appProtocol: https }
+    - { name: metrics, port: 7402, targetPort: metrics }
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- $metadata | nindent 2 }}
+spec:
+  {{- include "jangbu.singleton" (list . "controller") | nindent 2 }}
+  template:
+    metadata:
+      labels:
+        {{- include "jangbu.labels" (list . "controller") | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "jangbu.controller.config" . | sha256sum | quote }}
+    spec:
+      {{- include "jangbu.pod" . | nindent 6 }}
+      {{- include "jangbu.placement" .Values.controller | indent 6 }}
+      serviceAccountName: {{ $name }}
+      containers:
+        - name: controller
+          {{- include "jangbu.container" (list . .Values.controller) | nindent 10 }}
+          command: [jangbu-controller, run, --config, /etc/jangbu/controller.toml, --metrics-listen, "0.0.0.0:7402"]
+          ports:
+            - { name: enrollment, containerPort: 7410 }
+            - { name: metrics, containerPort: 7402 }
+          livenessProbe:
+            httpGet: { path: /metrics, port: metrics }
+            timeoutSeconds: 5
+          # The port opens only if the values agree with the controller's state. Otherwise `helm --wait` fails.
+          startupProbe:
+            tcpSocket: { port: enrollment }
+            failureThreshold: 1000000
+            periodSeconds: 2
+            timeoutSeconds: 5
+          volumeMounts:
+            - { name: config, mountPath: /etc/jangbu, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
+      volumes:
+        - name: config
+          configMap: { name: {{ $name }} }
+        # The controller keeps its keys here, so they never reach a disk.
+        - name: tmp
+          emptyDir: { medium: Memory }

@@ -1,0 +1,56 @@
+{{- if .Values.replicas.enabled }}
+{{- $labels := include "jangbu.labels" (list . "replica") }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "jangbu.metadata" (list . "replica" (printf "%s-read" .Release.Name)) | nindent 2 }}
+spec:
+  selector:
+    {{- $labels | nindent 4 }}
+  ports:
+    {{- include "jangbu.node.clientPorts" . | nindent 4 }}
+---
+# The autoscaler owns the field `replicas`.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
+spec:
+  # A replica of a large ledger takes long to join.
+  progressDeadlineSeconds: 86400
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  selector:
+    matchLabels:
+      {{- $labels | nindent 6 }}
+  template:
+    {{- include "jangbu.node" (list . "replica") | nindent 4 }}
+---
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
+metadata:
+  {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
+spec:
+  scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: {{ .Release.Name }}-replica }
+  minReplicas: {{ .Values.replicas.min }}
+  maxReplicas: {{ .Values.replicas.max }}
+  metrics:
+    - type: ContainerResource
+      containerResource:
+        container: jangbud
+        name: cpu
+        target: { type: Utilization, averageUtilization: {{ .Values.replicas.targetCPUUtilization }} }
+  # Replicas are added one at a time, because each join costs the leader a snapshot.
+  behavior:
+    scaleUp:
+      policies: [{ type: Pods, value: 1, periodSeconds: 30 }]
+    scaleDown:
+      stabilizationWindowSeconds: {{ .Values.replicas.scaleInAfterSeconds }}
+      policies: [{ type: Pods, value: 1, periodSeconds: 30 }]
+{{- end }}

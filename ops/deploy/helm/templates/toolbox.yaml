@@ -1,0 +1,41 @@
+# `jangbu` dials the names that nodes advertise, so it must run inside the Kubernetes cluster.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  {{- include "jangbu.metadata" (list . "toolbox") | nindent 2 }}
+spec:
+  # A restore can take hours.
+  progressDeadlineSeconds: 86400
+  {{- include "jangbu.singleton" (list . "toolbox") | nindent 2 }}
+  template:
+    metadata:
+      labels:
+        {{- include "jangbu.labels" (list . "toolbox") | nindent 8 }}
+    spec:
+      {{- include "jangbu.pod" . | nindent 6 }}
+      {{- include "jangbu.placement" .Values.toolbox | indent 6 }}
+      automountServiceAccountToken: false
+      containers:
+        - name: toolbox
+          {{- include "jangbu.container" (list . .Values.toolbox) | nindent 10 }}
+          command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
+          workingDir: /tmp
+          env:
+            {{- include "jangbu.client.env" . | nindent 12 }}
+          # `helm install --wait` doesn't wait for a StatefulSet with the strategy OnDelete, but it waits for this probe.
+          # The probe passes once the clients' Service answers and all voters serve. `kubectl exec` works before that.
+          startupProbe:
+            exec:
+              command:
+                - sh
+                - -c
+                - >-
+                  jangbu cluster health --timeout 3s --endpoints {{ .Release.Name }}.{{ .Release.Namespace }}.svc:7400
+                  | grep -E 'voters serving +{{ .Values.voters.count }} of {{ .Values.voters.count }}'
+            periodSeconds: 2
+            timeoutSeconds: 15
+            failureThreshold: 1000000
+          volumeMounts:
+            {{- include "jangbu.client.mounts" . | nindent 12 }}
+      volumes:
+        {{- include "jangbu.client.volumes" (list . "admin") | nindent 8 }}

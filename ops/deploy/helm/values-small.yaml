@@ -1,0 +1,22 @@
+# A small cluster for trials and tests, which also fits on one machine:
+#
+#   helm install jangbu ops/deploy/helm --values ops/deploy/helm/values-small.yaml --wait
+#
+# Its memory is far too small for the default quotas, so don't keep real books in it.
+voters:
+  resources: &node
+    requests: { cpu: 50m, memory: 128Mi }
+    limits: { memory: 1Gi }
+  storage: { size: 4Gi }
+  spread: preferred
+replicas:
+  resources: *node
+  storage: { size: 4Gi }
+  scaleInAfterSeconds: 30
+controller: &small
+  resources:
+    requests: { cpu: 10m, memory: 32Mi }
+toolbox: *small
+backup: *small
+console: *small
+publisher: *small

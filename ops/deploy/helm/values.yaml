@@ -1,0 +1,164 @@
+# The chart's settings, with defaults for production. docs/operating/kubernetes.md has the procedures.
+
+image:
+  # The image that docs/operating/install.md builds. Push it to your registry, and name it here.
+  repository: localhost/jangbu
+  # The default is the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # The names of Secrets with the registry's credentials.
+  pullSecrets: []
+
+# The DNS domain of the Kubernetes cluster. Certificates are valid with and without it.
+clusterDomain: cluster.local
+
+voters:
+  # 3 or 5. It can be raised later, but not lowered.
+  count: 3
+  # The memory fits the default quotas (docs/operating/quotas.md). With less memory, lower them.
+  # Set no CPU limit: a throttled leader misses heartbeats.
+  resources:
+    requests: { cpu: "2", memory: 18Gi }
+    limits: { memory: 18Gi }
+  storage:
+    size: 100Gi
+    # Choose disks with power-loss protection. The default is the default StorageClass.
+    className: ""
+  # zones: voters are spread evenly over at least three zones, and no two share a machine.
+  # machines: no two voters share a machine.
+  # preferred: voters are spread where that is possible. This is for trials.
+  spread: zones
+  nodeSelector: {}
+  tolerations: []
+
+# Settings of all nodes, as in node/jangbud.example.toml. The chart sets ids, addresses, directories and TLS itself.
+settings:
+  network: metro
+  logging:
+    format: json
+
+certificates:
+  # How long the certificates of nodes and clients are valid, as 90d. The controller renews them.
+  # Choose at least 30d: `jangbu cluster health` fails, and an alert fires, when a certificate has less than a week left.
+  lifetime: 90d
+  # Further names by which clients reach the voters, such as that of a load balancer.
+  extraHosts: []
+  # A Secret with your own authorities, as `jangbu cert authority` writes them: client-authority.crt and .key,
+  # peer-authority.crt and .key, or both pairs. By default, the controller creates both authorities.
+  # The authorities can't be changed after the installation.
+  authoritiesSecret: ""
+
+# For each entry, the controller keeps a client certificate in the Secret RELEASE-client-NAME.
+# `ledgers` is `all`, or a list of numbers. docs/security.md describes the roles.
+clients:
+  admin: { roles: [admin, auditor, writer], ledgers: all }
+
+controller:
+  resources:
+    requests: { cpu: 50m, memory: 64Mi }
+    limits: { memory: 256Mi }
+  nodeSelector: {}
+  tolerations: []
+
+# A pod in which `kubectl exec` runs `jangbu`, with the certificate of `clients.admin`.
+toolbox:
+  resources:
+    requests: { cpu: 10m, memory: 64Mi }
+  nodeSelector: {}
+  tolerations: []
+
+# Read replicas behind the Service RELEASE-read, under a HorizontalPodAutoscaler.
+replicas:
+  enabled: false
+  min: 1
+  # At most 6, so that a voter can be replaced while replicas are replaced too.
+  max: 3
+  # The percentage of `resources.requests.cpu` above which a replica is added.
+  targetCPUUtilization: 60
+  # How long the load must stay low before a replica is removed.
+  scaleInAfterSeconds: 600
+  # A replica has all data, so it needs as much memory and disk space as a voter.
+  resources:
+    requests: { cpu: "2", memory: 18Gi }
+    limits: { memory: 18Gi }
+  # A replica's volume is deleted with its pod.
+  storage:
+    size: 100Gi
+    className: ""
+  nodeSelector: {}
+  tolerations: []
+
+# Continuous backup: `jangbu backup run --follow`. Set either `s3` or `existingClaim`.
+backup:
+  enabled: false
+  # s3://BUCKET/PREFIX
+  s3: ""
+  # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, and perhaps AWS_ENDPOINT.
+  s3Secret: ""
+  # A PersistentVolumeClaim, and the backup's directory on it.
+  existingClaim: ""
+  directory: jangbu
+  # A Secret with the encryption key in `backup.key`. Without it, the backup isn't encrypted.
+  keySecret: ""
+  resources:
+    requests: { cpu: 100m, memory: 256Mi }
+
+# Founds the cluster from a backup instead of empty. The controller refuses it for a cluster that began otherwise.
+restore:
+  enabled: false
+  # These five values are those that `backup` had.
+  s3: ""
+  s3Secret: ""
+  existingClaim: ""
+  directory: jangbu
+  keySecret: ""
+  # The moment to restore, as 2026-11-23T09:00:00Z. The default is the end of the backup.
+  time: ""
+  # The id of the first voter. It must be above every id that the old cluster has used.
+  nodeId: 1000
+
+# The web console. Each browser asks for a token.
+console:
+  enabled: false
+  # A Secret of the type kubernetes.io/tls that browsers trust. With it, the Service RELEASE-console serves HTTPS.
+  # Without it, only `kubectl port-forward` reaches the console.
+  tlsSecret: ""
+  # The contents of the names file (docs/operating/console.md#names).
+  names: ""
+  resources:
+    requests: { cpu: 50m, memory: 128Mi }
+
+# Sends change events to another system (docs/guides/publish.md).
+publisher:
+  enabled: false
+  # The arguments of `jangbu-publish`, beginning with the sink. Its working directory is on a volume of its own.
+  # For example: [webhook, "https://erp.example/hook", --secret-file, /etc/publisher/secret, --cursor-file, cursor, --from, start]
+  args: []
+  # A Secret whose files appear in /etc/publisher.
+  secret: ""
+  # A Secret whose keys become environment variables, such as PGPASSWORD.
+  envSecret: ""
+  # Another image, built from Jangbu's, with the command that the sink `exec` runs, such as kcat.
+  image: ""
+  storage:
+    size: 1Gi
+    className: ""
+  resources:
+    requests: { cpu: 100m, memory: 128Mi }
+
+monitoring:
+  # A PodMonitor and a PrometheusRule, which need the Prometheus Operator.
+  podMonitor: false
+  rules: false
+  # A ConfigMap with the label `grafana_dashboard`, for Grafana's sidecar.
+  dashboards: false
+  # The labels by which your Prometheus selects these objects.
+  labels: {}
+
+# Restricts the connections to all pods. It needs a network plugin that enforces policies.
+networkPolicy:
+  enabled: false
+  # The peers that may reach the client ports and the console, as in a NetworkPolicy's `from`. The default is everyone.
+  clients: []
+  # The namespace that may read metrics.
+  monitoringNamespace: monitoring

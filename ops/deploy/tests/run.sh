@@ -1,0 +1,11 @@
+#!/usr/bin/env bash
+# Lints and renders the Helm chart, without a Kubernetes. `-k WORD` selects tests by name.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")"
+# shellcheck source=tests/prepare.sh
+. ../../../tests/prepare.sh
+
+use_helm
+use_venv chart
+helm lint --strict --quiet --kube-version 1.34.0 ../helm --values all-options.yaml
+python3 -B -m unittest "$@"

@@ -1,0 +1,155 @@
+"""Checks what the Helm chart renders. The tests in tests/kubernetes install it."""
+
+import json
+import re
+import subprocess
+import tomllib
+import unittest
+from pathlib import Path
+
+import yaml
+
+ROOT = Path(__file__).resolve().parents[3]
+CHART = ROOT / "ops/deploy/helm"
+ALL_OPTIONS = f"--values={Path(__file__).with_name('all-options.yaml')}"
+
+
+def helm_template(*options):
+    command = ["helm", "template", "books", CHART, "--namespace=bank", "--kube-version=1.34.0", *options]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def render(*options):
+    """Returns the rendered objects by their kind and name."""
+    result = helm_template(*options)
+    assert result.returncode == 0, result.stderr
+    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(result.stdout) if item}
+
+
+def pod_templates(objects):
+    workloads = ("Deployment", "StatefulSet")
+    return {name: item["spec"]["template"] for (kind, name), item in objects.items() if kind in workloads}
+
+
+def containers(pod):
+    return pod["spec"].get("initContainers", []) + pod["spec"]["containers"]
+
+
+class Chart(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.objects = render(ALL_OPTIONS)
+        cls.pods = pod_templates(cls.objects)
+
+    def test_two_renderings_are_equal(self):
+        self.assertEqual(render(ALL_OPTIONS), self.objects)
+
+    def test_optional_parts_are_off_by_default(self):
+        basic = {"books", "books-controller", "books-toolbox"}
+        self.assertEqual(set(pod_templates(render())), basic)
+        self.assertEqual(set(pod_templates(render(f"--values={CHART}/values-small.yaml"))), basic)
+        self.assertEqual(set(self.pods) - basic, {"books-replica", "books-backup", "books-console", "books-publisher"})
+
+    def test_a_bad_value_fails_with_its_name(self):
+        cases = {
+            "voters.count=4": "voters.count",
+            "voters.cuont=3": "cuont",
+            "voters.storage.size=large": "voters.storage.size",
+            "settings.limits.request_max=5": "request_max",
+            "settings.tls.mode=off": "tls",
+            "certificates.lifetime=soon": "certificates.lifetime",
+            "certificates.lifetime=30s": "certificates.lifetime",
+            "certificates.lifetime=3651d": "certificates.lifetime",
+            "backup.s3=s3://a/b": "backup.enabled",
+            "restore.s3=s3://a/b": "restore.enabled",
+            "clients.admin.roles={root}": "clients.admin.roles",
+            "replicas.min=4": "replicas.min",
+            "backup.enabled=true": "backup.existingClaim",
+            "restore.enabled=true,restore.s3=s3://a/b,restore.existingClaim=c": "restore.s3",
+            "publisher.enabled=true": "publisher.args",
+        }
+        for value, name in cases.items():
+            with self.subTest(value):
+                result = helm_template("--set", value)
+                self.assertNotEqual(result.returncode, 0)
+                self.assertIn(name, result.stderr.replace("/", "."))
+
+    def test_the_schema_has_the_settings_of_the_node(self):
+        example = (ROOT / "node/jangbud.example.toml").read_text()
+        settings = tomllib.loads(re.sub(r"(?m)^# (\w+ = )", r"\1", example))
+        schema = json.loads((CHART / "values.schema.json").read_text())["properties"]["settings"]["properties"]
+        set_by_chart = {"node_id", "data_dir", "data_center", "listen", "advertise", "tls"}
+        self.assertEqual(set(schema), set(settings) - set_by_chart)
+        for section in set(schema) - {"network"}:
+            self.assertEqual(set(schema[section]["properties"]), set(settings[section]))
+
+    def test_helm_waits_for_all_voters_and_for_a_controller_that_accepts_the_values(self):
+        (toolbox,) = containers(self.pods["books-toolbox"])
+        self.assertIn("5 of 5", toolbox["startupProbe"]["exec"]["command"][-1])
+        (controller,) = containers(self.pods["books-controller"])
+        self.assertEqual(controller["startupProbe"]["tcpSocket"], {"port": "enrollment"})
+
+    def test_the_controller_and_the_toolbox_can_be_placed(self):
+        for part in ("controller", "toolbox"):
+            objects = render(f"--set={part}.nodeSelector.pool=ledger,{part}.tolerations[0].key=ledger")
+            pod = pod_templates(objects)[f"books-{part}"]["spec"]
+            self.assertEqual(pod["nodeSelector"], {"pool": "ledger"})
+            self.assertEqual(pod["tolerations"], [{"key": "ledger"}])
+
+    def test_the_controller_knows_what_is_restored(self):
+        config = tomllib.loads(self.objects["ConfigMap", "books-controller"]["data"]["controller.toml"])
+        self.assertEqual(config["restore_source"], "old/jangbu up to 2026-11-23T09:00:00Z")
+
+    def test_settings_keep_their_types(self):
+        settings = tomllib.loads(self.pods["books"]["metadata"]["annotations"]["jangbu/settings"])
+        self.assertEqual(repr(settings["storage"]["filter_bytes"]), "4294967296")
+        self.assertIs(settings["limits"]["overload_control"], False)
+
+    def test_settings_restart_the_voters_and_optional_parts_do_not(self):
+        def voter(*options):
+            return pod_templates(render(*options))["books"]
+
+        parts = "replicas.enabled=true,console.enabled=true,backup.enabled=true,backup.s3=s3://a/b"
+        self.assertEqual(voter("--set", parts), voter())
+        self.assertNotEqual(voter("--set", "settings.limits.reads_max=5"), voter())
+
+    def test_nothing_is_secret_or_outside_the_namespace(self):
+        for (kind, _), item in self.objects.items():
+            self.assertNotIn(kind, ("Secret", "ClusterRole", "ClusterRoleBinding"))
+            self.assertEqual(item["metadata"]["namespace"], "bank")
+
+    def test_pods_are_restricted_and_mount_exactly_their_volumes(self):
+        for name, pod in self.pods.items():
+            with self.subTest(name):
+                self.assertTrue(pod["spec"]["securityContext"]["runAsNonRoot"])
+                mounted = set()
+                for container in containers(pod):
+                    self.assertEqual(container["securityContext"]["capabilities"], {"drop": ["ALL"]})
+                    mounted |= {mount["name"] for mount in container["volumeMounts"]}
+                claimed = {"data"} if name == "books" else set()
+                self.assertEqual(mounted, {volume["name"] for volume in pod["spec"]["volumes"]} | claimed)
+
+    def test_kubernetes_never_stops_a_second_voter(self):
+        self.assertEqual(self.objects["StatefulSet", "books"]["spec"]["updateStrategy"], {"type": "OnDelete"})
+        budget = self.objects["PodDisruptionBudget", "books"]["spec"]
+        self.assertEqual(budget["maxUnavailable"], 1)
+        self.assertEqual(budget["selector"]["matchLabels"], self.pods["books"]["metadata"]["labels"])
+
+    def test_a_node_has_time_to_load_and_to_drain(self):
+        pod = self.pods["books"]["spec"]
+        self.assertNotIn("startupProbe", pod["containers"][0])
+        self.assertEqual(pod["containers"][0]["livenessProbe"]["httpGet"]["path"], "/livez")
+        self.assertGreaterEqual(pod["terminationGracePeriodSeconds"], 60 + 10)
+
+    def test_only_the_ports_for_clients_are_open_to_every_pod(self):
+        rules = render("--set=networkPolicy.enabled=true")["NetworkPolicy", "books-ingress"]["spec"]["ingress"]
+        open_ports = [port["port"] for rule in rules if "from" not in rule for port in rule["ports"]]
+        self.assertEqual(open_ports, [7400, 7403, 7480])
+
+    def test_rules_and_dashboards_are_those_of_other_deployments(self):
+        rules = yaml.safe_load((ROOT / "ops/deploy/prometheus/alerts.yaml").read_text())
+        self.assertEqual(self.objects["PrometheusRule", "books-monitoring"]["spec"], rules)
+        dashboards = self.objects["ConfigMap", "books-dashboards"]["data"]
+        for name in ("cluster.json", "node.json"):
+            expected = json.loads((ROOT / "ops/deploy/grafana" / name).read_text())
+            self.assertEqual(json.loads(dashboards[f"jangbu-{name}"]), expected)

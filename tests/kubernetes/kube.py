@@ -1,0 +1,324 @@
+"""Helpers for tests on the Kubernetes of run.sh: namespaces, releases of the chart, and a load.
+
+The tests run in the control plane's network. They resolve the names of Services, and reach Services and pods directly.
+
+    with Release("example", {"replicas": {"enabled": True}}) as release:
+        release.install()
+        with release.under_load("a restart"):
+            release.kubectl("delete", "pod", "jangbu-1")
+"""
+
+import atexit
+import base64
+import contextlib
+import json
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+from harness import ROOT, Process, run
+
+CHART = ROOT / "ops/deploy/helm"
+IMAGE = "localhost/jangbu:test"
+#: The image has curl outside of the PATH, because the chart must work without it.
+CURL = "/opt/test/curl"
+PATIENCE_S = 240
+
+#: The values of every release, over those of values-small.yaml.
+VALUES = {
+    "image": {"repository": "localhost/jangbu", "tag": "test", "pullPolicy": "Never"},
+    "voters": {"spread": "zones"},
+}
+
+#: The security context of a container that meets the "restricted" Pod Security Standard.
+RESTRICTED = {
+    "runAsNonRoot": True,
+    "allowPrivilegeEscalation": False,
+    "capabilities": {"drop": ["ALL"]},
+    "seccompProfile": {"type": "RuntimeDefault"},
+}
+
+
+def wait_for(what, condition, patience_s=PATIENCE_S):
+    """Polls until `condition` returns something true, and returns that. A failed call counts as false."""
+    deadline = time.monotonic() + patience_s
+    while True:
+        failure = None
+        try:
+            if value := condition():
+                return value
+        except (AssertionError, OSError) as error:
+            failure = error
+        if time.monotonic() > deadline:
+            raise AssertionError(f"timed out waiting for {what}") from failure
+        time.sleep(1)
+
+
+def is_ready(pod):
+    """Returns whether a pod is ready, and isn't being deleted."""
+    conditions = {condition["type"]: condition["status"] for condition in pod["status"].get("conditions", [])}
+    return conditions.get("Ready") == "True" and "deletionTimestamp" not in pod["metadata"]
+
+
+def metrics(pod, port=7402):
+    """Returns the samples of a pod's metrics port, by name and labels."""
+    assert "podIP" in pod["status"], f"{pod['metadata']['name']} has no address yet"
+    with urllib.request.urlopen(f"http://{pod['status']['podIP']}:{port}/metrics", timeout=10) as response:
+        samples = re.findall(r"^(\w.*) (\S+)$", response.read().decode(), re.M)
+    return {name: float(value) for name, value in samples}
+
+
+def merged(values, changes):
+    """Returns `values` with `changes` laid over them, as Helm merges files of values."""
+    result = dict(values)
+    for key, change in changes.items():
+        result[key] = merged(values.get(key, {}), change) if isinstance(change, dict) else change
+    return result
+
+
+class Namespace(contextlib.ExitStack):
+    """A new namespace that enforces the "restricted" Pod Security Standard, and a temporary directory.
+
+    Leaving it deletes both, and ends its processes. With KEEP_NAMESPACES=1 the namespace stays for inspection.
+    """
+
+    def __init__(self, prefix):
+        super().__init__()
+        self.name = f"{prefix}-{secrets.token_hex(2)}"
+
+    def __enter__(self):
+        atexit.register(self.close)  # also after an interruption
+        self.directory = Path(tempfile.mkdtemp())
+        self.callback(shutil.rmtree, self.directory, ignore_errors=True)
+        self.kubectl("create", "namespace", self.name)
+        if not os.environ.get("KEEP_NAMESPACES"):
+            self.callback(self.kubectl, "delete", "namespace", self.name, "--wait=false")
+        self.kubectl("label", "namespace", self.name, "pod-security.kubernetes.io/enforce=restricted")
+        wait_for("the default service account", lambda: self.get("serviceaccount", "default"))
+        return self
+
+    def kubectl(self, *words, **options):
+        """Runs kubectl in this namespace, and returns its output. The options are those of `harness.run`."""
+        return run("kubectl", "--namespace", self.name, *words, **options).stdout
+
+    def get(self, *words):
+        """Returns the parsed JSON of `kubectl get`."""
+        return json.loads(self.kubectl("get", *words, "--output=json"))
+
+    def apply(self, manifest):
+        """Applies a manifest, which is a dictionary or YAML text."""
+        text = manifest if isinstance(manifest, str) else json.dumps(manifest)
+        self.kubectl("apply", "--filename=-", input=text)
+
+    def pods(self, component):
+        """Returns the pods that have this value of the label app.kubernetes.io/component."""
+        return self.get("pods", f"--selector=app.kubernetes.io/component={component}")["items"]
+
+    def secret(self, name):
+        """Returns the texts in a Secret, by key."""
+        return {key: base64.b64decode(value).decode() for key, value in self.get("secret", name)["data"].items()}
+
+    def put_secret(self, name, texts):
+        self.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": texts})
+
+    def start_pod(self, name, files, service_account="default"):
+        """Starts an idle pod for `kubectl exec`, which has these texts as files in its working directory."""
+        self.put_secret(name, files)
+        container = {
+            "name": name,
+            "image": IMAGE,
+            "command": ["sleep", "infinity"],
+            "workingDir": "/files",
+            "securityContext": RESTRICTED,
+            "volumeMounts": [{"name": "files", "mountPath": "/files"}],
+        }
+        volume = {"name": "files", "secret": {"secretName": name}}
+        spec = {
+            "containers": [container],
+            "volumes": [volume],
+            "serviceAccountName": service_account,
+            "terminationGracePeriodSeconds": 1,
+        }
+        self.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
+        wait_for(f"the pod {name}", lambda: is_ready(self.get("pod", name)))
+
+    def spawn(self, *command, **environment):
+        """Starts a background process in the temporary directory."""
+        process = Process(self.directory, command, os.environ | environment)
+        self.callback(process.stop)
+        return process
+
+    @contextlib.contextmanager
+    def explaining_failure(self):
+        """Prints the namespace's pods, warnings and logs if the block fails."""
+        try:
+            yield
+        except Exception:
+            logs = "logs --selector=app.kubernetes.io/component --all-containers --prefix --ignore-errors --tail=15"
+            for command in ("get pods,persistentvolumeclaims", "events --types=Warning", logs):
+                subprocess.run(["kubectl", "--namespace", self.name, *command.split()], timeout=PATIENCE_S)
+            raise
+
+
+class Release(Namespace):
+    """A namespace for the release `jangbu` of the chart."""
+
+    def __init__(self, prefix, values=None):
+        super().__init__(prefix)
+        self.values = merged(VALUES, values or {})
+        self.voters_count = self.values["voters"].get("count", 3)
+
+    @property
+    def endpoints(self):
+        """The voters' gRPC addresses, separated by commas."""
+        return ",".join(f"jangbu-{ordinal}.{self.name}.svc:7400" for ordinal in range(1, self.voters_count + 1))
+
+    def helm(self, verb, *words):
+        """Runs `helm install`, `upgrade` or `template` with the release's values, and returns its output."""
+        values = ["--values", CHART / "values-small.yaml", "--values=-"]
+        command = ["helm", verb, "jangbu", CHART, "--namespace", self.name, *values, *words]
+        return run(*command, input=json.dumps(self.values)).stdout
+
+    def install(self):
+        """Runs `helm install --wait`, and returns its output, which includes the chart's notes."""
+        with self.explaining_failure():
+            return self.helm("install", "--wait", f"--timeout={PATIENCE_S}s")
+
+    def upgrade(self, changes):
+        """Changes values by `helm upgrade`, and doesn't wait for the pods."""
+        self.values = merged(self.values, changes)
+        self.helm("upgrade")
+
+    def jangbu(self, *words, code=0):
+        """Runs `jangbu` with the admin's present certificate, and returns its parsed JSON."""
+        for name, text in self.secret("jangbu-client-admin").items():
+            (self.directory / name).write_text(text)
+            (self.directory / name).chmod(0o600)
+        access = ["--endpoints", self.endpoints, "--ca=ca.crt", "--cert=tls.crt", "--key=tls.key"]
+        output = run("jangbu", *access, "--output=json", *words, code=code, cwd=self.directory).stdout
+        return json.loads(output) if output else None
+
+    def token(self, role="writer", ledgers="all"):
+        """Creates a token, and returns the path of its file. The authority is in ca.crt beside it."""
+        file = self.directory / f"test-{secrets.token_hex(4)}"
+        self.jangbu("token", "create", file.name, "--role", role, "--ledgers", ledgers, "--out", file)
+        return file
+
+    def toolbox(self, *words):
+        """Runs `jangbu` in the toolbox, as the guide does, and returns its parsed JSON."""
+        return json.loads(self.kubectl("exec", "deploy/jangbu-toolbox", "--", "jangbu", "--output=json", *words))
+
+    def members(self):
+        """Returns whether each member of the cluster votes, by its id."""
+        return {member["node_id"]: member["voter"] for member in self.jangbu("member", "list")["members"]}
+
+    def controller_state(self):
+        return json.loads(self.secret("jangbu-controller")["state.json"])
+
+    def controller_metrics(self):
+        running = [pod for pod in self.pods("controller") if pod["status"]["phase"] == "Running"]
+        assert running, "no controller is running"
+        return metrics(running[0])
+
+    def problems_count(self, reason):
+        """Returns how many problems the controller reports with this reason."""
+        return self.controller_metrics().get(f'jangbu_controller_problems{{reason="{reason}"}}', 0)
+
+    def lose_volumes(self, *pods):
+        """Deletes the claims of these voters, and then their pods, as the guide does."""
+        self.kubectl("delete", "pvc", *(f"data-{pod}" for pod in pods), "--wait=false")
+        self.kubectl("delete", "pod", *pods, "--ignore-not-found")
+
+    def health(self):
+        """Returns the report of `jangbu cluster health`, and fails if it has a problem."""
+        return self.jangbu("cluster", "health")
+
+    def wait_until_healthy(self):
+        wait_for("ready voters", lambda: sum(map(is_ready, self.pods("voter"))) == self.voters_count)
+        wait_for("a healthy cluster", self.health)
+
+    def verify(self, acknowledged):
+        """Checks the cluster, and that it has every transfer in this log of acknowledged transfers."""
+        self.jangbu("verify", "--acknowledged", acknowledged, "--timeout=60s")
+
+    @contextlib.contextmanager
+    def under_load(self, title, is_outage=False, rate=20):
+        """Yields a running `Load`. Afterwards the cluster must become healthy, with no payment lost.
+
+        No payment may fail either, unless the test causes an outage.
+        """
+        with self.explaining_failure(), contextlib.closing(Load(self, rate)) as load:
+            yield load
+            self.wait_until_healthy()
+            load.wait_for_payments()
+            report = load.finish()
+            payments = f"{report['transfers_acknowledged']} payments in {report['seconds']:.0f} s"
+            print(f"\n  {title}: {payments}, longest pause {load.longest_pause_s:.2f} s", flush=True)
+            assert is_outage or not report["failures"], f"payments have failed: {report['failures']}"
+            self.verify(load.acknowledged)
+
+
+def pay_from_another_namespace(release):
+    """Pays from a pod of a new namespace: by gRPC and by HTTP, each with a token and with a certificate."""
+    payer, payee = (release.toolbox("account", "create", "--ledger=800", "--code=1")["id"] for _ in range(2))
+    token = release.toolbox("token", "create", "shop", "--role=writer", "--ledgers=800")["token"]
+    authority = release.get("configmap", "jangbu-ca")["data"]
+    service = f"jangbu.{release.name}.svc"
+    certificate = ["--cert", "tls.crt", "--key", "tls.key"]
+
+    with Namespace("shop") as shop:
+        shop.start_pod("client", release.secret("jangbu-client-admin") | authority | {"token": token})
+        for credential in (["--token-file=token"], certificate):
+            jangbu = ["jangbu", f"--endpoints={service}:7400", "--ca=ca.crt", *credential]
+            payment = ["--from", payer, "--to", payee, "--amount=100", "--ledger=800", "--code=1"]
+            shop.kubectl("exec", "client", "--", *jangbu, "transaction", "pay", secrets.token_hex(4), *payment)
+        for credential in (["--oauth2-bearer", token], certificate):
+            curl = [CURL, "--fail-with-body", "--cacert", "ca.crt", *credential]
+            url = f"https://{service}.cluster.local:7403/v1/ledgers/800/transactions/{secrets.token_hex(4)}"
+            item = {"name": "tea", "amount": "100", "code": 1, "sources": [{"account_id": payer}], "to": payee}
+            shop.kubectl("exec", "client", "--", *curl, "-X", "PUT", url, "--json", json.dumps({"items": [item]}))
+
+    transfers = release.jangbu("transfer", "list", "--ledger=800")
+    assert [transfer["amount"] for transfer in transfers] == ["100"] * 4, transfers
+
+
+class Load:
+    """A running `jangbu load` of `rate` payments a second, for at most 20 minutes."""
+
+    def __init__(self, release, rate=20):
+        token = release.token()
+        self.acknowledged = token.with_suffix(".acknowledged")
+        access = ["--endpoints", release.endpoints, "--ca=ca.crt", "--token-file", token]
+        shape = [f"--rate={rate}", "--clients=3", "--accounts=100", "--duration=20m", "--retry-timeout=60s"]
+        self.process = release.spawn("jangbu", "load", *access, *shape, "--ack-log", self.acknowledged, "--output=json")
+        self.release = release
+        self.wait_for_payments()
+
+    def wait_for_payments(self):
+        """Waits until the ledger has a further payment."""
+
+        def newest_payment():
+            self.process.check_running()
+            return self.release.jangbu("transfer", "list", "--ledger=700", "--reversed", "--limit=1")
+
+        before = wait_for("a payment", newest_payment)
+        wait_for("a further payment", lambda: newest_payment() != before)
+
+    def finish(self):
+        """Ends the load, and returns its report."""
+        self.process.check_running()
+        self.process.child.terminate()
+        self.process.child.wait(PATIENCE_S)
+        output = self.process.output()
+        self.report, _ = json.JSONDecoder().raw_decode(output, output.index("{"))
+        self.longest_pause_s = self.report["longest_pause"]["ms"] / 1000
+        return self.report
+
+    def close(self):
+        self.process.stop()

@@ -1,0 +1,201 @@
+#!/usr/bin/env bash
+# Tests the Helm chart and the controller on a real Kubernetes of three nodes. README.md says how it works.
+#
+#   run.sh [-k WORD]…      runs all tests, or those with a word in their name
+#   run.sh up              starts a Kubernetes, and leaves it running
+#   run.sh image           loads the present binaries into it, as localhost/jangbu:test
+#   run.sh exec COMMAND…   runs a command in its network, for example `kubectl get pods -A` or `bash`
+#   run.sh down            removes it, and checks that the host is unchanged
+#
+# The tests use the Kubernetes of `up` if it is running. Otherwise they start their own, and remove it afterwards.
+set -euo pipefail
+here=$(dirname "$(realpath "$0")")
+# shellcheck source=tests/prepare.sh
+. "$here/../prepare.sh"
+# shellcheck source=tests/kubernetes/cluster/common.sh
+. "$here/cluster/common.sh"
+
+CONDA_PACKAGES=(
+    kubernetes-{server,node,client}"=1.34.3" "etcd=3.4.16" "coredns=1.8.4" "kubernetes-helm=4.2.0"
+    "rclone=1.73.3" # an S3 server, for the backups
+)
+DEBIAN_PACKAGES=("containerd=1.6.20*" "runc=1.1.5*" "containernetworking-plugins=1.1.1*")
+
+export TOOLS=$cache/kubernetes/tools STATE=$cache/kubernetes/state
+export PATH=$TOOLS/conda/bin:$TOOLS/debian/usr/bin:$TOOLS/debian/usr/sbin:$PATH:/usr/sbin:/sbin
+export KUBECONFIG=$STATE/admin.conf KUBECACHEDIR=$STATE/cache HELM_CACHE_HOME=$STATE/cache
+
+# The cluster has no route to a proxy.
+WITHOUT_PROXY=(env -u http_proxy -u https_proxy -u all_proxy -u HTTP_PROXY -u HTTPS_PROXY -u ALL_PROXY)
+
+check_machine() {
+    local controller
+    [ "$(id -u)" -eq 0 ] || fail "the Kubernetes needs root, for its namespaces and cgroups" "run this as root"
+    for controller in "${CGROUP_CONTROLLERS[@]}"; do
+        grep -qE "^[0-9]+:(name=)?$controller:" /proc/self/cgroup ||
+            fail "this machine has no cgroup v1 hierarchy for $controller alone" "see tests/kubernetes/README.md"
+    done
+}
+
+# Debian's packages are only unpacked: installing them would start a containerd, and could remove the host's Docker.
+install_tools() {
+    local package wanted="${CONDA_PACKAGES[*]} ${DEBIAN_PACKAGES[*]}"
+    need ip:iproute2 nft:nftables pgrep:procps cc:build-essential openssl curl python3
+    ! grep -qsxF "$wanted" "$TOOLS/installed" || return 0
+    command -v micromamba >/dev/null || fail "there is no micromamba" "install it, and run this again"
+    say "fetching $wanted"
+    rm -rf "$TOOLS"
+    mkdir -p "$TOOLS"
+    micromamba create -q -y -p "$TOOLS/conda" -c conda-forge "${CONDA_PACKAGES[@]}"
+    (
+        cd "$TOOLS"
+        apt-get download -q "${DEBIAN_PACKAGES[@]}" ||
+            { apt-get update -q && apt-get download -q "${DEBIAN_PACKAGES[@]}"; }
+        for package in *.deb; do
+            dpkg-deb --extract "$package" debian
+            rm "$package"
+        done
+    )
+    echo "$wanted" >"$TOOLS/installed"
+}
+
+# Prints the host's links, routes and firewall, without what changes by itself.
+host_network() {
+    ip -brief address
+    ip route show table all | sed -E 's/ expires [0-9]+sec//'
+    ip rule
+    nft --stateless list ruleset
+}
+
+# Prints the host's writable sysctls, except those that the kernel changes by itself. Some sysctls can't be read.
+host_sysctls() {
+    local volatile='ns_last_pid|perf_event_max_sample_rate|tcp_fastopen_key'
+    { find /proc/sys -type f -perm -0644 -exec grep -sH '' {} + || true; } | grep -vE "$volatile" | sort
+}
+
+# Prints how the host differs from before `up`. A sysctl is new only because a kernel module was loaded, and is ignored.
+host_changes() {
+    host_network | diff "$STATE/host-network" - || true
+    host_sysctls | comm -23 "$STATE/host-sysctls" - | sed 's/^/a sysctl was /'
+    grep -F "$STATE" /proc/self/mounts || true
+}
+
+# Prints the id of the first process in the Kubernetes' PID namespace, and fails if the Kubernetes isn't running.
+init_pid() {
+    [ -e "$STATE/unshare.pid" ] && pgrep --parent "$(cat "$STATE/unshare.pid")" --full cluster/control-plane.sh
+}
+
+is_running() { init_pid >/dev/null; }
+
+# Runs a command in the control plane's namespaces.
+inside() {
+    is_running || fail "no Kubernetes is running" "$0 up"
+    "${WITHOUT_PROXY[@]}" nsenter --target "$(init_pid)" --net --mount --pid --wd="$PWD" "$@"
+}
+
+# Starts the Kubernetes, which is removed when this script ends.
+up() {
+    check_machine
+    [ ! -e "$STATE" ] || fail "a Kubernetes is running, or wasn't removed" "$0 down"
+    install_tools
+    mkdir -m 0700 "$STATE"
+    trap down EXIT
+    host_network >"$STATE/host-network"
+    host_sysctls >"$STATE/host-sysctls"
+    mkdir "$STATE/log"
+    say "starting Kubernetes"
+    (
+        echo "$BASHPID" >"$STATE/unshare.pid"
+        enter_cgroups "jangbu-kubernetes-$$" >"$STATE/cgroups"
+        exec "${WITHOUT_PROXY[@]}" setsid unshare --net "${NEW_NAMESPACES[@]}" "$here/cluster/control-plane.sh"
+    ) </dev/null >"$STATE/log/control-plane" 2>&1 &
+    local control_plane=$!
+    disown
+    until [ -e "$STATE/ready" ]; do
+        if [ ! -e "/proc/$control_plane" ]; then
+            tail "$STATE"/log/* >&2
+            fail "Kubernetes didn't start" "the ends of its logs are above"
+        fi
+        sleep 0.5
+    done
+    load_image pause
+}
+
+# Builds an image of cluster/image.sh, and imports it on every node.
+load_image() {
+    local node archive=$STATE/image-$$.tar
+    is_running || fail "no Kubernetes is running" "$0 up"
+    say "loading the image $1"
+    "$here/cluster/image.sh" "$1" "$archive"
+    for node in $(pgrep --parent "$(init_pid)" --exact unshare); do
+        nsenter --target "$(pgrep --parent "$node")" --mount --pid ctr -n k8s.io images import "$archive" >/dev/null
+    done
+    rm "$archive"
+}
+
+down() {
+    local init cgroup changes
+    [ -e "$STATE" ] || return 0
+    trap '' HUP INT TERM
+    # The end of a PID namespace's first process ends all of its processes, and with them its mounts and networks.
+    if init=$(init_pid); then kill -KILL "$init"; fi
+    # The kernel removes only a cgroup without processes, so this also proves that none is left.
+    touch "$STATE/cgroups"
+    while read -r cgroup; do
+        [ ! -d "$cgroup" ] || wait_for find "$cgroup" -depth -type d -delete
+    done <"$STATE/cgroups"
+    changes=$(host_changes)
+    rm -rf --one-file-system "$STATE"
+    [ -z "$changes" ] || fail "the host has changed while Kubernetes ran:"$'\n'"$changes"
+    say "Kubernetes is removed, and the host's network, firewall and sysctls are unchanged"
+}
+
+# The tests run one after the other, because they share releases and measure pauses.
+run_tests() {
+    use_binaries jangbu jangbud jangbu-controller jangbu-publish jangbu-vouchers
+    install_promtool
+    cd "$here"
+    local tests=(inside env TMPDIR="$STATE" python3 -m unittest discover --verbose "$@")
+    if is_running; then
+        load_image jangbu
+        "${tests[@]}"
+    else
+        up
+        load_image jangbu
+        # Bash handles a signal during `wait`, but not during a command in the foreground.
+        "${tests[@]}" &
+        wait $!
+    fi
+}
+
+usage() { sed -n '2,/^set /s/^# \?//p' "$0"; }
+
+main() {
+    trap 'exit 129' HUP
+    trap 'exit 130' INT
+    trap 'exit 143' TERM
+    case ${1:-} in
+    "" | -k) run_tests "$@" ;;
+    up)
+        up
+        trap - EXIT
+        ;;
+    image)
+        use_binaries jangbu jangbud
+        load_image jangbu
+        ;;
+    exec)
+        use_binaries jangbu
+        inside "${@:2}"
+        ;;
+    down) down ;;
+    -h | --help) usage ;;
+    *)
+        usage >&2
+        exit 2
+        ;;
+    esac
+    exit
+}
+
+main "$@"
