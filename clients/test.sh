@@ -10,7 +10,8 @@
 #     --recipes    the code of docs/guides/recipes
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
-#     --benchmark  only on request: the libraries' table of docs/figures.md; 7 minutes, on a quiet machine
+#     --benchmark  only on request: the libraries' table of docs/figures.md; 8 minutes, on a quiet machine.
+#                  LIBRARIES="Java Go" measures only those.
 set -euo pipefail
 clients=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cd "$clients"
@@ -28,9 +29,20 @@ java=(java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC)
 runner_python=(python3 python/tests/vectors.py)
 runner_typescript=(node typescript/test/vectors.js)
 runner_java=("${java[@]}" -cp "$work/java" io.jangbu.Vectors)
+runner_go=("$work/go-vectors")
 
 compile() { # FROM TO
     find "$1" -name '*.java' -print0 | xargs -0 javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 --release 17 -Xlint:all,-serial -Werror -d "$2"
+}
+
+# The tests build everything with the race detector, so that the standard library is compiled only once.
+prepare_go() {
+    install_go
+    need gcc
+    # The package "weak" came with Go 1.24.
+    go list weak &>/dev/null || fail "$(go version) is too old" "install Go 1.24 or later, or micromamba"
+    export CGO_ENABLED=1 CC=gcc GOFLAGS="$GOFLAGS -race" GORACE="halt_on_error=1 atexit_sleep_ms=0"
+    go build -C go -o "${runner_go[0]}" ./internal/vectors
 }
 
 # Changes one line of a copy of the library. The scripts must fail then, or they would prove nothing.
@@ -47,6 +59,10 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
         java) # Only the changed file is compiled; its classes come first on the class path.
             CLASSPATH=$work/java compile "$copy/$1/$2" "$copy/classes"
             runner=("${java[@]}" -cp "$copy/classes:$work/java" io.jangbu.Vectors)
+            ;;
+        go)
+            runner=("$copy/vectors")
+            go build -C "$copy/go" -o "${runner[0]}" ./internal/vectors
             ;;
         *) runner[1]=$copy/${runner[1]} ;;
     esac
@@ -88,11 +104,11 @@ test_scripts() {
     python3 generate --check
     local language failed=
     local -A pids
-    for language in python typescript java; do
+    for language in python typescript java go; do
         "scripts_$language" >"$work/$language.log" 2>&1 &
         pids[$language]=$!
     done
-    for language in python typescript java; do
+    for language in python typescript java go; do
         wait "${pids[$language]}" || failed+=" $language"
         cat "$work/$language.log"
     done
@@ -116,7 +132,7 @@ scripts_typescript() {
     conformance/node.py "${runner_typescript[@]}"
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have
     # certificates and connections of their own, and must have no secret.
-    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70|80|87|88)' node --conditions=browser typescript/test/vectors.js
+    conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70|80|87|88|89|90|91|92)' node --conditions=browser typescript/test/vectors.js
     node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
     planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
     # shellcheck disable=SC2016 # the template is JavaScript's
@@ -136,10 +152,19 @@ scripts_java() {
     planted java src/main/java/io/jangbu/Batcher.java 's/call.batch = null;/& call.inDoubt = false;/' 32
 }
 
+scripts_go() {
+    conformance/node.py "${runner_go[@]}"
+    [ -z "$(gofmt -l go)" ] || fail "the Go library isn't formatted" "run gofmt -w clients/go"
+    go vet -C go ./...
+    go test -C go -vet=off -count=1 -run ^Test .
+    planted go cluster.go 's/inDoubt = inDoubt || /inDoubt = /' 04
+    planted go flight.go 's/offset += c.eventsCount()//' 30
+}
+
 test_load() {
     say "transactions after a crash, bursts of calls, and killed leaders"
     start_cluster
-    for language in python typescript java; do
+    for language in python typescript java go; do
         local -n command=runner_$language
         retried conformance/transactions.py "${command[@]}"
         retried conformance/load.py "${command[@]}"
@@ -148,9 +173,19 @@ test_load() {
 
 test_benchmark() {
     start_cluster
-    # Java with its optimizing compiler, as in a service.
-    conformance/load.py --benchmark "Python=${runner_python[*]}" "TypeScript=${runner_typescript[*]}" \
-        "Java=java -cp $work/java io.jangbu.Vectors"
+    # As in a service, Java has its optimizing compiler, and Go has no race detector.
+    go build -C go -race=false -o "$work/go-benchmark" ./internal/vectors
+    local name rows=()
+    local -A commands=(
+        [Python]="${runner_python[*]}"
+        [TypeScript]="${runner_typescript[*]}"
+        [Java]="java -cp $work/java io.jangbu.Vectors"
+        [Go]="$work/go-benchmark"
+    )
+    for name in ${LIBRARIES:-Python TypeScript Java Go}; do
+        rows+=("$name=${commands[$name]:?is no library}")
+    done
+    conformance/load.py --benchmark "${rows[@]}"
 }
 
 test_proxy() {
@@ -198,6 +233,23 @@ test_packages() {
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
     "${java[@]}" -cp "$work/java" io.jangbu.Readme java/README.md "$work/jangbu.jar" "${nodes[@]}"
     retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
+
+    package_go
+}
+
+package_go() {
+    say "Go: the README's program in a module of its own, and the examples"
+    mkdir -p "$work/shop/third_party"
+    cp -r go "$work/shop/third_party/jangbu"
+    awk '/^package main/ { inside = 1 } /^```$/ { inside = 0 } inside' go/README.md >"$work/shop/main.go"
+    (
+        cd "$work/shop"
+        eval "$(jangbu dev env --dir "$CLUSTER")"
+        go mod init shop
+        grep '^    go mod ' "$clients/go/README.md" | GOPROXY=off sh -e
+        go run .
+        retried go test -C "$clients/go" -vet=off -count=1 -run ^Example .
+    )
 }
 
 test_recipes() {
@@ -218,7 +270,10 @@ check_contract() {
 }
 
 [ $# -gt 0 ] || set -- --scripts --recipes --contract --proxy --load --packages
-[[ ! $* =~ scripts|load|packages|benchmark ]] || compile java/src "$work/java"
+if [[ $* =~ scripts|load|packages|benchmark ]]; then
+    compile java/src "$work/java"
+    prepare_go
+fi
 for part in "$@"; do
     declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of clients/test.sh"
     "test_${part#--}"

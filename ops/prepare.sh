@@ -122,6 +122,19 @@ install_cargo_deny() {
     fi
 }
 
+# Puts Go on the PATH: a fixed version from conda-forge where there is micromamba, and otherwise the machine's own.
+install_go() {
+    local version=1.26.3
+    export GOCACHE=$cache/go GOFLAGS=-buildvcs=false
+    if [ ! -x "$cache/go-$version/bin/go" ] && command -v micromamba >/dev/null; then
+        say "installing Go $version"
+        # The package "go" would also bring a C compiler.
+        micromamba create -q -y -p "$cache/go-$version" -c conda-forge "go-nocgo=$version"
+    fi
+    PATH=$cache/go-$version/bin:$PATH
+    need go:golang-go
+}
+
 # Builds cargo-hakari without optimization, which takes about a minute.
 install_cargo_hakari() {
     PATH="$cache/cargo-hakari/bin:$PATH"

@@ -6,7 +6,7 @@
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules, the Helm chart
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
-#       clients    the libraries for Python, TypeScript and Java, the recipes, and the OpenAPI document
+#       clients    the libraries for Python, TypeScript, Java and Go, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
 #       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
 #       console    the console, in a browser

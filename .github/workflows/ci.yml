@@ -61,6 +61,12 @@ jobs:
         with:
           shared-key: release
           save-if: false
+      # The image has no micromamba, and Debian's Go is too old for the Go library.
+      - if: matrix.suite == 'clients'
+        uses: actions/setup-go@v5
+        with:
+          go-version: "1.26.3"
+          cache: false
       # Only nextest retries single tests.
       - uses: taiki-e/install-action@v2
         with:

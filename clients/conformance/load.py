@@ -194,7 +194,7 @@ def benchmark(commands):
         for _, column in product(range(ROUNDS), columns):
             rates["Rust (`jangbu load`)"][column, True].append(rust_rate(*column))
             for name, threads, batching in product(runners, (False, True), (True, False)):
-                if not (threads and name == "TypeScript"):  # it has no blocking API
+                if not (threads and name in ("TypeScript", "Go")):  # these have only one API
                     rate = library_rate(runners[name], accounts, *column, batching, threads)
                     rates[f"{name}, threads" if threads else name][column, batching].append(rate)
     headings = [f"{kind}, {callers} caller{'s' * (callers > 1)}" for kind, callers in columns]

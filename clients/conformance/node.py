@@ -28,6 +28,8 @@ import steps
 DIRECTORY = Path(__file__).parent
 #: Covers a stall of over a second on a busy machine.
 STRETCH = 3
+#: The client's settings that name a file.
+FILE_SETTINGS = ("ca", "certificate", "key", "token_file", "read_token_file")
 #: The first bytes of a gRPC server: an empty SETTINGS frame, and a GOAWAY frame with PROTOCOL_ERROR.
 HTTP2_FRAMES = bytes.fromhex("000000 04 00 00000000  000008 07 00 00000000 00000000 00000001")
 
@@ -160,9 +162,10 @@ class Node:
     `handshakes`: what to do with the connections, before their first byte is read.
     """
 
-    def __init__(self, index, answers, record, tls=None, handshakes=("serve",)):
+    def __init__(self, index, answers, record, tls=None, handshakes=("serve",), write_files=None):
         self.index, self.answers, self.record, self.tls = index, answers, record, tls
         self.handshakes = handshakes
+        self.write_files = write_files
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.connections, self.accepted_count = [], 0
@@ -247,6 +250,8 @@ class Node:
         if answer == "hang":
             stream.read(1)  # until the client leaves
             return False
+        if "files" in answer:
+            self.write_files(answer["files"])
         for status in answer.get("interim", []):
             connection.sendall(f"HTTP/1.1 {status} .\r\nLink: </>\r\n\r\n".encode())
         time.sleep(answer.get("delay_ms", 0) / 1000)
@@ -313,12 +318,22 @@ class Credentials:
             command += ["-CA", f"{issuer}.pem", "-CAkey", f"{issuer}.key"]
         subprocess.run(command, cwd=self.directory, check=True, capture_output=True)
 
+    def write_files(self, contents):
+        """Replaces files as Kubernetes does, by swapping a symbolic link. The content `None` removes a file."""
+        for name, content in contents.items():
+            path = Path(self.directory, name)
+            if content is None:
+                path.unlink()
+                continue
+            target = Path(tempfile.mkdtemp(dir=self.directory), name)
+            target.write_text(content)
+            link = target.with_name("link")
+            link.symlink_to(target)
+            link.replace(path)
+
     def files(self, client):
         """The client's settings, with the paths of the files that they name."""
-        return {
-            key: f"{self.directory}/{value}" if key in ("ca", "certificate", "key") else value
-            for key, value in client.items()
-        }
+        return {key: f"{self.directory}/{value}" if key in FILE_SETTINGS else value for key, value in client.items()}
 
 
 class Script:
@@ -333,11 +348,19 @@ class Script:
         self.requests, self.stretch = [], stretch
         self.script = repeated(json.loads(path.read_bytes(), object_pairs_hook=stretched))
         self.calls = [whole(call) for call in self.script["calls"]]
+        credentials.write_files(self.script.get("files", {}))
         tls = credentials.node if self.script.get("tls") else None
         nodes = enumerate(deepcopy(self.script.get("nodes", [])))
         handshakes = self.script.get("handshakes", {})
         self.nodes = [
-            Node(index, answers, self.requests.append, tls, handshakes.get(str(index), ["serve"]))
+            Node(
+                index,
+                answers,
+                self.requests.append,
+                tls,
+                handshakes.get(str(index), ["serve"]),
+                credentials.write_files,
+            )
             for index, answers in nodes
         ]
         for node in self.nodes:

@@ -8,6 +8,7 @@ import json
 import sys
 from pathlib import Path
 
+import go
 import java
 import model
 import python
@@ -15,7 +16,7 @@ import typescript
 
 CLIENTS = Path(__file__).resolve().parent.parent
 DOCUMENT = CLIENTS.parent / "node/src/api/http/openapi.json"
-BACK_ENDS = [python.files, java.files, typescript.files]
+BACK_ENDS = [python.files, java.files, typescript.files, go.files]
 
 
 def main() -> None:

@@ -25,14 +25,13 @@ use jangbu_proto::{
     identity::{Grant, Ledgers, Role, Roles},
     reason,
     request::RequestLedgers,
-    token::BearerToken,
 };
 use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::{ConnectionInfo, RateLimiter};
 use tokio::time::Instant;
 
 use crate::{
-    credentials::{Credentials, VerifiedCredential},
+    credentials::{Bearer, Credentials, VerifiedCredential},
     error::CallError,
     limits::{
         per_identity::IdentityKey,
@@ -202,8 +201,13 @@ impl Authorization {
         named.iter().all(|ledger| self.includes(*ledger))
     }
 
-    /// Refuses to create a token of ledgers that weren't granted.
+    /// Refuses to create a token of ledgers that weren't granted, and any token if the caller has signed in by OIDC.
     pub fn check_new_token(&self, token: &Token) -> Result<(), CallError> {
+        if self.credential.as_ref().is_some_and(|credential| credential.is_jwt()) {
+            let message = "a caller that has signed in by OIDC can't create an API token, which would outlive the \
+                           sign-in; use an admin's certificate or API token";
+            return Err(CallError::denied(reason::ROLE_MISSING, message));
+        }
         if self.includes_token(token) {
             return Ok(());
         }
@@ -338,8 +342,8 @@ impl RateLimit {
     }
 }
 
-/// The most callers whose rate is tracked. With one more caller, all counts restart. That is rare, because there are
-/// few certificates and tokens.
+/// The most callers whose rate is tracked. With one more caller, all counts restart. An OIDC provider may have more
+/// subjects than this, but a restart gives each caller only one more burst.
 const RATE_LIMITS_MAX: usize = 10_000;
 
 /// Authorizes the calls of clients, whatever the protocol.
@@ -375,7 +379,7 @@ impl ClientAuthorizer {
         &self,
         client: &ConnectionInfo,
         path: &str,
-        read_token: impl FnOnce() -> Result<Option<BearerToken>, CallError>,
+        read_token: impl FnOnce() -> Result<Option<Bearer>, CallError>,
     ) -> Result<Authorization, CallError> {
         if self.is_read_replica && !is_served_by_read_replica(path) {
             let message = "this node is a read replica: send writes and administration to a voter";

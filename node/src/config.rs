@@ -13,6 +13,8 @@ use jangbu_transport::{ClientAuth, Http2Settings, descriptors_max, is_loopback};
 use serde::Deserialize;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
+use crate::oidc::{self, config::ProviderConfig};
+
 /// The prefix of environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
 
@@ -48,6 +50,9 @@ pub struct NodeConfig {
     /// The TLS settings. Their `mode` has no default: plain text must be configured explicitly.
     #[serde(default)]
     pub tls: Tls,
+    /// The OpenID Connect providers whose tokens are accepted.
+    #[serde(default)]
+    pub oidc: Vec<ProviderConfig>,
     #[serde(default)]
     pub limits: Limits,
     #[serde(default)]
@@ -609,6 +614,10 @@ impl NodeConfig {
         within("data_center (bytes)", self.data_center.len() as u64, 0, 64)?;
         self.check_addresses()?;
         self.tls.check(&self.listen)?;
+        if !self.oidc.is_empty() && !self.tls.is_on() {
+            return Err("oidc needs tls.mode = \"on\": without TLS, every caller may do everything".into());
+        }
+        oidc::config::check(&self.oidc)?;
         self.check_limits()?;
         self.check_storage()?;
         self.logging.targets()?;
@@ -841,7 +850,7 @@ fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String>
     Ok(())
 }
 
-fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
+pub(crate) fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
     if value < min || value > max {
         return Err(format!("{name} = {value} is not within {min} to {max}"));
     }

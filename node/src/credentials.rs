@@ -1,18 +1,19 @@
-//! Verifies callers' credentials: certificates of this cluster, and bearer tokens.
+//! Verifies callers' credentials: certificates of this cluster, API tokens, and the JWTs of OIDC providers.
 //!
 //! Invariants
 //! * A credential that expires or is revoked stops working also on connections and streams that are already open.
-//! * A caller with a token can change nothing at a node that hasn't caught up since its start. Reads, and callers with
-//!   certificates, never wait for the node to catch up.
+//! * A caller with an API token can change nothing at a node that hasn't caught up since its start. Reads, and other
+//!   callers, never wait for the node to catch up.
 //! * A caller that sends a token is authenticated by it alone, whatever its certificate; an invalid token is an error.
 //!
 //! Not here: signatures of certificates (`transport`), the formats (`proto::identity`, `proto::token`), how tokens are
-//! created and revoked (`group/administration.rs`).
+//! created and revoked (`group/administration.rs`), the keys and rules of providers (`oidc.rs`).
 
 use std::{fmt, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use jangbu_proto::{
+    Malformed, Secret,
     cluster::v1::{self, Token},
     identity::{Grant, Identity, Ledgers, Role, Roles},
     reason,
@@ -22,7 +23,31 @@ use jangbu_raft_store::StateReader;
 use jangbu_transport::{CertificateInfo, ConnectionInfo};
 use tokio::time::Instant;
 
-use crate::{environment::Clock, error::CallError, group::read_index::Reader};
+use crate::{
+    environment::Clock,
+    error::CallError,
+    group::read_index::Reader,
+    oidc::{Oidc, VerifiedJwt},
+};
+
+/// The token that a call carries.
+#[derive(Debug)]
+pub enum Bearer {
+    ApiToken(BearerToken),
+    Jwt(Secret),
+}
+
+impl Bearer {
+    /// Tells the two kinds apart by their form. The error doesn't repeat `text`.
+    pub fn parse(text: &str) -> Result<Self, Malformed> {
+        // A JWT has three parts, and so has an API token.
+        if !text.starts_with("jangbu.") && text.split('.').count() == 3 {
+            return Ok(Self::Jwt(Secret::new(text)));
+        }
+        let neither = "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is no JWT";
+        BearerToken::parse(text).map(Self::ApiToken).map_err(|_| Malformed::new("token", neither))
+    }
+}
 
 /// The tokens that a replica knows, and its log time.
 pub trait Tokens: Send + Sync + 'static {
@@ -65,6 +90,8 @@ pub struct Credentials {
     pub cluster: String,
     pub clock: Arc<dyn Clock>,
     pub tokens: Arc<dyn Tokens>,
+    /// The verifier of JWTs, which is absent if no provider is configured.
+    pub oidc: Option<Arc<Oidc>>,
 }
 
 impl Credentials {
@@ -73,11 +100,10 @@ impl Credentials {
     pub fn authenticate(
         self: &Arc<Self>,
         client: &ConnectionInfo,
-        token: Option<BearerToken>,
+        token: Option<Bearer>,
     ) -> Result<(Arc<Grant>, VerifiedCredential), CallError> {
         if let Some(token) = token {
-            let grant = Arc::new(grant_of(self.verify_token(&token)?));
-            let credential = Credential::Token(token);
+            let (grant, credential) = self.verify_bearer(client, token)?;
             return Ok((grant, VerifiedCredential { credential, credentials: self.clone() }));
         }
 
@@ -102,6 +128,32 @@ impl Credentials {
         Ok((grant, VerifiedCredential { credential, credentials: self.clone() }))
     }
 
+    fn verify_bearer(&self, client: &ConnectionInfo, bearer: Bearer) -> Result<(Arc<Grant>, Credential), CallError> {
+        match (bearer, &self.oidc) {
+            (Bearer::ApiToken(token), _) => {
+                let grant = grant_of(self.verify_token(&token)?);
+                Ok((Arc::new(grant), Credential::Token(token)))
+            }
+            (Bearer::Jwt(token), Some(oidc)) => {
+                let jwt = oidc.authenticate(client, token.reveal(), self.now_s())?;
+                Ok((jwt.grant.clone(), Credential::Jwt(jwt)))
+            }
+            (Bearer::Jwt(_), None) => {
+                let message = "the token looks like a JWT, and this node's configuration has no [[oidc]] provider";
+                Err(CallError::unauthenticated(reason::NO_IDENTITY, message))
+            }
+        }
+    }
+
+    /// Returns the later of clock and log time, so that a clock that is behind doesn't lengthen a token's life.
+    fn now_ns(&self) -> u64 {
+        self.clock.wall_ns().max(self.tokens.log_time_ns())
+    }
+
+    fn now_s(&self) -> u64 {
+        self.now_ns() / 1_000_000_000
+    }
+
     /// Returns the stored record of the token `shown`, if its secret is right and it is neither revoked nor expired.
     fn verify_token(&self, shown: &BearerToken) -> Result<Token, CallError> {
         let known = self.tokens.token(shown.id()).filter(|known| known.secret_hash[..] == shown.hash());
@@ -119,9 +171,7 @@ impl Credentials {
             let message = format!("token `{}` was revoked", shown.id());
             return Err(CallError::unauthenticated(reason::IDENTITY_REVOKED, message));
         }
-        // A clock that is behind doesn't lengthen a token's life.
-        let now = self.clock.wall_ns().max(self.tokens.log_time_ns());
-        if known.expires_at > 0 && known.expires_at <= now {
+        if known.expires_at > 0 && known.expires_at <= self.now_ns() {
             let message = format!("token `{}` has expired", shown.id());
             return Err(CallError::unauthenticated(reason::IDENTITY_EXPIRED, message));
         }
@@ -138,10 +188,15 @@ pub struct VerifiedCredential {
 enum Credential {
     Certificate(CertificateInfo),
     Token(BearerToken),
+    Jwt(Arc<VerifiedJwt>),
 }
 
 impl VerifiedCredential {
-    /// Verifies the credential before a change. For a token, blocks on a quorum until the node has caught up once:
+    pub fn is_jwt(&self) -> bool {
+        matches!(self.credential, Credential::Jwt(_))
+    }
+
+    /// Verifies the credential before a change. For an API token, blocks on a quorum until the node has caught up once:
     /// after a start, the state may predate a revocation, even a revocation that this node had applied.
     pub async fn verify_for_change(&self, deadline: Instant) -> Result<(), CallError> {
         let tokens = &self.credentials.tokens;
@@ -166,6 +221,7 @@ impl VerifiedCredential {
         match &self.credential {
             Credential::Certificate(certificate) => verify(certificate, cluster, &**clock).map(drop),
             Credential::Token(token) => self.credentials.verify_token(token).map(drop),
+            Credential::Jwt(jwt) => jwt.verify_again(self.credentials.now_s()),
         }
     }
 }
@@ -175,6 +231,7 @@ impl fmt::Debug for VerifiedCredential {
         match &self.credential {
             Credential::Certificate(certificate) => write!(f, "{certificate:?}"),
             Credential::Token(token) => write!(f, "{token:?}"),
+            Credential::Jwt(jwt) => write!(f, "Jwt({})", jwt.grant.name),
         }
     }
 }

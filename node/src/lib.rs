@@ -31,6 +31,7 @@ pub mod log_time;
 pub mod metrics;
 pub mod monitoring;
 pub mod node;
+pub mod oidc;
 pub mod operations;
 pub mod peers;
 pub mod ports;

@@ -38,6 +38,7 @@ use tokio::time::Instant;
 
 use crate::{
     error::CallError,
+    oidc::CheckOutcome,
     process_stats::ProcessStats,
     traces::{CallSpan, SpanError, TraceContext},
 };
@@ -72,6 +73,9 @@ pub struct Metrics {
     /// The number of leader changes that this node has seen, including the first election.
     pub leader_changes: Counter,
     certificate_expiry: Family<CertificateLabels, Gauge>,
+    oidc_checks: Family<OutcomeLabels, Counter>,
+    /// The number of OIDC providers whose file of keys can't be used. It must be 0.
+    pub oidc_key_files_unusable: Gauge,
     raft: RaftGauges,
     machine: ProcessGauges,
 }
@@ -121,6 +125,11 @@ struct QuotaLabels {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct PeerLabels {
     peer: u64,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OutcomeLabels {
+    outcome: &'static str,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -278,6 +287,8 @@ impl Metrics {
             expiry_entries: Counter::default(),
             leader_changes: Counter::default(),
             certificate_expiry: Family::default(),
+            oidc_checks: Family::default(),
+            oidc_key_files_unusable: Gauge::default(),
             raft: RaftGauges::default(),
             machine: ProcessGauges::default(),
             registry: Registry::default(),
@@ -292,6 +303,9 @@ impl Metrics {
         }
         for reason in [reason::QUOTA_EXCEEDED, reason::LOW_DISK_SPACE] {
             drop(metrics.not_admitted.get_or_create(&ReasonLabels { reason }));
+        }
+        for outcome in CheckOutcome::ALL {
+            drop(metrics.oidc_checks.get_or_create(&OutcomeLabels { outcome: outcome.name() }));
         }
         for shown_to in [CLIENTS, PEERS] {
             metrics.certificate_expires_at(shown_to, 0);
@@ -359,6 +373,12 @@ impl Metrics {
             Unit::Seconds,
             self.certificate_expiry.clone(),
         );
+        registry.register("oidc_checks", "OIDC tokens that weren't in the cache, by outcome", self.oidc_checks.clone());
+        registry.register(
+            "oidc_key_files_unusable",
+            "OIDC providers whose file of keys is missing, damaged or without a usable key",
+            self.oidc_key_files_unusable.clone(),
+        );
         self.raft.register(registry);
     }
 
@@ -385,6 +405,11 @@ impl Metrics {
     /// Returns the expiry that [`Self::certificate_expires_at`] has recorded.
     pub fn certificate_expiry_s(&self, shown_to: &'static str) -> i64 {
         self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).get()
+    }
+
+    /// Counts an OIDC token that wasn't in the cache.
+    pub fn oidc_checked(&self, outcome: CheckOutcome) {
+        self.oidc_checks.get_or_create(&OutcomeLabels { outcome: outcome.name() }).inc();
     }
 
     /// Counts a request or a connection that was refused for overload.

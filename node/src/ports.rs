@@ -31,6 +31,7 @@ use crate::{
     group::{Group, verification::Verifier},
     health::Health,
     monitoring::MonitoringPort,
+    oidc::Oidc,
     peers::member_addresses::MemberAddresses,
     process::Process,
     service::LedgerService,
@@ -197,9 +198,20 @@ fn client_authorizer(process: &Process, group: &Group) -> ClientAuthorizer {
         cluster,
         clock: process.environment.clock.clone(),
         tokens: Arc::new(ReplicaTokens { state: group.state.clone(), reader: group.reader.clone() }),
+        oidc: start_oidc(process),
     });
     let authorizer = ClientAuthorizer::new(credentials, process.config.limits.identity_calls_per_second);
     if process.identity.info.read_replica { authorizer.of_read_replica() } else { authorizer }
+}
+
+/// Reads the keys of the OIDC providers, and starts the task that follows them. Returns `None` without a provider.
+fn start_oidc(process: &Process) -> Option<Arc<Oidc>> {
+    if process.config.oidc.is_empty() {
+        return None;
+    }
+    let oidc = Arc::new(Oidc::open(&process.config.oidc, process.metrics.clone()));
+    process.background.spawn(oidc.clone().watch());
+    Some(oidc)
 }
 
 /// Builds the gRPC server of the client port, with the ledger, operator, health and reflection services. Also starts

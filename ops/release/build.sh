@@ -65,7 +65,7 @@ stage() {
     "$tree/bin/jangbu" completion fish >"$tree/share/fish/vendor_completions.d/jangbu.fish"
     cp ops/deploy/systemd/*.service "$tree/lib/systemd/system/"
     # In the repository's layout, so that links between documents, and the paths in their commands, stay valid.
-    copy_sources "$documents" LICENSE '*.md' '*.proto' docs ops/deploy 'clients/*/examples/*' \
+    copy_sources "$documents" LICENSE '*.md' '*.proto' docs ops/deploy 'clients/*/examples/*' clients/go \
         node/src/api/http/openapi.json node/jangbud.example.toml services/fraud/rules.toml services/vouchers/terms.toml \
         services/tlog/tests/{vectors.json,record.py,judge.go}
     ops/release/licenses.py "${programs[@]}" >"$out/THIRD-PARTY-LICENSES.txt"

@@ -36,7 +36,7 @@ pub(crate) async fn call(
     let mut request = Request::builder().method(method.to_uppercase().as_str()).uri(format!("https://{address}{path}"));
     request = request.header("content-type", "application/json");
     if let Some(token) = transport.token() {
-        request = request.header("authorization", format!("Bearer {}", token.reveal()));
+        request = request.header("authorization", format!("Bearer {}", token.current().reveal()));
     }
     let request = request.body(()).expect("a request");
     let mut sender = sender.ready().await.map_err(|error| error.to_string())?;

@@ -12,6 +12,7 @@
 //!     read_replicas          a read replica serves only reads, its key changes nothing, and it may be absent
 //!     malformed_requests     an invalid request is refused, and harms no other
 //!     access_control         authentication, roles and tokens on every call
+//!     oidc                   a provider's tokens: refusals, expiry, rotation of keys, the audit trail, a flood
 //!     peer_port              a certificate alone opens nothing between nodes, and a node that was away catches up
 //!     http                   the HTTP API is open to the same roles as the gRPC calls
 //!     tenants                a caller of some ledgers sees nothing of the others, and its waiting calls are limited
@@ -69,6 +70,7 @@ mod interrupted_changes;
 mod interrupted_commands;
 mod malformed_requests;
 mod membership;
+mod oidc;
 mod older_version;
 mod partitions;
 mod peer_port;
@@ -84,6 +86,7 @@ mod streams;
 mod tenants;
 mod time;
 mod tlog;
+mod token_files;
 mod traces;
 mod transactions;
 mod two_clusters;

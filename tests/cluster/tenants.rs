@@ -289,7 +289,7 @@ async fn held_back(bank: &Bank, role: &str, address: &str, path: &str, body: Byt
     tokio::spawn(connection);
     let request = http::Request::post(format!("https://{address}{path}"))
         .header("content-type", if path.starts_with("/v1/") { "application/json" } else { "application/grpc" })
-        .header("authorization", format!("Bearer {}", transport.token().unwrap().reveal()));
+        .header("authorization", format!("Bearer {}", transport.token().unwrap().current().reveal()));
     let (response, mut sending) = sender.send_request(request.body(()).unwrap(), false).unwrap();
     // Once a later call on this connection is answered, the node has seen those headers.
     let later = http::Request::get(format!("https://{address}/v1/")).body(()).unwrap();

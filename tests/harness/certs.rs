@@ -8,7 +8,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use jangbu_proto::token::BearerToken;
+use jangbu_proto::{Secret, token::BearerToken};
 use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
 use rcgen::{CertificateParams, DistinguishedName, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 
@@ -147,9 +147,14 @@ impl Certs {
 
     /// A transport to client ports, with a token and no certificate.
     pub fn transport_with_token(&self, token: &BearerToken) -> Arc<dyn Transport> {
+        self.transport_with_secret(token.to_secret())
+    }
+
+    /// A transport to client ports, with the text of an API token or of a JWT, and no certificate.
+    pub fn transport_with_secret(&self, token: Secret) -> Arc<dyn Transport> {
         let files = TlsFiles { authority: self.dir.join("client-authority.crt"), own: None };
         let keyring = TlsCredentials::open(files, ClientAuth::Optional, None).expect("these keys are good");
-        Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), keyring).with_token(token.to_secret()))
+        Arc::new(TlsTransport::to_hosts(Arc::new(TcpTransport), keyring).with_token(token))
     }
 
     /// A transport to peer ports, with the certificate `own`.

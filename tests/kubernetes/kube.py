@@ -130,6 +130,10 @@ class Namespace(contextlib.ExitStack):
     def start_pod(self, name, files, service_account="default"):
         """Starts an idle pod for `kubectl exec`, which has these texts as files in its working directory."""
         self.put_secret(name, files)
+        self.start_pod_with_volume(name, {"secret": {"secretName": name}}, service_account)
+
+    def start_pod_with_volume(self, name, volume, service_account="default"):
+        """Starts an idle pod for `kubectl exec`, which has this volume as its working directory."""
         container = {
             "name": name,
             "image": IMAGE,
@@ -138,10 +142,9 @@ class Namespace(contextlib.ExitStack):
             "securityContext": RESTRICTED,
             "volumeMounts": [{"name": "files", "mountPath": "/files"}],
         }
-        volume = {"name": "files", "secret": {"secretName": name}}
         spec = {
             "containers": [container],
-            "volumes": [volume],
+            "volumes": [{"name": "files"} | volume],
             "serviceAccountName": service_account,
             "terminationGracePeriodSeconds": 1,
         }

@@ -59,6 +59,8 @@ for field, call in [
     ("memo", lambda: client.void(8, 7, 700, memo="\u202e")),
     (r"transfers\[0\].memo", lambda: client.chain([jangbu.Transfer(7, amount=5, memo="가" * 86)])),
     ("ids", lambda: client.lookup_accounts([])),
+    ("token_file", lambda: jangbu.Client(["a:1"], token_file="missing")),
+    ("token_file", lambda: jangbu.Client(["a:1"], token_file=__file__)),
     ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], token="w")),
     ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], token="w", read_token="w")),
     ("read_token", lambda: jangbu.Client(["a:1"], read_endpoints=["b:1"], read_token="r")),

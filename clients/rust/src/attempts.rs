@@ -62,6 +62,8 @@ pub(crate) struct Attempts<F> {
 pub(crate) struct Attempt<F> {
     pub(crate) node: usize,
     pub(crate) sent_at: Instant,
+    /// The version of the client's token when the attempt began.
+    pub(crate) token_version: u64,
     /// The attempt's position among the attempts of its call, from 0.
     number: usize,
     reply: Pin<Box<F>>,
@@ -87,12 +89,13 @@ impl<F> Default for Attempts<F> {
 }
 
 impl<F> Attempts<F> {
-    pub(crate) fn begin(&mut self, node: usize, reply: F) {
+    pub(crate) fn begin(&mut self, node: usize, token_version: u64, reply: F) {
         self.sent.push(Sent { node, sent_at: Instant::now() });
         self.received_count += 1;
         self.in_flight.push(Attempt {
             node,
             sent_at: Instant::now(),
+            token_version,
             number: self.count() - 1,
             reply: Box::pin(reply),
         });

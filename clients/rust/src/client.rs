@@ -19,12 +19,12 @@ use jangbu_ledger::{
     CreateTransferStatus, Cursor, QueryFilter, Step, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
-    CLIENT_REPLY_BYTES_MAX, Malformed, Secret,
+    CLIENT_REPLY_BYTES_MAX, Malformed,
     convert::{self, ChangeEvents, Consistency, CreateStatus, PostedBalance, TransferDetails},
     jangbu::v1::{self, AppliedAt, ReadAt, ledger_client::LedgerClient},
     reason,
 };
-use jangbu_transport::{Channel, Http2Settings, TcpTransport, Transport};
+use jangbu_transport::{Channel, Http2Settings, TcpTransport, TokenSource, Transport};
 use tokio::time::Instant;
 use tonic::{Code, Response, Status, service::interceptor::InterceptedService};
 
@@ -74,7 +74,7 @@ pub struct ClientConfig {
     ///
     /// The transport's token goes only to the voters. If there is one, read endpoints need this token, and the two must
     /// differ. A client that has only a certificate takes no read token.
-    pub read_token: Option<Secret>,
+    pub read_token: Option<TokenSource>,
     /// Whether concurrent small calls share requests, as they do by default. Turn this off only for experiments: each
     /// call is then sent at once, however many calls are waiting.
     pub batching: bool,

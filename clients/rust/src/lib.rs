@@ -73,7 +73,8 @@ pub use jangbu_proto::{
     reason,
 };
 pub use jangbu_transport::{
-    CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
+    CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, TokenSource,
+    Transport,
 };
 pub use page::{Page, Timestamped};
 pub use retry_timer::RetryTimer;

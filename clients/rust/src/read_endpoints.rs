@@ -20,8 +20,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_proto::{Malformed, Secret, reason};
-use jangbu_transport::{CallStream, Io, Listener, Transport, channel};
+use jangbu_proto::{Malformed, reason};
+use jangbu_transport::{CallStream, Io, Listener, TokenSource, Transport, channel};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Response, Status};
 
@@ -63,9 +63,9 @@ impl Connection {
 }
 
 /// The connections of another transport, without that transport's token.
-struct WithToken {
-    inner: Arc<dyn Transport>,
-    token: Option<Secret>,
+pub(crate) struct WithToken {
+    pub(crate) inner: Arc<dyn Transport>,
+    pub(crate) token: Option<TokenSource>,
 }
 
 impl Transport for WithToken {
@@ -77,7 +77,7 @@ impl Transport for WithToken {
         self.inner.connect(address)
     }
 
-    fn token(&self) -> Option<&Secret> {
+    fn token(&self) -> Option<&TokenSource> {
         self.token.as_ref()
     }
 }
@@ -89,7 +89,7 @@ fn check_read_token(config: &ClientConfig) -> Result<(), Malformed> {
     }
     let reason = match (config.transport.token(), &config.read_token) {
         (None, None) => return Ok(()),
-        (Some(own), Some(read)) if own != read => return Ok(()),
+        (Some(own), Some(read)) if own.current() != read.current() => return Ok(()),
         (Some(_), _) => {
             "must be a separate token with only the role reader, because a read replica could replay the client's \
              own token at a voter"
@@ -157,6 +157,10 @@ impl ReadEndpoints {
         tracing::debug!(address, %status, "a read endpoint failed, so the voters are asked");
         for connection in self.connections.iter().filter(|it| it.endpoint.address == *address) {
             connection.avoid_for(took * AVOIDANCE_FACTOR);
+        }
+
+        if status.code() == Code::Unauthenticated {
+            failed.endpoint.channel.reload_token();
         }
 
         // A healthy replica refuses a bad request, and is often a moment behind this client's latest write.

@@ -4,6 +4,7 @@
 //! ```text
 //! attempt ─► reply                                      ─► return it
 //!         ├► malformed, not allowed                     ─► return the error
+//!         ├► token refused, and its file has a new one  ─► retry on the same node at once
 //!         ├► unavailable, connection refused or broken  ─► retry on another node at once
 //!         ├► a node of another cluster                  ─► retry on another node at once
 //!         ├► outcome unknown                            ─► retry at once; the call is now in doubt
@@ -142,8 +143,8 @@ struct Call<F> {
     attempts: Attempts<F>,
     /// When to retry, if an attempt has failed.
     retry_at: Option<Instant>,
-    /// The node for the next attempt, instead of the usual choice. It has just told the cluster's id, or has just
-    /// learnt of a new leader. In the second case, a node that wasn't asked yet might be the old leader.
+    /// The node for the next attempt, instead of the usual choice. It has just told the cluster's id, refused an old
+    /// token, or learnt of a new leader. In the last case, a node that wasn't asked yet might be the old leader.
     retry_node: Option<usize>,
     /// The error of the latest attempt that has failed.
     last_error: Option<ClientError>,
@@ -212,7 +213,7 @@ impl Retrier {
             let time_limit = TimeLimit(deadline.saturating_duration_since(Instant::now()));
             self.endpoints.mark_tried(node);
             let reply = attempt(endpoint.clone(), time_limit);
-            call.attempts.begin(node, reply);
+            call.attempts.begin(node, endpoint.channel.token_version(), reply);
             if let ControlFlow::Break(outcome) = self.wait_for_attempts(&mut call).await {
                 return outcome;
             }
@@ -237,8 +238,9 @@ impl Retrier {
                     return ControlFlow::Break(Ok(reply));
                 }
                 Ok((attempt, Err(status))) => {
-                    if self.endpoints.get(attempt.node).cluster.learn_from(&status) {
-                        // The node has only told the cluster's id, so this counts as no attempt.
+                    let endpoint = self.endpoints.get(attempt.node);
+                    if endpoint.cluster.learn_from(&status) || had_outdated_token(endpoint, &attempt, &status) {
+                        // The node has only told the cluster's id or refused an old token, which is no attempt.
                         call.attempts.received_count -= 1;
                         call.retry_at = None;
                         call.retry_node = Some(attempt.node);
@@ -460,6 +462,20 @@ impl Retrier {
         // An `f64` has 53 significant bits.
         ((self.entropy)() >> 11) as f64 / (1u64 << 53) as f64
     }
+}
+
+/// Returns whether the node has refused the attempt's token, and the token file has another token by now.
+fn had_outdated_token<F>(endpoint: &Endpoint, attempt: &Attempt<F>, status: &Status) -> bool {
+    if !is_credential_refused(status) {
+        return false;
+    }
+    endpoint.channel.reload_token();
+    endpoint.channel.token_version() != attempt.token_version
+}
+
+/// Returns whether a node has done nothing, because it doesn't accept the caller's credential.
+pub(crate) fn is_credential_refused(status: &Status) -> bool {
+    status.code() == Code::Unauthenticated && !classify(status).maybe_done
 }
 
 /// The error of a call that this client doesn't send, to spare the node.

@@ -8,6 +8,10 @@ export function hmacSha256() {
   throw new InvalidRequest("secret", "would be public in a browser: derive the ids of accounts on your server");
 }
 
+export function readTextFile() {
+  throw new Error("a browser has no files");
+}
+
 export class Connections {
   // If a reused connection breaks, a browser resends the request by itself, and reports only the second response.
   static mayResend = true;

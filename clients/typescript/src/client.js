@@ -28,7 +28,9 @@ export class Client {
       certificate,
       key,
       token,
+      tokenFile,
       readToken,
+      readTokenFile,
       clusterId,
       readEndpoints = [],
       timeoutMs = 10_000,
@@ -48,7 +50,7 @@ export class Client {
     if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
     if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
     this.#settings = { timeoutMs, attemptTimeoutMs, read, batching, batchesMax, connectionsMax, queueMax };
-    const access = { ca, certificate, key, token, readToken, clusterId, readEndpoints };
+    const access = { ca, certificate, key, token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints };
     this.#cluster = new Cluster(nodes, access, this.#settings);
     this.#queue = new Queue(this.#cluster, this.#settings);
   }

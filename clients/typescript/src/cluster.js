@@ -5,6 +5,7 @@
 //     overloaded                                 ─► the same node, after the delay that it asks for
 //     unavailable, no connection                 ─► the next node
 //     of the client's cluster, learned just now  ─► the same node, within the same attempt
+//     token refused, and its file has a new one  ─► the same node, within the same attempt
 //     of another cluster                         ─► the next node
 //     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 //
@@ -23,6 +24,7 @@ import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, re
 import { REPLICA_WAIT_MAX_MS, ReadEndpoints } from "./read-endpoints.js";
 import { fromJson } from "./records.js";
 import { Reason } from "./schema.js";
+import { TokenSource } from "./token.js";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -70,13 +72,13 @@ export class Absent extends InvalidRequest {}
 export class Cluster {
   #nodes;
   #readEndpoints;
-  #voterHeaders;
-  #replicaHeaders;
+  #token;
+  #readToken;
   // The cluster's id is set once: by the application, or else by the first node that reports one.
   #clusterId;
   #settings;
 
-  constructor(nodes, { token: tokenText, readToken: readTokenText, clusterId, readEndpoints, ...tls }, settings) {
+  constructor(nodes, { token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints, ...tls }, settings) {
     this.#settings = settings;
     if (clusterId !== undefined && !isClusterId(clusterId)) {
       throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
@@ -92,11 +94,11 @@ export class Cluster {
     this.#nodes = listOf(nodes).map((address) => nodeOf("nodes", address));
     this.#readEndpoints = new ReadEndpoints(listOf(readEndpoints), (address) => nodeOf("readEndpoints", address));
     if (this.#nodes.length === 0) throw new InvalidRequest("nodes", "is empty");
-    const token = checkedToken("token", tokenText, this.#nodes);
-    const readToken = checkedToken("readToken", readTokenText, this.#readEndpoints.nodes);
-    if (this.#readEndpoints.nodes.length > 0) checkReadToken(token, readToken);
-    this.#voterHeaders = headersWith(token);
-    this.#replicaHeaders = headersWith(readToken);
+    this.#token = new TokenSource("token", token, tokenFile);
+    this.#readToken = new TokenSource("readToken", readToken, readTokenFile);
+    checkEncrypted(this.#token, this.#nodes);
+    checkEncrypted(this.#readToken, this.#readEndpoints.nodes);
+    if (this.#readEndpoints.nodes.length > 0) checkReadToken(this.#token.current(), this.#readToken.current());
   }
 
   #allNodes() {
@@ -167,7 +169,8 @@ export class Cluster {
   async #tryReplica(node, request, endsAt, signal) {
     const sentAt = performance.now();
     const limitMs = Math.min(REPLICA_WAIT_MAX_MS, (endsAt - sentAt) / 4);
-    const outcome = await this.#exchange(node, request, this.#clusterId, limitMs, signal);
+    const outcome = await this.#exchange(node, request, this.#clusterId, this.#readToken.current(), limitMs, signal);
+    if (outcome.status === 401) this.#readToken.reload();
     if (signal.aborted) return { error: new Unavailable("no call waits for the response") };
     if (outcome instanceof Failed || outcome instanceof WrongCluster) {
       this.#readEndpoints.noteFailure(node, performance.now() - sentAt);
@@ -188,8 +191,8 @@ export class Cluster {
   }
 
   /**
-   * Sends the request to one node: twice if the first response tells the client its cluster. Returns `{ value }`, the
-   * final `{ error, status }`, or `Failed`.
+   * Sends the request to one node: again if the client learns its cluster, or has a new token. Returns `{ value }`,
+   * the final `{ error, status }`, or `Failed`.
    */
   async #attempt(node, request, limitMs, signal) {
     if (node.avoidedUntil) {
@@ -199,16 +202,20 @@ export class Cluster {
     const endsAt = performance.now() + limitMs;
     while (true) {
       const sentClusterId = this.#clusterId;
-      const outcome = await this.#exchange(node, request, sentClusterId, endsAt - performance.now(), signal);
-      if (!(outcome instanceof WrongCluster)) return outcome;
-      // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
-      if (!Connections.mayResend) request.payload.unseal();
-      if (this.#clusterId === UNKNOWN_CLUSTER) this.#clusterId = outcome.clusterId;
-      const isJustLearned = sentClusterId === UNKNOWN_CLUSTER && outcome.clusterId === this.#clusterId;
-      if (!isJustLearned) {
-        const message = `${node.url.host}: ${outcome.detail}`;
-        request.payload.noteWrongCluster(message);
-        return new Failed(new Unavailable(message));
+      const sentToken = this.#token.current();
+      const outcome = await this.#exchange(node, request, sentClusterId, sentToken, endsAt - performance.now(), signal);
+      if (outcome instanceof WrongCluster) {
+        // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
+        if (!Connections.mayResend) request.payload.unseal();
+        if (this.#clusterId === UNKNOWN_CLUSTER) this.#clusterId = outcome.clusterId;
+        const isJustLearned = sentClusterId === UNKNOWN_CLUSTER && outcome.clusterId === this.#clusterId;
+        if (!isJustLearned) {
+          const message = `${node.url.host}: ${outcome.detail}`;
+          request.payload.noteWrongCluster(message);
+          return new Failed(new Unavailable(message));
+        }
+      } else if (outcome.status !== 401 || this.#token.reload() === sentToken) {
+        return outcome;
       }
       if (signal.aborted || performance.now() >= endsAt) {
         return new Failed(new Unavailable(`${node.url.host}: no time was left`), { reached: false, atFault: false });
@@ -217,10 +224,9 @@ export class Cluster {
   }
 
   /** Sends the request once. Returns what `#attempt` does, or `WrongCluster`. */
-  async #exchange(node, { method, path, waitMs, timeoutMs, payload }, clusterId, limitMs, signal) {
+  async #exchange(node, { method, path, waitMs, timeoutMs, payload }, clusterId, token, limitMs, signal) {
     const requestId = Math.random().toString(36).slice(2);
-    const fixedHeaders = this.#nodes.includes(node) ? this.#voterHeaders : this.#replicaHeaders;
-    const headers = { ...fixedHeaders, "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
+    const headers = { ...headersWith(token), "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
     // The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
@@ -335,14 +341,10 @@ function pauseAfter(retriesAfterFirstRound) {
   return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);
 }
 
-/** Returns a setting's token, if it has one. */
-function checkedToken(setting, text, receivers) {
-  const token = text?.trim(); // a token's file ends with a newline
-  if (token && /[^!-~]/.test(token)) throw new InvalidRequest(setting, "has characters that no token has");
-  if (token && receivers.some(({ url }) => url.protocol === "http:")) {
-    throw new InvalidRequest(setting, "would be sent in plain text: use https");
+function checkEncrypted(token, receivers) {
+  if (token.current() && receivers.some(({ url }) => url.protocol === "http:")) {
+    throw new InvalidRequest(token.setting, "would be sent in plain text: use https");
   }
-  return token;
 }
 
 /** Checks that a client with read endpoints has either two different tokens, or none. */

@@ -157,6 +157,8 @@ export interface EventsOptions extends CallOptions {
 export interface Settings {
   /** The token goes with each request. It is refused for `http://`. */
   token?: string;
+  /** The path of a file, in place of `token`. The file is read again when it changes. Browsers refuse it. */
+  tokenFile?: string;
   /** The cluster's own authority, and a client certificate with its key, as PEM. Browsers can't use them. */
   ca?: string | Uint8Array;
   certificate?: string | Uint8Array;
@@ -167,6 +169,8 @@ export interface Settings {
   readEndpoints?: string | readonly string[];
   /** A reader's token for `readEndpoints`, which never get `token`. It is required if both are given. */
   readToken?: string;
+  /** The path of a file, in place of `readToken`. The file is read like `tokenFile`. */
+  readTokenFile?: string;
   /** How long a call may take, with its time in the queue and its retries: 10,000 if left out. */
   timeoutMs?: number;
   /** How long each attempt may take: 2,000 if left out. */

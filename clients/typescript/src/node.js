@@ -1,12 +1,19 @@
 // HTTP for Node.js. `fetch` can't be used there: it takes no authority and no client certificate of its own.
 
 import { createHmac } from "node:crypto";
+import { readFileSync, statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
 
 export { randomBytes } from "node:crypto";
 
 export const hmacSha256 = (secret, message) => createHmac("sha256", secret).update(message).digest();
+
+export function readTextFile(path) {
+  // Reading a pipe could block for ever.
+  if (!statSync(path).isFile()) throw new Error(`${path} is no regular file`);
+  return readFileSync(path, "utf8");
+}
 
 const ignore = () => {};
 

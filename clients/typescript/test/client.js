@@ -177,6 +177,12 @@ test("a bad address or setting is refused", () => {
   }
 });
 
+test("a token file must have a token at the start", () => {
+  for (const tokenFile of ["missing", process.argv[1]]) {
+    assert.throws(() => new Client("a:1", { tokenFile }), { field: "tokenFile" });
+  }
+});
+
 test("read endpoints need two different tokens, or none", () => {
   for (const tokens of [{ token: "w" }, { token: "w", readToken: "w" }, { readToken: "r" }]) {
     assert.throws(() => new Client("a:1", { readEndpoints: "b:1", ...tokens }), { field: "readToken" });

@@ -13,12 +13,7 @@
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, header::AUTHORIZATION};
-use jangbu_proto::{
-    CLIENT_API_DESCRIPTORS, Malformed,
-    identity::Identity,
-    reason,
-    token::{self, BearerToken},
-};
+use jangbu_proto::{CLIENT_API_DESCRIPTORS, Malformed, identity::Identity, reason, token};
 use jangbu_transport::{Authorizer, CallKind, ConnectionInfo, Messages};
 use tokio::time::Instant;
 use tonic::{
@@ -29,7 +24,7 @@ use tonic::{
 use super::{SMALL_MESSAGE_BYTES_MAX, status::to_status};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
-    credentials::verify,
+    credentials::{Bearer, verify},
     environment::Clock,
     error::CallError,
     peers::envelope::{self, EnvelopeCheck, PeerIdentity},
@@ -132,7 +127,7 @@ impl Authorizer for ClientAuthorizer {
 }
 
 /// Returns the token in the header `authorization`, or `None` if there is no such header.
-pub fn bearer_token(headers: &HeaderMap) -> Result<Option<BearerToken>, CallError> {
+pub fn bearer_token(headers: &HeaderMap) -> Result<Option<Bearer>, CallError> {
     let refused = |why: &str| CallError::unauthenticated(reason::NO_IDENTITY, format!("{}: {why}", token::HEADER));
     let mut values = headers.get_all(AUTHORIZATION).iter();
     let Some(value) = values.next() else { return Ok(None) };
@@ -146,7 +141,7 @@ pub fn bearer_token(headers: &HeaderMap) -> Result<Option<BearerToken>, CallErro
         Some((scheme, text)) if scheme.eq_ignore_ascii_case(token::SCHEME) => text,
         _ => return Err(refused("must be `Bearer` and a token")),
     };
-    BearerToken::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
+    Bearer::parse(text).map(Some).map_err(|malformed| refused(&malformed.to_string()))
 }
 
 /// Accepts nodes of this cluster on the peer port.
@@ -233,7 +228,10 @@ impl Authorizer for PeerAuthorizer {
 #[cfg(test)]
 mod tests {
     use futures_util::future::BoxFuture;
-    use jangbu_proto::cluster::v1::{Role, Token};
+    use jangbu_proto::{
+        cluster::v1::{Role, Token},
+        token::BearerToken,
+    };
 
     use super::*;
     use crate::credentials::{Credentials, Tokens};
@@ -279,7 +277,7 @@ mod tests {
 
     fn credentials(token: Token, wall_ns: u64, log_time_ns: u64) -> Credentials {
         let tokens = Known { token: token.into(), log_time_ns };
-        Credentials { cluster: "test".into(), clock: Arc::new(At(wall_ns)), tokens: Arc::new(tokens) }
+        Credentials { cluster: "test".into(), clock: Arc::new(At(wall_ns)), tokens: Arc::new(tokens), oidc: None }
     }
 
     fn call(credentials: Option<Credentials>, headers: &[&str]) -> Result<Authorization, CallError> {
@@ -325,7 +323,9 @@ mod tests {
     fn a_malformed_repeated_or_plain_text_token_is_refused() {
         let header = format!("Bearer {}", bearer().to_secret().reveal());
         let tls = || Some(credentials(known(), 0, 0));
-        for headers in [&["Basic c2hvcDpob3A="][..], &["Bearer"], &["Bearer hunter2"], &[&header, &header]] {
+        for headers in
+            [&["Basic c2hvcDpob3A="][..], &["Bearer"], &["Bearer hunter2"], &["Bearer a.b.c"], &[&header, &header]]
+        {
             assert_eq!(refusal(call(tls(), headers)), reason::NO_IDENTITY, "{headers:?}");
         }
         assert!(call(tls(), &[&header]).is_ok());
@@ -355,7 +355,8 @@ mod tests {
     #[test]
     fn a_stream_ends_with_the_token_that_began_it() {
         let tokens = Arc::new(Known { token: known().into(), log_time_ns: 0 });
-        let credentials = Credentials { cluster: "test".into(), clock: Arc::new(At(0)), tokens: tokens.clone() };
+        let credentials =
+            Credentials { cluster: "test".into(), clock: Arc::new(At(0)), tokens: tokens.clone(), oidc: None };
         let header = format!("Bearer {}", bearer().to_secret().reveal());
         let authorization = call(Some(credentials), &[&header]).unwrap();
         assert!(authorization.renew().is_ok());

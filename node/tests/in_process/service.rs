@@ -11,7 +11,7 @@ use jangbu_ledger::{
 use jangbu_node::{
     Environment, NodeConfig,
     authorization::{Authorization, ClientAuthorizer},
-    credentials::{Credentials, Tokens},
+    credentials::{Bearer, Credentials, Tokens},
     error::CallError,
     group::Group,
     identity::Identity,
@@ -200,9 +200,11 @@ fn tenant_call(process: &Process, role: Role, ledger: u32) -> CallContext {
     let secret_hash = bearer.hash().to_vec().into();
     let tokens =
         Arc::new(OneToken(Token { secret_hash, role: role.into(), ledgers: vec![ledger], ..Token::default() }));
-    let credentials = Credentials { cluster: "test".into(), clock: process.environment.clock.clone(), tokens };
+    let credentials =
+        Credentials { cluster: "test".into(), clock: process.environment.clock.clone(), tokens, oidc: None };
     let authorizer = ClientAuthorizer::new(Some(credentials), 0);
-    let caller = authorizer.authorize(&Default::default(), GET_TRANSACTION.grpc_path, || Ok(Some(bearer)));
+    let caller =
+        authorizer.authorize(&Default::default(), GET_TRANSACTION.grpc_path, || Ok(Some(Bearer::ApiToken(bearer))));
     CallContext { caller: caller.expect("the token is valid"), ..call() }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     ledger::{account, balances, close_period, events, export, transaction, transfer},
     monitoring::{console, inspect, support_bundle, top, verify},
     recovery::{backup, recover, skip_entry},
-    security::{audit, cert, token},
+    security::{audit, cert, oidc, token},
 };
 
 /// The sections of `jangbu --help`, by task. Every command is in exactly one.
@@ -28,7 +28,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Ledger", &["account", "transaction", "transfer", "balances", "close-period", "events", "export"]),
     ("Import and migration", &["import", "migrate", "reconcile"]),
     ("Cluster", &["cluster", "member", "node", "leader", "upgrade", "quota"]),
-    ("Security", &["cert", "token", "audit"]),
+    ("Security", &["cert", "token", "oidc", "audit"]),
     ("Monitoring and diagnosis", &["top", "console", "verify", "inspect", "support-bundle"]),
     ("Backup and recovery", &["backup", "recover", "skip-entry"]),
     ("Other", &["completion", "version"]),
@@ -65,6 +65,9 @@ pub enum Command {
     /// Manage bearer tokens, for clients without a certificate: create, list, revoke.
     #[command(subcommand)]
     Token(token::Command),
+    /// Fetch what nodes need of an OpenID Connect provider: keys.
+    #[command(subcommand)]
+    Oidc(oidc::Command),
     /// Limit the number of accounts, pending transfers and ledgers: show, set.
     #[command(subcommand)]
     Quota(quota::Command),
@@ -148,6 +151,7 @@ impl Cli {
             Command::Cluster(command) => command.run(&global).await,
             Command::Cert(command) => command.run(global.output),
             Command::Token(command) => command.run(&global).await,
+            Command::Oidc(command) => command.run(&global).await,
             Command::Quota(command) => command.run(&global).await,
             Command::Member(command) => command.run(&global).await,
             Command::Node(command) => command.run(&global).await,

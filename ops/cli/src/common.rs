@@ -4,6 +4,7 @@
 //!     connection          the global options: which cluster, with which credentials
 //!     nodes               asks all nodes, any node, or the leader
 //!     http                plain HTTP requests to a node
+//!     provider            requests to an OpenID Connect provider
 //!     query               options and views of accounts and transfers
 //!     ids                 ids that are derived from a name and a number
 //!     local_cluster       the directory of a development cluster
@@ -21,5 +22,6 @@ pub mod local_cluster;
 pub mod nodes;
 pub mod private_directory;
 pub mod process;
+pub mod provider;
 pub mod query;
 pub mod verdict;

@@ -1,5 +1,6 @@
-//! The commands for security: certificates, bearer tokens and the audit trail.
+//! The commands for security: certificates, bearer tokens, the keys of identity providers, and the audit trail.
 
 pub mod audit;
 pub mod cert;
+pub mod oidc;
 pub mod token;

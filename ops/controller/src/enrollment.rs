@@ -19,6 +19,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header::AUTHORIZATION};
+use jangbu_jwt::KeySet;
 use jangbu_shared::{Failure, clock, failure::During as _};
 use jangbu_transport::{Handler, Http2Settings, RequestBody, TlsTransport, Transport as _, serve_http};
 use prometheus_client::metrics::counter::Counter;
@@ -28,7 +29,7 @@ use tokio::sync::oneshot;
 
 use crate::{
     config::{Config, ENROLLMENT_PORT},
-    token::{Expected, KeySet},
+    token::{self, Expected},
 };
 
 pub(crate) const PATH: &str = "/v1/enroll";
@@ -144,10 +145,11 @@ impl EnrollmentPort {
     }
 
     /// Returns the UID of the pod that has sent a request.
-    fn authenticate(&self, request: &Request<RequestBody>) -> Result<String, &'static str> {
+    fn authenticate(&self, request: &Request<RequestBody>) -> Result<String, String> {
         let header = request.headers().get(AUTHORIZATION).and_then(|header| header.to_str().ok());
         let token = header.and_then(|header| header.strip_prefix("Bearer ")).ok_or("a bearer token is needed")?;
-        self.keys.lock().expect("no holder panics").verify(token, &self.expected, clock::now_s())
+        let keys = self.keys.lock().expect("no holder panics");
+        token::verify(&keys, token, &self.expected, clock::now_s())
     }
 
     async fn respond(self: Arc<Self>, request: Request<RequestBody>) -> Response<Bytes> {
@@ -159,7 +161,7 @@ impl EnrollmentPort {
             Err(why) => {
                 self.denied.inc();
                 request.into_body().discard().await;
-                return refusal(StatusCode::UNAUTHORIZED, why);
+                return refusal(StatusCode::UNAUTHORIZED, &why);
             }
         };
         let request = match read(request.into_body()).await {

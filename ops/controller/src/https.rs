@@ -11,17 +11,16 @@ use http::{
     Method, Request, Response,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::Full;
 use hyper_util::client::legacy::Client;
 use jangbu_shared::{
     Failure,
-    dialer::{Dialer, root_cause},
+    dialer::{self, Dialer},
     failure::{During as _, Kind},
     small_file,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use tokio::time::timeout;
 
 const CALL_LIMIT: Duration = Duration::from_secs(20);
 
@@ -59,13 +58,7 @@ impl Https {
             .header(CONTENT_TYPE, "application/json")
             .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
             .map_err(|error| failed(error.to_string()))?;
-        let exchange = async {
-            let response = self.client.request(request).await.map_err(|error| failed(root_cause(&error)))?;
-            let (head, body) = response.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-            Ok(Response::from_parts(head, body.map_err(|error| failed(error.to_string()))?.to_bytes()))
-        };
-        timeout(CALL_LIMIT, exchange).await.map_err(|_| failed("no response in time".into()))?
+        dialer::exchange(&self.client, request, RESPONSE_BYTES_MAX, CALL_LIMIT).await
     }
 }
 

@@ -7,6 +7,7 @@ use std::{collections::BTreeMap, env, path::Path};
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::{Method, StatusCode};
+use jangbu_jwt::KeySet;
 use jangbu_shared::{Failure, clock, text};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -14,7 +15,6 @@ use serde_json::{Value, json};
 use crate::{
     config::Config,
     https::{self, Https},
-    token::KeySet,
 };
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";

@@ -53,6 +53,29 @@ certificates:
 clients:
   admin: { roles: [admin, auditor, writer], ledgers: all }
 
+# The OIDC providers whose tokens the nodes accept, by name (docs/operating/oidc.md). A change restarts the nodes.
+oidc: {}
+#  pods:
+#    # The keys come from the API server of this Kubernetes.
+#    serviceAccounts: true
+#    # `kubectl get --raw /.well-known/openid-configuration` shows the issuer.
+#    issuer: https://kubernetes.default.svc.cluster.local
+#    audience: jangbu-payments
+#    rules:
+#      - { subject: "system:serviceaccount:shop:checkout", roles: [writer], ledgers: [700] }
+#  corp:
+#    issuer: https://login.example.com
+#    audience: jangbu-payments
+#    rules:
+#      - { group: support, roles: [reader], ledgers: all }
+#    # The remaining values are optional. These two have their defaults.
+#    groupsClaim: groups
+#    lifetimeSecondsMax: 86400
+#    # The URL of the keys. By default, the issuer's discovery document names it.
+#    jwksUrl: https://login.example.com/keys
+#    # A ConfigMap with the provider's certificate authority in ca.crt. By default, public authorities are trusted.
+#    caConfigMap: corp-ca
+
 controller:
   resources:
     requests: { cpu: 50m, memory: 64Mi }
@@ -117,7 +140,7 @@ restore:
   # The id of the first voter. It must be above every id that the old cluster has used.
   nodeId: 1000
 
-# The web console. Each browser asks for a token.
+# The web console. Each person pastes a token, or signs in by OIDC.
 console:
   enabled: false
   # A Secret of the type kubernetes.io/tls that browsers trust. With it, the Service RELEASE-console serves HTTPS.
@@ -125,6 +148,19 @@ console:
   tlsSecret: ""
   # The contents of the names file (docs/operating/console.md#names).
   names: ""
+  signIn:
+    # The entry of `oidc` at which people sign in. Without it, the console has no button "Sign in".
+    provider: ""
+    # The console's client id, and its address for browsers, as they are registered at the provider.
+    clientId: ""
+    redirectUrl: ""
+    # A Secret with the client secret in `client-secret`, if the provider has issued one.
+    secret: ""
+    # The scopes to request besides `openid` and `profile`.
+    scopes: []
+    # id: the nodes get the ID token, so `clientId` must be the provider's `audience`.
+    # access: the nodes get an access token, which the console requests for the provider's `audience`.
+    token: id
   resources:
     requests: { cpu: 50m, memory: 128Mi }
 

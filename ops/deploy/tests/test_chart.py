@@ -35,6 +35,10 @@ def containers(pod):
     return pod["spec"].get("initContainers", []) + pod["spec"]["containers"]
 
 
+def node_settings(pod):
+    return tomllib.loads(pod["metadata"]["annotations"]["jangbu/settings"])
+
+
 class Chart(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
@@ -76,9 +80,9 @@ class Chart(unittest.TestCase):
 
     def test_the_schema_has_the_settings_of_the_node(self):
         example = (ROOT / "node/jangbud.example.toml").read_text()
-        settings = tomllib.loads(re.sub(r"(?m)^# (\w+ = )", r"\1", example))
+        settings = tomllib.loads(re.sub(r"(?m)^# (\w+ = |\[\[)", r"\1", example))
         schema = json.loads((CHART / "values.schema.json").read_text())["properties"]["settings"]["properties"]
-        set_by_chart = {"node_id", "data_dir", "data_center", "listen", "advertise", "tls"}
+        set_by_chart = {"node_id", "data_dir", "data_center", "listen", "advertise", "tls", "oidc"}
         self.assertEqual(set(schema), set(settings) - set_by_chart)
         for section in set(schema) - {"network"}:
             self.assertEqual(set(schema[section]["properties"]), set(settings[section]))
@@ -101,7 +105,7 @@ class Chart(unittest.TestCase):
         self.assertEqual(config["restore_source"], "old/jangbu up to 2026-11-23T09:00:00Z")
 
     def test_settings_keep_their_types(self):
-        settings = tomllib.loads(self.pods["books"]["metadata"]["annotations"]["jangbu/settings"])
+        settings = node_settings(self.pods["books"])
         self.assertEqual(repr(settings["storage"]["filter_bytes"]), "4294967296")
         self.assertIs(settings["limits"]["overload_control"], False)
 
@@ -153,3 +157,73 @@ class Chart(unittest.TestCase):
         for name in ("cluster.json", "node.json"):
             expected = json.loads((ROOT / "ops/deploy/grafana" / name).read_text())
             self.assertEqual(json.loads(dashboards[f"jangbu-{name}"]), expected)
+
+
+class Oidc(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.pods = pod_templates(render(ALL_OPTIONS))
+
+    def test_the_node_gets_the_rules_in_their_order(self):
+        corp, pods = node_settings(self.pods["books"])["oidc"]
+        rules = [
+            {"group": 'R&D "Seoul"', "roles": ["reader", "freezer"], "ledgers": [700, 4000000000]},
+            {"subject": "anna", "roles": ["auditor"], "ledgers": "all"},
+        ]
+        self.assertEqual(corp["rules"], rules)
+        self.assertEqual((corp["groups_claim"], corp["lifetime_s_max"]), ("teams", 3600))
+        self.assertEqual(set(pods), {"name", "issuer", "audience", "keys_file", "rules"})
+
+    def test_a_sidecar_writes_each_file_of_keys_and_sees_nothing_else_of_the_node(self):
+        for pod in (self.pods["books"], self.pods["books-replica"]):
+            _, *sidecars = pod["spec"]["containers"]
+            for provider, sidecar in zip(node_settings(pod)["oidc"], sidecars, strict=True):
+                self.assertEqual(sidecar["args"][:2], [provider["issuer"], f"--file={provider['keys_file']}"])
+                mounts = {mount["name"]: mount.get("subPath") for mount in sidecar["volumeMounts"]}
+                self.assertEqual(mounts, {"data": f"oidc-{provider['name']}", sidecar["name"]: None})
+                directory = f"/var/lib/jangbu/{mounts['data']}"
+                self.assertEqual(sidecar["volumeMounts"][0]["mountPath"], directory)
+                self.assertEqual(Path(provider["keys_file"]).parent, Path(directory))
+
+    def test_a_new_issuer_does_not_inherit_the_keys_on_the_volume(self):
+        changed = pod_templates(render(ALL_OPTIONS, "--set=oidc.corp.issuer=https://new.example.com"))
+        old, new = (node_settings(pods["books"])["oidc"][0]["keys_file"] for pods in (self.pods, changed))
+        self.assertNotEqual(old, new)
+
+    def test_the_console_signs_in_at_its_provider(self):
+        (console,) = containers(self.pods["books-console"])
+        expected = [
+            "--oidc-issuer=https://login.example.com",
+            "--oidc-client-id=console",
+            "--oidc-redirect-url=https://books.example.com/",
+            "--oidc-scope=teams",
+            "--oidc-token=access",
+            "--oidc-audience=books",
+            "--oidc-client-secret-file=/etc/oidc-client/client-secret",
+            "--oidc-ca=/etc/oidc-ca/ca.crt",
+        ]
+        self.assertEqual([word for word in console["command"] if word.startswith("--oidc")], expected)
+
+    def test_a_bad_value_fails_with_its_name(self):
+        (enrolment,) = (volume for volume in self.pods["books"]["spec"]["volumes"] if volume["name"] == "token")
+        enrolment_audience = enrolment["projected"]["sources"][0]["serviceAccountToken"]["audience"]
+        cases = {
+            f"oidc.pods.audience={enrolment_audience}": "oidc.pods.audience",
+            "oidc.pods.audience=https://kubernetes.example.com": "oidc.pods.audience",
+            "oidc.pods.audience=https://kubernetes.default.svc": "oidc.pods.audience",
+            "oidc.pods.jwksUrl=https://other.example.com": "oidc.pods.jwksUrl",
+            "oidc.pods.rules[0].subject=system:serviceaccount:shop:*": "oidc.pods.rules[0]",
+            "oidc.corp.issuer=http://login.example.com": "oidc.corp.issuer",
+            "oidc.corp.issuer=https://kubernetes.example.com": "oidc.corp and oidc.pods",
+            "oidc.corp.rules[1].group=audit": "oidc.corp.rules[1]",
+            "oidc.corp.rules[1].roles={root}": "oidc.corp.rules.1.roles",
+            "console.signIn.provider=other": "console.signIn.provider",
+            "console.signIn.provider=pods": "console.signIn.provider",
+            "console.signIn.redirectUrl=": "console.signIn.redirectUrl",
+            "console.signIn.token=id": "console.signIn.clientId",
+        }
+        for value, name in cases.items():
+            with self.subTest(value):
+                result = helm_template(ALL_OPTIONS, "--set", value)
+                self.assertNotEqual(result.returncode, 0)
+                self.assertIn(name, result.stderr.replace("/", "."))

@@ -4,17 +4,20 @@
 
 mod renewal;
 
-use std::{path::PathBuf, sync::Arc};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use clap::{ArgMatches, Args, Command, FromArgMatches, parser::ValueSource};
-use jangbu_proto::{Secret, token::BearerToken};
-use jangbu_transport::{CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport};
+use jangbu_proto::Secret;
+use jangbu_transport::{
+    CertificateFiles, ClientAuth, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, TokenSource, Transport,
+};
 
 use self::renewal::RenewingTransport;
-use crate::{
-    failure::{Failure, Kind},
-    small_file,
-};
+use crate::failure::{Failure, Kind};
 
 /// A transport that opens either TLS or plain-text connections.
 pub type SharedTransport = Arc<dyn Transport>;
@@ -37,7 +40,7 @@ pub struct Credentials {
     /// Its private key (PEM).
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_KEY")]
     pub key: Option<PathBuf>,
-    /// A file with a bearer token, to use instead of a certificate.
+    /// A file with an API token or a JWT, to use instead of a certificate. It is read again when it changes.
     #[arg(long, global = true, value_name = "FILE", env = "JANGBU_TOKEN_FILE")]
     pub token_file: Option<PathBuf>,
     /// A token that came another way than by this command's options.
@@ -116,17 +119,23 @@ impl Credentials {
     ///
     /// The options take only the name of a token's file, because every user of a machine can read command lines, and
     /// child processes inherit the environment.
-    fn token(&self) -> Result<Option<Secret>, Failure> {
-        if self.token.is_some() {
-            return Ok(self.token.clone());
+    fn token(&self) -> Result<Option<TokenSource>, Failure> {
+        if let Some(token) = &self.token {
+            return Ok(Some(token.clone().into()));
         }
         if self.precedence.is_token_file_overridden {
             return Ok(None);
         }
-        let Some(path) = &self.token_file else { return Ok(None) };
-        let token = small_file::read_secret(path, BearerToken::parse)?;
-        Ok(Some(token.to_secret()))
+        self.token_file.as_deref().map(open_token_file).transpose()
     }
+}
+
+/// Reads a file with an API token or a JWT, and follows its changes from then on.
+pub fn open_token_file(path: &Path) -> Result<TokenSource, Failure> {
+    TokenSource::file(path).map_err(|error| match error.kind() {
+        io::ErrorKind::InvalidData => Failure::usage(format!("{}: {error}", path.display())),
+        _ => Failure::unreadable(path, &error),
+    })
 }
 
 /// Returns the failure for a call that has reached no node.

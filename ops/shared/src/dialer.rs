@@ -9,9 +9,11 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Uri};
+use http::{HeaderValue, Request, Response, Uri};
 use http_body::Body;
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::{
     client::legacy::{
         Client,
@@ -33,6 +35,8 @@ use tokio_rustls::{
         version::TLS13,
     },
 };
+
+use crate::failure::{Failure, Kind};
 
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
 
@@ -150,6 +154,25 @@ impl Dialer {
             Err(error) => Err(io::Error::other(format!("proxy {}: {}", proxy.url, root_cause(&error)))),
         }
     }
+}
+
+/// Sends a request, and returns its whole response whatever the status is. Fails if the response has more than
+/// `bytes_max` bytes, or takes longer than `limit`.
+pub async fn exchange(
+    client: &Client<Dialer, Full<Bytes>>,
+    request: Request<Full<Bytes>>,
+    bytes_max: usize,
+    limit: Duration,
+) -> Result<Response<Bytes>, Failure> {
+    let url = request.uri().clone();
+    let failed = |why: String| Failure::new(Kind::Unavailable, format!("{url}: {why}"));
+    let exchange = async {
+        let response = client.request(request).await.map_err(|error| failed(root_cause(&error)))?;
+        let (head, body) = response.into_parts();
+        let body = Limited::new(body, bytes_max).collect().await;
+        Ok(Response::from_parts(head, body.map_err(|error| failed(error.to_string()))?.to_bytes()))
+    };
+    timeout(limit, exchange).await.map_err(|_| failed("no response in time".into()))?
 }
 
 /// Returns the message of an error's innermost source. The HTTP client's outermost error says only "client error".

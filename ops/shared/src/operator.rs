@@ -30,7 +30,7 @@ const REPLY_BYTES_MAX: usize = 32 << 20;
 #[derive(Clone)]
 pub struct Operator {
     pub address: String,
-    client: OperatorClient<Channel>,
+    channel: Channel,
     timeout: Duration,
     /// The cluster that the node must belong to. `None` allows any.
     cluster_id: Option<ClusterId>,
@@ -43,8 +43,7 @@ impl Operator {
         let settings = Http2Settings { connect_backoff_max: Duration::from_millis(50), ..Http2Settings::default() };
         let channel = jangbu_transport::channel(transport.clone(), address, &settings)
             .map_err(|malformed| Failure::usage(malformed.to_string()))?;
-        let client = OperatorClient::new(channel).max_decoding_message_size(REPLY_BYTES_MAX);
-        Ok(Operator { address: address.to_string(), client, timeout, cluster_id: None })
+        Ok(Operator { address: address.to_string(), channel, timeout, cluster_id: None })
     }
 
     /// Makes calls fail if the node belongs to another cluster than this one. `None` allows any cluster.
@@ -54,7 +53,7 @@ impl Operator {
 
     /// Returns the node's status, also if the node is in no cluster yet.
     pub async fn status(&self) -> Result<StatusReply, Failure> {
-        let answer = self.client.clone().status(self.request_to_any_cluster(StatusRequest {})).await;
+        let answer = self.client().status(self.request_to_any_cluster(StatusRequest {})).await;
         let status = answer.map_err(|status| status_failure(&self.address, &status))?.into_inner();
         if let Some(expected) = self.cluster_id
             && !status.cluster_id.is_empty()
@@ -69,38 +68,38 @@ impl Operator {
 
     pub async fn initialize(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
         let request = self.request(InitializeRequest { peer_addresses });
-        self.change("the creation of the cluster", self.client.clone().initialize(request)).await
+        self.change("the creation of the cluster", self.client().initialize(request)).await
     }
 
     pub async fn add_members(&self, peer_addresses: Vec<String>) -> Result<MembershipReply, Failure> {
         let what = format!("the addition of {}", peer_addresses.join(", "));
         let request = self.request(AddMemberRequest { peer_addresses });
-        self.change(what, self.client.clone().add_member(request)).await
+        self.change(what, self.client().add_member(request)).await
     }
 
     pub async fn update_member(&self, peer_address: String) -> Result<MembershipReply, Failure> {
         let what = format!("the new address {peer_address}");
         let request = self.request(UpdateMemberRequest { peer_address });
-        self.change(what, self.client.clone().update_member(request)).await
+        self.change(what, self.client().update_member(request)).await
     }
 
     /// Tells this node the members' current addresses, though it finds no leader.
     pub async fn locate_members(&self, peer_addresses: Vec<String>) -> Result<LocateMembersReply, Failure> {
         let what = format!("the new addresses, told to {}", self.address);
         let request = self.request(LocateMembersRequest { peer_addresses });
-        self.change(what, self.client.clone().locate_members(request)).await
+        self.change(what, self.client().locate_members(request)).await
     }
 
     pub async fn promote_members(&self, node_ids: Vec<u64>) -> Result<MembershipReply, Failure> {
         let nodes: Vec<String> = node_ids.iter().map(|id| format!("node {id}")).collect();
         let what = format!("the promotion of {}", nodes.join(", "));
         let request = self.request(PromoteMemberRequest { node_ids });
-        self.change(what, self.client.clone().promote_member(request)).await
+        self.change(what, self.client().promote_member(request)).await
     }
 
     pub async fn remove_member(&self, node_id: u64, force: bool) -> Result<MembershipReply, Failure> {
         let request = self.request(RemoveMemberRequest { node_id, force });
-        self.change(format!("the removal of node {node_id}"), self.client.clone().remove_member(request)).await
+        self.change(format!("the removal of node {node_id}"), self.client().remove_member(request)).await
     }
 
     /// Transfers leadership to a node, and fails if another node is elected. With `node_id` 0, any node may take over.
@@ -110,7 +109,7 @@ impl Operator {
             0 => "the transfer of leadership".to_owned(),
             id => format!("the transfer of leadership to node {id}"),
         };
-        let reply = self.change(what, self.client.clone().move_leader(request)).await?;
+        let reply = self.change(what, self.client().move_leader(request)).await?;
         if node_id != 0 && reply.leader_id != node_id {
             let message = format!("node {node_id} should lead, but node {} was elected", reply.leader_id);
             return Err(Failure::new(Kind::Unavailable, message)
@@ -120,66 +119,65 @@ impl Operator {
     }
 
     pub async fn verify(&self, log_index: u64) -> Result<VerifyReply, Failure> {
-        self.answer(self.client.clone().verify(self.request(VerifyRequest { log_index, deep: false })).await)
+        self.answer(self.client().verify(self.request(VerifyRequest { log_index, deep: false })).await)
     }
 
     /// Makes the node read and check everything that it has stored.
     pub async fn verify_deep(&self) -> Result<VerifyReply, Failure> {
-        self.answer(self.client.clone().verify(self.request(VerifyRequest { log_index: 0, deep: true })).await)
+        self.answer(self.client().verify(self.request(VerifyRequest { log_index: 0, deep: true })).await)
     }
 
     pub async fn take_snapshot(&self) -> Result<TakeSnapshotReply, Failure> {
-        self.answer(self.client.clone().take_snapshot(self.request(TakeSnapshotRequest {})).await)
+        self.answer(self.client().take_snapshot(self.request(TakeSnapshotRequest {})).await)
     }
 
     /// Drains the node that this client addresses, or ends its drain. No node can drain another one.
     pub async fn drain(&self, undrain: bool) -> Result<DrainReply, Failure> {
         let request = self.request(DrainRequest { undrain });
-        self.change(if undrain { "the end of the drain" } else { "the drain" }, self.client.clone().drain(request))
-            .await
+        self.change(if undrain { "the end of the drain" } else { "the drain" }, self.client().drain(request)).await
     }
 
     pub async fn finalize_upgrade(&self, dry_run: bool) -> Result<FinalizeUpgradeReply, Failure> {
         let request = self.request(FinalizeUpgradeRequest { dry_run });
         if dry_run {
-            return self.answer(self.client.clone().finalize_upgrade(request).await);
+            return self.answer(self.client().finalize_upgrade(request).await);
         }
-        self.change("the cluster's new version", self.client.clone().finalize_upgrade(request)).await
+        self.change("the cluster's new version", self.client().finalize_upgrade(request)).await
     }
 
     pub async fn audit(&self, from_number: u64, limit: u32) -> Result<AuditReply, Failure> {
-        self.answer(self.client.clone().audit(self.request(AuditRequest { from_number, limit })).await)
+        self.answer(self.client().audit(self.request(AuditRequest { from_number, limit })).await)
     }
 
     /// Creates a token. The request carries the hash of the secret, never the secret.
     pub async fn create_token(&self, token: Token) -> Result<AuditRecord, Failure> {
         let what = format!("token {}", token.token_id);
         let request = self.request(CreateTokenRequest { token: Some(token) });
-        self.change(what, self.client.clone().create_token(request)).await
+        self.change(what, self.client().create_token(request)).await
     }
 
     pub async fn revoke_token(&self, token_id: String) -> Result<AuditRecord, Failure> {
         let what = format!("the revocation of token {token_id}");
         let request = self.request(RevokeTokenRequest { token_id });
-        self.change(what, self.client.clone().revoke_token(request)).await
+        self.change(what, self.client().revoke_token(request)).await
     }
 
     pub async fn list_tokens(&self) -> Result<ListTokensReply, Failure> {
-        self.answer(self.client.clone().list_tokens(self.request(ListTokensRequest {})).await)
+        self.answer(self.client().list_tokens(self.request(ListTokensRequest {})).await)
     }
 
     pub async fn set_quota(&self, quota: Quota) -> Result<AuditRecord, Failure> {
         let request = self.request(SetQuotaRequest { quota: Some(quota) });
-        self.change("the quota", self.client.clone().set_quota(request)).await
+        self.change("the quota", self.client().set_quota(request)).await
     }
 
     pub async fn list_quotas(&self) -> Result<ListQuotasReply, Failure> {
-        self.answer(self.client.clone().list_quotas(self.request(ListQuotasRequest {})).await)
+        self.answer(self.client().list_quotas(self.request(ListQuotasRequest {})).await)
     }
 
     /// Records in the cluster that a backup has everything up to an entry.
     pub async fn record_backup(&self, log_index: u64, place: String) -> Result<AuditRecord, Failure> {
-        self.answer(self.client.clone().record_backup(self.request(RecordBackupRequest { log_index, place })).await)
+        self.answer(self.client().record_backup(self.request(RecordBackupRequest { log_index, place })).await)
     }
 
     /// Opens a stream that reads the node's snapshot. The call has no deadline, so the caller must check for progress.
@@ -188,15 +186,21 @@ impl Operator {
         requests: impl Stream<Item = ReadSnapshotRequest> + Send + 'static,
     ) -> Result<Streaming<ReadSnapshotReply>, Failure> {
         // The manifest is as large as between nodes.
-        let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let mut client = self.client().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         self.answer(client.read_snapshot(self.name_cluster(Request::new(requests))).await)
     }
 
     /// Opens a stream of the log entries after `after`. The call has no deadline, and with `follow` it never ends.
     pub async fn read_log(&self, after: EntryId, follow: bool) -> Result<Streaming<ReadLogReply>, Failure> {
-        let mut client = self.client.clone().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let mut client = self.client().max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
         let request = Request::new(ReadLogRequest { after: Some(after), follow });
         self.answer(client.read_log(self.name_cluster(request)).await)
+    }
+
+    /// Returns the client for one call. The token file is read first, because a refused call isn't repeated here.
+    fn client(&self) -> OperatorClient<Channel> {
+        self.channel.reload_token();
+        OperatorClient::new(self.channel.clone()).max_decoding_message_size(REPLY_BYTES_MAX)
     }
 
     fn request<T>(&self, message: T) -> Request<T> {

@@ -12,12 +12,9 @@ use std::{
     time::Duration,
 };
 
-use http::{HeaderValue, Request, Response, header::AUTHORIZATION};
+use http::{Request, Response, header::AUTHORIZATION};
 use hyper_util::rt::TokioIo;
-use jangbu_proto::{
-    Malformed, Secret,
-    token::{self, BearerToken},
-};
+use jangbu_proto::Malformed;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{
     Status,
@@ -27,8 +24,8 @@ use tonic::{
 use tower::Service;
 
 use crate::{
-    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADERS_BYTES_MAX, Http2Settings, Io, STREAM_WINDOW_BYTES, Transport,
-    handshake_error::HandshakeError,
+    CONNECTION_WINDOW_BYTES, FRAME_BYTES_MAX, HEADERS_BYTES_MAX, Http2Settings, Io, STREAM_WINDOW_BYTES, TokenSource,
+    Transport, handshake_error::HandshakeError,
 };
 
 /// After this long without a connection attempt, the backoff starts again from its minimum. The time is longer than the
@@ -40,8 +37,22 @@ const QUIET: Duration = Duration::from_secs(1);
 pub struct Channel {
     inner: transport::Channel,
     /// The bearer token sent with each call, beside the connection's certificate.
-    authorization: Option<HeaderValue>,
+    token: Option<TokenSource>,
     handshake_error: HandshakeError,
+}
+
+impl Channel {
+    /// Returns a number that changes whenever the channel's token does.
+    pub fn token_version(&self) -> u64 {
+        self.token.as_ref().map_or(0, TokenSource::version)
+    }
+
+    /// Reads the token's file at once, if there is one.
+    pub fn reload_token(&self) {
+        if let Some(token) = &self.token {
+            token.reload();
+        }
+    }
 }
 
 impl Service<Request<Body>> for Channel {
@@ -54,8 +65,8 @@ impl Service<Request<Body>> for Channel {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some(authorization) = &self.authorization {
-            request.headers_mut().insert(AUTHORIZATION, authorization.clone());
+        if let Some(token) = &self.token {
+            request.headers_mut().insert(AUTHORIZATION, token.header());
         }
         ResponseFuture { inner: self.inner.call(request), handshake_error: self.handshake_error.clone() }
     }
@@ -81,7 +92,10 @@ pub fn channel(transport: Arc<dyn Transport>, address: &str, settings: &Http2Set
     let backoff = Backoff::new(settings);
     let connect_timeout = settings.connect_timeout;
     let host = address.to_owned();
-    let authorization = transport.token().map(authorization_header).transpose()?;
+    let token = transport.token().cloned();
+    if let Some(token) = &token {
+        token.check()?;
+    }
 
     let handshake_error = HandshakeError::default();
     let recorder = handshake_error.clone();
@@ -97,16 +111,7 @@ pub fn channel(transport: Arc<dyn Transport>, address: &str, settings: &Http2Set
     });
 
     let inner = endpoint(address, settings)?.connect_with_connector_lazy(connector);
-    Ok(Channel { inner, authorization, handshake_error })
-}
-
-/// Returns the `authorization` header for a token. It is marked as sensitive, so that printed headers don't show it.
-fn authorization_header(token: &Secret) -> Result<HeaderValue, Malformed> {
-    let token = BearerToken::parse(token.reveal())?;
-    let mut value = HeaderValue::try_from(format!("{}{}", token::SCHEME, token.to_secret().reveal()))
-        .expect("a token has only characters that a header allows");
-    value.set_sensitive(true);
-    Ok(value)
+    Ok(Channel { inner, token, handshake_error })
 }
 
 /// Returns tonic's endpoint for `address`, with our HTTP/2 settings. Fails unless the address is exactly host:port.

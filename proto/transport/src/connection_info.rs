@@ -5,14 +5,14 @@
 use std::{
     net::IpAddr,
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicU32, Ordering},
     },
 };
 
 use jangbu_proto::{Malformed, identity::Identity};
 
-use crate::{request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage};
+use crate::{RateLimiter, request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage};
 
 /// The client's end of a connection, as far as the transport knows it. Clones describe the same connection.
 #[derive(Debug, Clone, Default)]
@@ -26,6 +26,7 @@ struct Inner {
     usage: Arc<Usage>,
     identity: OnceLock<String>,
     tenant: AtomicU32,
+    refused_tokens: Mutex<RateLimiter>,
     is_closing: AtomicBool,
     is_expected: AtomicBool,
     /// The client's certificate, if it sent one. The cell is set when the TLS handshake is over, before any byte of a
@@ -95,6 +96,11 @@ impl ConnectionInfo {
     /// Records the tenant of an authenticated call, or 0 if its caller is no tenant.
     pub fn set_tenant(&self, tenant: u32) {
         self.0.tenant.store(tenant, Ordering::Relaxed);
+    }
+
+    /// Locks the limiter to which the server charges this connection's refused tokens.
+    pub fn refused_tokens(&self) -> MutexGuard<'_, RateLimiter> {
+        self.0.refused_tokens.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Has the server close the connection within a quarter of `stall_timeout`, so that its client makes a new one.

@@ -40,13 +40,13 @@ mod request_memory;
 mod server;
 mod tcp;
 mod tls;
+mod token_source;
 mod unread_responses;
 mod usage;
 
 use std::{io, time::Duration};
 
 use futures_util::{future::BoxFuture, stream::BoxStream};
-use jangbu_proto::Secret;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use accept_queue::{ConnectionGate, descriptors_max};
@@ -62,6 +62,7 @@ pub use rate_limiter::RateLimiter;
 pub use request_memory::{CallKind, Messages};
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
+pub use token_source::TokenSource;
 
 /// The network, real or simulated.
 pub trait Transport: Send + Sync + 'static {
@@ -73,7 +74,7 @@ pub trait Transport: Send + Sync + 'static {
 
     /// Returns the bearer token that calls send, beside the connection's certificate. A transport in plain text must
     /// have no token, because an eavesdropper would learn it.
-    fn token(&self) -> Option<&Secret> {
+    fn token(&self) -> Option<&TokenSource> {
         None
     }
 }

@@ -23,11 +23,13 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture};
-use jangbu_proto::{Malformed, Secret, identity::Identity};
+use jangbu_proto::{Malformed, identity::Identity};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream, rustls::pki_types::ServerName};
 
-use crate::{CertificateInfo, ConnectionInfo, Incoming, Io, Listener, Transport, log_rate_limit::LogRateLimit};
+use crate::{
+    CertificateInfo, ConnectionInfo, Incoming, Io, Listener, TokenSource, Transport, log_rate_limit::LogRateLimit,
+};
 pub use credentials::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
 use node_verifier::{ExpectedNode, ExpectedServer};
 
@@ -37,7 +39,7 @@ pub struct TlsTransport {
     inner: Arc<dyn Transport>,
     credentials: Arc<TlsCredentials>,
     expected: ExpectedServer,
-    token: Option<Secret>,
+    token: Option<TokenSource>,
     /// Whether servers also speak HTTP/1.1.
     accepts_http1: bool,
 }
@@ -54,9 +56,9 @@ impl TlsTransport {
         Self { inner, credentials, expected, token: None, accepts_http1: false }
     }
 
-    /// Makes the calls over this transport send `token`.
-    pub fn with_token(self, token: Secret) -> Self {
-        Self { token: Some(token), ..self }
+    /// Makes the calls over this transport send `token`: a fixed `Secret`, or [`TokenSource::file`].
+    pub fn with_token(self, token: impl Into<TokenSource>) -> Self {
+        Self { token: Some(token.into()), ..self }
     }
 
     /// Makes the servers on this transport speak HTTP/1.1 as well as HTTP/2.
@@ -123,7 +125,7 @@ impl Transport for TlsTransport {
         .boxed()
     }
 
-    fn token(&self) -> Option<&Secret> {
+    fn token(&self) -> Option<&TokenSource> {
         self.token.as_ref()
     }
 }

@@ -24,8 +24,8 @@ if [ "${1:-}" = --benchmark ]; then
     exit
 fi
 
-need go:golang-go
+install_go
 gopath=/usr/share/gocode
 [ -d "$gopath/src/golang.org/x/mod/sumdb" ] || install_packages golang-golang-x-mod-dev
-GO111MODULE=off GOPATH=$gopath GOCACHE=$cache/go GOFLAGS='' CGO_ENABLED=0 go build -o "$work/judge" judge.go
+GO111MODULE=off GOPATH=$gopath CGO_ENABLED=0 go build -o "$work/judge" judge.go
 python_suite "$@"

@@ -15,9 +15,10 @@ use std::{
 use clap::{Arg, Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
 use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, Text, system_clock, system_entropy};
-use jangbu_proto::{json::parse_number, token::BearerToken};
+use jangbu_proto::json::parse_number;
 use jangbu_shared::{
     atomic_file, connection,
+    credentials::open_token_file,
     failure::{self, Kind},
     interruption::{self, signalled},
     metrics::{MeteredAllocator, MetricsListener},
@@ -239,10 +240,7 @@ struct Files {
 
 impl Cluster {
     fn connect(&self, replicas: &ReadReplicas) -> Result<Client, Error> {
-        let read_token = match &replicas.read_token_file {
-            Some(path) => Some(read_secret(path, BearerToken::parse)?.to_secret()),
-            None => None,
-        };
+        let read_token = replicas.read_token_file.as_deref().map(open_token_file).transpose()?;
         let read_endpoints = replicas.read_endpoints.clone();
         let config = ClientConfig { batching: !self.no_batching, read_endpoints, read_token, ..self.nodes.config()? };
         Ok(Client::connect(&self.nodes.endpoints, config)?)

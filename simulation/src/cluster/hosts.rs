@@ -234,6 +234,7 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         },
         advertise: Advertise::default(),
         tls: Tls::off(),
+        oidc: Vec::new(),
         limits: Limits {
             deadline_ms_default: tuning.deadline_ms,
             // No client here leaves answers unread; checking for it would only add ticks.

@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! identity            identities in certificates, bearer tokens
+//! jwt                 JSON Web Tokens, their signed claims, and key sets
 //! client_message      requests of clients: typed messages to records, filters, ids
 //! packed_stream       packed requests, and their replies
 //! http_json           bodies of the HTTP API
@@ -24,6 +25,7 @@ mod early_refusal;
 mod export;
 mod import;
 mod json;
+mod jwt;
 mod log;
 mod snapshot;
 mod steps;
@@ -33,6 +35,7 @@ pub use early_refusal::early_refusal;
 pub use export::exported;
 pub use import::import_csv;
 pub use json::http_json;
+pub use jwt::jwt;
 pub use log::{log_entry, log_record, log_recovery};
 pub use snapshot::snapshot_manifest;
 pub use steps::transaction_steps;

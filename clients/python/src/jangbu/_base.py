@@ -14,6 +14,7 @@ from ._cluster_id import ClusterId
 from ._dispatcher import Dispatcher
 from ._errors import InvalidRequest
 from ._ids import IdGenerator
+from ._token import TokenSource
 
 Self = TypeVar("Self", bound="BaseClient")
 
@@ -25,7 +26,9 @@ class BaseClient:
         *,
         read_endpoints: Sequence[str] = (),
         token: str | None = None,
+        token_file: str | os.PathLike[str] | None = None,
         read_token: str | None = None,
+        read_token_file: str | os.PathLike[str] | None = None,
         ca: str | None = None,
         certificate: str | None = None,
         key: str | None = None,
@@ -44,6 +47,7 @@ class BaseClient:
         read_endpoints: the addresses of read replicas. A read goes there first, and after any failure to `nodes`.
         token: goes with each request to `nodes`; refused for `http://`.
         read_token: a reader's token for `read_endpoints`, which never get `token`; required if both are given.
+        token_file, read_token_file: a file in place of either token. It is read again when it changes.
         ca: the PEM file of the cluster's own authority.
         certificate, key: the PEM files of a client certificate.
         cluster_id: the only cluster that the client may use. By default it is that of the first node that responds.
@@ -64,6 +68,8 @@ class BaseClient:
         _check_count("queue_max", queue_max, 0)
         _check_seconds("timeout", timeout)
         _check_seconds("attempt_timeout", attempt_timeout)
+        own_token = TokenSource("token", token, token_file)
+        replica_token = TokenSource("read_token", read_token, read_token_file)
         first_tls = _tls_context(ca, certificate, key)
         addresses = [nodes] if isinstance(nodes, str) else list(nodes)
         read_addresses = [read_endpoints] if isinstance(read_endpoints, str) else list(read_endpoints)
@@ -74,7 +80,9 @@ class BaseClient:
             # a child process may have lost the right to read them.
             is_usable = type(first_tls) is ssl.SSLContext
             tls = first_tls if is_usable else _tls_context(ca, certificate, key)
-            cluster = Cluster(addresses, read_addresses, tls, token, read_token, shared_cluster_id, attempt_timeout)
+            cluster = Cluster(
+                addresses, read_addresses, tls, own_token, replica_token, shared_cluster_id, attempt_timeout
+            )
             return Dispatcher(cluster, read, batching, batches_max, connections_max, queue_max)
 
         self._new_dispatcher = new_dispatcher

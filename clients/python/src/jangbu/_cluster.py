@@ -5,6 +5,7 @@
     overloaded                                 ─► the same node, after the delay that it asks for
     unavailable, no connection                 ─► the next node
     of the client's cluster, learned just now  ─► the same node, within the same attempt
+    token refused, and its file has a new one  ─► the same node, within the same attempt
     of another cluster                         ─► the next node
     cut, silent, or no response of ours        ─► the next node; the request is now in doubt
 
@@ -38,6 +39,7 @@ from ._read_endpoints import REPLICA_WAIT_MAX, ReadEndpoints
 from ._refused import refusal
 from ._request import Request
 from ._schema import Reason
+from ._token import TokenSource
 
 #: The most attempts of a request that reach a node: one for each of a small cluster.
 _ATTEMPTS_MAX = 3
@@ -96,8 +98,8 @@ class Cluster:
         addresses: Sequence[str],
         read_addresses: Sequence[str],
         tls: ssl.SSLContext,
-        token: str | None,
-        read_token: str | None,
+        token: TokenSource,
+        read_token: TokenSource,
         cluster_id: ClusterId,
         attempt_timeout: float,
     ):
@@ -105,12 +107,12 @@ class Cluster:
         self._read_endpoints = ReadEndpoints(read_addresses, tls, attempt_timeout)
         if not self.nodes:
             raise InvalidRequest("nodes", "is empty")
-        token = _checked_token("token", token, self.nodes)
-        read_token = _checked_token("read_token", read_token, self._read_endpoints.nodes)
+        _check_encrypted(token, self.nodes)
+        _check_encrypted(read_token, self._read_endpoints.nodes)
         if read_addresses:
-            _check_read_token(token, read_token)
-        self._voter_headers = _headers(token)
-        self._replica_headers = _headers(read_token)
+            _check_read_token(token.current(), read_token.current())
+        self._token = token
+        self._read_token = read_token
         self._cluster_id = cluster_id
         self._attempt_timeout = attempt_timeout
 
@@ -140,11 +142,13 @@ class Cluster:
             return _ASK_VOTERS
 
         try:
-            outcome = self._exchange(node, request, cluster_id, sent_at + wait)
+            outcome = self._exchange(node, request, cluster_id, self._read_token.current(), sent_at + wait)
         except (_Failed, _WrongCluster):
             self._read_endpoints.note_failure(node, time.monotonic() - sent_at)
             return _ASK_VOTERS
         if isinstance(outcome, Error) and not isinstance(outcome, Absent):
+            if request.status == 401:
+                self._read_token.reload()
             request.status = None  # only a voter's error is final
             return _ASK_VOTERS
         return outcome
@@ -210,14 +214,18 @@ class Cluster:
         return min(time.monotonic() + self._attempt_timeout + request.wait, request.ends_at())
 
     def _attempt(self, node: Node, request: Request) -> Any:
-        """Sends the request to one node: twice if the first response tells the client its cluster. Raises `_Failed`."""
+        """Sends the request to one node: again if the client learns its cluster, or has a new token. Raises `_Failed`."""
         if node.avoided_until:
             # One request tests the node; the others stay away until it has answered.
             node.avoided_until = max(node.avoided_until, time.monotonic() + _AVOIDED_FOR)
         while True:
             sent_cluster_id = self._cluster_id.get()
+            sent_token = self._token.current()
             try:
-                return self._exchange(node, request, sent_cluster_id)
+                outcome = self._exchange(node, request, sent_cluster_id, sent_token)
+                if request.status != 401 or self._token.reload() == sent_token:
+                    return outcome
+                request.status = None  # the refusal of an old token isn't final
             except _WrongCluster as refused:
                 request.unseal()
                 self._cluster_id.learn(refused.cluster_id)
@@ -227,7 +235,7 @@ class Cluster:
                 request.note_wrong_cluster(message)
                 raise _Failed(Unavailable(message)) from None
 
-    def _exchange(self, node: Node, request: Request, cluster_id: str, ends_by: float = math.inf) -> Any:
+    def _exchange(self, node: Node, request: Request, cluster_id: str, token: str, ends_by: float = math.inf) -> Any:
         """Sends the request once, and returns its result or its final error. Raises `_Failed` or `_WrongCluster`."""
         connect_ends_at = min(self._wait_ends_at(request), ends_by)
         try:
@@ -237,7 +245,7 @@ class Cluster:
                 call = request.seal()
                 if not call:
                     return Unavailable("timed out")
-                head = self._head(node, call, cluster_id, ends_at)
+                head = self._head(node, call, cluster_id, token, ends_at)
                 data = b"" if call.body is None else _encode(call.body).encode()
                 status, content_type, content = connection.exchange(head, data, ends_at)
                 node.responded_at = time.monotonic()
@@ -260,7 +268,7 @@ class Cluster:
         request.status = status
         return outcome
 
-    def _head(self, node: Node, call: Call[Any], cluster_id: str, ends_at: float) -> str:
+    def _head(self, node: Node, call: Call[Any], cluster_id: str, token: str, ends_at: float) -> str:
         """Returns the request line and the headers, except those that the connection adds."""
         path = call.path
         if not call.is_long_poll:
@@ -268,19 +276,13 @@ class Cluster:
             node_timeout = (ends_at - time.monotonic()) * 0.9
             separator = "&" if "?" in path else "?"
             path += f"{separator}timeout={milliseconds(node_timeout)}"
-        headers = self._voter_headers if node in self.nodes else self._replica_headers
         request_line = f"{call.method} {path} HTTP/1.1\r\n"
-        return f"{request_line}Host: {node.address}\r\n{headers}jangbu-cluster-id: {cluster_id}\r\n"
+        return f"{request_line}Host: {node.address}\r\n{_headers(token)}jangbu-cluster-id: {cluster_id}\r\n"
 
 
-def _checked_token(setting: str, text: str | None, receivers: Sequence[Node]) -> str:
-    """Returns a setting's token, or an empty string if it has none."""
-    token = (text or "").strip()  # a token's file ends with a newline
-    if not all("!" <= character <= "~" for character in token):
-        raise InvalidRequest(setting, "has characters that no token has")
-    if token and any(node.is_plain for node in receivers):
-        raise InvalidRequest(setting, "would be sent in plain text: use https")
-    return token
+def _check_encrypted(token: TokenSource, receivers: Sequence[Node]) -> None:
+    if token.current() and any(node.is_plain for node in receivers):
+        raise InvalidRequest(token.setting, "would be sent in plain text: use https")
 
 
 def _check_read_token(token: str, read_token: str) -> None:

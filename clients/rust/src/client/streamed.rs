@@ -18,7 +18,7 @@ use jangbu_proto::{
 use tonic::{Response, Status};
 
 use super::stub;
-use crate::{attempts::TimeLimit, endpoints::Endpoint};
+use crate::{attempts::TimeLimit, endpoints::Endpoint, retry::is_credential_refused};
 
 /// Sends `transfers` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
 pub(super) async fn create_transfers(
@@ -33,20 +33,26 @@ pub(super) async fn create_transfers(
 
     // A request of an invalid size is sent as a unary call, because only the error of a unary call names the field.
     let has_valid_size = (1..=EVENTS_MAX).contains(&transfers.len());
-    let reply = match call.stream.as_mut() {
-        Some(stream) if has_valid_size => {
-            let operation = v1::Operation::CreateTransfers.into();
-            let deadline_ms = limit.deadline_ms();
-            let Packed { records, texts } = Packed::of_transfers(transfers);
-            let request = v1::SubmitRequest { tag: 0, operation, records, texts, deadline_ms };
-            let reply = stream.call(request).await?;
-            Response::new(decode_reply(reply, transfers.len())?)
+    if let Some(stream) = call.stream.as_mut()
+        && has_valid_size
+    {
+        let operation = v1::Operation::CreateTransfers.into();
+        let deadline_ms = limit.deadline_ms();
+        let Packed { records, texts } = Packed::of_transfers(transfers);
+        let request = v1::SubmitRequest { tag: 0, operation, records, texts, deadline_ms };
+        match stream.call(request).await.and_then(|reply| decode_reply(reply, transfers.len())) {
+            Ok(reply) => {
+                call.succeeded();
+                return Ok(Response::new(reply));
+            }
+            // A stream keeps the token with which it was opened. The unary call sends the current token.
+            Err(status) if is_credential_refused(&status) => call.stream = None,
+            Err(status) => return Err(status),
         }
-        _ => {
-            let request = limit.request(convert::transfers_to_wire(transfers));
-            Box::pin(stub(&node).create_transfers(request)).await?
-        }
-    };
+    }
+
+    let request = limit.request(convert::transfers_to_wire(transfers));
+    let reply = Box::pin(stub(&node).create_transfers(request)).await?;
     call.succeeded();
     Ok(reply)
 }

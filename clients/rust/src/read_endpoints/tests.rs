@@ -112,8 +112,8 @@ async fn a_malformed_read_endpoint_is_refused() {
     assert_eq!(malformed.field, "read_endpoints[1]");
 }
 
-fn token(id: &str) -> Secret {
-    Secret::new(format!("jangbu.{id}.{}", "a7".repeat(32)))
+fn token(id: &str) -> TokenSource {
+    crate::Secret::new(format!("jangbu.{id}.{}", "a7".repeat(32))).into()
 }
 
 fn config_with_tokens(cluster: &Cluster, own: Option<&str>, read: Option<&str>) -> ClientConfig {
@@ -128,7 +128,10 @@ async fn a_replica_never_sees_the_clients_own_token() {
     cluster.nodes[REPLICA].set_silent(true);
     assert_eq!(look_up(&cluster, &client, 1).await, [1, 1]);
     for (node, id) in [(REPLICA, "reader"), (VOTER, "writer")] {
-        assert_eq!(cluster.nodes[node].lookup_header("authorization"), Some(format!("Bearer {}", token(id).reveal())));
+        assert_eq!(
+            cluster.nodes[node].lookup_header("authorization"),
+            Some(format!("Bearer {}", token(id).current().reveal()))
+        );
     }
 }
 

@@ -328,7 +328,7 @@ impl LocalCluster {
     }
 }
 
-/// Sets a value under a dotted key, as a number or boolean if it parses as one.
+/// Sets a value under a dotted key, as a number, a boolean or an array if it parses as one.
 fn set(table: &mut toml::Table, key: &str, value: &str) {
     match key.split_once('.') {
         Some((section, rest)) => {
@@ -338,9 +338,10 @@ fn set(table: &mut toml::Table, key: &str, value: &str) {
             }
         }
         None => {
-            let value = match (value.parse::<i64>(), value.parse::<bool>()) {
-                (Ok(number), _) => number.into(),
-                (_, Ok(truth)) => truth.into(),
+            let value = match (value.parse::<i64>(), value.parse::<bool>(), value.parse::<toml::Value>()) {
+                (Ok(number), _, _) => number.into(),
+                (_, Ok(truth), _) => truth.into(),
+                (_, _, Ok(array @ toml::Value::Array(_))) => array,
                 _ => value.into(),
             };
             table.insert(key.to_string(), value);

@@ -19,9 +19,9 @@ use jangbu_shared::{
     interruption,
     operator::Operator,
     output::{self, Output},
-    text,
+    small_file, text,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::common::{
     local_cluster::{self, ClusterSpec, LocalCluster, Node},
@@ -99,6 +99,9 @@ pub struct StartArgs {
     /// An additional setting for every node, such as limits.requests_max=100. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
+    /// A file with `[[oidc]]` sections for every node. A relative `keys_file` begins at the current directory.
+    #[arg(long, value_name = "FILE", value_parser = oidc_setting, conflicts_with = "plain")]
+    pub oidc: Option<(String, String)>,
     /// Plain text, without authentication. Default: TLS, with certificates in the directory.
     #[arg(long)]
     pub plain: bool,
@@ -142,6 +145,7 @@ impl StartArgs {
             jangbud: None,
             network: None,
             set: Vec::new(),
+            oidc: None,
             plain: false,
             no_init: false,
         }
@@ -161,6 +165,7 @@ impl StartArgs {
             ("--jangbud", binary.is_none_or(|binary| binary == cluster.jangbud)),
             ("--network", self.network.as_deref().is_none_or(has_network)),
             ("--set", self.set.is_empty() || cluster.has_settings(&self.set)),
+            ("--oidc", cluster.has_settings(self.oidc.as_slice())),
             ("--plain", !self.plain || cluster.credentials().are_none()),
         ];
         let Some((option, _)) = agreements.iter().find(|(_, agrees)| !agrees) else { return Ok(()) };
@@ -177,6 +182,24 @@ impl StartArgs {
 fn key_value(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or_else(|| format!("`{text}`: write KEY=VALUE"))?;
     Ok((key.to_string(), value.to_string()))
+}
+
+/// Reads a file of `[[oidc]]` sections, and returns them as a key and a value like those of `--set`.
+fn oidc_setting(path: &str) -> Result<(String, String), Failure> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Sections {
+        oidc: Vec<toml::Table>,
+    }
+    let text = small_file::read(Path::new(path))?;
+    let mut sections: Sections = toml::from_str(&text).map_err(|error| Failure::usage(error.to_string()))?;
+    for section in &mut sections.oidc {
+        // Each node runs in a directory of its own.
+        if let Some(toml::Value::String(keys_file)) = section.get_mut("keys_file") {
+            *keys_file = std::path::absolute(keys_file.as_str())?.display().to_string();
+        }
+    }
+    Ok(("oidc".to_string(), toml::Value::from(sections.oidc).to_string()))
 }
 
 impl Command {
@@ -359,7 +382,7 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
                 jangbud: jangbud(args.jangbud.as_deref())?,
                 hosts: &["127.0.0.1".to_string()],
                 network: args.network.as_deref().unwrap_or("loopback"),
-                settings: &args.set,
+                settings: &[args.set.as_slice(), args.oidc.as_slice()].concat(),
                 plain: args.plain,
             };
             LocalCluster::create(&args.dir.dir, &spec)?

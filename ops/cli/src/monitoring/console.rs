@@ -3,6 +3,7 @@
 //! ```text
 //!     routes        a browser's request, checked ──► a page, or JSON
 //!     problem       the error that a browser gets
+//!     sign_in       signing in at an OpenID Connect provider
 //!     viewers       whose credentials a browser uses, and the connections that they open
 //!     cluster       the status screen: the samples of `jangbu top`, and the problems
 //!     ledger        accounts, statements, transfers, change events
@@ -27,6 +28,7 @@ pub mod names;
 mod parties;
 mod problem;
 pub mod routes;
+pub mod sign_in;
 mod transaction;
 pub mod viewers;
 
@@ -43,7 +45,12 @@ use jangbu_transport::{
 };
 use serde::Serialize;
 
-use self::{names::Names, routes::Console, viewers::Viewers};
+use self::{
+    names::Names,
+    routes::Console,
+    sign_in::{SignIn, SignInArgs},
+    viewers::Viewers,
+};
 use crate::common::connection::Global;
 
 /// How long requests in progress have after a signal.
@@ -61,6 +68,9 @@ const CONNECTIONS_MAX: usize = 200;
   jangbu console --names names.toml
   # for a team: each browser asks for a token, which decides what it shows
   jangbu console --listen 10.0.0.9:443 --listen-cert console.crt --listen-key console.key
+  # for a team that signs in at its identity provider, behind a proxy with TLS
+  jangbu console --listen 127.0.0.1:7480 --oidc-issuer https://login.example.com \\
+    --oidc-client-id jangbu --oidc-redirect-url https://console.example.com/
 
 Without --listen, the pages show what your own credentials allow, to everyone who is logged in on this machine.
 See docs/operating/console.md.")]
@@ -68,7 +78,7 @@ pub struct Arguments {
     /// The port on 127.0.0.1; 0: any free one.
     #[arg(long, value_name = "PORT", default_value_t = 7480, conflicts_with = "listen")]
     pub port: u16,
-    /// Accept remote browsers at this address (host:port). Each browser asks for a token.
+    /// Accept remote browsers at this address (host:port). Each browser has to sign in.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
     /// The certificate that browsers see (PEM). Needed beyond this machine.
@@ -80,6 +90,8 @@ pub struct Arguments {
     /// Currencies of ledgers, names of codes and accounts (TOML; see docs/operating/console.md).
     #[arg(long, value_name = "FILE", env = "JANGBU_NAMES")]
     pub names: Option<PathBuf>,
+    #[command(flatten)]
+    pub sign_in: SignInArgs,
 }
 
 #[derive(Serialize)]
@@ -94,13 +106,14 @@ impl Arguments {
             None => (format!("127.0.0.1:{}", self.port), Viewers::with_own_credentials(global)?),
             Some(address) => (address.clone(), Viewers::with_tokens(global)?),
         };
+        let sign_in = SignIn::new(&self.sign_in, global.timeout)?;
         let transport = self.transport(global)?;
         let listener = transport.listen(address.clone()).await.during(|| format!("listening on {address}"))?;
         let scheme = if self.listen_cert.is_some() { "https" } else { "http" };
         let serving = Serving { url: format!("{scheme}://{}/", listener.address) };
         output::show(global.output, &serving, |serving| format!("{}\nCtrl-C ends it", serving.url))?;
         let mut shutdown = interruption::graceful_shutdown("");
-        let console = Arc::new(Console::new(viewers, names));
+        let console = Arc::new(Console::new(viewers, sign_in, names));
         let settings = Http2Settings {
             anonymous_connections_max: Some(CONNECTIONS_MAX),
             // With room for those that are being closed.

@@ -303,7 +303,8 @@ fn redact(text: &str) -> String {
         [
             r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(?:-----END [A-Z ]*PRIVATE KEY-----|\z)",
             r"(?i)\b(bearer\s+|authorization\W+basic\s+)[^\s\x22,}]+",
-            r"\b(jangbu\.\S+?\.)[0-9a-f]{64}|(://)[^\s\x22]+(@)",
+            // An API token, the credentials in a URL, or a JWT, which begins with `{"` in base64.
+            r"\b(jangbu\.\S+?\.)[0-9a-f]{64}|(://)[^\s\x22]+(@)|eyJ[\w-]+\.[\w.-]+",
             // The value is quoted, perhaps escaped or truncated, or extends to the next space. A bracket opens no
             // value.
             r#"(?i)([\w.-]*(?:secret|password|passphrase|token|credential|key)[\w.-]*)(\\?"?\s*[=:]\s*)(\\?"[^"\n]*"?|'[^'\n]*'?|[^\s,}&{\["'][^\s,}&]*)"#,
@@ -329,6 +330,7 @@ mod tests {
     fn secrets_are_redacted() {
         for line in [
             "authorization: Bearer HUSH",
+            "sent eyJhbGciOiJFUzI1NiJ9.HUSH.HUSH-HUSH",
             "Authorization: bearer HUSH, and more",
             "{\"fields\":{\"token\":\"HUSH\",\"node\":1}}",
             "INFO token=HUSH user=kim",

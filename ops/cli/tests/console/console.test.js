@@ -11,7 +11,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { after, before } from "node:test";
 
-import { axe, CLUSTER, dev, launchBrowser, test } from "../../../../tests/browser/harness.js";
+import { CLUSTER, dev, launchBrowser, test } from "../../../../tests/browser/harness.js";
 import {
   api,
   balanceOf,
@@ -31,6 +31,7 @@ import {
   UNNAMED_LEDGER,
   wallet,
 } from "./books.js";
+import { inspect, WORDS } from "./pages.js";
 
 const { BINARIES, WORK, PICTURES } = process.env;
 
@@ -40,13 +41,6 @@ const DESK = { width: 1120, height: 800 };
 const PHONE = { width: 390, height: 844 };
 
 const jangbu = (...words) => execFileSync(join(BINARIES, "jangbu"), words, { cwd: WORK, encoding: "utf8" });
-
-/** The messages of the pages, which are JSON behind `export default`. */
-function messages(language) {
-  const text = readFileSync(new URL(`../../src/monitoring/console/web/${language}.js`, import.meta.url), "utf8");
-  return JSON.parse(text.split("export default ")[1].trim().replace(/;$/, ""));
-}
-const WORDS = { en: messages("en"), ko: messages("ko") };
 
 let browser;
 let cluster;
@@ -108,25 +102,6 @@ async function open(address, { language = "en", viewport = DESK, ...options } = 
       await context.close();
     },
   };
-}
-
-/** What everyone must be able to use, in light and in dark; and a picture. */
-async function inspect(page, name) {
-  await page.evaluate(axe);
-  for (const colorScheme of ["dark", "light"]) {
-    await page.emulateMedia({ colorScheme });
-    const { violations } = await page.evaluate(() =>
-      globalThis.axe.run({ runOnly: ["wcag2a", "wcag2aa", "wcag21a", "wcag21aa", "wcag22aa", "best-practice"] }),
-    );
-    const found = violations.map(
-      ({ id, nodes }) => `${id}: ${nodes.map((node) => `${node.html} ${node.failureSummary}`).join("\n")}`,
-    );
-    assert.deepEqual(found, [], `${name}, ${colorScheme}`);
-    if (colorScheme === "dark") await page.screenshot({ path: join(PICTURES, `${name}-dark.png`) });
-  }
-  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-  assert.ok(overflow <= 0, `${name} is ${overflow} pixels too wide`);
-  await page.screenshot({ path: join(PICTURES, `${name}.png`) });
 }
 
 before(
@@ -803,7 +778,9 @@ test("a token decides what a team's browser sees", async () => {
   const calculate = clerk.page.getByRole("button", { name: clerk.words["trial.sum"] });
   await calculate.click();
   await clerk.see(clerk.words["trial.well"]);
-  await clerk.page.getByRole("button", { name: clerk.words["ledger.all"] }).click();
+  // An empty field means all ledgers.
+  await clerk.page.getByRole("spinbutton").fill("");
+  await clerk.page.keyboard.press("Enter");
   await calculate.click();
   await clerk.see(clerk.words["why.denied"]);
   await clerk.end();

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Tests `jangbu console` in a browser, on a cluster of three nodes on this machine with 100,000 transfers.
+# The sign-in is tested first, on a cluster of its own that trusts the provider of tests/oidc.
 #
 #   ops/cli/tests/console/run.sh              two to three minutes; the binaries must be built
 #   ops/cli/tests/console/run.sh DIRECTORY       also leaves a picture of each screen there
-#   ops/cli/tests/console/run.sh --document   also renews the picture in docs/
+#   ops/cli/tests/console/run.sh --document   also renews the pictures in docs/
 #   ops/cli/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -18,7 +19,8 @@ fi
 export PICTURES=$WORK/pictures
 [ $# -eq 0 ] || [ "$1" = --document ] || PICTURES=$(realpath -m "$1")
 mkdir -p "$PICTURES"
+node --test --test-reporter=spec "$here/sign-in.test.js"
 node --test --test-reporter=spec "$here/console.test.js"
 if [ "${1:-}" = --document ]; then
-    cp "$PICTURES"/console-status.png "$root/docs/operating/"
+    cp "$PICTURES"/console-{status,signed-in}.png "$root/docs/operating/"
 fi

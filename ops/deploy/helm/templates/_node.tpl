@@ -17,6 +17,7 @@ tls.client_certificates = "optional"
 {{ $name }} = {{ toJson $setting }}
 {{- end }}
 {{- end }}
+{{- include "jangbu.oidc.settings" . }}
 {{- end }}
 
 {{- define "jangbu.node.clientPorts" -}}
@@ -119,6 +120,7 @@ spec:
       volumeMounts:
         - { name: data, mountPath: /var/lib/jangbu }
         - { name: tmp, mountPath: /tmp }
+    {{- include "jangbu.oidc.containers" (list $ $sidecar) | indent 4 }}
   volumes:
     - name: settings
       downwardAPI:
@@ -133,6 +135,7 @@ spec:
           - serviceAccountToken: { path: token, audience: {{ $controller }}, expirationSeconds: 600 }
     - name: tmp
       emptyDir: {}
+    {{- include "jangbu.oidc.volumes" $ | indent 4 }}
     {{- include "jangbu.backup.volumes" $restore | indent 4 }}
     {{- if not $isVoter }}
     - name: data

@@ -38,6 +38,50 @@
 {{- end }}
 {{- end }}
 
+{{- range $name, $provider := .Values.oidc }}
+{{- /* A node sees its callers' tokens, so those must open neither a controller nor the API server. */}}
+{{- if regexMatch "-controller\\.[^.]+\\.svc$" .audience }}
+{{- fail (printf "oidc.%s.audience is that with which nodes enrol: choose another, such as jangbu-payments" $name) }}
+{{- end }}
+{{- if or (eq .audience .issuer) (contains "kubernetes.default" .audience) }}
+{{- fail (printf "oidc.%s.audience is the provider's own: choose another, such as jangbu-payments" $name) }}
+{{- end }}
+{{- range $otherName, $other := omit $.Values.oidc $name }}
+{{- if and (eq $other.issuer $provider.issuer) (eq $other.audience $provider.audience) }}
+{{- fail (printf "oidc.%s and oidc.%s have the same issuer and audience: merge their rules" $name $otherName) }}
+{{- end }}
+{{- end }}
+{{- range $key := list "jwksUrl" "caConfigMap" "groupsClaim" }}
+{{- if and $provider.serviceAccounts (get $provider $key) }}
+{{- fail (printf "oidc.%s.%s can't be combined with serviceAccounts" $name $key) }}
+{{- end }}
+{{- end }}
+{{- range $index, $rule := .rules }}
+{{- if eq (empty .subject) (empty .group) }}
+{{- fail (printf "oidc.%s.rules[%d] needs exactly one of subject and group" $name $index) }}
+{{- end }}
+{{- $isServiceAccount := regexMatch "^system:serviceaccount:[a-z0-9-]+:[a-z0-9.-]+$" (.subject | default "") }}
+{{- if and $provider.serviceAccounts (not $isServiceAccount) }}
+{{- fail (printf "oidc.%s.rules[%d] needs the subject system:serviceaccount:NAMESPACE:NAME" $name $index) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{- with .Values.console.signIn }}
+{{- if or .provider .clientId .redirectUrl .secret .scopes }}
+{{- $provider := get $.Values.oidc .provider | default dict }}
+{{- if or (empty $provider) $provider.serviceAccounts }}
+{{- fail "console.signIn.provider must name an entry of oidc, other than that for service accounts" }}
+{{- end }}
+{{- if not (and .clientId .redirectUrl) }}
+{{- fail "the sign-in needs console.signIn.clientId and console.signIn.redirectUrl" }}
+{{- end }}
+{{- if and (eq .token "id") (ne .clientId $provider.audience) }}
+{{- fail (printf "console.signIn.clientId must equal oidc.%s.audience, unless console.signIn.token is access" .provider) }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- $lifetimeSeconds := int64 (include "jangbu.lifetimeSeconds" .) }}
 {{- if or (lt $lifetimeSeconds 60) (gt $lifetimeSeconds (mul 3650 86400)) }}
 {{- fail "certificates.lifetime must be between 1m and 3650d" }}

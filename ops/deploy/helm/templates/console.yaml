@@ -1,5 +1,7 @@
 {{- if .Values.console.enabled }}
 {{- $tlsSecret := .Values.console.tlsSecret }}
+{{- $signIn := .Values.console.signIn }}
+{{- $provider := get .Values.oidc $signIn.provider | default dict }}
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -26,7 +28,28 @@ spec:
       containers:
         - name: console
           {{- include "jangbu.container" (list . .Values.console) | nindent 10 }}
-          command: [jangbu, console, --names, /etc/jangbu/names.toml]
+          command:
+            - jangbu
+            - console
+            - --names=/etc/jangbu/names.toml
+            {{- if $provider }}
+            - {{ printf "--oidc-issuer=%s" $provider.issuer | quote }}
+            - {{ printf "--oidc-client-id=%s" $signIn.clientId | quote }}
+            - {{ printf "--oidc-redirect-url=%s" $signIn.redirectUrl | quote }}
+            {{- range $signIn.scopes }}
+            - {{ printf "--oidc-scope=%s" . | quote }}
+            {{- end }}
+            {{- if eq $signIn.token "access" }}
+            - --oidc-token=access
+            - {{ printf "--oidc-audience=%s" $provider.audience | quote }}
+            {{- end }}
+            {{- if $signIn.secret }}
+            - --oidc-client-secret-file=/etc/oidc-client/client-secret
+            {{- end }}
+            {{- if $provider.caConfigMap }}
+            - --oidc-ca=/etc/oidc-ca/ca.crt
+            {{- end }}
+            {{- end }}
           {{- if $tlsSecret }}
           args: [--listen, "0.0.0.0:7480", --listen-cert, /etc/console/tls.crt, --listen-key, /etc/console/tls.key]
           ports:
@@ -45,6 +68,12 @@ spec:
             {{- if $tlsSecret }}
             - { name: tls, mountPath: /etc/console, readOnly: true }
             {{- end }}
+            {{- if $signIn.secret }}
+            - { name: oidc-client, mountPath: /etc/oidc-client, readOnly: true }
+            {{- end }}
+            {{- if $provider.caConfigMap }}
+            - { name: oidc-ca, mountPath: /etc/oidc-ca, readOnly: true }
+            {{- end }}
       volumes:
         - name: names
           configMap: { name: {{ .Release.Name }}-console }
@@ -53,6 +82,14 @@ spec:
         {{- if $tlsSecret }}
         - name: tls
           secret: { secretName: {{ quote $tlsSecret }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with $signIn.secret }}
+        - name: oidc-client
+          secret: { secretName: {{ quote . }}, defaultMode: 0440 }
+        {{- end }}
+        {{- with $provider.caConfigMap }}
+        - name: oidc-ca
+          configMap: { name: {{ quote . }} }
         {{- end }}
 {{- if $tlsSecret }}
 ---

@@ -12,8 +12,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_proto::Secret;
-use jangbu_transport::{Io, Listener, TlsCredentials, TlsTransport, Transport};
+use jangbu_transport::{Io, Listener, TlsCredentials, TlsTransport, TokenSource, Transport};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::Instant,
@@ -49,7 +48,7 @@ impl Transport for RenewingTransport {
         Box::pin(async move { Ok(Box::new(ExpiringIo { io: connecting.await?, breaks_at }) as Io) })
     }
 
-    fn token(&self) -> Option<&Secret> {
+    fn token(&self) -> Option<&TokenSource> {
         self.tls.token()
     }
 }

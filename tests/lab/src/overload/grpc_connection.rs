@@ -37,7 +37,10 @@ impl GrpcConnection {
         let constant = [(CONTENT_TYPE, "application/grpc"), (TE, "trailers")];
         let mut headers = HeaderMap::from_iter(constant.map(|(name, value)| (name, HeaderValue::from_static(value))));
         if let Some(token) = transport.token() {
-            headers.insert(AUTHORIZATION, format!("{}{}", token::SCHEME, token.reveal()).parse().map_err(broken)?);
+            headers.insert(
+                AUTHORIZATION,
+                format!("{}{}", token::SCHEME, token.current().reveal()).parse().map_err(broken)?,
+            );
         }
         Ok(GrpcConnection { sender, headers, task: tokio::spawn(connection).abort_handle() })
     }

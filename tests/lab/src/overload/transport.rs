@@ -10,9 +10,8 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_proto::Secret;
 use jangbu_shared::credentials::SharedTransport;
-use jangbu_transport::{Io, Listener, Transport};
+use jangbu_transport::{Io, Listener, TokenSource, Transport};
 use tokio_util::io::InspectWriter;
 
 pub struct CountingTransport {
@@ -65,7 +64,7 @@ impl Transport for CountingTransport {
         })
     }
 
-    fn token(&self) -> Option<&Secret> {
+    fn token(&self) -> Option<&TokenSource> {
         self.inner.token()
     }
 }

@@ -1,14 +1,16 @@
 //! A busy client against in-memory nodes with scripted faults.
 
-use std::time::Duration;
+use std::{fs, time::Duration};
 
 use jangbu_ledger::{AccountId, Amount, CreateTransferStatus, Text};
+use tempfile::NamedTempFile;
 use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::{
-    Client, ClientConfig, ClientError,
+    Client, ClientConfig, ClientError, TokenSource,
     fake::{Act, Cluster, payment},
+    read_endpoints::WithToken,
 };
 
 const MOMENT: Duration = Duration::from_millis(1);
@@ -108,4 +110,50 @@ async fn an_empty_request_of_a_busy_client_is_refused_by_its_field() {
     let cluster = Cluster::start(1).await;
     let outcome = busy_client(&cluster, 1).await.create_transfers(&[]).await;
     assert!(matches!(&outcome, Err(ClientError::InvalidRequest(it)) if it.field == "transfers"), "{outcome:?}");
+}
+
+/// Returns a client and its token file, which has the token `a.b.old`.
+fn client_with_token_file(cluster: &Cluster, attempts_max: u32) -> (Client, NamedTempFile) {
+    let file = NamedTempFile::new().unwrap();
+    fs::write(&file, "a.b.old").unwrap();
+    let token = Some(TokenSource::file(file.path()).unwrap());
+    let transport = Arc::new(WithToken { inner: cluster.config().transport, token });
+    let config = ClientConfig { transport, attempts_max, ..cluster.config() };
+    (Client::connect(cluster.addresses(), config).unwrap(), file)
+}
+
+fn expired() -> Act {
+    Act::Fail(reason::status(tonic::Code::Unauthenticated, reason::IDENTITY_EXPIRED, "the token has expired"))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_token_that_expires_on_a_stream_fails_no_call_if_its_file_has_a_new_one() {
+    let cluster = Cluster::start(1).await;
+    let (client, file) = client_with_token_file(&cluster, 1);
+    while !is_streamed(&cluster, &client).await {}
+
+    fs::write(&file, "a.b.new").unwrap();
+    cluster.nodes[0].script([expired(), expired()]);
+    assert!(!is_streamed(&cluster, &client).await);
+    assert_eq!(cluster.nodes[0].received().last().unwrap().header("authorization").unwrap(), "Bearer a.b.new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_token_is_final_if_its_file_is_unchanged() {
+    let cluster = Cluster::start(1).await;
+    let (client, _file) = client_with_token_file(&cluster, 4);
+    cluster.nodes[0].script([expired()]);
+    let outcome = client.create_transfers(&[payment(1, 1)]).await;
+    assert!(matches!(outcome, Err(ClientError::NotAllowed { .. })), "{outcome:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_in_doubt_stays_in_doubt_if_the_new_token_is_refused_too() {
+    let cluster = Cluster::start(1).await;
+    let (client, file) = client_with_token_file(&cluster, 4);
+    fs::write(&file, "a.b.new").unwrap();
+    cluster.nodes[0].script([Act::Fail(Status::internal("broken")), expired(), expired()]);
+    let outcome = client.create_transfers(&[payment(1, 1)]).await;
+    assert!(matches!(outcome, Err(ClientError::OutcomeUnknown { .. })), "{outcome:?}");
+    assert_eq!(cluster.nodes[0].received().len(), 3);
 }

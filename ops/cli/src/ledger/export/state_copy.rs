@@ -70,7 +70,7 @@ async fn copy_file(
     pace: &mut RateLimit,
     bar: &ProgressBar,
 ) -> Result<(), Failure> {
-    reading.ask(file, offset).await?;
+    reading.ask(file, offset).await;
     loop {
         let piece = reading.next().await?;
         let bytes = piece.data.len();

@@ -32,6 +32,7 @@ const WEB: &[(&str, &str, &[u8])] = web! {
     IMAGE "icon.svg"
     SCRIPT "app.js"
     SCRIPT "api.js"
+    SCRIPT "sign-in.js"
     SCRIPT "format.js"
     SCRIPT "parts.js"
     SCRIPT "chart.js"

@@ -3,6 +3,7 @@
 //! ```text
 //! /, /accounts/ID, /transfers/ID, …    the page, which reads its own address
 //! /assets/NAME                         scripts, styles, the runbook
+//! /api/sign-in, /api/sign-in/…         the only calls that need no credentials
 //! /api/…                               JSON: ids, amounts and timestamps are decimal strings
 //! ```
 //!
@@ -30,10 +31,8 @@ use http::{
 };
 use jangbu_client::{Client, ClientError, reason};
 use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
-use jangbu_shared::failure::{Failure, Kind};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
-use tokio::task::JoinSet;
 
 use super::{
     assets,
@@ -42,8 +41,9 @@ use super::{
     names::{Names, may_read, readable_names},
     parties,
     problem::Problem,
+    sign_in::SignIn,
     transaction::{self, Extent},
-    viewers::{Viewer, Viewers, lock},
+    viewers::{Viewer, Viewers, lock, may_see_cluster},
 };
 use crate::{
     common::{connection::Global, nodes},
@@ -60,8 +60,12 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(120);
 /// longer needs `jangbu balances`.
 const TRIAL_BALANCE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The size limit of the request that finishes a sign-in. The codes of some providers have a few kilobytes.
+const CALLBACK_BYTES_MAX: usize = 16 << 10;
+
 pub struct Console {
     viewers: Viewers,
+    sign_in: Option<SignIn>,
     names: Names,
     /// The ledgers whose trial balance is being computed, where 0 means all ledgers. Each computation holds its
     /// accounts in memory.
@@ -84,11 +88,12 @@ type Answer = Result<Response<Bytes>, Problem>;
 
 impl Handler for Console {
     fn answer(self: Arc<Self>, request: Request<RequestBody>) -> BoxFuture<'static, Response<Bytes>> {
-        let (head, _) = request.into_parts();
+        let (head, body) = request.into_parts();
         async move {
             let path = head.uri.path();
             let answer = match path.strip_prefix("/api/") {
                 Some(call) => match self.check_origin(&head) {
+                    Ok(()) if call.starts_with("sign-in") => self.sign_in_call(&head.method, call, body).await,
                     Ok(()) => self.call(&head, call).await,
                     Err(problem) => Err(problem),
                 },
@@ -129,6 +134,13 @@ fn page(method: &Method, path: &str) -> Answer {
     Ok(response)
 }
 
+/// How a browser can sign in, besides with a pasted token.
+#[derive(Serialize)]
+struct SignInOptions<'a> {
+    /// The address to which the provider sends a browser back, if the console has a provider.
+    redirect_url: Option<&'a str>,
+}
+
 /// What this browser may see, and the names of things.
 #[derive(Serialize)]
 struct Session {
@@ -142,11 +154,12 @@ struct Permissions {
     /// Whether the viewer may see the nodes, and check that the books balance.
     see_cluster: bool,
     see_ledger: bool,
+    see_all_ledgers: bool,
 }
 
 impl Console {
-    pub fn new(viewers: Viewers, names: Names) -> Console {
-        Console { viewers, names, summing: Mutex::default() }
+    pub fn new(viewers: Viewers, sign_in: Option<SignIn>, names: Names) -> Console {
+        Console { viewers, sign_in, names, summing: Mutex::default() }
     }
 
     /// Refuses a request that a page of another site has sent, judging by the headers that browsers add.
@@ -166,6 +179,23 @@ impl Console {
         match head.headers.get("sec-fetch-site").map(HeaderValue::as_bytes) {
             None | Some(b"same-origin" | b"none") => Ok(()),
             Some(_) => refused("the request comes from another site"),
+        }
+    }
+
+    /// Routes a call of a browser that has no token yet.
+    async fn sign_in_call(&self, method: &Method, call: &str, body: RequestBody) -> Answer {
+        match (method.as_str(), call, self.sign_in.as_ref()) {
+            ("GET", "sign-in", sign_in) => {
+                ok(&SignInOptions { redirect_url: sign_in.map(|sign_in| sign_in.redirect_url.as_str()) })
+            }
+            ("POST", "sign-in/begin", Some(sign_in)) => ok(&sign_in.begin().await?),
+            ("POST", "sign-in/finish", Some(sign_in)) => {
+                let malformed = || Problem::malformed("the request needs `code`, `nonce` and `verifier`");
+                let body = body.read(CALLBACK_BYTES_MAX).await.map_err(|_| malformed())?;
+                let callback = serde_json::from_slice(&body).map_err(|_| malformed())?;
+                ok(&sign_in.finish(&callback).await?)
+            }
+            _ => Err(Problem::malformed("there is no such call")),
         }
     }
 
@@ -258,7 +288,12 @@ impl Console {
             Err(ClientError::NotAllowed { reason, .. }) if reason == reason::ROLE_MISSING => false,
             Err(error) => return Err(error.clone().into()),
         };
-        let may = Permissions { see_cluster: may_see_cluster(&viewer.global).await?, see_ledger };
+        // This only hides a button, so a node that doesn't answer is no reason to fail.
+        let see_all_ledgers = match &client {
+            Ok(client) => may_read(client, 0).await.unwrap_or(true),
+            Err(_) => see_ledger,
+        };
+        let may = Permissions { see_cluster: may_see_cluster(&viewer.global).await?, see_ledger, see_all_ledgers };
         Ok(Session { version: env!("CARGO_PKG_VERSION"), names: self.names(viewer, client).await?, may })
     }
 
@@ -335,24 +370,6 @@ async fn found(client: &Client, body: Option<impl Serialize>) -> Answer {
     with_parties(client, body.ok_or_else(Problem::absent)?).await
 }
 
-/// Returns whether the credential may read a node's status. The first node that allows or denies the read decides. If
-/// no node does, returns true.
-async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
-    let mut asking = JoinSet::new();
-    for endpoint in global.endpoints()? {
-        let operator = global.operator(&endpoint)?;
-        asking.spawn(async move { operator.status().await });
-    }
-    while let Some(answer) = asking.join_next().await {
-        match answer {
-            Ok(Ok(_)) => return Ok(true),
-            Ok(Err(failure)) if failure.kind == Kind::Denied => return Ok(false),
-            _ => {}
-        }
-    }
-    Ok(true)
-}
-
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     // The name of a scheme is case-insensitive, and several spaces may follow it (RFC 9110, 11.1 and 11.4).
@@ -419,7 +436,7 @@ mod tests {
             timeout: Duration::from_millis(50),
             credentials: Default::default(),
         };
-        Console::new(Viewers::with_own_credentials(&global).expect("it connects later"), Names::default())
+        Console::new(Viewers::with_own_credentials(&global).expect("it connects later"), None, Names::default())
     }
 
     #[tokio::test]

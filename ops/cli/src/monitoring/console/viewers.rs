@@ -18,8 +18,8 @@ use std::{
 
 use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_ledger::AccountId;
-use jangbu_proto::token::BearerToken;
-use jangbu_shared::failure::Failure;
+use jangbu_proto::{Secret, token::BearerToken};
+use jangbu_shared::failure::{Failure, Kind};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{cluster::Watch, problem::Problem};
@@ -81,8 +81,7 @@ impl Viewers {
             Viewers::Own(viewer) => return Ok(Some(viewer.clone())),
             Viewers::Tokens { global, known, checks } => (global, known, checks),
         };
-        let Some(token) = token.and_then(|token| BearerToken::parse(token.trim()).ok()) else { return Ok(None) };
-        let token = token.to_secret();
+        let Some(token) = token.and_then(|token| well_formed(token.trim())) else { return Ok(None) };
         if let Some(viewer) = lock(known).get(token.reveal()) {
             *lock(&viewer.used_at) = Instant::now();
             return Ok(Some(viewer.clone()));
@@ -90,6 +89,7 @@ impl Viewers {
         let _checking = checks.acquire().await;
         let viewer = Arc::new(Viewer::new(&global.with_token(token.clone())?)?);
         viewer.authenticate().await?;
+        viewer.require_role().await?;
         let mut known = lock(known);
         if known.len() >= VIEWERS_MAX {
             let idle = known.iter().min_by_key(|(_, viewer)| (viewer.is_accepted(), *lock(&viewer.used_at)));
@@ -136,6 +136,17 @@ impl Viewer {
         checked
     }
 
+    /// Refuses a valid credential that has no role at all, such as a JWT that no rule of `[[oidc]]` matches.
+    async fn require_role(&self) -> Result<(), Problem> {
+        if let Err(refusal @ ClientError::NotAllowed { .. }) =
+            check(&self.client.with_consistency(Consistency::Local)).await
+            && !may_see_cluster(&self.global).await?
+        {
+            return Err(refusal.into());
+        }
+        Ok(())
+    }
+
     /// Returns a client whose reads see every acknowledged write. Without a quorum, returns a client for stale reads
     /// from the newest replica that responds, and reuses that client for a few seconds.
     pub async fn reader(&self) -> Result<Client, ClientError> {
@@ -170,6 +181,30 @@ impl Viewer {
         let replicas = asking.join_all().await.into_iter().flatten();
         replicas.max_by_key(|(log_index, _)| *log_index).map(|(_, client)| client)
     }
+}
+
+/// Returns a token if it has the form of an API token or of a JWT. Only a node can tell whether it is valid.
+fn well_formed(token: &str) -> Option<Secret> {
+    let is_well_formed = BearerToken::parse(token).is_ok() || jangbu_jwt::Unverified::parse(token).is_ok();
+    is_well_formed.then(|| Secret::new(token.to_owned()))
+}
+
+/// Returns whether the credential may read a node's status. The first node that allows or denies the read decides. If
+/// no node does, returns true.
+pub(super) async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
+    let mut asking = JoinSet::new();
+    for endpoint in global.endpoints()? {
+        let operator = global.operator(&endpoint)?;
+        asking.spawn(async move { operator.status().await });
+    }
+    while let Some(answer) = asking.join_next().await {
+        match answer {
+            Ok(Ok(_)) => return Ok(true),
+            Ok(Err(failure)) if failure.kind == Kind::Denied => return Ok(false),
+            _ => {}
+        }
+    }
+    Ok(true)
 }
 
 /// Makes a small read, and returns the log index at which it was served.

@@ -49,7 +49,7 @@ use super::{
     catalog::{Catalog, FullBackup, PIECE_BYTES, piece_name, pieces},
     megabytes,
     recorded_end::{Newest, is_abandoned, recovered_after_full, recovered_since},
-    snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
+    snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
 };
 use crate::common::connection::Global;
 
@@ -188,6 +188,24 @@ impl Arguments {
         source: &SnapshotSource,
         archiver: &mut LogArchiver<'_>,
     ) -> Result<Report, Failure> {
+        for _ in 0..RESTARTS_MAX {
+            match self.copy_snapshot(repository, source, archiver).await {
+                Err(failure) if is_snapshot_replaced(&failure) => {
+                    archiver.spinner.suspend(|| output::note(format!("beginning again: {}", failure.message)));
+                }
+                done => return done,
+            }
+        }
+        self.copy_snapshot(repository, source, archiver).await
+    }
+
+    /// Makes one attempt at a full backup. It reuses the pieces that earlier attempts have stored.
+    async fn copy_snapshot(
+        &self,
+        repository: &Repository,
+        source: &SnapshotSource,
+        archiver: &mut LogArchiver<'_>,
+    ) -> Result<Report, Failure> {
         let began = Instant::now();
         archiver.spinner.set_message(format!("waiting for a snapshot of node {}", source.status.node_id));
         source.snapshot().await?;
@@ -250,6 +268,9 @@ async fn previous_source_node(place: &Place) -> Result<Option<u64>, Failure> {
     let Some(repository) = place.open().await? else { return Ok(None) };
     Ok(Catalog::read(&repository).await?.newest().map(|full| full.node_id))
 }
+
+/// How often a full backup begins again because it has lost its snapshot with its token.
+const RESTARTS_MAX: usize = 5;
 
 /// Returns whether a retry can succeed. What was refused is refused again.
 fn is_temporary(failure: &Failure) -> bool {
@@ -351,7 +372,7 @@ impl FileCopier<'_> {
     /// Copies a file from piece number `first` on; `hasher` has hashed the pieces before it. Returns whether the file
     /// matches its checksum. If it doesn't, its last piece isn't stored.
     async fn copy_from_piece(&mut self, file: &FileInfo, first: u64, mut hasher: Xxh3) -> Result<bool, Failure> {
-        self.reader.ask(&file.name, first * PIECE_BYTES).await?;
+        self.reader.ask(&file.name, first * PIECE_BYTES).await;
         let mut piece = first;
         let mut gathered = Vec::new();
         loop {
@@ -463,18 +484,27 @@ impl LogArchiver<'_> {
         self.last_archived = self.newest_full;
     }
 
-    /// Archives entries to the end of the log, or until a signal arrives.
-    async fn archive_log(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
+    /// Opens a stream of the entries that aren't archived yet. Returns `None` if a signal arrives first.
+    async fn open_log(
+        &self,
+        source: &SnapshotSource,
+        shutdown: &mut Shutdown,
+    ) -> Result<Option<tonic::Streaming<ReadLogReply>>, Failure> {
         let opened = async {
             let replies = source.operator.read_log(self.last_archived.into(), self.follow).await?;
             // The history is checked after the stream is open, because from then on the stream stays with one node.
             self.check_history(source).await.map(|()| replies)
         };
-        let mut replies = tokio::select! {
+        tokio::select! {
             biased;
-            () = shutdown.requested() => return Ok(()),
-            replies = opened => replies?,
-        };
+            () = shutdown.requested() => Ok(None),
+            replies = opened => replies.map(Some),
+        }
+    }
+
+    /// Archives entries to the end of the log, or until a signal arrives.
+    async fn archive_log(&mut self, source: &SnapshotSource, shutdown: &mut Shutdown) -> Result<(), Failure> {
+        let Some(mut replies) = self.open_log(source, shutdown).await? else { return Ok(()) };
         let mut segment = Builder::after(self.last_archived);
         let mut began = tokio::time::Instant::now();
         loop {
@@ -499,7 +529,12 @@ impl LogArchiver<'_> {
                     Ok(None) => return self.store_segment(&mut segment).await,
                     Err(status) => {
                         self.store_segment(&mut segment).await?;
-                        return Err(log_failure(&source.operator.address, &status));
+                        if status.code() != tonic::Code::Unauthenticated {
+                            return Err(log_failure(&source.operator.address, &status));
+                        }
+                        // The stream's token has ended. The node refuses a new stream unless there is a new token.
+                        let Some(reopened) = self.open_log(source, shutdown).await? else { return Ok(()) };
+                        replies = reopened;
                     }
                 },
             }

@@ -15,7 +15,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Code, Streaming};
 
 use crate::common::{
     connection::Global,
@@ -30,6 +30,13 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The pause between two checks whether the snapshot is complete.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The words by which a failure says that a snapshot couldn't be read to its end with a new token.
+const REPLACED: &str = "the token has ended while a snapshot was read, and the node has a newer snapshot by now";
+
+pub fn is_snapshot_replaced(failure: &Failure) -> bool {
+    failure.message.contains(REPLACED)
+}
 
 /// The node that is read from.
 pub struct SnapshotSource {
@@ -85,9 +92,16 @@ impl SnapshotSource {
 }
 
 /// Reads a node's snapshot file by file. The node keeps the snapshot until this is dropped.
+///
+/// If the stream's token expires or is revoked, the reader goes on with a new stream, which has the current token.
 pub struct SnapshotReader {
+    operator: Operator,
     requests: mpsc::Sender<ReadSnapshotRequest>,
     replies: Streaming<ReadSnapshotReply>,
+    /// The request that would yield the next reply.
+    position: ReadSnapshotRequest,
+    /// What [`Self::describe`] has returned.
+    description: Option<ReadSnapshotReply>,
     pub address: String,
 }
 
@@ -95,42 +109,68 @@ impl SnapshotReader {
     pub async fn open(operator: &Operator) -> Result<SnapshotReader, Failure> {
         let (requests, receiver) = mpsc::channel(1);
         let replies = operator.read_snapshot(ReceiverStream::new(receiver)).await?;
-        Ok(SnapshotReader { requests, replies, address: operator.address.clone() })
+        Ok(SnapshotReader {
+            operator: operator.clone(),
+            requests,
+            replies,
+            position: ReadSnapshotRequest::default(),
+            description: None,
+            address: operator.address.clone(),
+        })
     }
 
     /// Returns the snapshot's manifest and log time.
     pub async fn describe(&mut self) -> Result<ReadSnapshotReply, Failure> {
-        self.ask("", 0).await?;
-        self.next().await
+        self.ask("", 0).await;
+        let description = self.next().await?;
+        self.description = Some(description.clone());
+        Ok(description)
     }
 
     /// Starts reading a file from an offset.
-    pub async fn ask(&mut self, file: &str, offset: u64) -> Result<(), Failure> {
-        let request = ReadSnapshotRequest { file: file.to_owned(), offset };
-        // Sending fails only if the stream has ended, and then its last reply has the cause.
-        match self.requests.send(request).await {
-            Ok(()) => Ok(()),
-            Err(_) => self.next().await.map(drop),
-        }
+    pub async fn ask(&mut self, file: &str, offset: u64) {
+        self.position = ReadSnapshotRequest { file: file.to_owned(), offset };
+        // Sending fails only if the stream has ended, and then the next reply has the cause.
+        let _ = self.requests.send(self.position.clone()).await;
     }
 
     /// Asks for the empty end of a file: the node ends a call that has had no request for two minutes.
     pub async fn keep_alive(&mut self, file: &FileInfo) -> Result<(), Failure> {
-        self.ask(&file.name, file.bytes).await?;
+        self.ask(&file.name, file.bytes).await;
         self.next().await.map(drop)
     }
 
     pub async fn next(&mut self) -> Result<ReadSnapshotReply, Failure> {
-        let broken = |why: &str| {
-            Failure::new(Kind::Unavailable, format!("{}: {why}", self.address))
-                .advise("repeat the command: what is stored already isn't copied again")
-        };
-        match timeout(READ_TIMEOUT, self.replies.message()).await {
-            Ok(Ok(Some(reply))) => Ok(reply),
-            Ok(Ok(None)) => Err(broken("the stream ended early")),
-            Ok(Err(status)) => Err(operator::failure(&self.address, &status)),
-            Err(_) => Err(broken("no data for a minute")),
+        loop {
+            match timeout(READ_TIMEOUT, self.replies.message()).await {
+                Ok(Ok(Some(reply))) => {
+                    self.position.offset += reply.data.len() as u64;
+                    return Ok(reply);
+                }
+                Ok(Ok(None)) => return Err(self.broken("the stream ended early")),
+                Ok(Err(status)) if status.code() == Code::Unauthenticated => Box::pin(self.reopen()).await?,
+                Ok(Err(status)) => return Err(operator::failure(&self.address, &status)),
+                Err(_) => return Err(self.broken("no data for a minute")),
+            }
         }
+    }
+
+    /// Continues at the same position on a new stream. The node refuses that stream unless there is a new token.
+    async fn reopen(&mut self) -> Result<(), Failure> {
+        let mut reopened = SnapshotReader::open(&self.operator).await?;
+        if let Some(description) = &self.description
+            && reopened.describe().await? != *description
+        {
+            return Err(self.broken(REPLACED));
+        }
+        reopened.ask(&self.position.file, self.position.offset).await;
+        *self = reopened;
+        Ok(())
+    }
+
+    fn broken(&self, why: &str) -> Failure {
+        Failure::new(Kind::Unavailable, format!("{}: {why}", self.address))
+            .advise("repeat the command: what is stored already isn't copied again")
     }
 }
 

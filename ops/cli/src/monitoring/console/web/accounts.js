@@ -33,7 +33,7 @@ export function accountsPage(page) {
     ${value.next_after ? html`<p class="actions">${moreButton(value)}</p>` : nothing}`;
   return () => html`
     <h1>${t("accounts")}${code ? `: ${accountKind(code)}` : ""}</h1>
-    ${ledgerChoice(ledger, (chosen) => page.go(address("/accounts", { ledger: chosen })))}
+    ${ledgerChoice(page, ledger, (chosen) => page.go(address("/accounts", { ledger: chosen })))}
     ${shown(list, view)}`;
 }
 

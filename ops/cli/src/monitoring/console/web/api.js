@@ -5,9 +5,11 @@ let token = "";
 /** The pause before a call is repeated that the server was too busy for. A trial balance takes much longer. */
 const BUSY_PAUSE_MS = 500;
 
-export function signIn(text) {
+export function setToken(text) {
   token = text.trim();
 }
+
+export const hasToken = () => token !== "";
 
 /**
  * A failed call. Its `kind` comes from the server, such as `sign_in`, `denied`, `absent`, `unavailable`, `too_long` or
@@ -21,11 +23,11 @@ export class Problem extends Error {
 }
 
 /** Returns the JSON response of `/api/PATH`, or throws a `Problem`. Repeats the call while the server is busy. */
-export async function call(path, { method = "GET", signal } = {}) {
+export async function call(path, { method = "GET", json, signal } = {}) {
   const headers = token ? { authorization: `Bearer ${token}` } : {};
   let response;
   try {
-    response = await fetch(`/api/${path}`, { method, headers, signal });
+    response = await fetch(`/api/${path}`, { method, headers, body: JSON.stringify(json), signal });
   } catch (error) {
     if (signal?.aborted) throw error;
     throw new Problem("gone", "");
@@ -35,7 +37,7 @@ export async function call(path, { method = "GET", signal } = {}) {
   if (body.kind === "busy") {
     // This ledger is being summed for another tab, or for a cancelled request that the console hasn't dropped yet.
     await new Promise((resolve) => setTimeout(resolve, BUSY_PAUSE_MS));
-    return call(path, { method, signal });
+    return call(path, { method, json, signal });
   }
   throw new Problem(body.kind ?? "error", body.message ?? response.statusText);
 }

@@ -1,9 +1,10 @@
 /** The frame around all pages: which page an address shows, the search field, the language, signing in. */
 
 import { html, nothing, render } from "./lit-html.js";
-import { call, signIn } from "./api.js";
+import { call, hasToken, setToken } from "./api.js";
 import { language, setLanguage, setNames, t } from "./format.js";
-import { problemText } from "./parts.js";
+import { problemText, rich } from "./parts.js";
+import { beginSignIn, finishSignIn, isBackFromProvider, signOut } from "./sign-in.js";
 import { accountPage } from "./account.js";
 import { accountsPage } from "./accounts.js";
 import { booksPage } from "./books.js";
@@ -21,10 +22,10 @@ import { trialBalancePage } from "./trial-balance.js";
  */
 const PAGES = [
   { path: /^\/$/, open: statusPage, may: "see_cluster", menu: "/", title: "menu.status" },
-  { path: /^\/find\/?(.*)$/, open: findPage, title: "menu.find" },
-  { path: /^\/accounts\/([^/]+)$/, open: accountPage, title: "account" },
-  { path: /^\/transfers\/([^/]+)$/, open: transferPage, title: "transfer" },
-  { path: /^\/transactions\/(\d+\/[^/]+)$/, open: transactionPage, title: "transaction" },
+  { path: /^\/find\/?(.*)$/, open: findPage, may: "see_ledger", title: "menu.find" },
+  { path: /^\/accounts\/([^/]+)$/, open: accountPage, may: "see_ledger", title: "account" },
+  { path: /^\/transfers\/([^/]+)$/, open: transferPage, may: "see_ledger", title: "transfer" },
+  { path: /^\/transactions\/(\d+\/[^/]+)$/, open: transactionPage, may: "see_ledger", title: "transaction" },
   { path: /^\/accounts$/, open: accountsPage, may: "see_ledger", menu: "/accounts", title: "accounts" },
   { path: /^\/trial-balance$/, open: trialBalancePage, may: "see_ledger", menu: "/trial-balance", title: "trial" },
   { path: /^\/books$/, open: booksPage, may: "see_cluster", menu: "/books", title: "menu.books" },
@@ -34,7 +35,12 @@ const PAGES = [
 
 let session;
 let problem;
-let needsToken = false;
+/** The ways to sign in that the console offers. This is set only while the sign-in page is shown. */
+let signInOptions;
+/** Why the person has no session: the `key` of a message, and optionally a `detail`. */
+let notice;
+/** The name of the person who has signed in at the provider. */
+let person;
 let shownPage;
 /** The controller that is aborted when the user leaves the shown page, which ends that page's calls. */
 let pageLifetime = new AbortController();
@@ -53,14 +59,16 @@ function update() {
 
 /**
  * Closes the shown page, and opens the page of the current address. An unknown or forbidden address opens the search
- * page. The page gets a context: its parameters, a signal that ends with it, and ways to change what is shown.
+ * page, or the status for a role that reads no ledger. The page gets a context: its parameters, a signal that ends with
+ * it, and ways to change what is shown.
  */
 function open() {
   pageLifetime.abort();
   pageLifetime = new AbortController();
   const path = decodeURIComponent(location.pathname);
   const allowed = PAGES.filter((page) => !page.may || session.may[page.may]);
-  const found = allowed.find((page) => page.path.test(path)) ?? PAGES.find((page) => page.open === findPage);
+  const fallback = allowed.find((page) => page.open === findPage) ?? allowed[0];
+  const found = allowed.find((page) => page.path.test(path)) ?? fallback;
 
   const { signal } = pageLifetime;
   const context = {
@@ -68,12 +76,11 @@ function open() {
     query: new URLSearchParams(location.search),
     may: session.may,
     signal,
-    call: (apiPath, options) => call(apiPath, { signal, ...options }),
+    call: (apiPath, options) => callInSession(apiPath, { signal, ...options }),
     update: () => {
       if (!signal.aborted) update();
     },
     go,
-    askForToken,
     title: (text) => (document.title = `${text} · Jangbu`),
     /** Calls `step` until the page is closed, with a pause after each call. */
     repeat: async (step, pauseMs) => {
@@ -102,13 +109,35 @@ function go(address, { replace = false } = {}) {
   document.querySelector("main").focus({ preventScroll: true });
 }
 
-function askForToken() {
-  needsToken = true;
+/** Makes a page's call. If the token is no longer valid, shows the sign-in page. */
+async function callInSession(path, options) {
+  try {
+    return await call(path, options);
+  } catch (failure) {
+    if (failure.kind === "sign_in" && session) await askToSignIn({ key: "sign_in.expired" });
+    throw failure;
+  }
+}
+
+/** Ends the session, and shows the sign-in page with a notice. The address stays, so that the person returns to it. */
+async function askToSignIn(why) {
+  pageLifetime.abort();
+  setToken("");
+  session = undefined;
+  person = undefined;
+  document.title = "Jangbu";
+  try {
+    signInOptions = await call("sign-in");
+    notice = why;
+  } catch (failure) {
+    problem = failure;
+  }
   update();
 }
 
 function mainContent() {
-  if (needsToken) return tokenForm();
+  if (signInOptions) return signInPage();
+  if (notice) return html`<h1>${t("sign_in.no_access")}</h1>${noticeText()}`;
   if (!session) return problemText(problem);
   return shownPage.view();
 }
@@ -119,10 +148,12 @@ function frame() {
     <a class="skip" href="#content">${t("skip")}</a>
     <header>
       <a class="brand" href="/"><img src="/assets/icon.svg" alt="" width="24" height="24">${t("brand")}</a>
-      ${session && !needsToken ? html`${menu()}${search()}` : nothing}
+      ${session ? menu() : nothing}
+      ${session?.may.see_ledger ? search() : nothing}
       <button class="plain" lang=${language === "ko" ? "en" : "ko"} @click=${toggleLanguage}>${
         language === "ko" ? "English" : "한국어"
       }</button>
+      ${hasToken() && !signInOptions ? signedInAs() : nothing}
     </header>
     <main id="content" tabindex="-1">${content}</main>`;
 }
@@ -152,50 +183,92 @@ function search() {
   </form>`;
 }
 
-/** Renders the form that asks for a token, with a note if the last token was refused. */
+function signedInAs() {
+  return html`<p class="person">
+    <span class="quiet">${person ? t("sign_in.as", { name: person }) : t("sign_in.with_token")}</span>
+    <button @click=${signOut}>${t("sign_out")}</button>
+  </p>`;
+}
+
+function signInPage() {
+  return html`<h1>${t("token.title")}</h1>
+    ${notice ? noticeText() : nothing}
+    ${signInOptions.redirect_url ? providerChoice(signInOptions.redirect_url) : tokenForm()}`;
+}
+
+function noticeText() {
+  const detail = notice.detail ? html`<p class="quiet">${rich(notice.detail)}</p>` : nothing;
+  return html`<p class="note bad" role="alert">${t(notice.key)}</p>${detail}`;
+}
+
+/** Renders the button that leads to the provider. A token remains a way in while the provider is down. */
+function providerChoice(redirectUrl) {
+  const begin = () => beginSignIn(redirectUrl).catch(showSignInFailure);
+  return html`<p>${t("sign_in.why")}</p>
+    <p><button class="primary" @click=${begin}>${t("sign_in")}</button></p>
+    <details><summary>${t("sign_in.use_token")}</summary>${tokenForm()}</details>`;
+}
+
+function showSignInFailure(failure) {
+  return askToSignIn({ key: "sign_in.failed", detail: failure.message });
+}
+
 function tokenForm() {
   const submit = (event) => {
     event.preventDefault();
-    signIn(event.target.elements.token.value);
-    start();
+    setToken(event.target.elements.token.value);
+    openSession();
   };
-  const isRefused = problem?.kind === "sign_in" && problem.wasTokenSent;
-  return html`<h1>${t("token.title")}</h1>
-    <p>${t("token.why")}</p>
+  return html`<p>${t("token.why")}</p>
     <form class="token" @submit=${submit}>
       <label>${t("token.label")} <input name="token" type="password" autocomplete="off" required></label>
       <button>${t("token.enter")}</button>
-    </form>
-    ${isRefused ? html`<p class="note bad" role="alert">${t("token.refused")}</p>` : nothing}`;
+    </form>`;
 }
 
 function toggleLanguage() {
   setLanguage(language === "ko" ? "en" : "ko");
-  if (session && !needsToken) document.title = `${t(shownPage.page.title)} · Jangbu`;
+  if (session) document.title = `${t(shownPage.page.title)} · Jangbu`;
   update();
 }
 
-/** Reads the session, and opens the current page. If that fails, asks for a token or shows the problem. */
-async function start() {
-  const wasTokenSent = needsToken;
+/** Reads the session, and opens the current page. If that fails, asks the person to sign in or shows the problem. */
+async function openSession() {
+  notice = undefined;
+  problem = undefined;
   try {
     session = await call("session");
-    needsToken = false;
-    problem = undefined;
     setNames(session.names);
     open();
   } catch (failure) {
+    if (failure.kind === "sign_in") {
+      // If the provider's token is refused, the node's message names the setting that doesn't fit.
+      const refusal = person ? { key: "sign_in.refused", detail: failure.message } : { key: "token.refused" };
+      await askToSignIn(hasToken() ? refusal : undefined);
+      return;
+    }
+    if (failure.kind === "denied" && person) notice = { key: "sign_in.no_rule", detail: failure.message };
     problem = failure;
-    failure.wasTokenSent = wasTokenSent;
-    needsToken = failure.kind === "sign_in";
-    update();
   }
+  signInOptions = undefined;
+  update();
+}
+
+async function start() {
+  try {
+    if (isBackFromProvider()) person = await finishSignIn();
+  } catch (failure) {
+    await showSignInFailure(failure);
+    return;
+  }
+  await openSession();
 }
 
 // A plain click on a link to another page opens that page without a reload.
 document.addEventListener("click", (event) => {
   const link = event.target.closest?.("a[href^='/']");
   const isPlainClick = event.button === 0 && !(event.ctrlKey || event.metaKey || event.shiftKey || event.altKey);
+  if (!session) return;
   if (!link || !isPlainClick || link.hasAttribute("download") || link.pathname.startsWith("/assets/")) return;
   event.preventDefault();
   go(link.getAttribute("href"));

@@ -38,7 +38,6 @@ export function reading(page, read) {
     } catch (problem) {
       if (page.signal.aborted) return;
       state.problem = problem;
-      if (problem.kind === "sign_in") page.askForToken();
     }
     state.isBusy = false;
     page.update();
@@ -140,11 +139,12 @@ export function chosenLedger(page) {
   return page.query.get("ledger") ?? namedLedgers()[0] ?? ALL_LEDGERS;
 }
 
-export function ledgerChoice(ledger, choose) {
+export function ledgerChoice(page, ledger, choose) {
   const button = (number) => html`<button type="button" aria-pressed=${number === ledger}
     @click=${() => choose(number)}>${number === ALL_LEDGERS ? t("ledger.all") : ledgerName(number)}</button>`;
   return html`<div class="periods">
-    ${[...namedLedgers(), ALL_LEDGERS].map(button)}
+    ${namedLedgers().map(button)}
+    ${page.may.see_all_ledgers ? button(ALL_LEDGERS) : nothing}
     <label>${t("ledger")} <input type="number" min="1" max="4294967295" .value=${ledger === ALL_LEDGERS ? "" : ledger}
       @change=${(event) => choose(event.target.value || ALL_LEDGERS)}></label>
   </div>`;

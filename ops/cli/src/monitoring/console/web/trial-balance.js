@@ -38,7 +38,7 @@ export function trialBalancePage(page) {
   return () => html`
     <h1>${t("trial")}</h1>
     <p>${t("trial.how")}</p>
-    ${ledgerChoice(ledger, (chosen) => choose({ ledger: chosen }))}
+    ${ledgerChoice(page, ledger, (chosen) => choose({ ledger: chosen }))}
     ${ignoredDates(page, "day")}
     <div class="periods">
       ${presets.map(presetButton)}

@@ -47,7 +47,9 @@ public final class Client implements AutoCloseable {
         private final List<String> nodes;
         private List<String> readEndpoints = List.of();
         private String token;
+        private Path tokenFile;
         private String readToken;
+        private Path readTokenFile;
         private Path ca;
         private Path certificate;
         private Path key;
@@ -78,6 +80,18 @@ public final class Client implements AutoCloseable {
         /** Sets a reader's token for the read endpoints, which never get the client's own token. */
         public Builder readToken(String token) {
             readToken = checkedToken("readToken", token);
+            return this;
+        }
+
+        /** Sets a file in place of {@link #token}. The file is read again when it changes. */
+        public Builder tokenFile(Path file) {
+            tokenFile = file;
+            return this;
+        }
+
+        /** Sets a file in place of {@link #readToken}. The file is read again when it changes. */
+        public Builder readTokenFile(Path file) {
+            readTokenFile = file;
             return this;
         }
 
@@ -159,7 +173,7 @@ public final class Client implements AutoCloseable {
         }
 
         /** Checks that a client with read endpoints has either two different tokens, or none. */
-        private void checkReadToken() {
+        private static void checkReadToken(String token, String readToken) {
             if (token != null && (readToken == null || readToken.isEmpty() || readToken.equals(token))) {
                 throw new InvalidRequest("readToken", "must be a separate token with only the role reader, "
                         + "because a read replica could replay the client's own token at a voter");
@@ -173,15 +187,17 @@ public final class Client implements AutoCloseable {
             if (nodes.isEmpty()) {
                 throw new InvalidRequest("nodes", "is empty");
             }
+            TokenSource ownToken = new TokenSource("token", token, tokenFile);
+            TokenSource replicaToken = new TokenSource("readToken", readToken, readTokenFile);
             if (!readEndpoints.isEmpty()) {
-                checkReadToken();
+                checkReadToken(ownToken.current(), replicaToken.current());
             }
             SSLContext tls = Tls.context(ca, certificate, key);
             ClusterId cluster = new ClusterId(clusterId);
             ReadEndpoints replicas = new ReadEndpoints(readEndpoints, cluster,
-                    address -> new Node(Role.READ_REPLICA, address, tls, attemptTimeout, readToken, cluster));
+                    address -> new Node(Role.READ_REPLICA, address, tls, attemptTimeout, replicaToken, cluster));
             List<Node> voters = nodes.stream()
-                    .map(address -> new Node(Role.VOTER, address, tls, attemptTimeout, token, cluster))
+                    .map(address -> new Node(Role.VOTER, address, tls, attemptTimeout, ownToken, cluster))
                     .toList();
             Settings settings = new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax);
             return new Client(new Batcher(voters, replicas, settings), new IdGenerator(), timeout);

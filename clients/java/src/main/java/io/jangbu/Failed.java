@@ -41,6 +41,11 @@ final class Failed extends Exception {
         return why != Why.NO_CONNECTION && why != Why.NO_CONNECTION_IN_TIME;
     }
 
+    /** Returns whether the node has refused the credential itself, with HTTP 401. */
+    boolean isUnauthenticated() {
+        return why == Why.CALLER && error instanceof JangbuException.NotAllowed;
+    }
+
     /** Returns whether the time limit ended the attempt. */
     boolean isTimeout() {
         return why == Why.SILENT || why == Why.NO_CONNECTION_IN_TIME;

@@ -40,19 +40,18 @@ final class Node {
     final URI uri;
     private final Role role;
     private final Connections connections;
-    private final String token;
+    private final TokenSource token;
     private final ClusterId clusterId;
     /** Other nodes are preferred until this time of {@link Threads#now}. It is 0 while the node works. */
     volatile double avoidedUntil;
 
-    Node(Role role, String address, SSLContext tls, Duration attemptTimeout, String token, ClusterId clusterId) {
+    Node(Role role, String address, SSLContext tls, Duration attemptTimeout, TokenSource token, ClusterId clusterId) {
         this.role = role;
         uri = parse(role == Role.VOTER ? "nodes" : "readEndpoints", address);
         this.token = token;
         this.clusterId = clusterId;
-        if (token != null && uri.getScheme().equals("http")) {
-            String setting = role == Role.VOTER ? "token" : "readToken";
-            throw new InvalidRequest(setting, "would be sent in plain text: use https");
+        if (token.current() != null && uri.getScheme().equals("http")) {
+            throw new InvalidRequest(token.setting, "would be sent in plain text: use https");
         }
         connections = new Connections(tls, attemptTimeout);
         if (role == Role.VOTER) {
@@ -79,8 +78,8 @@ final class Node {
     }
 
     /**
-     * Sends the batch: twice if the first response tells the client its cluster. {@code request} gives the method and
-     * the path. Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
+     * Sends the batch: again if the client learns its cluster, or has a new token. {@code request} gives the method
+     * and the path. Blocks until the response, for {@code limit} milliseconds, or until {@code abandoned} completes.
      * A silence of less than {@code fairLimit} milliseconds says nothing about the connections.
      */
     List<?> attempt(Request<?> request, Batch batch, double limit, double fairLimit, CompletableFuture<?> abandoned)
@@ -89,10 +88,15 @@ final class Node {
         double overdueAt = Threads.now() + request.poll().toMillis() + fairLimit;
         while (true) {
             String sentClusterId = clusterId.get();
+            String sentToken = token.current();
             Pool pool = connections.acquire();
             try {
-                return exchange(pool.http, request, batch, sentClusterId, endsAt - Threads.now(), abandoned);
+                return exchange(pool.http, request, batch, sentClusterId, sentToken, endsAt - Threads.now(), abandoned);
             } catch (Failed failed) {
+                boolean hasNewToken = failed.isUnauthenticated() && !Objects.equals(token.reload(), sentToken);
+                if (hasNewToken && role == Role.VOTER) {
+                    continue;
+                }
                 // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
                 if (failed.why == Why.BAD_CONNECTION || (failed.why == Why.SILENT && Threads.now() >= overdueAt)) {
                     connections.discard(pool);
@@ -119,7 +123,7 @@ final class Node {
 
     /** Sends the batch once, and names the cluster {@code sentClusterId}. */
     private List<?> exchange(
-            HttpClient http, Request<?> request, Batch batch, String sentClusterId, double limit,
+            HttpClient http, Request<?> request, Batch batch, String sentClusterId, String sentToken, double limit,
             CompletableFuture<?> abandoned) throws Failed, WrongCluster {
         Body body = new Body(batch);
         String requestId = Long.toHexString(ThreadLocalRandom.current().nextLong());
@@ -129,8 +133,8 @@ final class Node {
                 .header("Content-Type", "application/json")
                 .header("jangbu-cluster-id", sentClusterId)
                 .header("jangbu-request-id", requestId);
-        if (token != null) {
-            builder.header("Authorization", "Bearer " + token);
+        if (sentToken != null) {
+            builder.header("Authorization", "Bearer " + sentToken);
         }
 
         HttpResponse<String> response = send(http, builder.build(), body, limit, abandoned);

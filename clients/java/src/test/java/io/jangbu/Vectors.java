@@ -53,6 +53,8 @@ final class Vectors {
                 case "timeout_ms" -> builder.timeout(Duration.ofMillis(((Number) value).longValue()));
                 case "attempt_timeout_ms" -> builder.attemptTimeout(Duration.ofMillis(((Number) value).longValue()));
                 case "token" -> builder.token((String) value);
+                case "token_file" -> builder.tokenFile(Path.of((String) value));
+                case "read_token_file" -> builder.readTokenFile(Path.of((String) value));
                 case "read_token" -> builder.readToken((String) value);
                 case "cluster_id" -> builder.clusterId((String) value);
                 case "read_endpoints" -> builder.readEndpoints(((List<String>) value).toArray(String[]::new));

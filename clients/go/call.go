@@ -1,0 +1,136 @@
+// One call of the application, from its arrival to the error or the value that it returns.
+
+package jangbu
+
+import (
+	"container/list"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+)
+
+// operation describes what a call sends.
+type operation struct {
+	// alone returns the call's own request. It may read the caller's arguments, because a call that is sent alone
+	// never returns before its flight has stopped. A batch may read only ids, step and events, which are copies.
+	alone func() *request
+	// ids are the records that the call creates or looks up, and step is the step that it sends.
+	ids  []ID
+	step stepKey
+	// isWrite tells whether a failed attempt can leave the outcome unknown.
+	isWrite bool
+	// wait is how long a node may wait for change events. Only a long poll has it.
+	wait time.Duration
+
+	// batchKind is nil if the call must be sent alone.
+	batchKind *batchKind
+	// events are what a write adds to the body of a batch.
+	events [][]byte
+	// share picks the call's outcome from the result of a batch, given the position of the call's first event. It
+	// returns false if the call must be sent again singly.
+	share func(result any, offset int) (outcome, bool)
+}
+
+// eventsCount returns how many places of a batch the operation takes.
+func (o *operation) eventsCount() int { return max(len(o.ids), len(o.events)) }
+
+type call struct {
+	operation
+	ctx      context.Context
+	timeout  time.Duration
+	deadline time.Time
+	// done is closed when value and err are set.
+	done  chan struct{}
+	value any
+	err   error
+
+	// The queue's mutex guards the remaining fields.
+	number       uint64        // the position in the order of arrival
+	lane         *lane         // the lane in which the call waits or has waited
+	place        *list.Element // the call's place in that lane
+	flight       *flight       // the flight that carries the call, or nil while the call is in its lane
+	hasEnded     bool
+	inDoubt      bool
+	wrongCluster string // the response of a node of another cluster, if an attempt has met one
+}
+
+// do makes a call, and waits for its result, which has the type T.
+func do[T any](ctx context.Context, q *queue, op operation) (T, error) {
+	c := &call{operation: op, ctx: ctx, timeout: q.config.Timeout, done: make(chan struct{})}
+	c.deadline = time.Now().Add(c.timeout + c.wait)
+	if deadline, ok := ctx.Deadline(); ok && deadline.Before(c.deadline) {
+		c.deadline = deadline
+		c.timeout = min(c.timeout, time.Until(deadline))
+	}
+	q.add(c)
+
+	timer := time.NewTimer(time.Until(c.deadline))
+	defer timer.Stop()
+	select {
+	case <-c.done:
+	case <-ctx.Done():
+		q.abandon(c)
+	case <-timer.C:
+		q.abandon(c)
+	}
+	<-c.done
+	if c.err != nil {
+		var none T
+		return none, c.err
+	}
+	return c.value.(T), nil
+}
+
+// expiry returns why the caller no longer waits, or nil.
+func (c *call) expiry() error {
+	if err := c.ctx.Err(); err != nil {
+		return err
+	}
+	if time.Until(c.deadline) <= 0 {
+		return context.DeadlineExceeded
+	}
+	return nil
+}
+
+// end wakes the caller, given the last attempt's outcome.
+func (c *call) end(last outcome) {
+	created, _ := last.value.(createdList)
+	switch {
+	case last.err != nil:
+		c.err = c.finalError(*last.err)
+	case c.inDoubt && slices.ContainsFunc(created.Results, func(r Created) bool { return r.Status.isAtLimit() }):
+		// A limit burns no id, so the earlier attempt may still create what this attempt wasn't admitted for.
+		c.err = c.finalError(*unavailable("the cluster has reached a limit"))
+	default:
+		c.value = last.value
+	}
+	c.hasEnded = true
+	close(c.done)
+}
+
+// finalError adds what the earlier attempts may have done. It takes a copy, because a batch's calls share an error.
+func (c *call) finalError(last Error) *Error {
+	if last.Kind == ErrRefused {
+		return &last // A refusal by the ledger resolves any doubt.
+	}
+	isUnserved := last.Kind == ErrUnavailable || last.Kind == ErrOverloaded
+	if expiry := c.expiry(); expiry != nil && isUnserved {
+		last.detail += ": " + expiry.Error()
+		last.cause = errors.Join(expiry, last.cause)
+	}
+	if c.isWrite && c.inDoubt {
+		unknown := &Error{Kind: ErrOutcomeUnknown, detail: last.detail, cause: last.cause}
+		unknown.IDs = slices.Clone(c.ids)
+		unknown.TransactionID = c.step.TransactionID
+		if !strings.Contains(unknown.detail, c.wrongCluster) {
+			unknown.detail += "; " + c.wrongCluster
+		}
+		return unknown
+	}
+	if c.wrongCluster != "" && isUnserved {
+		return &Error{Kind: ErrNotAllowed, Reason: ReasonWrongCluster, detail: c.wrongCluster, cause: last.cause}
+	}
+	return &last
+}

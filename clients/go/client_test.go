@@ -1,0 +1,243 @@
+// The tests of what only this library has. The conformance scripts test the rest.
+
+package jangbu
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math/big"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"slices"
+	"testing"
+	"time"
+)
+
+const patience = time.Minute
+
+// fixture has a client with one batch in flight, and a node that responds only when the test says so.
+type fixture struct {
+	*testing.T
+	client   *Client
+	server   *httptest.Server
+	arrivals chan arrival
+}
+
+type arrival struct {
+	ids     []ID
+	respond chan struct{}
+}
+
+func newFixture(t *testing.T) *fixture {
+	f := &fixture{T: t, arrivals: make(chan arrival, 10)}
+	f.server = httptest.NewServer(f)
+	t.Cleanup(f.server.Close)
+	var err error
+	config := Config{Nodes: []string{f.server.URL}, BatchesMax: 1, Timeout: time.Hour, AttemptTimeout: time.Hour}
+	f.client, err = NewClient(config)
+	f.expectError(err, nil)
+	t.Cleanup(func() { f.client.Close() })
+	return f
+}
+
+func (f *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	var body struct{ Transfers []Created }
+	json.NewDecoder(r.Body).Decode(&body)
+	results := body.Transfers
+	var response any = createdList{results}
+	if id, err := ParseID(path.Base(r.URL.Path)); err == nil {
+		results = []Created{{ID: id}}
+		response = &results[0]
+	}
+	arrived := arrival{respond: make(chan struct{})}
+	for index := range results {
+		results[index].Status = StatusCreated
+		arrived.ids = append(arrived.ids, results[index].ID)
+	}
+	f.arrivals <- arrived
+	select {
+	case <-arrived.respond:
+		w.Write(encode(response))
+	case <-r.Context().Done():
+	}
+}
+
+type payment struct {
+	cancel context.CancelFunc
+	ended  chan error
+}
+
+// pay starts a transfer, and returns when it is queued. A test's ids count from 1.
+func (f *fixture) pay(id uint64) payment {
+	ctx, cancel := context.WithCancel(f.Context())
+	started := payment{cancel, make(chan error, 1)}
+	go func() {
+		_, err := f.client.CreateTransfer(ctx, NewTransfer{ID: IDOf(id), Amount: Units(1)})
+		started.ended <- err
+	}()
+	f.waitUntil(func() bool {
+		f.client.queue.mu.Lock()
+		defer f.client.queue.mu.Unlock()
+		return f.client.queue.callsCount == id
+	})
+	return started
+}
+
+func (f *fixture) waitUntil(holds func() bool) {
+	f.Helper()
+	for deadline := time.Now().Add(patience); !holds(); time.Sleep(time.Millisecond) {
+		if time.Now().After(deadline) {
+			f.Fatal("timed out")
+		}
+	}
+}
+
+// expectRequest waits for the next request, and returns the function that responds to it.
+func (f *fixture) expectRequest(ids ...uint64) func() {
+	f.Helper()
+	f.waitUntil(func() bool { return len(f.arrivals) > 0 })
+	arrived := <-f.arrivals
+	if !slices.EqualFunc(arrived.ids, ids, func(id ID, number uint64) bool { return id == IDOf(number) }) {
+		f.Fatalf("the request has the ids %v, want %v", arrived.ids, ids)
+	}
+	return func() { close(arrived.respond) }
+}
+
+func (f *fixture) expectEnd(p payment, targets ...error) {
+	f.Helper()
+	f.waitUntil(func() bool { return len(p.ended) > 0 })
+	f.expectError(<-p.ended, targets...)
+}
+
+func (f *fixture) expectError(err error, targets ...error) {
+	f.Helper()
+	for _, target := range targets {
+		if !errors.Is(err, target) {
+			f.Fatalf("got %v, want %v", err, target)
+		}
+	}
+	if errors.Is(err, ErrOutcomeUnknown) && errors.Is(err, ErrUnavailable) {
+		f.Fatalf("%v also claims that nothing was done", err)
+	}
+}
+
+func TestCancellingAfterSendingIsAnUnknownOutcome(t *testing.T) {
+	f := newFixture(t)
+	sent := f.pay(1)
+	f.expectRequest(1)
+	sent.cancel()
+	f.expectEnd(sent, ErrOutcomeUnknown, context.Canceled)
+}
+
+func TestOneCallersContextNeverCancelsItsBatch(t *testing.T) {
+	f := newFixture(t)
+	f.pay(1)
+	first, middle, last := f.pay(2), f.pay(3), f.pay(4)
+	f.expectRequest(1)()
+	respond := f.expectRequest(2, 3, 4)
+	for _, cancelled := range []payment{first, last} {
+		cancelled.cancel()
+		f.expectEnd(cancelled, ErrOutcomeUnknown, context.Canceled)
+	}
+	respond()
+	f.expectEnd(middle, nil)
+}
+
+func TestACallThatIsCancelledInTheQueueIsNeverSent(t *testing.T) {
+	f := newFixture(t)
+	f.pay(1)
+	queued := f.pay(2)
+	f.pay(3)
+	queued.cancel()
+	f.expectEnd(queued, ErrUnavailable, context.Canceled)
+	f.expectRequest(1)()
+	f.expectRequest(3)
+}
+
+func TestAReadPastItsDeadlineIsUnavailable(t *testing.T) {
+	f := newFixture(t)
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	_, err := f.client.GetAccount(ctx, IDOf(1))
+	f.expectError(err, ErrUnavailable, context.DeadlineExceeded)
+}
+
+func TestCloseEndsAllCalls(t *testing.T) {
+	f := newFixture(t)
+	sent, queued := f.pay(1), f.pay(2)
+	f.expectRequest(1)
+	f.client.Close()
+	f.expectEnd(sent, ErrOutcomeUnknown)
+	f.expectEnd(queued, ErrUnavailable)
+	_, err := f.client.GetAccount(t.Context(), IDOf(1))
+	f.expectError(err, ErrUnavailable)
+}
+
+func TestAnIdleConnectionThatTheNodeHasClosedIsNotUsed(t *testing.T) {
+	f := newFixture(t)
+	paid := f.pay(1)
+	f.expectRequest(1)()
+	f.expectEnd(paid, nil)
+	f.server.CloseClientConnections()
+	voter := f.client.cluster.voters[0]
+	f.waitUntil(func() bool { return len(voter.idle[0].responses) > 0 })
+	if voter.takeIdle() != nil {
+		t.Fatal("the pool has returned the closed connection")
+	}
+}
+
+func expectInvalid(t *testing.T, err error, field string) {
+	t.Helper()
+	var failure *Error
+	if !errors.As(err, &failure) || failure.Kind != ErrInvalidRequest || failure.Field != field {
+		t.Errorf("got %v, want an invalid %s", err, field)
+	}
+}
+
+func TestForgottenAmountsAndUnitsAreRefused(t *testing.T) {
+	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
+	_, err := client.Post(t.Context(), NewTransfer{ID: IDOf(2), PendingID: IDOf(1)})
+	expectInvalid(t, err, "amount")
+	_, err = client.Chain(t.Context(), NewTransfer{ID: IDOf(1), Amount: Units(0)}, NewTransfer{ID: IDOf(2)})
+	expectInvalid(t, err, "transfers[1].amount")
+	_, err = client.Transactions(700).Hold(t.Context(), "a", nil, 3600)
+	expectInvalid(t, err, "timeout")
+}
+
+func TestABadSettingIsRefusedByName(t *testing.T) {
+	nodes := []string{"seoul:7403"}
+	for field, config := range map[string]Config{
+		"Nodes":         {Nodes: []string{"seoul"}},
+		"ReadEndpoints": {Nodes: nodes, ReadEndpoints: []string{"https://busan:7403/v1"}},
+		"Token":         {Nodes: []string{"http://seoul:7403"}, Token: "a"},
+		"TokenFile":     {Nodes: nodes, TokenFile: t.TempDir()},
+		"ReadToken":     {Nodes: nodes, ReadEndpoints: nodes, Token: "a", ReadToken: "a\n"},
+		"Timeout":       {Nodes: nodes, Timeout: 10},
+		"Read":          {Nodes: nodes, Read: MaxStaleness(500)},
+		"CAFile":        {Nodes: nodes, CAFile: "go.mod"},
+	} {
+		_, err := NewClient(config)
+		expectInvalid(t, err, field)
+	}
+}
+
+func TestNumbersAgreeWithBigIntegers(t *testing.T) {
+	for _, base := range []int64{2, 3, 10} {
+		for power := big.NewInt(1); power.BitLen() < 140; power.Mul(power, big.NewInt(base)) {
+			for _, want := range []*big.Int{power, new(big.Int).Sub(power, big.NewInt(1))} {
+				got, err := ParseAmount(want.String())
+				isExact := got.String() == want.String() && got.BigInt().Cmp(want) == 0
+				if fits := want.BitLen() <= 128; fits != (err == nil) || fits != isExact {
+					t.Errorf("%v is read as %v, %v", want, got, err)
+				}
+			}
+		}
+	}
+	for _, text := range []string{"", "-1", "+1", "1.0", "1e3", " 1"} {
+		if _, err := ParseID(text); err == nil {
+			t.Errorf("%q is accepted", text)
+		}
+	}
+}

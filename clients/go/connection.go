@@ -1,0 +1,186 @@
+// HTTP/1.1 connections, and a pool of them.
+//
+// An http.Transport won't do: it needs the body's length before it has a connection, so a call couldn't leave its batch
+// during a slow handshake. It also repeats some requests by itself, and can't close the connection of a stray response.
+
+package jangbu
+
+import (
+	"bufio"
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+)
+
+// responseBytesMax bounds the memory of a response. It is far above a full page of change events.
+const responseBytesMax = 256 << 20
+
+var errGRPCPort = errors.New("this is the gRPC port; use the node's listen.api")
+
+// response is a whole response, or the error that has ended the connection.
+type response struct {
+	status int
+	header http.Header
+	body   []byte
+	isLast bool // whether the node closes the connection
+	err    error
+}
+
+// connection carries one request at a time. Its goroutine always reads, and so notices if an idle connection ends.
+type connection struct {
+	socket     net.Conn
+	stream     net.Conn // the socket, or TLS over it
+	responses  chan response
+	isReusable bool
+}
+
+// roundTrip sends a request, and waits for its response or the end of the context.
+func (c *connection) roundTrip(ctx context.Context, message []byte) response {
+	stop := context.AfterFunc(ctx, c.close)
+	// A failed write doesn't end the exchange, because a node may refuse a request before it has read the body.
+	_, writeErr := c.stream.Write(message)
+	received := <-c.responses
+	c.socket.SetWriteDeadline(time.Time{})
+	c.isReusable = stop() && writeErr == nil && received.err == nil && !received.isLast
+	return received
+}
+
+func (c *connection) close() { c.socket.Close() }
+
+func (c *connection) readResponses() {
+	defer c.close()
+	limited := &io.LimitedReader{R: c.stream}
+	reader := bufio.NewReader(limited)
+	for {
+		limited.N = responseBytesMax
+		received := readResponse(reader)
+		c.socket.SetWriteDeadline(time.Now()) // ends the write of a body that the node no longer reads
+		if len(c.responses) > 0 {
+			// The peer sends responses without requests. The channel's second place is reserved for this error.
+			received = response{err: errors.New("more responses than requests have arrived")}
+		}
+		c.responses <- received
+		if received.err != nil {
+			return
+		}
+	}
+}
+
+// readResponse reads the next final response, and skips interim responses.
+func readResponse(reader *bufio.Reader) response {
+	for {
+		start, err := reader.Peek(9)
+		if err != nil {
+			return response{err: err}
+		}
+		if isHTTP2Frame(start) {
+			return response{err: errGRPCPort}
+		}
+		head, err := http.ReadResponse(reader, nil)
+		if err != nil {
+			return response{err: err}
+		}
+		if head.StatusCode >= http.StatusOK {
+			body, err := io.ReadAll(head.Body)
+			return response{status: head.StatusCode, header: head.Header, body: body, isLast: head.Close, err: err}
+		}
+	}
+}
+
+// isHTTP2Frame reports whether nine bytes are the header of a SETTINGS or GOAWAY frame without flags.
+func isHTTP2Frame(header []byte) bool {
+	const settings, goAway = 4, 7
+	isOfConnection := string(header[4:]) == "\x00\x00\x00\x00\x00"
+	return header[0] == 0 && (header[3] == settings || header[3] == goAway) && isOfConnection
+}
+
+// provesUnread reports whether an error shows that the peer has read no request. In TLS 1.3, a node refuses a
+// certificate only after the client has finished its handshake. Package tls doesn't export the type of alerts.
+func provesUnread(err error) bool {
+	var alert *net.OpError
+	if errors.As(err, &alert) && alert.Op == "remote error" {
+		return strings.Contains(alert.Error(), "certificate") || strings.Contains(alert.Error(), "handshake failure")
+	}
+	return errors.Is(err, errGRPCPort)
+}
+
+// pool keeps the idle connections to one address. The queue bounds how many connections are in use.
+type pool struct {
+	address string
+	tls     *tls.Config // nil for plain text
+
+	mu       sync.Mutex
+	idle     []*connection
+	isClosed bool
+}
+
+// take returns an idle connection, or opens a connection.
+func (p *pool) take(ctx context.Context) (*connection, error) {
+	if idle := p.takeIdle(); idle != nil {
+		return idle, nil
+	}
+	socket, err := new(net.Dialer).DialContext(ctx, "tcp", p.address)
+	if err != nil {
+		return nil, err
+	}
+	opened := &connection{socket: socket, stream: socket, responses: make(chan response, 2), isReusable: true}
+	if p.tls != nil {
+		secured := tls.Client(socket, p.tls)
+		if err := secured.HandshakeContext(ctx); err != nil {
+			socket.Close()
+			if strings.Contains(err.Error(), "no application protocol") {
+				return nil, errGRPCPort
+			}
+			return nil, err
+		}
+		opened.stream = secured
+	}
+	go opened.readResponses()
+	return opened, nil
+}
+
+func (p *pool) takeIdle() *connection {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.idle) > 0 {
+		newest := p.idle[len(p.idle)-1]
+		p.idle = p.idle[:len(p.idle)-1]
+		if len(newest.responses) == 0 {
+			return newest
+		}
+		newest.close()
+	}
+	return nil
+}
+
+func (p *pool) release(used *connection) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.isClosed || !used.isReusable {
+		used.close()
+		return
+	}
+	p.idle = append(p.idle, used)
+}
+
+func (p *pool) closeIdle() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, idle := range p.idle {
+		idle.close()
+	}
+	p.idle = nil
+}
+
+func (p *pool) close() {
+	p.mu.Lock()
+	p.isClosed = true
+	p.mu.Unlock()
+	p.closeIdle()
+}

@@ -1,0 +1,3 @@
+module jangbu
+
+go 1.24

@@ -1,0 +1,209 @@
+// The calls that return iterators. Each requests a page when it is needed, and ends after its first error.
+
+package jangbu
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"iter"
+	"net/url"
+	"strings"
+	"time"
+)
+
+// Filter selects the records of a list. A field with its zero value selects all records.
+type Filter struct {
+	// Ledger is required in a query if the client may access only some ledgers. A statement doesn't take it.
+	Ledger uint32
+	// These fields must equal those of the record.
+	Code        uint16
+	UserData128 ID
+	UserData64  uint64
+	UserData32  uint32
+	// Since and Until are inclusive bounds of the record's timestamp.
+	Since, Until Instant
+	// Side selects the account's debits or its credits. Only a statement takes it.
+	Side Side
+	// Control selects control transfers, such as freezes. Only a statement takes it.
+	Control bool
+	// Reversed lists the newest record first.
+	Reversed bool
+	// Limit is the most records of the whole list.
+	Limit int
+}
+
+// Side is the side of a transfer on which an account stands.
+type Side string
+
+const (
+	Debit  Side = "debit"
+	Credit Side = "credit"
+)
+
+// AccountTransfers lists an account's statement: its transfers, each with the balance after it.
+func (c *Client) AccountTransfers(ctx context.Context, id ID, filter Filter) iter.Seq2[Transfer, error] {
+	belongs := func(t Transfer) bool { return t.DebitAccountID == id || t.CreditAccountID == id }
+	statement := listing{path: fmt.Sprintf("/v1/accounts/%v/transfers", id), id: id.String(), filter: filter}
+	return listRecords(ctx, c, statement, belongs)
+}
+
+// QueryAccounts lists the accounts that match a filter.
+func (c *Client) QueryAccounts(ctx context.Context, filter Filter) iter.Seq2[Account, error] {
+	return listRecords(ctx, c, listing{path: "/v1/accounts", filter: filter}, hasID[Account])
+}
+
+// QueryTransfers lists the transfers that match a filter.
+func (c *Client) QueryTransfers(ctx context.Context, filter Filter) iter.Seq2[Transfer, error] {
+	return listRecords(ctx, c, listing{path: "/v1/transfers", filter: filter}, hasID[Transfer])
+}
+
+// AccountsByReference lists the accounts that have a reference and match a filter. An empty reference is an error.
+func (c *Client) AccountsByReference(ctx context.Context, reference string, filter Filter) iter.Seq2[Account, error] {
+	return listRecords(ctx, c, listing{path: "/v1/accounts", reference: &reference, filter: filter}, hasID[Account])
+}
+
+// TransfersByReference lists the transfers that have a reference and match a filter. An empty reference is an error.
+func (c *Client) TransfersByReference(ctx context.Context, reference string, filter Filter) iter.Seq2[Transfer, error] {
+	return listRecords(ctx, c, listing{path: "/v1/transfers", reference: &reference, filter: filter}, hasID[Transfer])
+}
+
+// Cursor is an opaque position in the change events.
+type Cursor string
+
+// Beginning is the position before the first change event.
+const Beginning Cursor = "0-0"
+
+// EventOptions has the optional arguments of [Client.Events].
+type EventOptions struct {
+	// Ledger selects one ledger. The default is all that the client may access.
+	Ledger uint32
+	// After skips the events up to this time.
+	After Instant
+	// Wait is how long a node waits for events before it returns an empty page, up to 60 s. The default is 10 s.
+	Wait time.Duration
+}
+
+// Events follows the change events after a cursor, page by page, until the loop is left or there is an error. A page
+// may be empty. Store each page's cursor together with the effects of its events, and continue there after an error.
+func (c *Client) Events(ctx context.Context, after Cursor, options EventOptions) iter.Seq2[Events, error] {
+	return func(yield func(Events, error) bool) {
+		cursor := after
+		for {
+			events, err := c.pollEvents(ctx, cursor, options)
+			if !yield(events, err) || err != nil {
+				return
+			}
+			cursor = events.Cursor
+		}
+	}
+}
+
+func (c *Client) pollEvents(ctx context.Context, cursor Cursor, options EventOptions) (Events, error) {
+	if cursor == "" {
+		return Events{}, invalid("cursor", "must be that of a page or an event, or Beginning")
+	}
+	wait := cmp.Or(options.Wait, 10*time.Second)
+	if err := checkDuration("wait", wait); err != nil {
+		return Events{}, err
+	}
+	query := parameter("cursor", cursor) +
+		parameter("after", formatInstant(options.After)) +
+		parameter("ledger", options.Ledger) +
+		parameter("wait", milliseconds(wait))
+	isComplete := func(event ChangeEvent) bool { return event.Cursor != "" && hasID(event.Transfer) }
+	isPage := func(p *Events) bool { return p.Cursor != "" && p.Events != nil && every(p.Events, isComplete) }
+	op := get(request{path: fmt.Sprintf("/v1/events?%sread=%s", query, c.read), parse: parser(isPage)})
+	op.wait = wait
+	return do[Events](ctx, c.queue, op)
+}
+
+// listing describes a list of accounts or transfers.
+type listing struct {
+	path      string
+	id        string  // the account in the path, if there is one
+	reference *string // nil if the list isn't selected by a reference
+	filter    Filter
+}
+
+// firstPage returns the path and the query of the list's first page. A node refuses the parameters that don't apply.
+func (l listing) firstPage(read Consistency) (string, error) {
+	query := ""
+	if l.reference != nil {
+		if err := checkText("reference", *l.reference, referenceBytesMax); err != nil {
+			return "", err
+		}
+		query = "reference=" + url.QueryEscape(*l.reference) + "&"
+	}
+	query += parameter("ledger", l.filter.Ledger) +
+		parameter("code", l.filter.Code) +
+		parameter("user_data_128", l.filter.UserData128) +
+		parameter("user_data_64", l.filter.UserData64) +
+		parameter("user_data_32", l.filter.UserData32) +
+		parameter("since", formatInstant(l.filter.Since)) +
+		parameter("until", formatInstant(l.filter.Until)) +
+		parameter("side", l.filter.Side) +
+		parameter("control", l.filter.Control) +
+		parameter("reversed", l.filter.Reversed) +
+		parameter("limit", min(l.filter.Limit, pageMax))
+	return fmt.Sprintf("%s?%sread=%s", l.path, query, read), nil
+}
+
+// parameter returns "name=value&", or "" for a zero value.
+func parameter[T comparable](name string, value T) string {
+	var zero T
+	if value == zero {
+		return ""
+	}
+	return name + "=" + url.QueryEscape(fmt.Sprint(value)) + "&"
+}
+
+// listRecords returns a list's iterator. A record for which belongs is false exposes a stray response.
+func listRecords[R any](ctx context.Context, c *Client, l listing, belongs func(R) bool) iter.Seq2[R, error] {
+	parse := parser(func(p *page[R]) bool { return p.hasOnly(belongs) && isNextOf(l.path, p.Next) })
+	return func(yield func(R, error) bool) {
+		count := 0
+		path, err := l.firstPage(c.read)
+		for err == nil && path != "" {
+			var current page[R]
+			current, err = do[page[R]](ctx, c.queue, get(request{path: path, id: l.id, parse: parse}))
+			for _, record := range current.records() {
+				count++
+				if !yield(record, nil) || count == l.filter.Limit {
+					return
+				}
+			}
+			path = current.Next
+		}
+		if err != nil {
+			var none R
+			yield(none, err)
+		}
+	}
+}
+
+// page is a response with accounts or with transfers, as R says.
+type page[R any] struct {
+	Accounts  []R    `json:"accounts"`
+	Transfers []R    `json:"transfers"`
+	Next      string `json:"next"`
+}
+
+func (p *page[R]) records() []R {
+	if _, isOfAccounts := any(p).(*page[Account]); isOfAccounts {
+		return p.Accounts
+	}
+	return p.Transfers
+}
+
+// hasOnly reports whether the page has its list, and all records belong there.
+func (p *page[R]) hasOnly(belongs func(R) bool) bool {
+	return p.records() != nil && every(p.records(), belongs)
+}
+
+func hasID[R identified](record R) bool { return !record.id().IsZero() }
+
+// isNextOf reports whether the link to the next page, if there is one, stays within the list and is safe to send.
+func isNextOf(path, next string) bool {
+	return next == "" || (strings.HasPrefix(next, path+"?") && isVisibleASCII(next))
+}

@@ -1,0 +1,187 @@
+// Amounts, balances and times. All of them are decimal strings in JSON.
+
+package jangbu
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"math/big"
+	"math/bits"
+	"strconv"
+	"time"
+)
+
+// Amount is a sum of money in a ledger's smallest unit, from 0 to 2^128 - 1. Amounts can be compared with ==.
+//
+// The zero value means "not set", and differs from Units(0). So a forgotten amount is an error, and never posts 0.
+type Amount struct {
+	units uint128
+	isSet bool
+}
+
+// All stands for all that is left in a post or a refund, and for all that the sources can give in an [Item].
+var All = Amount{uint128{math.MaxUint64, math.MaxUint64}, true}
+
+// Units returns an amount in the ledger's smallest unit, such as cents.
+func Units(count uint64) Amount { return Amount{uint128{low: count}, true} }
+
+// ParseAmount reads an amount of up to 128 bits from decimal digits.
+func ParseAmount(text string) (Amount, error) {
+	units, err := parseUint128([]byte(text))
+	return Amount{units, err == nil}, err
+}
+
+// IsSet reports whether the amount has a value.
+func (a Amount) IsSet() bool { return a.isSet }
+
+// Uint64 returns the amount, and whether it is set and fits into 64 bits.
+func (a Amount) Uint64() (units uint64, ok bool) { return a.units.low, a.isSet && a.units.high == 0 }
+
+// BigInt returns the amount as a new integer, which is 0 if the amount isn't set.
+func (a Amount) BigInt() *big.Int { return a.units.bigInt() }
+
+// Compare returns -1, 0 or 1 if the amount is less than, equal to or greater than the other amount.
+func (a Amount) Compare(other Amount) int {
+	return cmp.Or(cmp.Compare(a.units.high, other.units.high), cmp.Compare(a.units.low, other.units.low))
+}
+
+// String returns decimal digits, or "" if the amount isn't set.
+func (a Amount) String() string {
+	if !a.isSet {
+		return ""
+	}
+	return a.units.String()
+}
+
+// MarshalText returns what String does.
+func (a Amount) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
+
+// UnmarshalText reads what MarshalText returns.
+func (a *Amount) UnmarshalText(text []byte) error {
+	if len(text) == 0 {
+		*a = Amount{}
+		return nil
+	}
+	units, err := parseUint128(text)
+	*a = Amount{units, err == nil}
+	return err
+}
+
+// Balance is an account's credits less its debits, which may be negative.
+type Balance struct {
+	units      uint128
+	isNegative bool
+}
+
+// Int64 returns the balance, and whether it fits into 64 bits.
+func (b Balance) Int64() (units int64, ok bool) {
+	value := b.BigInt()
+	return value.Int64(), value.IsInt64()
+}
+
+// BigInt returns the balance as a new integer.
+func (b Balance) BigInt() *big.Int {
+	value := b.units.bigInt()
+	if b.isNegative {
+		value.Neg(value)
+	}
+	return value
+}
+
+// String returns decimal digits, perhaps after a minus sign.
+func (b Balance) String() string { return b.BigInt().String() }
+
+// MarshalText returns what String does.
+func (b Balance) MarshalText() ([]byte, error) { return []byte(b.String()), nil }
+
+// UnmarshalText reads what MarshalText returns.
+func (b *Balance) UnmarshalText(text []byte) (err error) {
+	text, b.isNegative = bytes.CutPrefix(text, []byte("-"))
+	b.units, err = parseUint128(text)
+	return err
+}
+
+// Timestamp is a time of the ledger, in nanoseconds since 1970. 0 means none.
+type Timestamp int64
+
+// TimestampOf converts a time. A time outside the years 1970 to 2262 becomes the first or the last timestamp.
+func TimestampOf(t time.Time) Timestamp { return Timestamp(max(1, t.Sub(time.Unix(0, 0)))) }
+
+// UTC returns the timestamp as a time.
+func (t Timestamp) UTC() time.Time { return time.Unix(0, int64(t)).UTC() }
+
+// MarshalText returns decimal digits.
+func (t Timestamp) MarshalText() ([]byte, error) { return strconv.AppendInt(nil, int64(t), 10), nil }
+
+// UnmarshalText reads decimal digits.
+func (t *Timestamp) UnmarshalText(text []byte) error {
+	nanoseconds, err := strconv.ParseInt(string(text), 10, 64)
+	*t = Timestamp(nanoseconds)
+	return err
+}
+
+// Instant is a [time.Time] or a [Timestamp]. Nil and the zero values of both types mean none.
+type Instant interface {
+	UTC() time.Time
+}
+
+// formatInstant returns an instant for a URL or a step, or "" for none. A time is limited to what a node can read.
+func formatInstant(instant Instant) string {
+	if instant == nil || instant == Timestamp(0) || instant.UTC().IsZero() {
+		return ""
+	}
+	if timestamp, ok := instant.(Timestamp); ok {
+		return strconv.FormatInt(int64(timestamp), 10)
+	}
+	switch t := instant.UTC(); {
+	case t.Year() < 1970:
+		return "1970-01-01T00:00:00Z"
+	case t.Year() >= 9999:
+		return "9999-01-01T00:00:00Z"
+	default:
+		return t.Format(time.RFC3339Nano)
+	}
+}
+
+type uint128 struct{ high, low uint64 }
+
+func parseUint128(text []byte) (uint128, error) {
+	var number uint128
+	isValid := len(text) > 0
+	for _, character := range text {
+		digit := uint64(character - '0')
+		overflow, high := bits.Mul64(number.high, 10)
+		spill, low := bits.Mul64(number.low, 10)
+		low, carry := bits.Add64(low, digit, 0)
+		high, carry = bits.Add64(high, spill, carry)
+		isValid = isValid && digit <= 9 && overflow == 0 && carry == 0
+		number = uint128{high, low}
+	}
+	if !isValid {
+		return uint128{}, fmt.Errorf("jangbu: %.50q is no decimal number from 0 to 2^128 - 1", text)
+	}
+	return number, nil
+}
+
+func (n uint128) String() string {
+	if n.high == 0 {
+		return strconv.FormatUint(n.low, 10)
+	}
+	const divisor = 1e19 // the greatest power of ten in 64 bits
+	low, lastDigits := bits.Div64(n.high%divisor, n.low, divisor)
+	return fmt.Sprintf("%s%019d", uint128{n.high / divisor, low}.String(), lastDigits)
+}
+
+func (n uint128) bytes() (bigEndian [16]byte) {
+	binary.BigEndian.PutUint64(bigEndian[:8], n.high)
+	binary.BigEndian.PutUint64(bigEndian[8:], n.low)
+	return bigEndian
+}
+
+func (n uint128) bigInt() *big.Int {
+	bigEndian := n.bytes()
+	return new(big.Int).SetBytes(bigEndian[:])
+}

@@ -1,0 +1,55 @@
+// The bearer token of requests: none, a fixed token, or the token in a file that another program rotates.
+
+import { readTextFile } from "#platform";
+
+import { InvalidRequest } from "./errors.js";
+
+// How long a token is used before its file is read again.
+const RELOAD_INTERVAL_MS = 1_000;
+const TOKEN = /^[!-~]+$/;
+
+export class TokenSource {
+  /** The setting that errors name. */
+  setting;
+  #token;
+  #file;
+  #readAt = performance.now();
+
+  /** `text` is the value of the setting `setting`, and `file` that of the same setting with `File`. */
+  constructor(setting, text, file) {
+    this.setting = file ? `${setting}File` : setting;
+    this.#file = file;
+    this.#token = text?.trim();
+    if (this.#token && !TOKEN.test(this.#token)) throw new InvalidRequest(setting, "has characters that no token has");
+    if (this.#token && file) throw new InvalidRequest(this.setting, `can't be used together with ${setting}`);
+    if (file) this.#token = this.#read();
+  }
+
+  /** Returns the token to send now, if there is one. */
+  current() {
+    const isDue = this.#file && performance.now() - this.#readAt >= RELOAD_INTERVAL_MS;
+    return isDue ? this.reload() : this.#token;
+  }
+
+  /** Reads the file at once, if there is one, and returns the token. */
+  reload() {
+    this.#readAt = performance.now();
+    try {
+      if (this.#file) this.#token = this.#read();
+    } catch {
+      // An unusable file keeps the last token.
+    }
+    return this.#token;
+  }
+
+  #read() {
+    let token;
+    try {
+      token = readTextFile(this.#file).trim();
+    } catch (error) {
+      throw new InvalidRequest(this.setting, `can't be read: ${error.message}`);
+    }
+    if (!TOKEN.test(token)) throw new InvalidRequest(this.setting, `${this.#file} has no token`);
+    return token;
+  }
+}

@@ -1,0 +1,245 @@
+//! Authenticates callers by the JSON Web Tokens (JWTs) of OpenID Connect providers.
+//!
+//! ```text
+//! token ─► cache ─ miss ─► the connection's limit ─► signature and claims ─► rules ─► Grant
+//! ```
+//!
+//! Invariants
+//! * The node fetches nothing. It reads each provider's keys from a file.
+//! * A token stops working when it expires or its key leaves the file, even if it is cached or has opened a stream.
+//! * Invalid tokens use up only the limit of their own connection, and never enter the cache.
+//! * The cache holds the hashes of tokens, and no error or log record repeats a token.
+//!
+//! Not here: the format and the signature (`proto/jwt`), the reasons (`docs/internals/decisions/0044-oidc.md`).
+
+pub mod config;
+mod key_file;
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, RwLock},
+    time::Duration,
+};
+
+use jangbu_jwt::{Expected, Invalid, Key, Unverified};
+use jangbu_proto::{
+    identity::{Grant, Roles},
+    reason,
+};
+use jangbu_raft_store::panics::poisoned;
+use jangbu_transport::ConnectionInfo;
+use sha2::{Digest as _, Sha256};
+use tokio::time::{Instant, sleep};
+
+use self::{config::ProviderConfig, key_file::KeyFile};
+use crate::{error::CallError, metrics::Metrics};
+
+/// How often the files of keys are read.
+const REFRESH_EVERY: Duration = Duration::from_secs(1);
+
+/// The most tokens in the cache. An evicted token costs one more signature check.
+const CACHED_TOKENS_MAX: usize = 10_000;
+
+/// A connection may send one refused token in this time, after a burst of [`REFUSALS_BURST`].
+const REFUSAL_COST: Duration = Duration::from_millis(250);
+const REFUSALS_BURST: u32 = 8;
+
+/// How long a provider's new key may take to reach the file. A younger token with an unknown key is worth a retry.
+const KEY_ARRIVAL_S: u64 = 300;
+
+type TokenHash = [u8; 32];
+
+/// The configured providers, and a cache of their verified tokens.
+pub struct Oidc {
+    providers: Vec<Provider>,
+    cache: RwLock<BTreeMap<TokenHash, Arc<VerifiedJwt>>>,
+    metrics: Arc<Metrics>,
+}
+
+impl Oidc {
+    /// Reads the providers' keys. A file that can't be used causes a warning, because other callers don't need it.
+    pub fn open(configs: &[ProviderConfig], metrics: Arc<Metrics>) -> Self {
+        let oidc = Self { providers: configs.iter().map(Provider::new).collect(), cache: RwLock::default(), metrics };
+        oidc.refresh();
+        oidc
+    }
+
+    /// Follows the changes of the files of keys, and never returns.
+    pub async fn watch(self: Arc<Self>) {
+        loop {
+            sleep(REFRESH_EVERY).await;
+            self.refresh();
+        }
+    }
+
+    fn refresh(&self) {
+        for provider in &self.providers {
+            provider.key_file.refresh();
+        }
+        let unusable_count = self.providers.iter().filter(|provider| provider.key_file.has_fault()).count();
+        self.metrics.oidc_key_files_unusable.set(unusable_count as i64);
+    }
+
+    /// Returns what a token proves at the time `now_s`, in seconds since the Unix epoch.
+    pub fn authenticate(
+        &self,
+        client: &ConnectionInfo,
+        token: &str,
+        now_s: u64,
+    ) -> Result<Arc<VerifiedJwt>, CallError> {
+        let hash: TokenHash = Sha256::digest(token).into();
+        let cached = self.cache.read().unwrap_or_else(poisoned).get(&hash).cloned();
+        if let Some(jwt) = cached {
+            jwt.verify_again(now_s)?;
+            return Ok(jwt);
+        }
+        let jwt = Arc::new(self.verify_within_limit(client, token, now_s)?);
+        self.remember(hash, jwt.clone());
+        Ok(jwt)
+    }
+
+    /// Verifies a token, unless its connection has sent too many that were refused. A limit for the whole node, or for
+    /// an address, would let forged tokens keep out the new tokens of other callers.
+    fn verify_within_limit(&self, client: &ConnectionInfo, token: &str, now_s: u64) -> Result<VerifiedJwt, CallError> {
+        let now = Instant::now();
+        let mut refusals = client.refused_tokens();
+        if let Err(retry_after) = refusals.check(now, REFUSAL_COST * (REFUSALS_BURST - 1)) {
+            self.metrics.oidc_checked(CheckOutcome::Limited);
+            let what = "this connection has sent too many tokens that were refused";
+            return Err(CallError::Overloaded { what, retry_after });
+        }
+
+        let verified = self.verify(token, now_s);
+        let outcome = match &verified {
+            Ok(jwt) if jwt.grant.roles == Roles::NONE => CheckOutcome::NoRule,
+            Ok(_) => CheckOutcome::Accepted,
+            Err(CallError::Unavailable { .. }) => CheckOutcome::KeyMissing,
+            Err(_) => CheckOutcome::Invalid,
+        };
+        if matches!(outcome, CheckOutcome::NoRule | CheckOutcome::Invalid) {
+            refusals.charge(now, REFUSAL_COST);
+        }
+        self.metrics.oidc_checked(outcome);
+        verified
+    }
+
+    fn verify(&self, token: &str, now_s: u64) -> Result<VerifiedJwt, CallError> {
+        let claimed = Unverified::parse(token).map_err(refusal)?;
+        let mut of_issuer =
+            self.providers.iter().filter(|provider| claimed.is_from(&provider.config.issuer)).peekable();
+        if of_issuer.peek().is_none() {
+            return Err(refusal(Invalid::Issuer));
+        }
+        match of_issuer.find(|provider| claimed.is_for(&provider.config.audience)) {
+            Some(provider) => provider.verify(token, &claimed, now_s),
+            None => Err(refusal(Invalid::Audience)),
+        }
+    }
+
+    /// Adds a token to the cache. A full cache evicts the token with the next hash, which is as good as a random one.
+    fn remember(&self, hash: TokenHash, jwt: Arc<VerifiedJwt>) {
+        let mut cache = self.cache.write().unwrap_or_else(poisoned);
+        if cache.len() >= CACHED_TOKENS_MAX {
+            let next = cache.range(hash..).next().or(cache.first_key_value());
+            let evicted = *next.expect("the cache is full").0;
+            cache.remove(&evicted);
+        }
+        cache.insert(hash, jwt);
+    }
+}
+
+/// What became of a token that wasn't in the cache.
+#[derive(Debug, Clone, Copy)]
+pub enum CheckOutcome {
+    Accepted,
+    /// The token is valid, but no rule matches it.
+    NoRule,
+    Invalid,
+    /// The node lacks the token's key, which may still arrive.
+    KeyMissing,
+    /// The token wasn't checked, because of its connection's limit.
+    Limited,
+}
+
+impl CheckOutcome {
+    pub const ALL: [Self; 5] = [Self::Accepted, Self::NoRule, Self::Invalid, Self::KeyMissing, Self::Limited];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::NoRule => "no_rule",
+            Self::Invalid => "invalid",
+            Self::KeyMissing => "key_missing",
+            Self::Limited => "limited",
+        }
+    }
+}
+
+struct Provider {
+    config: ProviderConfig,
+    key_file: Arc<KeyFile>,
+}
+
+impl Provider {
+    fn new(config: &ProviderConfig) -> Self {
+        Self { config: config.clone(), key_file: Arc::new(KeyFile::new(config.keys_file.clone())) }
+    }
+
+    fn verify(&self, token: &str, claimed: &Unverified, now_s: u64) -> Result<VerifiedJwt, CallError> {
+        let ProviderConfig { name, issuer, audience, lifetime_s_max, .. } = &self.config;
+        let keys = self.key_file.keys();
+        let is_young = claimed.issued_at_s().is_some_and(|at_s| at_s.abs_diff(now_s) < KEY_ARRIVAL_S);
+        let verified = match keys.verify(token, &Expected { issuer: Some(issuer), audience, now_s }) {
+            Ok(verified) => verified,
+            // A client tries again and elsewhere after "unavailable", but gives up after "unauthenticated".
+            Err(Invalid::UnknownKey) if keys.is_empty() || is_young => {
+                let message = format!("the token's key isn't in this node's keys_file of the provider `{name}` yet");
+                return Err(CallError::unavailable(reason::NOT_READY, message));
+            }
+            Err(invalid) => return Err(refusal(invalid)),
+        };
+
+        let lifetime_s = verified.expires_at_s.saturating_sub(verified.issued_at_s.unwrap_or(now_s));
+        if lifetime_s > *lifetime_s_max {
+            let message = format!("the token is valid for {lifetime_s} s, and oidc.lifetime_s_max is {lifetime_s_max}");
+            return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
+        }
+        let grant = Arc::new(rules::grant_of(&self.config, &verified).map_err(refusal)?);
+        Ok(VerifiedJwt {
+            grant,
+            expires_at_s: verified.expires_at_s,
+            key: verified.key,
+            key_file: self.key_file.clone(),
+        })
+    }
+}
+
+/// The grant of a token that was valid, and what can end its validity.
+pub struct VerifiedJwt {
+    pub grant: Arc<Grant>,
+    expires_at_s: u64,
+    key: Arc<Key>,
+    key_file: Arc<KeyFile>,
+}
+
+impl VerifiedJwt {
+    /// Checks that the token hasn't expired, and that the provider still has the key that signed it.
+    pub fn verify_again(&self, now_s: u64) -> Result<(), CallError> {
+        if self.expires_at_s <= now_s {
+            return Err(refusal(Invalid::Expired));
+        }
+        if !self.key_file.keys().contains(&self.key) {
+            let message = "the provider has withdrawn the key that signed the token; get a new token";
+            return Err(CallError::unauthenticated(reason::IDENTITY_REVOKED, message));
+        }
+        Ok(())
+    }
+}
+
+fn refusal(invalid: Invalid) -> CallError {
+    let reason = if invalid == Invalid::Expired { reason::IDENTITY_EXPIRED } else { reason::NO_IDENTITY };
+    CallError::unauthenticated(reason, invalid.to_string())
+}

@@ -1,0 +1,83 @@
+//! A provider's keys, read from a file that another program keeps current.
+//!
+//! Invariants
+//! * A missing or damaged file leaves the last keys in use. A well-formed set replaces them, even an empty set.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _},
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, RwLock},
+};
+
+use jangbu_jwt::{KeySet, KeySetError};
+use jangbu_raft_store::panics::poisoned;
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+pub(super) struct KeyFile {
+    path: PathBuf,
+    keys: RwLock<Arc<KeySet>>,
+    /// Why the file couldn't be used when it was last read. A fault is logged once.
+    fault: Mutex<Option<String>>,
+}
+
+impl KeyFile {
+    /// Creates an empty set of keys, which [`Self::refresh`] fills.
+    pub(super) fn new(path: PathBuf) -> Self {
+        Self { path, keys: RwLock::default(), fault: Mutex::default() }
+    }
+
+    pub(super) fn keys(&self) -> Arc<KeySet> {
+        self.keys.read().unwrap_or_else(poisoned).clone()
+    }
+
+    pub(super) fn has_fault(&self) -> bool {
+        self.fault.lock().unwrap_or_else(poisoned).is_some()
+    }
+
+    pub(super) fn refresh(&self) {
+        let fault = self.load().err();
+        let mut logged = self.fault.lock().unwrap_or_else(poisoned);
+        if fault.is_some() && fault != *logged {
+            let file = self.path.display();
+            let in_use_count = self.keys().len();
+            tracing::warn!(%file, fault, in_use_count, "oidc.keys_file can't be used; `jangbu oidc keys` writes it");
+        }
+        *logged = fault;
+    }
+
+    fn load(&self) -> Result<(), String> {
+        let json = read(&self.path).map_err(|error| error.to_string())?;
+        match KeySet::parse(&json) {
+            Ok(keys) => {
+                self.replace(keys);
+                Ok(())
+            }
+            Err(error @ KeySetError::NoUsableKey) => {
+                self.replace(KeySet::default());
+                Err(error.to_string())
+            }
+            Err(error @ KeySetError::Malformed(_)) => Err(error.to_string()),
+        }
+    }
+
+    fn replace(&self, keys: KeySet) {
+        if *self.keys() != keys {
+            let count = keys.len();
+            *self.keys.write().unwrap_or_else(poisoned) = Arc::new(keys);
+            tracing::info!(file = %self.path.display(), count, "new keys of an OIDC provider are in use");
+        }
+    }
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    // Opening a pipe would block.
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(io::Error::other(format!("it isn't a regular file of at most {FILE_BYTES_MAX} bytes")));
+    }
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}

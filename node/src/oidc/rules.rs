@@ -1,0 +1,70 @@
+//! Turns a verified token into a grant, by its provider's rules.
+//!
+//! A grant gives each of its roles on each of its ledgers. So the matching rules are united only if their union has
+//! that shape. Otherwise the first matching rule applies alone.
+//!
+//! Invariants
+//! * A grant never has a role on a ledger unless a single matching rule gives that role on that ledger.
+//! * A caller's name is printable ASCII, so that it fits a header, a log line and the audit trail. Two subjects never
+//!   have the same name.
+
+use std::collections::BTreeSet;
+
+use jangbu_jwt::{Invalid, Verified};
+use jangbu_proto::identity::{Grant, LEDGERS_MAX, Ledgers, Role, Roles};
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use serde_json::Value;
+
+use super::config::{Grantee, ProviderConfig, Rule};
+
+/// The longest subject that OpenID Connect allows.
+const SUBJECT_BYTES_MAX: usize = 255;
+
+/// The characters of a subject that are percent-encoded in a name, besides all that aren't ASCII.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
+
+/// Returns the grant of a token, which is empty if no rule matches.
+pub(super) fn grant_of(provider: &ProviderConfig, token: &Verified) -> Result<Grant, Invalid> {
+    if token.subject.len() > SUBJECT_BYTES_MAX {
+        return Err(Invalid::Claim("sub"));
+    }
+    let name = format!("oidc:{}:{}", provider.name, utf8_percent_encode(&token.subject, ESCAPED));
+    let groups = &token.claims[&provider.groups_claim];
+    let matching: Vec<&Rule> = provider.rules.iter().filter(|rule| matches(rule, &token.subject, groups)).collect();
+    let Some(first) = matching.first() else {
+        return Ok(Grant { name, roles: Roles::NONE, ledgers: Ledgers::Only(Vec::new()) });
+    };
+    let (roles, ledgers) = exact_union(&matching).unwrap_or_else(|| (first.roles, first.ledgers.clone()));
+    Ok(Grant { name, roles, ledgers })
+}
+
+/// Returns whether a rule names the subject or one of its groups. Some providers write a single group without a list.
+fn matches(rule: &Rule, subject: &str, groups: &Value) -> bool {
+    match (&rule.grantee, groups) {
+        (Grantee::Subject(named), _) => named == subject,
+        (Grantee::Group(named), Value::Array(groups)) => groups.iter().any(|group| group == named),
+        (Grantee::Group(named), group) => group == named,
+    }
+}
+
+/// Returns all roles and ledgers of the rules, if the rules give each of these roles on each of these ledgers.
+fn exact_union(rules: &[&Rule]) -> Option<(Roles, Ledgers)> {
+    let roles: Roles = rules.iter().flat_map(|rule| rule.roles.iter()).collect();
+    let ledgers = ledgers_of(rules.iter().copied());
+    let ledgers_of_role =
+        |role: Role| ledgers_of(rules.iter().copied().filter(|rule| rule.roles.has_any_of(Roles::of([role]))));
+    let is_exact = roles.iter().all(|role| ledgers_of_role(role) == ledgers);
+    let is_too_long = matches!(&ledgers, Ledgers::Only(numbers) if numbers.len() > LEDGERS_MAX);
+    (is_exact && !is_too_long).then_some((roles, ledgers))
+}
+
+fn ledgers_of<'a>(rules: impl Iterator<Item = &'a Rule>) -> Ledgers {
+    let mut united = BTreeSet::<u32>::new();
+    for rule in rules {
+        match &rule.ledgers {
+            Ledgers::All => return Ledgers::All,
+            Ledgers::Only(numbers) => united.extend(numbers),
+        }
+    }
+    Ledgers::Only(united.into_iter().collect())
+}

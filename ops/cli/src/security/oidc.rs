@@ -1,0 +1,159 @@
+//! `jangbu oidc`: copies the public keys of an OpenID Connect provider to the file that a node watches.
+//!
+//! Invariants
+//! * The file is replaced atomically, and only by a well-formed key set. An empty set withdraws all keys.
+//! * The provider's bearer token goes only to origins that the command line names.
+//!
+//! Not here: how tokens are verified (`proto/jwt`).
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use jangbu_jwt::{KeySet, KeySetError};
+use jangbu_shared::{
+    atomic_file,
+    failure::{During as _, Failure},
+    interruption,
+    output::{self, Output},
+    text,
+};
+use serde::Serialize;
+
+use crate::common::{
+    connection::Global,
+    provider::{Provider, Url},
+};
+
+/// The longest pause after a failure. It is short, because a new node accepts no token until it has the keys.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The keys are public, and the node may run as another user.
+const FILE_MODE: u32 = 0o644;
+
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Copy a provider's public keys to the file from which a node reads them.
+    #[command(after_help = "Examples:
+  jangbu oidc keys https://login.example.com --file corp.json
+  # as a service beside each node
+  jangbu oidc keys https://login.example.com --file /var/lib/jangbu-oidc/corp.json --follow
+
+If the provider fails, the file stays as it is. A key set without a usable key is written,
+so that withdrawn keys stop working, and is reported as a failure. See docs/operating/oidc.md.")]
+    Keys(KeysArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct KeysArgs {
+    /// The provider's URL, exactly as in the claim `iss` of its tokens.
+    pub issuer: Url,
+    /// The file to write, which is `keys_file` in the node's configuration.
+    #[arg(long, value_name = "FILE")]
+    pub file: PathBuf,
+    /// Keep the file current until a signal arrives. Failures are reported and retried.
+    #[arg(long)]
+    pub follow: bool,
+    /// The pause between two fetches.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration, requires = "follow")]
+    pub every: Duration,
+    /// The URL of the keys. Default: the URL that the provider's discovery document names.
+    #[arg(long, value_name = "URL")]
+    pub jwks_url: Option<Url>,
+    /// The certificate authority that signed the provider's certificate (PEM). Default: those of the system.
+    #[arg(long, value_name = "FILE")]
+    pub provider_ca: Option<PathBuf>,
+    /// A file with a bearer token for the provider, which Kubernetes' API server requires. The token is sent only
+    /// to the issuer's origin and to `--jwks-url`.
+    #[arg(long, value_name = "FILE")]
+    pub provider_token_file: Option<PathBuf>,
+}
+
+#[derive(Serialize)]
+struct Refreshed {
+    file: PathBuf,
+    changed: bool,
+    usable_key_count: usize,
+}
+
+impl Refreshed {
+    fn require_usable_key(self) -> Result<Self, Failure> {
+        if self.usable_key_count > 0 {
+            return Ok(self);
+        }
+        let fault = KeySetError::NoUsableKey;
+        Err(Failure::general(format!("{}, but {fault}, so nodes accept none of the provider's tokens", self.text())))
+    }
+
+    fn text(&self) -> String {
+        let state = if self.changed { "now has" } else { "already has" };
+        format!("{} {state} the provider's keys", self.file.display())
+    }
+}
+
+impl Command {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let Command::Keys(args) = self;
+        if args.every.is_zero() {
+            return Err(Failure::usage("--every must be more than 0"));
+        }
+        let provider = Provider::new(args.issuer.clone(), args.provider_ca.as_deref(), global.timeout)?
+            .with_token_file(args.provider_token_file.clone());
+        if args.follow {
+            return interruption::until_signal(args.keep_current(&provider, global.output)).await;
+        }
+        let refreshed = args.refresh(&provider).await?.require_usable_key()?;
+        output::show(global.output, &refreshed, Refreshed::text)
+    }
+}
+
+impl KeysArgs {
+    /// Refreshes the file for ever. Reports each change, each failure, and the first success after a failure.
+    async fn keep_current(&self, provider: &Provider, format: Output) -> Result<(), Failure> {
+        let mut was_current = false;
+        loop {
+            let result = match self.refresh(provider).await {
+                Ok(refreshed) => refreshed.require_usable_key(),
+                Err(failure) => Err(Failure::general(format!("{failure}; {} stays as it is", self.file.display()))),
+            };
+            match &result {
+                Ok(refreshed) if was_current && !refreshed.changed => {}
+                Ok(refreshed) if format == Output::Json => output::json_line(refreshed)?,
+                Ok(refreshed) => output::line(&refreshed.text())?,
+                Err(failure) => output::note(format!("warning: {failure}")),
+            }
+            was_current = result.is_ok();
+            let pause = if was_current { self.every } else { self.every.min(RETRY_PAUSE) };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Fetches the keys, and writes them unless the file has them already.
+    async fn refresh(&self, provider: &Provider) -> Result<Refreshed, Failure> {
+        let url = self.keys_url(provider).await?;
+        let keys = provider.get(&url).await?;
+        let usable_key_count = match KeySet::parse(&keys) {
+            Ok(usable) => usable.len(),
+            Err(KeySetError::NoUsableKey) => 0,
+            Err(error @ KeySetError::Malformed(_)) => return Err(Failure::general(format!("{url}: {error}"))),
+        };
+
+        let is_current = atomic_file::read(&self.file).is_ok_and(|known| known == keys);
+        if !is_current {
+            atomic_file::replace(&self.file, &keys, FILE_MODE).during(|| self.file.display().to_string())?;
+        }
+        Ok(Refreshed { file: self.file.clone(), changed: !is_current, usable_key_count })
+    }
+
+    async fn keys_url(&self, provider: &Provider) -> Result<Url, Failure> {
+        if let Some(url) = &self.jwks_url {
+            return Ok(url.clone());
+        }
+        let url = provider.discover().await?.jwks_uri;
+        if self.provider_token_file.is_some() && !url.has_origin_of(&self.issuer) {
+            return Err(Failure::usage(format!(
+                "{url} is outside the issuer's origin, so it gets --provider-token-file only if --jwks-url names it"
+            )));
+        }
+        Ok(url)
+    }
+}

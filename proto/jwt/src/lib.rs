@@ -1,0 +1,200 @@
+//! Verifies JSON Web Tokens (RFC 7519) with the public keys of their issuer.
+//!
+//! The crate `jsonwebtoken` parses a token and checks its issuer and audience. `ring` checks the signature.
+//!
+//! Invariants
+//! * The key decides the algorithm, which is RS256 or ES256. Keys that a token brings or points to (`jwk`, `jku`,
+//!   `x5c`, `x5u`) are never used.
+//! * A token costs at most one signature check.
+//! * An error repeats nothing of the token.
+//! * Nothing here reads a clock, a file or the network.
+//!
+//! Not here: what a token grants (`node/src/oidc.rs`).
+
+mod crypto;
+mod keys;
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use jsonwebtoken::{Validation, errors::ErrorKind};
+pub use keys::{Key, KeySet, KeySetError};
+use serde::Deserialize;
+use serde_json::Value;
+
+pub const TOKEN_BYTES_MAX: usize = 8 << 10;
+
+/// How far the issuer's clock may be ahead of the verifier's.
+pub const CLOCK_SKEW_S: u64 = 60;
+
+/// The reason why a token is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Invalid {
+    #[error("the token is too long: the limit is {TOKEN_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("the token isn't a JSON Web Token that is signed with RS256 or ES256")]
+    Malformed,
+    #[error("the token requires an extension (`crit`), and none is supported")]
+    CriticalExtension,
+    #[error("the token's key (`kid`) isn't among the issuer's known keys")]
+    UnknownKey,
+    #[error("the token must name its key (`kid`), because the issuer has several")]
+    KeyIdMissing,
+    #[error("the token's type (`typ`) is neither JWT nor at+jwt")]
+    Type,
+    #[error("the token reports an event (`events`), such as a logout, and gives no access")]
+    SecurityEvent,
+    #[error("the token is bound to its sender (`cnf`), and only bearer tokens are supported")]
+    SenderConstrained,
+    #[error("the token's signature is wrong")]
+    Signature,
+    #[error("the token is from another issuer (`iss`)")]
+    Issuer,
+    #[error("the token is for another audience (`aud`)")]
+    Audience,
+    #[error("the token's claim `{0}` is missing or malformed")]
+    Claim(&'static str),
+    #[error("the token has expired")]
+    Expired,
+    #[error("the token isn't valid yet")]
+    NotYetValid,
+}
+
+/// What a token must satisfy besides its signature.
+#[derive(Debug, Clone, Copy)]
+pub struct Expected<'a> {
+    /// The exact value of `iss`. With `None`, the keys alone identify the issuer.
+    pub issuer: Option<&'a str>,
+    /// The value that `aud` must be or contain.
+    pub audience: &'a str,
+    /// The time at which the token must be valid, in seconds since the Unix epoch.
+    pub now_s: u64,
+}
+
+/// The contents of a valid token. Its times are in seconds since the Unix epoch.
+#[derive(Debug)]
+pub struct Verified {
+    pub subject: String,
+    pub issued_at_s: Option<u64>,
+    pub expires_at_s: u64,
+    /// All claims of the token, as a JSON object.
+    pub claims: Value,
+    /// The key that has signed the token.
+    pub key: Arc<Key>,
+}
+
+/// What a token says of its origin. Anyone can forge this, so it serves only to choose keys and refusals.
+#[derive(Deserialize)]
+pub struct Unverified {
+    iss: Option<String>,
+    #[serde(default)]
+    aud: Value,
+    iat: Option<f64>,
+}
+
+impl Unverified {
+    pub fn parse(token: &str) -> Result<Self, Invalid> {
+        check_length(token)?;
+        jsonwebtoken::dangerous::insecure_decode_claims(token).map_err(|_| Invalid::Malformed)
+    }
+
+    pub fn is_from(&self, issuer: &str) -> bool {
+        self.iss.as_deref() == Some(issuer)
+    }
+
+    pub fn is_for(&self, audience: &str) -> bool {
+        match &self.aud {
+            Value::Array(several) => several.iter().any(|named| named == audience),
+            single => single == audience,
+        }
+    }
+
+    pub fn issued_at_s(&self) -> Option<u64> {
+        self.iat.map(|seconds| seconds as u64)
+    }
+}
+
+impl KeySet {
+    /// Checks a token's signature, issuer, audience and period of validity. A token needs a subject and an expiry.
+    pub fn verify(&self, token: &str, expected: &Expected<'_>) -> Result<Verified, Invalid> {
+        check_length(token)?;
+        let header = jsonwebtoken::decode_header(token).map_err(|_| Invalid::Malformed)?;
+        if header.crit.is_some() {
+            return Err(Invalid::CriticalExtension);
+        }
+        let key = self.key_for(&header)?;
+        let claims = signed_claims(token, key, expected)?;
+        check_purpose(header.typ.as_deref(), &claims)?;
+
+        let subject = match claims["sub"].as_str() {
+            None | Some("") => return Err(Invalid::Claim("sub")),
+            Some(subject) => subject.to_owned(),
+        };
+        let expires_at_s = time_claim(&claims, "exp")?.ok_or(Invalid::Claim("exp"))?;
+        if expires_at_s <= expected.now_s {
+            return Err(Invalid::Expired);
+        }
+        let issued_at_s = time_claim(&claims, "iat")?;
+        let not_before_s = time_claim(&claims, "nbf")?;
+        let valid_from_s = issued_at_s.max(not_before_s).unwrap_or(0);
+        if valid_from_s > expected.now_s + CLOCK_SKEW_S {
+            return Err(Invalid::NotYetValid);
+        }
+        Ok(Verified { subject, issued_at_s, expires_at_s, claims, key: key.clone() })
+    }
+}
+
+fn check_length(token: &str) -> Result<(), Invalid> {
+    if token.len() > TOKEN_BYTES_MAX { Err(Invalid::TooLong) } else { Ok(()) }
+}
+
+/// Refuses what an issuer signs with the same keys, but not for use as a bearer token (RFC 8725, section 3.12).
+fn check_purpose(media_type: Option<&str>, claims: &Value) -> Result<(), Invalid> {
+    let media_type = media_type.unwrap_or("jwt").to_ascii_lowercase();
+    let subtype = media_type.strip_prefix("application/").unwrap_or(&media_type);
+    if !matches!(subtype, "jwt" | "at+jwt") {
+        return Err(Invalid::Type);
+    }
+    if claims.get("events").is_some() {
+        return Err(Invalid::SecurityEvent);
+    }
+    if claims.get("cnf").is_some() {
+        return Err(Invalid::SenderConstrained);
+    }
+    Ok(())
+}
+
+/// Returns the claims of a token whose signature, issuer and audience are right.
+fn signed_claims(token: &str, key: &Key, expected: &Expected<'_>) -> Result<Value, Invalid> {
+    let mut validation = Validation::new(key.algorithm);
+    // The library would compare times with the system's clock, and a node has a time of its own.
+    validation.validate_exp = false;
+    validation.set_required_spec_claims(&["aud"]);
+    validation.set_audience(&[expected.audience]);
+    if let Some(issuer) = expected.issuer {
+        validation.set_required_spec_claims(&["aud", "iss"]);
+        validation.set_issuer(&[issuer]);
+    }
+
+    crypto::install();
+    let decoded = jsonwebtoken::decode(token, &key.decoding, &validation).map_err(|error| match error.kind() {
+        ErrorKind::InvalidSignature => Invalid::Signature,
+        ErrorKind::InvalidIssuer => Invalid::Issuer,
+        ErrorKind::InvalidAudience => Invalid::Audience,
+        ErrorKind::MissingRequiredClaim(name) if name == "iss" => Invalid::Claim("iss"),
+        ErrorKind::MissingRequiredClaim(name) if name == "aud" => Invalid::Claim("aud"),
+        _ => Invalid::Malformed,
+    })?;
+    Ok(decoded.claims)
+}
+
+/// Returns a claim that is a time, rounded down to seconds, or `None` if the token lacks the claim.
+fn time_claim(claims: &Value, name: &'static str) -> Result<Option<u64>, Invalid> {
+    let Some(value) = claims.get(name) else { return Ok(None) };
+    match value.as_f64() {
+        Some(seconds) if seconds >= 0.0 => Ok(Some(seconds as u64)),
+        _ => Err(Invalid::Claim(name)),
+    }
+}
