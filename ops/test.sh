@@ -5,6 +5,7 @@
 #                          and ten simulated seeds. No root, no browser; 2 minutes
 #   ops/test.sh SUITE…     slower suites:
 #       lint       clippy, ruff, mypy, shellcheck, rustdoc and its examples, dependencies, alert rules, the Helm chart
+#       docs       the site and its links, the tutorial, the README's shell example, and the programs' help
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript, Java and Go, the recipes, and the OpenAPI document
 #       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
@@ -53,6 +54,12 @@ suite_lint() {
     stage "examples in the documentation" cargo test --release --locked --workspace --doc --no-fail-fast
     stage "alert rules" check_alerts
     stage "Helm chart" ops/deploy/tests/run.sh
+}
+
+suite_docs() {
+    stage "the site and its links" docs/build.sh
+    build_for "all programs" --bins
+    stage "tutorial, README and help" tests/docs/run.sh
 }
 
 suite_cluster() {
@@ -113,7 +120,7 @@ suite_kubernetes() {
 
 suite_all() {
     local suite
-    for suite in default lint cluster clients events migration console sim; do "suite_$suite"; done
+    for suite in default lint docs cluster clients events migration console sim; do "suite_$suite"; done
 }
 
 suite_nightly() {

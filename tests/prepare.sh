@@ -30,17 +30,22 @@ use_venv() {
     PATH=$venv/bin:$PATH
 }
 
-# Puts a fixed version of Helm first on the PATH. Without micromamba, the installed Helm is used.
-use_helm() {
-    local version=4.2.0
-    local prefix=$cache/helm-$version
-    if [ ! -x "$prefix/bin/helm" ] && command -v micromamba >/dev/null; then
-        say "installing Helm"
-        micromamba create -q -y -p "$prefix" -c conda-forge "kubernetes-helm=$version"
+# Puts a fixed version of a program first on the PATH. Without micromamba, the installed program is used.
+use_conda_program() {
+    local program=$1 package=$2 version=$3
+    local prefix=$cache/$program-$version
+    if [ ! -x "$prefix/bin/$program" ] && command -v micromamba >/dev/null; then
+        say "installing $program"
+        micromamba create -q -y -p "$prefix" -c conda-forge "$package=$version"
     fi
     PATH=$prefix/bin:$PATH
-    command -v helm >/dev/null || fail "there is no helm" "install Helm or micromamba, and run this again"
+    command -v "$program" >/dev/null ||
+        fail "there is no $program" "install $program $version or micromamba, and run this again"
 }
+
+# The workflows in .github name the same versions.
+use_helm() { use_conda_program helm kubernetes-helm 4.2.0; }
+use_mdbook() { use_conda_program mdbook mdbook 0.5.2; }
 
 # Runs the Python tests of the current directory: all, or with `-k WORD` those that have the word in their name.
 python_suite() {

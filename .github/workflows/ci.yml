@@ -47,7 +47,7 @@ jobs:
         suite: >-
           ${{ fromJSON(github.event_name == 'schedule'
             && '["nightly"]'
-            || '["default", "lint", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim"]') }}
+            || '["default", "lint", "docs", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim"]') }}
     container:
       image: rust:1.95.0-bookworm
       # The end-to-end tests create network namespaces and mount file systems.
@@ -67,6 +67,14 @@ jobs:
         with:
           go-version: "1.26.3"
           cache: false
+      - if: matrix.suite == 'lint'
+        uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      - if: matrix.suite == 'docs'
+        uses: taiki-e/install-action@v2
+        with:
+          tool: mdbook@0.5.2
       # Only nextest retries single tests.
       - uses: taiki-e/install-action@v2
         with:

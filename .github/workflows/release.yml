@@ -25,6 +25,14 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - name: The tag has the version of Cargo.toml
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      # The image has no micromamba to install these.
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      - uses: actions/setup-go@v5
+        with:
+          go-version: "1.26.3"
+          cache: false
       - run: ops/release/build.sh dist
       - run: ops/release/check.sh dist
       - uses: actions/upload-artifact@v4

@@ -13,14 +13,15 @@ if [ $# -eq 3 ] && [ "$1" = --binaries ]; then binaries=$(realpath -e "$2"); shi
 [[ $# -eq 1 && $1 != -* ]] || usage 2 >&2
 out=$(realpath -m "$1")
 cd "$(dirname "$(realpath "$0")")/../.."
-# shellcheck source=ops/prepare.sh
-. ops/prepare.sh
+# shellcheck source=tests/prepare.sh
+. tests/prepare.sh
 umask 022
 mkdir -p "$out"
 [ -z "$(ls -A "$out")" ] || fail "$out isn't empty" "name a new directory"
 prepare_build
 need git help2man dpkg-shlibdeps:dpkg-dev python3 npm javac:default-jdk-headless
 python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv
+use_helm
 
 programs=(jangbu jangbud jangbu-{publish,tlog,fraud,vouchers,controller})
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
@@ -103,10 +104,11 @@ END
 
 write_libraries() {
     local copy=$work/clients
-    copy_sources "$work" clients/{python,typescript,java}
+    copy_sources "$work" clients/{python,typescript,java,go}
     install -D -m 644 -t "$work/jar/META-INF" LICENSE
     cp LICENSE "$copy/python/"
     cp LICENSE "$copy/typescript/"
+    cp LICENSE "$copy/go/"
 
     python3 -m venv "$work/venv"
     "$work/venv/bin/pip" install --quiet --disable-pip-version-check --constraint clients/requirements.txt setuptools
@@ -117,6 +119,17 @@ write_libraries() {
     find "$copy/java/src/main" -name '*.java' -exec javac -encoding UTF-8 --release 17 -d "$work/jar" {} +
     install -D -m 644 -t "$work/jar/META-INF/maven/io.jangbu/jangbu" clients/java/pom.xml
     jar --create --file "$out/jangbu-$version.jar" -C "$work/jar" .
+
+    mv "$copy/go" "$copy/jangbu"
+    tar --sort=name --owner=0 --group=0 -czf "$out/jangbu-go-$version.tar.gz" -C "$copy" jangbu
+}
+
+write_chart() {
+    copy_sources "$work" ops/deploy/helm
+    cp LICENSE "$work/ops/deploy/helm/"
+    helm package "$work/ops/deploy/helm" --destination "$work"
+    # Helm gives the file the name that the npm package has.
+    mv "$work/jangbu-$version.tgz" "$out/jangbu-chart-$version.tgz"
 }
 
 git diff --quiet HEAD || say "warning: the artifacts will contain uncommitted changes"
@@ -137,5 +150,7 @@ say "Debian package"
 write_deb
 say "client libraries"
 write_libraries
+say "Helm chart"
+write_chart
 (cd "$out" && sha256sum -- * | tee "$work/SHA256SUMS")
 mv "$work/SHA256SUMS" "$out/"

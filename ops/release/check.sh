@@ -5,16 +5,19 @@
 #
 # Also checks that purging the package keeps data and keys, and builds and runs the container image. The roots are of
 # this machine's Debian release and from its mirror; ~/.cache/jangbu/roots keeps them for the next run.
+# The Helm chart is only linted and rendered: `ops/test.sh kubernetes` installs it from its sources.
 set -euo pipefail
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
 [ "${1:-}" != --help ] || usage 0
 [ $# -eq 1 ] || usage 2 >&2
 out=$(realpath -e "$1")
 here=$(dirname "$(realpath "$0")")
-# shellcheck source=ops/prepare.sh
-. "$here/../prepare.sh"
+# shellcheck source=tests/prepare.sh
+. "$here/../../tests/prepare.sh"
 [ "$(id -u)" -eq 0 ] || fail "this needs root" "run it with sudo"
 need debootstrap buildah ip:iproute2 javac:default-jdk-headless
+use_helm
+install_go
 roots=$cache/roots
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
@@ -73,6 +76,24 @@ check_image() {
         --format '{{range .OCIv1.Config.Entrypoint}}{{.}} {{end}}{{range .OCIv1.Config.Cmd}}{{.}} {{end}}' localhost/jangbu)
 }
 
+check_chart() {
+    say "chart"
+    local chart=("$out"/jangbu-chart-*.tgz --kube-version 1.34.0 --values "$here/../deploy/tests/all-options.yaml")
+    helm lint --strict "${chart[@]}"
+    helm template books "${chart[@]}" | grep -x 'kind: StatefulSet'
+}
+
+# Builds the first program of the module's README, outside of the roots: Debian's Go is too old.
+build_go_example() (
+    mkdir -p "$work/go/third_party"
+    cd "$work/go"
+    tar -xf "$out"/jangbu-go-*.tar.gz -C third_party
+    awk '/^```go$/ { inside = 1; next } inside && /^```$/ { exit } inside' third_party/jangbu/README.md >main.go
+    go mod init pay
+    go mod edit -require jangbu@v0.0.0 -replace jangbu=./third_party/jangbu
+    CGO_ENABLED=0 go build -o "$work/check/pay-go" .
+)
+
 [ -d "$roots" ] || create_roots
 (cd "$out" && sha256sum --check SHA256SUMS)
 
@@ -84,12 +105,14 @@ data_dir = "/var/lib/jangbu"
 listen = { client = "127.0.0.1:7400", peer = "127.0.0.1:7401" }
 tls = { mode = "off" }
 END
-tar -xf "$out"/jangbu-*.tar.gz -C "$work"
+tar -xf "$out"/jangbu-*-linux-*.tar.gz -C "$work"
 javac -cp "$(echo "$out"/jangbu-*.jar)" -d "$work/check" "$work"/jangbu-*/share/doc/jangbu/clients/java/examples/Pay.java
+build_go_example
 chmod -R a+rX "$work/check"
 
+check_chart
 check base archive
 check base package
 check runtimes libraries
 check_image
-say "each artifact has made a payment"
+say "the chart renders, and each other artifact has made a payment"

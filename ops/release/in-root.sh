@@ -51,7 +51,7 @@ check_files() { # PREFIX
 }
 
 start_cluster_from_archive() {
-    tar -xf /check/jangbu-*.tar.gz -C /usr/local --strip-components=1 --no-overwrite-dir
+    tar -xf /check/jangbu-*-linux-*.tar.gz -C /usr/local --strip-components=1 --no-overwrite-dir
     jangbu dev start --timeout 60s >/dev/null
 }
 
@@ -97,13 +97,16 @@ check_libraries() {
     expect_balance 50000
 
     echo '{"type": "module"}' >package.json
-    npm install --offline --no-audit /check/jangbu-*.tgz
+    npm install --offline --no-audit /check/jangbu-[0-9]*.tgz
     cp $examples/typescript/examples/pay.js .
     node pay.js $JANGBU_NODES
     expect_balance 100000
 
     java -cp "$(echo /check/jangbu-*.jar):/check" Pay $JANGBU_NODES
     expect_balance 150000
+
+    /check/pay-go
+    expect_balance 200000
 }
 
 check_image() { # COMMAND…

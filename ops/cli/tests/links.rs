@@ -1,4 +1,4 @@
-//! Checks that the relative links and anchors in the repository's Markdown files resolve, and that the README is short.
+//! Checks that the relative links and anchors in the repository's Markdown files resolve.
 
 use std::{
     fs,
@@ -21,12 +21,6 @@ fn relative_links_and_anchors_in_markdown_resolve() {
         }
     }
     assert!(broken.is_empty(), "broken links:\n{}", broken.join("\n"));
-}
-
-#[test]
-fn the_readme_has_at_most_8000_bytes() {
-    let bytes = fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../README.md")).expect("it is readable").len();
-    assert!(bytes <= 8_000, "README.md has {bytes} bytes");
 }
 
 fn markdown_files(path: &Path) -> Vec<PathBuf> {

@@ -49,7 +49,7 @@ certificates:
   authoritiesSecret: ""
 
 # For each entry, the controller keeps a client certificate in the Secret RELEASE-client-NAME.
-# `ledgers` is `all`, or a list of numbers. docs/security.md describes the roles.
+# `ledgers` is `all`, or a list of numbers. docs/security/roles.md describes the roles.
 clients:
   admin: { roles: [admin, auditor, writer], ledgers: all }
 
