@@ -91,6 +91,7 @@ const ASK_A_FILE: &[(&str, &str)] = &[
     ("cert node 1 --host a --dir NOWHERE", "NOWHERE"),
     ("cert client shop --roles reader --ledgers all --dir NOWHERE", "NOWHERE"),
     ("cert show NOWHERE", "NOWHERE"),
+    ("oidc keys https://127.0.0.1:1 --file NOWHERE/keys --provider-ca NOWHERE", "NOWHERE"),
     ("cert authority --cluster a/b --dir NOWHERE", "a/b"),
     ("backup list NOWHERE", "NOWHERE"),
     ("backup verify NOWHERE", "NOWHERE"),

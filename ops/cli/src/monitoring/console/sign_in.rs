@@ -1,8 +1,8 @@
 //! Signs a person in at an OpenID Connect provider, by authorization code with PKCE (RFC 7636).
 //!
-//! 1. [`SignIn::begin`] gives the browser the provider's URL, and the random values of this attempt.
+//! 1. `SignIn::begin` gives the browser the provider's URL, and the random values of this attempt.
 //! 2. The provider sends the browser back with a code. The page compares `state` (`web/sign-in.js`).
-//! 3. [`SignIn::finish`] exchanges the code for a token. The page then sends that token as it would a pasted one.
+//! 3. `SignIn::finish` exchanges the code for a token. The page then sends that token as it would a pasted one.
 //!
 //! Invariants
 //! * The console keeps nothing of an attempt, so any instance can finish it, and attempts can't fill the memory.
