@@ -71,7 +71,7 @@ async fn all_programs_have_the_same_exit_codes_errors_and_signals() {
         let finite = format!("{program} -o json {finite}");
         let endless_token =
             [("JANGBU_ENDPOINTS", "127.0.0.1:1".to_owned()), ("JANGBU_TOKEN_FILE", "/dev/zero".to_owned())];
-        fails_with(USAGE, "/dev/zero has more than", start(&finite, &endless_token)).await;
+        fails_with(USAGE, "/dev/zero: has more than", start(&finite, &endless_token)).await;
 
         for (line, signal) in [(finite, Signal::Terminate), (format!("{program} {endless}"), Signal::Interrupt)] {
             let silent = TcpListener::bind("127.0.0.1:0").await.expect("there are ports");

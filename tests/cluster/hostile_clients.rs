@@ -421,7 +421,8 @@ async fn what_reflection_may_queue_counts_as_memory() {
 async fn one_identity_on_many_connections_takes_bounded_memory() {
     const CONNECTIONS: usize = 24;
     const LIMIT_KIB: u64 = 64 << 10;
-    // docs/security.md: an attack costs about three times the limit. A fourth is for that "about" and for the workload.
+    // An attack costs about three times the limit (docs/security/roles.md). A fourth is for that "about" and for the
+    // workload.
     const GROWN_MAX_KIB: u64 = 4 * LIMIT_KIB;
     let limits = format!("connections_bytes_max = {}\nunread_ms_max = 600000", LIMIT_KIB << 10);
     let half_sent = framed_bytes(&vec![0; MESSAGE_BYTES_MAX]).slice(..MESSAGE_BYTES_MAX);

@@ -62,6 +62,7 @@ const COMMANDS: &[(&str, Tried)] = &[
     ("cert node", Brief("files of this machine, each put whole")),
     ("cert client", Brief("files of this machine, each put whole")),
     ("cert show", Brief("reads files of this machine")),
+    ("oidc keys", Waiting("oidc keys http://SERVER --file DIRECTORY/keys.json", UNCHANGED)),
     ("token create", In("an_interrupted_request_reports_")),
     ("token list", Waiting("token list", UNCHANGED)),
     ("token revoke", Waiting("token revoke shop", UNCHANGED)),
@@ -202,7 +203,8 @@ async fn waits_in_vain(line: &'static str, word: &'static str, signal: Signal, c
         ("AWS_ACCESS_KEY_ID", "anybody".into()),
         ("AWS_SECRET_ACCESS_KEY", "whatever".into()),
     ];
-    let words: Vec<String> = line.split(' ').map(|word| word.replace("DIRECTORY", &place)).collect();
+    let fill_in = |word: &str| word.replace("SERVER", &address).replace("DIRECTORY", &place);
+    let words: Vec<String> = line.split(' ').map(fill_in).collect();
     let arguments: Vec<&str> = words.iter().map(String::as_str).chain(["--timeout", "60s"]).collect();
     let log = TempDir::new().expect("a temporary directory");
     let running = Process::start_in(&environment, None, &jangbu(), &arguments, &log.path().join("log"));
@@ -528,7 +530,7 @@ async fn an_interrupted_backup_or_export_leaves_no_partial_result() {
     }
     exits(WELL, &cluster, &export);
     let books: Vec<_> = fs::read_dir(&out).expect("it is there").flatten().map(|entry| entry.file_name()).collect();
-    assert_eq!(books.len(), 4, "{books:?}");
+    assert_eq!(books.len(), 5, "four tables and the manifest: {books:?}");
     assert!(!work.exists());
 
     let scratch = beside("scratch");
