@@ -1,5 +1,5 @@
 //! Files that each released version wrote are read as before: its data directory, configurations, backups, export and
-//! transparency log, and the records of its services.
+//! transparency log, its transactions, a publisher's cursor and the records of a migration.
 //!
 //! They lie in `tests/fixtures`, whose README says what is in them.
 
@@ -12,7 +12,7 @@ use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
+use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
@@ -27,6 +27,35 @@ async fn a_node_starts_with_the_directory_and_configuration_of_an_older_binary()
         let state = |verified: &Value| verified["replicas"]["replicas"][0]["digest"].as_str().map(str::to_owned);
         assert!(state(&then).is_some(), "{then}");
         assert_eq!(state(&then), state(&now), "the same books: {now}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_transactions_of_an_older_binary_are_read_retried_and_continued() {
+    for old in Fixture::all() {
+        let cluster = old.start().await;
+        let transaction = |expected: i32, arguments: &str| {
+            let line = format!("jangbu transaction {arguments} --ledger 978 -o json");
+            parse(&old.ask(expected, &cluster, &line))
+        };
+        assert_includes(&transaction(WELL, "get ride-17"), &old.json("transaction.json"));
+
+        let retried = transaction(WELL, "refund ride-17 case-4 --item fare --amount 700");
+        assert_eq!(retried["status"], "exists", "{retried}");
+
+        // The fare was 1,800, of which 700 are refunded. Its split was 287, of which 111 are refunded.
+        let rest = transaction(WELL, "refund ride-17 case-5 --all");
+        assert_eq!(rest["items"][0]["amount"], "1100", "{rest}");
+        assert_eq!(rest["legs"][0]["amount"], "176", "{rest}");
+
+        // The stored refusal is repeated although the payer now has the money.
+        transaction(WELL, "pay top-up --amount 5 --from 22 --to 21 --code 3");
+        let pay = "pay ride-18 --amount 5 --from-balance 21 --to 22 --code 3";
+        assert_eq!(transaction(CONFLICT, pay)["status"], "sources_insufficient");
+        transaction(WELL, &format!("{pay} --attempt 2"));
+
+        let backdated = "pay ride-19 --amount 5 --from 21 --to 22 --code 3 --effective-at 2025-12-31T00:00:00Z";
+        assert_eq!(transaction(CONFLICT, backdated)["status"], "period_closed");
     }
 }
 
@@ -99,16 +128,13 @@ async fn services_read_the_settings_and_records_of_their_older_binaries() {
         let message = ask("jangbu-publish exec --cursor-file cursor --ledger 410 --once -- cat");
         assert_includes(&parse(&message), &old.json("message.json"));
 
-        let alert = ask("jangbu-fraud alerts --rules rules.toml --secret-file secret --all -o json");
-        assert_includes(&parse(&alert), &old.json("alerts.json"));
-
-        let audit = ask("jangbu-vouchers audit --terms terms.toml --secret-file secret");
-        assert_includes(&parse(&audit), &old.json("vouchers.json"));
-        let ids = ask("jangbu-vouchers ids --terms terms.toml --secret-file secret --wallets wallets");
-        assert_eq!(String::from_utf8_lossy(&ids.stdout), old.text("wallets.csv"));
-
         // Its ids are hashes of text: with another hash, every row would be missing.
         ask("jangbu reconcile migrate-csv.toml");
+
+        // The settings of these two services are stable. Their records aren't, so the fixture has none.
+        ask("jangbu-vouchers new-secret secret");
+        ask("jangbu-vouchers setup --terms terms.toml --secret-file secret");
+        ask("jangbu-fraud backtest --rules rules.toml --secret-file secret");
     }
 }
 

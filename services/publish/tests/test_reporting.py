@@ -1,6 +1,7 @@
 """Runs docs/guides/reporting.md and the queries of its dashboard, and compares the SQL views with the ledger."""
 
 import json
+import os
 import re
 import unittest
 from datetime import datetime
@@ -11,6 +12,7 @@ from harness import ROOT, run, wait_for
 from postgresql import postgres
 
 DASHBOARD = ROOT / "ops/deploy/grafana/books.json"
+RELEASED_COLUMNS = ROOT / "tests/fixtures/sql-columns.txt"
 
 # The values of the dashboard's variables for the guide's sample books.
 CHOICES = dict(
@@ -218,6 +220,20 @@ class Views(unittest.TestCase):
             query = f"SELECT * FROM {view} WHERE ledger = 1 AND transaction_id = 'less'"
             plan = self.books.sql(f"SET enable_seqscan = off; EXPLAIN {query}")
             self.assertRegex("\n".join(plan), "Index Cond: .*transaction_id = 'less'")
+
+    def test_each_released_column_keeps_its_name_and_type(self):
+        current = self.books.sql("""
+            SELECT format('%s.%s %s', relname, attname, format_type(atttypid, atttypmod))
+            FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid
+            WHERE relnamespace = 'jangbu'::regnamespace AND relkind IN ('r', 'v') AND attnum > 0
+            ORDER BY relname, attname""")
+        released = RELEASED_COLUMNS.read_text().splitlines()
+        self.assertTrue(released)
+        broken = [column for column in released if column not in current]
+        self.assertEqual(broken, [], "reports rely on these columns; restore them, and add new ones instead")
+
+        if os.environ.get("UPDATE_FIXTURES") == "1":
+            RELEASED_COLUMNS.write_text("\n".join(current) + "\n")
 
     def test_each_relation_is_in_the_reference_and_has_comments(self):
         columns = self.books.rows("""
