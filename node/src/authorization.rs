@@ -25,13 +25,14 @@ use jangbu_proto::{
     identity::{Grant, Ledgers, Role, Roles},
     reason,
     request::RequestLedgers,
+    token::Bearer,
 };
 use jangbu_raft_store::panics::poisoned;
 use jangbu_transport::{ConnectionInfo, RateLimiter};
 use tokio::time::Instant;
 
 use crate::{
-    credentials::{Bearer, Credentials, VerifiedCredential},
+    credentials::{Credentials, VerifiedCredential},
     error::CallError,
     limits::{
         per_identity::IdentityKey,
@@ -60,7 +61,7 @@ const GRANT: RequiredRoles = RequiredRoles::AnyOf(Roles::of([Role::Admin]));
 const AUTHENTICATED: RequiredRoles = RequiredRoles::AnyOf(Roles::of(Role::ALL));
 
 /// The RPCs of the client port other than the ledger's [`OPERATIONS`], in order of their paths.
-const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
+pub(crate) const REQUIRED_ROLES: &[(&str, RequiredRoles)] = &[
     ("/cluster.v1.Operator/AddMember", OPERATE),
     ("/cluster.v1.Operator/Audit", AUDIT),
     ("/cluster.v1.Operator/CreateToken", GRANT),
@@ -97,6 +98,14 @@ pub fn required_roles(path: &str) -> RequiredRoles {
     match REQUIRED_ROLES.binary_search_by(|(known, _)| (*known).cmp(path)) {
         Ok(at) => REQUIRED_ROLES[at].1,
         Err(_) => RequiredRoles::AnyOf(Roles::NONE),
+    }
+}
+
+/// Returns the roles that may send an event whose weakest sufficient role is `weakest`.
+pub(crate) fn roles_that_include(weakest: Role) -> Roles {
+    match weakest {
+        Role::Freezer => Roles::of([Role::Freezer, Role::Controller]),
+        _ => Roles::of([weakest]),
     }
 }
 
@@ -232,11 +241,12 @@ impl Authorization {
     pub fn check_roles(&self, needed: Roles) -> Result<(), CallError> {
         let Some(grant) = &self.grant else { return Ok(()) };
         for role in needed.iter() {
-            let (action, sufficient) = match role {
-                Role::Freezer => ("freezing or unfreezing", Roles::of([Role::Freezer, Role::Controller])),
-                Role::Controller => ("setting a limit or closing a period", Roles::of([role])),
-                _ => ("creating accounts or moving money", Roles::of([role])),
+            let action = match role {
+                Role::Freezer => "freezing or unfreezing",
+                Role::Controller => "setting a limit or closing a period",
+                _ => "creating accounts or moving money",
             };
+            let sufficient = roles_that_include(role);
             if !grant.roles.has_any_of(sufficient) {
                 return Err(role_missing(grant, action, sufficient));
             }
@@ -408,6 +418,9 @@ impl ClientAuthorizer {
         };
 
         let (grant, credential) = credentials.authenticate(client, token)?;
+        if credential.is_jwt() && grant.roles == Roles::NONE {
+            return Err(no_rule_matches(&grant));
+        }
         if !grant.roles.has_any_of(roles) {
             let method = path.rsplit('/').next().unwrap_or(path);
             return Err(role_missing(&grant, method, roles));
@@ -450,6 +463,16 @@ fn role_missing(grant: &Grant, action: &str, required: Roles) -> CallError {
         let granted = if grant.roles == Roles::NONE { "none".into() } else { names(grant.roles).join(", ") };
         format!("{action} needs the role {}; `{}` is granted {granted}", names(required).join(" or "), grant.name)
     };
+    CallError::denied(reason::ROLE_MISSING, message)
+}
+
+/// Returns the refusal of a JWT without a role. Each rule gives a role, so such a token has matched no rule.
+fn no_rule_matches(grant: &Grant) -> CallError {
+    let message = format!(
+        "the token is valid, but no rule matches its subject or groups, so `{}` is granted none of the roles; add a \
+         rule to its [[oidc]] provider in the nodes' configuration",
+        grant.name
+    );
     CallError::denied(reason::ROLE_MISSING, message)
 }
 

@@ -22,7 +22,7 @@ pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
 const INTERNAL_CONNECTIONS_MAX: usize = 256;
 
 /// The most connections of a port that have yet to authenticate. An honest client authenticates with its first call.
-const ANONYMOUS_CONNECTIONS_MAX: usize = 1_000;
+pub(crate) const ANONYMOUS_CONNECTIONS_MAX: usize = 1_000;
 
 /// The file descriptors that are kept from the ports, for state tables, log segments and connections to other nodes.
 const RESERVED_DESCRIPTORS: usize = 1_500;

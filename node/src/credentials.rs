@@ -13,11 +13,10 @@ use std::{fmt, sync::Arc};
 
 use futures_util::future::BoxFuture;
 use jangbu_proto::{
-    Malformed, Secret,
     cluster::v1::{self, Token},
     identity::{Grant, Identity, Ledgers, Role, Roles},
     reason,
-    token::BearerToken,
+    token::{Bearer, BearerToken},
 };
 use jangbu_raft_store::StateReader;
 use jangbu_transport::{CertificateInfo, ConnectionInfo};
@@ -29,25 +28,6 @@ use crate::{
     group::read_index::Reader,
     oidc::{Oidc, VerifiedJwt},
 };
-
-/// The token that a call carries.
-#[derive(Debug)]
-pub enum Bearer {
-    ApiToken(BearerToken),
-    Jwt(Secret),
-}
-
-impl Bearer {
-    /// Tells the two kinds apart by their form. The error doesn't repeat `text`.
-    pub fn parse(text: &str) -> Result<Self, Malformed> {
-        // A JWT has three parts, and so has an API token.
-        if !text.starts_with("jangbu.") && text.split('.').count() == 3 {
-            return Ok(Self::Jwt(Secret::new(text)));
-        }
-        let neither = "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is no JWT";
-        BearerToken::parse(text).map(Self::ApiToken).map_err(|_| Malformed::new("token", neither))
-    }
-}
 
 /// The tokens that a replica knows, and its log time.
 pub trait Tokens: Send + Sync + 'static {

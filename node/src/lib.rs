@@ -20,6 +20,8 @@ pub mod call;
 pub mod clock_skew;
 pub mod config;
 pub mod credentials;
+#[cfg(test)]
+mod documented_tables;
 pub mod environment;
 pub mod error;
 pub mod group;

@@ -41,7 +41,7 @@ const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
 /// The least time between two scrapes. Metrics are encoded on Raft's threads, which scrapes must not keep busy.
-const SCRAPE_PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const SCRAPE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The open monitoring port. Dropping it closes the port.
 pub struct MonitoringPort {

@@ -196,8 +196,18 @@ impl Provider {
             Ok(verified) => verified,
             // A client tries again and elsewhere after "unavailable", but gives up after "unauthenticated".
             Err(Invalid::UnknownKey) if keys.is_empty() || is_young => {
-                let message = format!("the token's key isn't in this node's keys_file of the provider `{name}` yet");
+                let message = format!(
+                    "the token's key isn't in this node's keys_file of the provider `{name}`; if the key is new, try \
+                     again in a moment; otherwise get a new token, or check that `jangbu oidc keys` updates the file"
+                );
                 return Err(CallError::unavailable(reason::NOT_READY, message));
+            }
+            Err(Invalid::UnknownKey) => {
+                let message = format!(
+                    "the token's key isn't in this node's keys_file of the provider `{name}`; get a new token, or \
+                     check that `jangbu oidc keys` updates the file"
+                );
+                return Err(CallError::unauthenticated(reason::NO_IDENTITY, message));
             }
             Err(invalid) => return Err(refusal(invalid)),
         };

@@ -27,7 +27,7 @@ use crate::{
 };
 
 /// The most long polls of one identity. Each poll reads again whenever entries were applied, and a consumer needs one.
-const LONG_POLLS_MAX: usize = 16;
+pub(crate) const LONG_POLLS_MAX: usize = 16;
 
 pub struct Process {
     pub config: NodeConfig,

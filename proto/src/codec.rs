@@ -8,7 +8,7 @@
 //!
 //! Not here: requests of operators, which are limited to a few KiB (`node/src/ports.rs`).
 
-mod steps;
+pub(crate) mod steps;
 
 use std::{any::TypeId, marker::PhantomData};
 

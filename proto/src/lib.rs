@@ -43,6 +43,7 @@ mod uint128;
 
 use std::time::Duration;
 
+pub use codec::steps::ELEMENTS_MAX as STEP_ELEMENTS_MAX;
 pub use malformed::Malformed;
 pub use secret::Secret;
 

@@ -9,7 +9,7 @@
 //! * Nothing here shows the secret but [`BearerToken::to_secret`].
 //!
 //! Not here: what a token grants and for how long (`cluster.v1.Token`), where it is checked
-//! (`node/src/authorization.rs`).
+//! (`node/src/credentials.rs`).
 
 use std::{fmt, fmt::Write as _};
 
@@ -30,6 +30,39 @@ const SECRET_BYTES: usize = 32;
 pub const HASH_BYTES: usize = 32;
 pub const ID_BYTES_MAX: usize = 64;
 
+/// The token that a call carries.
+#[derive(Debug)]
+pub enum Bearer {
+    ApiToken(BearerToken),
+    Jwt(Secret),
+}
+
+impl Bearer {
+    /// Tells the two kinds apart by their form. The error doesn't repeat `text`.
+    pub fn parse(text: &str) -> Result<Self, Malformed> {
+        // A JWT has three parts, and so has an API token.
+        if !text.starts_with(PREFIX) && text.split('.').count() == 3 {
+            return Ok(Self::Jwt(Secret::new(text)));
+        }
+        BearerToken::parse(text).map(Self::ApiToken).map_err(|_| unknown_form())
+    }
+}
+
+/// Refuses text that is no token, so that a client doesn't send another secret that was named by mistake. Text that
+/// passes has only characters that a header allows.
+pub fn check_form(text: &str) -> Result<(), Malformed> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !text.bytes().all(is_allowed) {
+        return Err(unknown_form());
+    }
+    Bearer::parse(text).map(drop)
+}
+
+fn unknown_form() -> Malformed {
+    Malformed::new("token", "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is no JWT")
+}
+
+/// An API token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct BearerToken {
     id: String,

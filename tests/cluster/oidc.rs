@@ -144,7 +144,11 @@ async fn only_a_valid_token_with_a_rule_is_accepted_over_either_protocol() {
         (signer.sign(&endless), reason::NO_IDENTITY, "`exp`"),
         (signer.sign(&claims_with("padding", "a".repeat(9_000))), reason::NO_IDENTITY, "too long"),
         (signer.sign(&claims_with("exp", now_s() - 1)), reason::IDENTITY_EXPIRED, "expired"),
-        (signer.sign(&claims_with("sub", "stranger")), reason::ROLE_MISSING, "oidc:corp:stranger"),
+        (
+            signer.sign(&claims_with("sub", "stranger")),
+            reason::ROLE_MISSING,
+            "no rule matches its subject or groups, so `oidc:corp:stranger`",
+        ),
     ] {
         let refused = pay(&fixture.client(1, &token)).await.expect_err(why);
         assert_eq!(reason::details(&refused).reason, expected, "{refused:?}");

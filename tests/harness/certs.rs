@@ -17,7 +17,7 @@ use crate::{binaries::jangbu, workload::LEDGER};
 /// The name of every cluster under test.
 pub const CLUSTER: &str = "test";
 
-/// The clients of a cluster under test, each with the least privilege for its job (docs/security.md).
+/// The clients of a cluster under test, each with the least privilege for its job (docs/security/roles.md).
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Principal {
     /// A writer of the workload's ledger.

@@ -13,7 +13,12 @@
 use std::sync::Arc;
 
 use http::{Extensions, HeaderMap, header::AUTHORIZATION};
-use jangbu_proto::{CLIENT_API_DESCRIPTORS, Malformed, identity::Identity, reason, token};
+use jangbu_proto::{
+    CLIENT_API_DESCRIPTORS, Malformed,
+    identity::Identity,
+    reason,
+    token::{self, Bearer},
+};
 use jangbu_transport::{Authorizer, CallKind, ConnectionInfo, Messages};
 use tokio::time::Instant;
 use tonic::{
@@ -24,7 +29,7 @@ use tonic::{
 use super::{SMALL_MESSAGE_BYTES_MAX, status::to_status};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
-    credentials::{Bearer, verify},
+    credentials::verify,
     environment::Clock,
     error::CallError,
     peers::envelope::{self, EnvelopeCheck, PeerIdentity},

@@ -53,7 +53,7 @@ const PIECE_BYTES: usize = 1 << 20;
 const REPLIES_AHEAD: usize = 2;
 
 /// How long a caller may take to ask for the next file, or to take the next reply.
-const PROGRESS_LIMIT: Duration = Duration::from_secs(120);
+pub(crate) const PROGRESS_LIMIT: Duration = Duration::from_secs(120);
 
 /// How long the final error of a call may take to be sent: a node that stops can't wait longer.
 const FINAL_ERROR_LIMIT: Duration = Duration::from_secs(1);

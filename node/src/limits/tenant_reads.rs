@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// How many queries of one tenant run at the same time. It is half the number of threads that read the disk.
-const QUERIES_MAX: usize = 2;
+pub(crate) const QUERIES_MAX: usize = 2;
 
 /// How many queries of [`ReadQueue::AllLedgers`] run at the same time. A few slow ones must not delay the quick ones.
 const ALL_LEDGERS_QUERIES_MAX: usize = 16;
@@ -47,6 +47,11 @@ pub enum ReadQueue {
     AllLedgers,
 }
 
+/// Returns how many of a node's `reads_max` reads one tenant may have.
+pub(crate) fn slots_per_tenant(reads_max: usize) -> usize {
+    reads_max - reads_max / 10
+}
+
 pub struct TenantReads {
     /// The most reads that one tenant may have, waiting or running.
     slots_max: usize,
@@ -60,7 +65,7 @@ pub struct TenantReads {
 impl TenantReads {
     pub fn new(reads_max: usize, metrics: Arc<Metrics>) -> Self {
         Self {
-            slots_max: reads_max - reads_max / 10,
+            slots_max: slots_per_tenant(reads_max),
             slots: Semaphores::default(),
             queues: Semaphores::default(),
             all_ledgers_queue: Arc::new(Semaphore::new(ALL_LEDGERS_QUERIES_MAX)),

@@ -21,10 +21,10 @@ use super::{
 use crate::error::CallError;
 
 /// The most verifications of one identity that may wait or run.
-const OPEN_PER_IDENTITY_MAX: usize = 2;
+pub(crate) const OPEN_PER_IDENTITY_MAX: usize = 2;
 
 /// The most verifications of one budget that may wait or run.
-const OPEN_MAX: usize = 8;
+pub(crate) const OPEN_MAX: usize = 8;
 
 /// The time between two recounts, for each account and event in them. It is far longer than recounting a record takes,
 /// so entries are applied most of the time.

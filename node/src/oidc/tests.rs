@@ -142,14 +142,21 @@ async fn forged_tokens_use_up_only_the_limit_of_their_connection() {
     let flooded = ConnectionInfo::default();
     let send = |token: &str| fixture.oidc.authenticate(&flooded, token, NOW_S);
     let forged = Signer::new("first").sign(&claims(json!({})));
-    let checked = (0..100).filter(|_| matches!(send(&forged), Err(CallError::Unauthenticated { .. })));
-    assert_eq!(checked.count(), REFUSALS_BURST as usize);
+    for _ in 0..REFUSALS_BURST {
+        assert!(matches!(send(&forged), Err(CallError::Unauthenticated { .. })), "a token of the burst is checked");
+    }
+    for _ in 0..100 {
+        assert!(matches!(send(&forged), Err(CallError::Overloaded { .. })), "a later token isn't checked");
+    }
 
     let token = fixture.token(json!({}));
     assert!(fixture.grant(&token).is_ok(), "another connection isn't limited");
     assert!(send(&token).is_ok(), "a cached token isn't limited");
     sleep(REFUSAL_COST).await;
-    assert!((0..20).all(|id| send(&fixture.token(json!({"jti": id}))).is_ok()), "valid tokens don't count");
+    for id in 0..20 {
+        let new_token = fixture.token(json!({"jti": id}));
+        assert!(send(&new_token).is_ok(), "valid tokens don't count");
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use jangbu_ledger::{
 use jangbu_node::{
     Environment, NodeConfig,
     authorization::{Authorization, ClientAuthorizer},
-    credentials::{Bearer, Credentials, Tokens},
+    credentials::{Credentials, Tokens},
     error::CallError,
     group::Group,
     identity::Identity,
@@ -27,7 +27,7 @@ use jangbu_proto::{
     entry::NodeInfo,
     reason,
     request::PackedRequest,
-    token::BearerToken,
+    token::{Bearer, BearerToken},
 };
 use jangbu_raft_store::{Keys, StoreConfig};
 use serde_json::json;

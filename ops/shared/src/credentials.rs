@@ -133,7 +133,9 @@ impl Credentials {
 /// Reads a file with an API token or a JWT, and follows its changes from then on.
 pub fn open_token_file(path: &Path) -> Result<TokenSource, Failure> {
     TokenSource::file(path).map_err(|error| match error.kind() {
-        io::ErrorKind::InvalidData => Failure::usage(format!("{}: {error}", path.display())),
+        io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge => {
+            Failure::usage(format!("{}: {error}", path.display()))
+        }
         _ => Failure::unreadable(path, &error),
     })
 }

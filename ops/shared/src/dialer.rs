@@ -50,7 +50,7 @@ pub fn tls() -> io::Result<ClientConfig> {
 }
 
 fn tls_with_roots(roots: RootCertStore) -> io::Result<ClientConfig> {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see docs/security/threat-model.md")]
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())

@@ -3,26 +3,18 @@
 //! Permissions aren't checked: service managers and container platforms pass secrets as files that others than the
 //! owner may read.
 
-use std::{fmt::Display, fs::File, io::Read as _, path::Path};
+use std::{fmt::Display, io, path::Path};
+
+pub use jangbu_transport::small_file::{BYTE_ORDER_MARK, BYTES_MAX};
 
 use crate::failure::Failure;
 
-/// The size of the largest file. It is enough for a policy, a checkpoint or a receipt with hundreds of cosigners.
-pub const BYTES_MAX: u64 = 64 << 10;
-
-/// Some editors put this character at the start of each file that they save.
-pub const BYTE_ORDER_MARK: char = '\u{feff}';
-
 /// Returns the text of a file, without a byte order mark.
 pub fn read(path: &Path) -> Result<String, Failure> {
-    let unreadable = |error| Failure::unreadable(path, &error);
-    let file = File::open(path).map_err(unreadable)?;
-    let mut text = String::new();
-    let read_bytes = file.take(BYTES_MAX + 1).read_to_string(&mut text).map_err(unreadable)?;
-    if read_bytes as u64 > BYTES_MAX {
-        return Err(Failure::usage(format!("{} has more than {BYTES_MAX} bytes", path.display())));
-    }
-    Ok(text.trim_start_matches(BYTE_ORDER_MARK).to_owned())
+    jangbu_transport::small_file::read(path).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => Failure::usage(format!("{} {error}", path.display())),
+        _ => Failure::unreadable(path, &error),
+    })
 }
 
 /// Parses a secret, without the ASCII white space around it. The error of `parse` is printed, so it must not quote the

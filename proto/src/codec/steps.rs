@@ -20,7 +20,7 @@ use crate::{CLIENT_API_DESCRIPTORS, Malformed};
 
 /// The most elements in all lists of one step: its items, and as many sources and splits. The lists are counted
 /// together, because a message may be sent in several parts, whose lists prost joins.
-const ELEMENTS_MAX: usize = 2 * LEGS_MAX;
+pub const ELEMENTS_MAX: usize = 2 * LEGS_MAX;
 
 /// A field that this version knows.
 struct Field {

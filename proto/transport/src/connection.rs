@@ -22,7 +22,7 @@ pub(crate) const PREFACE_BYTES: usize = 24;
 
 /// How long a client may take to send the preface: longer than any useful connection takes to be set up, short enough
 /// that silent ones can't use up the connection limit.
-const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const PREFACE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How many times within `stall_timeout` a connection is checked: it is closed at most a quarter later than it could
 /// be.

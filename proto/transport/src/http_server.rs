@@ -41,10 +41,10 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
 /// The most bytes of a refused body that are read and dropped. It is twice the default limit of a request, so that a
 /// client which exceeds that limit still gets its status 413.
-const DISCARD_BYTES_MAX: u64 = 8 * 1024 * 1024;
+pub const DISCARD_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// How long a refusal waits while its request's body is discarded. The libraries give up an attempt after this time.
-const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
+pub const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Answers requests. The connection that a request came by is among its extensions ([`crate::ConnectionInfo`]).
 pub trait Handler: Send + Sync + 'static {

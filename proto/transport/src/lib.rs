@@ -38,6 +38,7 @@ mod log_rate_limit;
 mod rate_limiter;
 mod request_memory;
 mod server;
+pub mod small_file;
 mod tcp;
 mod tls;
 mod token_source;
@@ -63,6 +64,19 @@ pub use request_memory::{CallKind, Messages};
 pub use tcp::{TcpTransport, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
 pub use token_source::TokenSource;
+
+/// The fixed limits of a server's connection, from which the node generates its documentation.
+pub mod limits {
+    pub use crate::{
+        connection::PREFACE_TIMEOUT,
+        http_server::{DISCARD_BYTES_MAX, DISCARD_TIME_MAX},
+        request_memory::BYTES_MAX as PARTIAL_MESSAGES_BYTES_MAX,
+        server::RESETS_MAX,
+        unread_responses::{
+            BYTES_MAX as UNREAD_BYTES_MAX, PARTS_LATE as UNREAD_PARTS_LATE, PARTS_MAX as UNREAD_PARTS_MAX,
+        },
+    };
+}
 
 /// The network, real or simulated.
 pub trait Transport: Send + Sync + 'static {
@@ -181,7 +195,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 32 * 1024 * 1024;
 const FRAME_BYTES_MAX: u32 = 1024 * 1024;
 /// The limit on the headers of one call. It is enough for tokens, and for the ids of an unknown outcome. h2's own
 /// default is 16 MiB.
-const HEADERS_BYTES_MAX: u32 = 64 * 1024;
+pub const HEADERS_BYTES_MAX: u32 = 64 * 1024;
 
 #[cfg(test)]
 mod tests;

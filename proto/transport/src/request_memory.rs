@@ -37,7 +37,7 @@ use tonic::{Code, Status};
 
 /// The most memory for the incomplete messages of one connection: four of the largest messages, or sixteen full
 /// batches. More wouldn't help, because messages arrive faster than they are processed.
-pub(crate) const BYTES_MAX: usize = 16 * 1024 * 1024;
+pub const BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The length of gRPC's prefix of each message: one byte that says whether it is compressed, and four bytes of length.
 const PREFIX_BYTES: usize = 5;

@@ -34,7 +34,7 @@ use crate::{
 };
 
 /// How many streams a client may open and reset at once before its connection is closed (the "rapid reset" attack).
-const RESETS_MAX: usize = 256;
+pub const RESETS_MAX: usize = 256;
 
 /// How long a stopping server keeps a connection without calls. In this time GOAWAY reaches the client, and the calls
 /// that were sent before that arrive. It is two round trips across a continent.

@@ -10,8 +10,7 @@
 //! Not here: repeating a call whose token was refused (`clients/rust/src/retry.rs`).
 
 use std::{
-    fs::File,
-    io::{self, Read as _},
+    io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -20,15 +19,14 @@ use std::{
 use http::HeaderValue;
 use jangbu_proto::{
     Malformed, Secret,
-    token::{self, BearerToken},
+    token::{self, check_form},
 };
 use tokio::time::Instant;
 
+use crate::small_file;
+
 /// How long a token is used before its file is read again.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The size of the largest token file. Nodes accept only much smaller tokens.
-const FILE_BYTES_MAX: u64 = 64 << 10;
 
 /// A bearer token, which is an API token or a JWT. Clones share the token.
 #[derive(Debug, Clone)]
@@ -137,29 +135,10 @@ impl State {
 
 /// Returns the token in a file, without a byte order mark and without the white space around it.
 fn read_token(path: &Path) -> io::Result<Secret> {
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_string(&mut text)?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, format!("has more than {FILE_BYTES_MAX} bytes")));
-    }
-    let token = text.trim_start_matches('\u{feff}').trim_ascii();
+    let text = small_file::read(path)?;
+    let token = text.trim_ascii();
     check_form(token).map_err(|malformed| io::Error::new(io::ErrorKind::InvalidData, malformed.to_string()))?;
     Ok(Secret::new(token))
-}
-
-/// Refuses text that is no token, so that another secret that was named by mistake isn't sent.
-fn check_form(text: &str) -> Result<(), Malformed> {
-    if BearerToken::parse(text).is_ok() || has_jwt_form(text) {
-        return Ok(());
-    }
-    let reason = "is not of the form jangbu.NAME.SECRET that `jangbu token create` shows, and is no JWT";
-    Err(Malformed::new("token", reason))
-}
-
-/// Returns whether `text` is three parts in base64url, and isn't meant as an API token.
-fn has_jwt_form(text: &str) -> bool {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-    !text.starts_with("jangbu.") && text.split('.').count() == 3 && text.bytes().all(is_allowed)
 }
 
 #[cfg(test)]

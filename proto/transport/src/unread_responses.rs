@@ -25,13 +25,13 @@ use crate::usage::OpenCall;
 
 /// The unread bytes at which a connection's calls are refused. This is several of the largest responses, so a client
 /// that reads at all never has as much waiting.
-const BYTES_MAX: usize = 64 * 1024 * 1024;
+pub const BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The number of unread parts of responses at which a connection's calls are refused, if the oldest part is also late.
-const PARTS_MAX: usize = 64;
+pub const PARTS_MAX: usize = 64;
 
 /// A part of a response is late when it has been unread for this long.
-const PARTS_LATE: Duration = Duration::from_secs(1);
+pub const PARTS_LATE: Duration = Duration::from_secs(1);
 
 /// The responses of one connection that are ready and not yet written to it.
 #[derive(Debug, Default)]

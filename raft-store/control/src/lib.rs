@@ -50,15 +50,15 @@ pub const NOTE_SKIPPED: &str = "skip-entry";
 pub const TOKENS_MAX: usize = 10_000;
 
 /// How many of the [`TOKENS_MAX`] tokens are reserved, so that only admins of all ledgers can create them.
-const TOKENS_RESERVED: usize = 1_000;
+pub const TOKENS_RESERVED: usize = 1_000;
 
 /// The most tokens that one tenant can create. It is enough for years of monthly rotation, and a fiftieth of all
 /// tokens.
-const TENANT_TOKENS_MAX: usize = 200;
+pub const TENANT_TOKENS_MAX: usize = 200;
 
 /// The most ledgers that one token can name. It is more than the local currencies of a country, and bounds the list of
 /// all tokens to some 13 MiB.
-const TOKEN_LEDGERS_MAX: usize = 256;
+pub const TOKEN_LEDGERS_MAX: usize = 256;
 
 /// The longest text in a command: the addresses of a dozen members fit, and the five texts of a note fit into an entry.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;

@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 use crate::panics::critical;
 
 /// The number of threads of [`Lane::Read`]. There are several, so that one slow scan doesn't hold up all other reads.
-const READ_THREADS: usize = 4;
+pub const READ_THREADS: usize = 4;
 
 /// A class of blocking work, which has a queue of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -79,7 +79,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state that all listeners of an instance share.
 pub struct Api {
     pub vouchers: Vouchers<Client, HttpBank>,
-    /// The same service for balances, histories and names. Only its client uses the read replicas.
+    /// A second copy of the service, which answers inquiries about balances, histories and names. Its client may read
+    /// from the read replicas, whereas the client of `vouchers` calls only the voters.
     pub inquirer: Vouchers<Client, HttpBank>,
     /// The permits for payments, and for redemptions of notes.
     pub payments: Semaphore,

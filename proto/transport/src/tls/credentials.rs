@@ -472,7 +472,7 @@ fn unusable(path: &Path, message: impl fmt::Display) -> TlsFileError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see \"Not defended\" in docs/security.md")]
+    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see docs/security/threat-model.md")]
     let provider = ring::default_provider();
     Arc::new(provider)
 }

@@ -33,7 +33,7 @@ fn an_unusable_file_is_refused_at_first_and_ignored_later() {
     fs::write(&path, "\u{feff}a.b.c\r\n").unwrap();
     let source = TokenSource::file(&path).unwrap();
 
-    let too_long = format!("a.b.{}", "c".repeat(FILE_BYTES_MAX as usize));
+    let too_long = format!("a.b.{}", "c".repeat(small_file::BYTES_MAX as usize));
     for content in ["", "hunter2", "jangbu.shop.hunter2", "a.b.c\nhunter2", &too_long] {
         fs::write(&path, content).unwrap();
         assert!(!TokenSource::file(&path).unwrap_err().to_string().contains("hunter2"));

@@ -1,0 +1,81 @@
+//! The tables of statuses. The code gives the rows, their order, and each status's number and name.
+//!
+//! The explanation of a step's status is written by hand, in the page's further columns, and is kept.
+
+use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, StepStatus};
+use jangbu_proto::reason;
+
+use super::{Page, header, mark, row};
+
+const STEP_TITLES: &[&str] = &["number", "status", "meaning", "what to do"];
+
+/// The statuses of a step that is booked now, or was decided earlier. The rules' other statuses are stored refusals.
+const BOOKED_OR_REPEATED: [StepStatus; 4] =
+    [StepStatus::Created, StepStatus::Exists, StepStatus::ExistsWithDifferentBody, StepStatus::AttemptAlreadyRefused];
+
+pub(super) fn of_accounts() -> String {
+    let mut text = header(&["number", "status"]);
+    for status in CreateAccountStatus::ALL {
+        text += &row(&[&status.code().to_string(), &format!("`{status}`")]);
+    }
+    text
+}
+
+pub(super) fn of_transfers() -> String {
+    let mut text = header(&["number", "status", "[burns the id](#burnt-ids)"]);
+    for status in CreateTransferStatus::ALL {
+        text += &row(&[&status.code().to_string(), &format!("`{status}`"), mark(status.is_transient())]);
+    }
+    text
+}
+
+pub(super) fn of_events_at_a_limit() -> String {
+    let limits = [
+        (CreateTransferStatus::QuotaExceeded, reason::QUOTA_EXCEEDED),
+        (CreateTransferStatus::LowDiskSpace, reason::LOW_DISK_SPACE),
+    ];
+    let mut text =
+        header(&["number", "status, of accounts and transfers", "reason, if no event of the request is admitted"]);
+    for (status, reason) in limits {
+        text += &row(&[&status.code().to_string(), &format!("`{status}`"), &format!("`{reason}`")]);
+    }
+    text
+}
+
+pub(super) fn of_booked_or_repeated_steps(page: &Page) -> String {
+    explained(page, STEP_TITLES, BOOKED_OR_REPEATED)
+}
+
+pub(super) fn of_refused_steps(page: &Page) -> String {
+    explained(page, STEP_TITLES, stored_refusals().filter(|status| !is_of_import(*status)))
+}
+
+pub(super) fn of_refused_imports(page: &Page) -> String {
+    explained(page, &["number", "status", "what to do"], stored_refusals().filter(|status| is_of_import(*status)))
+}
+
+pub(super) fn of_steps_at_a_limit(page: &Page) -> String {
+    explained(page, STEP_TITLES, [StepStatus::QuotaExceeded, StepStatus::LowDiskSpace])
+}
+
+fn stored_refusals() -> impl Iterator<Item = StepStatus> {
+    StepStatus::ALL.iter().copied().filter(|status| !BOOKED_OR_REPEATED.contains(status))
+}
+
+fn is_of_import(status: StepStatus) -> bool {
+    status.name().starts_with("imported_")
+}
+
+/// Returns a table of `statuses`, each with the explanation that it has in `page`. Panics if a status has none.
+fn explained(page: &Page, titles: &[&str], statuses: impl IntoIterator<Item = StepStatus>) -> String {
+    let mut text = header(titles);
+    for status in statuses {
+        let start = format!("| {} | `{status}` |", status.code());
+        let Some(line) = page.text.lines().find(|line| line.starts_with(&start)) else {
+            panic!("explain the status in {}, in a row that begins with\n  {start}", page.path.display());
+        };
+        text.push_str(line);
+        text.push('\n');
+    }
+    text
+}
