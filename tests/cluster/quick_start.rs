@@ -179,16 +179,27 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     // The first has the name of the nodes' authority and another key; the second has another name.
     well(&["cert", "authority", "--cluster", "dev", "--dir", "other"]);
     for authority in ["other/client-authority.crt", "other/peer-authority.crt"] {
-        for command in [&ask[..], &["export", "books"]] {
-            let told = complaint(&jangbu(&[&["--ca", authority][..], command].concat()));
-            assert!(told.contains("another authority") && told.contains("check --ca"), "{command:?}: {told}");
-        }
+        let told = complaint(&jangbu(&[&["--ca", authority][..], &ask].concat()));
+        assert!(told.contains("another authority") && told.contains("check --ca"), "{told}");
+
+        let export = jangbu(&["--ca", authority, "export", "books"]);
+        let told = complaint(&export);
+        assert_eq!(export.status.code(), Some(DENIED), "{told}");
+        assert!(told.contains("another authority") && told.contains("the one that signed it (jangbu: --ca"), "{told}");
     }
     well(&["backup", "run", "backup"]);
-    assert!(!said(&well(&["backup", "verify", "backup"])).contains("not compared"));
+    let compared = said(&well(&["backup", "verify", "backup"]));
+    assert!(!compared.contains("not compared"), "{compared}");
     let alone = said(&well(&["backup", "verify", "backup", "--endpoints", ""]));
     assert!(alone.contains("not compared"), "{alone}");
-    assert!(alone.lines().any(|line| line.contains("not archived") && line.ends_with("unknown")), "{alone}");
+    // Neither check can promise that the backup has the cluster's newest entries.
+    for report in [compared, alone] {
+        assert!(report.lines().any(|line| line.contains("not archived") && line.contains("any after")), "{report}");
+    }
+    for command in [&["backup", "run", "backup"][..], &["export", "books"]] {
+        let refused = jangbu(&[&["--token-file", "shop.token"][..], command].concat());
+        assert_eq!(refused.status.code(), Some(DENIED), "{command:?}: {}", complaint(&refused));
+    }
     let refused = jangbu(&[&stranger[..], &ask].concat());
     assert_eq!(refused.status.code(), Some(DENIED), "{}", complaint(&refused));
     assert!(complaint(&refused).contains("--token-file"), "{}", complaint(&refused));

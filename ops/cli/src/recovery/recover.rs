@@ -299,7 +299,14 @@ fn text_of(report: &Report) -> String {
         ("known committed", survivor.committed_index.to_string()),
     ]);
     let what = if report.recovered {
-        "Node {id} is the only member now. Start it; then jangbu verify --deep, jangbu audit list, and\n  jangbu member add PEER PEER --promote   two further nodes, each with a new id and an empty directory\n  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them\n\nDestroy the directories of the lost nodes: two of them, started again, would be the old cluster."
+        "Node {id} is the only member now. Issue its certificates from a new peer authority.
+Start it; then jangbu verify --deep, jangbu audit list, and
+  jangbu member add PEER PEER --promote   two further nodes, each with a new id and an empty directory
+  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
+
+Before you let clients in, book again what was lost after that entry. Otherwise money can be paid out twice.
+Destroy the directories of the lost nodes: two of them, started again, would be the old cluster.
+docs/operating/recovery.md has these steps."
     } else {
         "May be lost: payments that the other nodes acknowledged after that entry. Their number is unknown.\nKept: all entries up to it, also those that this node didn't know to be committed."
     };

@@ -45,10 +45,6 @@ impl RecordedEnd {
         })
     }
 
-    pub fn is_known(self) -> bool {
-        self.0.is_some()
-    }
-
     /// Fails if the repository ends before the recorded index.
     pub fn check(self, restorable_to: u64) -> Result<(), Failure> {
         match self.0 {

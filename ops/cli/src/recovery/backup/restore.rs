@@ -170,12 +170,22 @@ fn text_of(restored: &Restored, client_address: &str) -> String {
         ("verified", restored.proof()),
         ("took", format!("{:.1} s", restored.seconds)),
     ]);
+    let node_id = restored.node_id;
+    let directory = restored.directory.display();
+    let directory_argument = output::shell_word(&directory);
     format!(
-        "{pairs}\n\nNext: node_id = {} and data_dir = \"{}\" in its configuration\n(and tls.client_certificates = \"optional\" if clients use tokens). Give the directory to the node's user:\n  chown -R jangbu:jangbu {}\nIssue its certificates from a new peer authority (docs/operating/recovery.md). Start jangbud, then\n  jangbu verify --deep --endpoints {client_address}\n  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them\n  jangbu member add PEER PEER --promote   two further nodes, each with a new id above {} and an empty directory\nA new backup, publishers and the transparency log: docs/operating/recovery.md",
-        restored.node_id,
-        restored.directory.display(),
-        output::shell_word(restored.directory.display()),
-        restored.node_id
+        r#"{pairs}
+
+Next: node_id = {node_id} and data_dir = "{directory}" in its configuration
+(and tls.client_certificates = "optional" if clients use tokens). Give the directory to the node's user:
+  chown -R jangbu:jangbu {directory_argument}
+Issue its certificates from a new peer authority. Start jangbud, then
+  jangbu verify --deep --endpoints {client_address}
+  jangbu token list                       tokens that were revoked after that entry are valid again: revoke them
+  jangbu member add PEER PEER --promote   two further nodes, each with a new id above {node_id} and an empty directory
+
+Before you let clients in, book again what was lost after that entry. Otherwise money can be paid out twice.
+docs/operating/recovery.md has these steps, and those for a new backup, publishers and the transparency log."#
     )
 }
 

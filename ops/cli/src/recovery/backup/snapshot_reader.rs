@@ -49,6 +49,10 @@ impl SnapshotSource {
     /// the node `before`, whose files an earlier backup has stored; then the node that has applied the most entries.
     pub async fn choose(global: &Global, before: Option<u64>) -> Result<SnapshotSource, Failure> {
         let nodes = nodes::ask_all(global).await?;
+        if nodes.iter().any(|node| node.refusal.is_some()) {
+            // If no node accepts the caller, the credentials are at fault, and not the cluster's health.
+            nodes::check_any_answer(&nodes)?;
+        }
         let mut unreachable = nodes.iter().find_map(|node| node.error.clone());
         let serving = nodes.into_iter().filter_map(|node| Some((node.endpoint, node.status?)));
         let mut serving: Vec<_> = serving.filter(|(_, status)| status.ready).collect();

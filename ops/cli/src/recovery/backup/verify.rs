@@ -144,9 +144,9 @@ pub async fn read_file(repository: &Repository, xxh3_128: &str, bytes: u64) -> R
 }
 
 fn text_of(report: &Report) -> String {
-    let gaps: Vec<String> = report.gaps.iter().map(|(first, last)| format!("{first} to {last}")).collect();
-    // Only the cluster knows of entries after the last segment.
-    let without_gaps = if report.recorded_to.is_known() { "none" } else { "unknown" };
+    let mut not_archived: Vec<String> = report.gaps.iter().map(|(first, last)| format!("{first} to {last}")).collect();
+    // The cluster confirms only how far it was archived. It may have committed any number of entries since.
+    not_archived.push(format!("any after {}", report.restorable_to));
     let unless = if report.faults.is_empty() { "" } else { ", unless that needs an object below" };
     let mut text = output::pairs([
         ("place", report.place.clone()),
@@ -156,7 +156,7 @@ fn text_of(report: &Report) -> String {
         ("read", megabytes(report.bytes_read.parse().unwrap_or(0))),
         ("restorable to entry", format!("{}{unless}", text::grouped(report.restorable_to))),
         ("recorded in the cluster", report.recorded_to.to_string()),
-        ("entries not archived", if gaps.is_empty() { without_gaps.into() } else { gaps.join(", ") }),
+        ("entries not archived", not_archived.join(", ")),
         ("missing or damaged", report.faults.len().to_string()),
     ]);
     text.extend(report.faults.iter().map(|fault| format!("\n- {fault}")));
