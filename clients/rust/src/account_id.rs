@@ -3,9 +3,9 @@
 //! Invariants
 //! * The derivation is the same in the libraries of all languages, and never changes.
 
+use aws_lc_rs::hmac;
 use jangbu_ledger::AccountId;
 use jangbu_proto::Malformed;
-use ring::hmac;
 
 /// This prefix keeps the ids apart from anything else that the application derives from the same secret.
 const DOMAIN: &[u8] = b"jangbu account id v1\0";

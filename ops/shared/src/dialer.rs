@@ -30,7 +30,7 @@ use tokio_rustls::{
     TlsConnector,
     rustls::{
         ClientConfig, RootCertStore,
-        crypto::ring,
+        crypto::aws_lc_rs,
         pki_types::{CertificateDer, ServerName, pem::PemObject as _},
         version::TLS13,
     },
@@ -50,8 +50,7 @@ pub fn tls() -> io::Result<ClientConfig> {
 }
 
 fn tls_with_roots(roots: RootCertStore) -> io::Result<ClientConfig> {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see docs/security/threat-model.md")]
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let builder = builder.with_protocol_versions(&[&TLS13]).map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }

@@ -9,9 +9,9 @@ use jsonwebtoken::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::{Invalid, crypto::without_leading_zeros};
+use crate::Invalid;
 
-/// The sizes of an RSA modulus that `ring` accepts: 2,048 to 8,192 bits.
+/// The sizes of an RSA modulus that `aws-lc-rs` accepts: 2,048 to 8,192 bits.
 const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 
 /// The size of an uncompressed point of P-256: a tag and two coordinates.
@@ -111,14 +111,26 @@ impl Key {
             AlgorithmParameters::EllipticCurve(point) if point.curve == EllipticCurve::P256 => Algorithm::ES256,
             _ => return None,
         };
-        let decoding = DecodingKey::from_jwk(&published).ok()?;
+        let decoding = decoding_key(&published)?;
         let has_right_size = match decoding.kind() {
-            DecodingKeyKind::RsaModulusExponent { n, .. } => MODULUS_BYTES.contains(&without_leading_zeros(n).len()),
+            DecodingKeyKind::RsaModulusExponent { n, .. } => MODULUS_BYTES.contains(&n.len()),
             DecodingKeyKind::SecretOrDer(point) => point.len() == POINT_BYTES,
         };
         let is_usable = has_right_size && may_verify(&published.common, algorithm);
         is_usable.then_some(Self { published, algorithm, decoding })
     }
+}
+
+/// Decodes a key. Some providers put a zero byte before an RSA modulus (RFC 7518, 6.3.1.1), which `aws-lc-rs` refuses.
+fn decoding_key(published: &Jwk) -> Option<DecodingKey> {
+    let key = DecodingKey::from_jwk(published).ok()?;
+    let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() else { return Some(key) };
+    Some(DecodingKey::from_rsa_raw_components(without_leading_zeros(n), without_leading_zeros(e)))
+}
+
+fn without_leading_zeros(number: &[u8]) -> &[u8] {
+    let zeros_count = number.iter().take_while(|byte| **byte == 0).count();
+    &number[zeros_count..]
 }
 
 /// Returns whether a key's optional `alg`, `use` and `key_ops` allow it to verify signatures of `algorithm`.

@@ -1,6 +1,6 @@
 //! Verifies JSON Web Tokens (RFC 7519) with the public keys of their issuer.
 //!
-//! The crate `jsonwebtoken` parses a token and checks its issuer and audience. `ring` checks the signature.
+//! The crate `jsonwebtoken` parses a token, and checks its signature, issuer and audience.
 //!
 //! Invariants
 //! * The key decides the algorithm, which is RS256 or ES256. Keys that a token brings or points to (`jwk`, `jku`,
@@ -11,7 +11,6 @@
 //!
 //! Not here: what a token grants (`node/src/oidc.rs`).
 
-mod crypto;
 mod keys;
 pub mod testing;
 #[cfg(test)]
@@ -178,7 +177,6 @@ fn signed_claims(token: &str, key: &Key, expected: &Expected<'_>) -> Result<Valu
         validation.set_issuer(&[issuer]);
     }
 
-    crypto::install();
     let decoded = jsonwebtoken::decode(token, &key.decoding, &validation).map_err(|error| match error.kind() {
         ErrorKind::InvalidSignature => Invalid::Signature,
         ErrorKind::InvalidIssuer => Invalid::Issuer,

@@ -32,12 +32,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use aws_lc_rs::hmac;
 use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Client, CreateAccountStatus, CreateTransferStatus as Status,
     EVENTS_MAX, QueryFilter, Text, Transfer, TransferFlags, TransferId, system_clock,
 };
 use jangbu_shared::{Failure, connection, failure::Kind};
-use ring::hmac;
 use serde::Serialize;
 use tracing::warn;
 

@@ -9,6 +9,7 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
+use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use http::{HeaderMap, Request, Uri};
@@ -19,7 +20,6 @@ use jangbu_shared::{
     dialer::{Dialer, root_cause},
     small_file,
 };
-use ring::hmac;
 use tokio::time::timeout;
 use tracing::info;
 

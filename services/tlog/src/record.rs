@@ -11,10 +11,10 @@
 
 use std::path::Path;
 
+use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use jangbu_client::{ChangeEvent, EventKind, Text, Transfer};
 use jangbu_shared::{Failure, small_file};
-use ring::hmac;
 
 use crate::tree::{Hash, sha256};
 

@@ -13,7 +13,7 @@
 
 use std::{fmt, mem};
 
-use ring::digest::{Context, SHA256};
+use aws_lc_rs::digest::{Context, SHA256};
 
 pub(crate) type Hash = [u8; 32];
 

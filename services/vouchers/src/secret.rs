@@ -1,6 +1,6 @@
 //! A secret of 256 bits: the key from which the ledger's ids are derived, or the token of a gateway.
 
-use ring::{
+use aws_lc_rs::{
     hmac,
     rand::{SecureRandom, SystemRandom},
 };

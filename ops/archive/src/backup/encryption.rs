@@ -16,12 +16,12 @@
 
 use std::path::Path;
 
-use jangbu_proto::Secret;
-use jangbu_shared::small_file;
-use ring::{
+use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
     hkdf,
 };
+use jangbu_proto::Secret;
+use jangbu_shared::small_file;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{failure::Failure, text};

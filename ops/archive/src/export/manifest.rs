@@ -9,8 +9,8 @@
 
 use std::{collections::BTreeMap, fs, path::Path};
 
+use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::{Account, Sum, Totals, Transfer};
-use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 use super::{

@@ -4,6 +4,16 @@ use std::{fs, path::PathBuf, sync::atomic::AtomicU32, sync::atomic::Ordering};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use tempfile::TempDir;
+use tokio_rustls::{
+    TlsConnector,
+    rustls::{
+        ClientConfig, RootCertStore,
+        crypto::{
+            CryptoProvider,
+            aws_lc_rs::{default_provider, kx_group},
+        },
+    },
+};
 
 use super::*;
 
@@ -165,6 +175,32 @@ async fn ends(client: &Arc<TlsCredentials>, server: &Arc<TlsCredentials>) -> (Io
     };
     let (opened, accepted) = tokio::join!(client.connect(address), accepting);
     (opened.unwrap(), accepted)
+}
+
+#[tokio::test]
+async fn the_key_exchange_is_post_quantum_if_the_client_offers_that() {
+    let root = authority("root");
+    let files = Files::new(&root.pem(), &certificate(&root, "127.0.0.1", 2020..2100));
+    let server = TlsTransport::to_hosts(Arc::new(TcpTransport), files.open());
+    let Listener { address, mut incoming } = server.listen("127.0.0.1:0".into()).await.unwrap();
+    let mut roots = RootCertStore::empty();
+    roots.add(root.der().clone()).unwrap();
+
+    let usual = (default_provider().kx_groups, kx_group::X25519MLKEM768);
+    let classical = (vec![kx_group::X25519], kx_group::X25519);
+    for (kx_groups, expected) in [usual, classical] {
+        let provider = Arc::new(CryptoProvider { kx_groups, ..default_provider() });
+        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+        let config = builder.with_root_certificates(roots.clone()).with_no_client_auth();
+        let io = TcpTransport.connect(address.clone()).await.unwrap();
+        let connecting = TlsConnector::from(Arc::new(config)).connect("127.0.0.1".try_into().unwrap(), io);
+        let mut accepted = incoming.next().await.unwrap().io;
+
+        // The server refuses the client for its missing certificate, but only after the key exchange.
+        let (connected, _) = tokio::join!(connecting, accepted.flush());
+        let (_, session) = connected.unwrap().into_inner();
+        assert_eq!(session.negotiated_key_exchange_group().unwrap().name(), expected.name());
+    }
 }
 
 #[tokio::test]

@@ -21,7 +21,7 @@ use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, Error as TlsError, RootCertStore, ServerConfig,
     client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name},
-    crypto::{CryptoProvider, ring},
+    crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
     server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier},
     sign::CertifiedKey,
@@ -472,9 +472,7 @@ fn unusable(path: &Path, message: impl fmt::Display) -> TlsFileError {
 }
 
 fn provider() -> Arc<CryptoProvider> {
-    #[expect(deprecated, reason = "ring has no post-quantum key exchange; see docs/security/threat-model.md")]
-    let provider = ring::default_provider();
-    Arc::new(provider)
+    Arc::new(aws_lc_rs::default_provider())
 }
 
 /// Builds the configuration of incoming connections: TLS 1.3, HTTP/2, client certificates from `authority`, and no

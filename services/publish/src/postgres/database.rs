@@ -7,6 +7,7 @@
 
 use std::{fmt, pin::pin, str::FromStr, time::Duration};
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use futures_util::SinkExt as _;
 use jangbu_client::{Account, AccountId, Cursor};
@@ -16,7 +17,6 @@ use jangbu_shared::{
     names::Names,
     postgres::{Role, Servers},
 };
-use ring::digest::{SHA256, digest};
 use tokio_postgres::{
     Client, SimpleQueryMessage,
     types::{FromSqlOwned, ToSql},

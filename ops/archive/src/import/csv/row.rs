@@ -2,11 +2,11 @@
 //!
 //! A *key* is an id as the source writes it. An error is the reason why the row is invalid, for the user.
 
+use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, EFFECTIVE_TIME_MIN, Invalid, SharedFields, Text, Transfer, TransferFlags,
     TransferId,
 };
-use ring::digest::{Context, SHA256};
 use unicode_normalization::is_nfc;
 
 use super::{
