@@ -13,6 +13,10 @@ use crate::{
     identity::{Role, Roles},
 };
 
+/// What a capture or a void weighs beside its declared legs: the lookup of its hold, and a few posts or voids. A hold
+/// with more legs has been weighed by them, and ends only once.
+const HOLD_ENDING_WEIGHT: usize = 4;
+
 /// A request whose lengths and texts were checked, with the summary of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackedRequest {
@@ -30,7 +34,11 @@ pub struct PackedRequest {
     pub counted_count: u32,
     /// The number of pending transfers, with or without a timeout. Each needs disk space for its post, void or expiry.
     pub pendings_count: u32,
-    weight: u32,
+    /// The most records that the request can create: one for each account or transfer, or its steps' legs. It bounds
+    /// the size of a log entry.
+    pub records_count_max: u32,
+    /// The request's estimated cost, in transfers. Admission counts it.
+    pub weight: u32,
 }
 
 /// Which requests are admitted first under overload. Lower is sooner.
@@ -69,7 +77,8 @@ impl Priority {
         }
     }
 
-    fn of_step(step: &Step) -> Self {
+    /// Returns the priority of a request that has only this step.
+    pub fn of_step(step: &Step) -> Self {
         if step.imported.is_some() {
             return Self::Import;
         }
@@ -130,12 +139,6 @@ impl PackedRequest {
     /// Decodes the request's steps. A request of accounts or transfers has none.
     pub fn steps(&self) -> Vec<Step> {
         batch::checked_steps(self.operation, &self.packed)
-    }
-
-    /// Returns the most records that the request can create: one for each account or transfer, or its steps' legs.
-    #[inline]
-    pub fn weight(&self) -> u32 {
-        self.weight
     }
 }
 
@@ -212,8 +215,18 @@ fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES])
 
     let first = first_ledger.expect("a request has at least one event");
     let ledgers = RequestLedgers { first, others: other_ledgers };
-    let weight = events_count;
-    PackedRequest { operation, events_count, packed, roles, priority, ledgers, counted_count, pendings_count, weight }
+    PackedRequest {
+        operation,
+        events_count,
+        packed,
+        roles,
+        priority,
+        ledgers,
+        counted_count,
+        pendings_count,
+        records_count_max: events_count,
+        weight: events_count,
+    }
 }
 
 /// Returns the request of these valid steps, whose bytes are `packed`, with its summary.
@@ -227,11 +240,13 @@ fn summarize_steps(steps: &[Step], packed: Packed) -> PackedRequest {
         ledgers: RequestLedgers { first: steps[0].ledger, others: BTreeMap::new() },
         counted_count: 0,
         pendings_count: 0,
+        records_count_max: 0,
         weight: 0,
     };
     for (index, step) in (0..).zip(steps) {
         let legs_count = step.legs_count_max() as u32;
-        request.weight += legs_count;
+        request.records_count_max += legs_count;
+        request.weight += weight_of(step) as u32;
         request.priority = request.priority.max(Priority::of_step(step));
         if let Action::Hold { timeout, .. } = step.action {
             request.pendings_count += legs_count;
@@ -244,6 +259,14 @@ fn summarize_steps(steps: &[Step], packed: Packed) -> PackedRequest {
         }
     }
     request
+}
+
+/// Returns a step's estimated cost, in transfers. A refund counts as the worst case, because it can be repeated.
+fn weight_of(step: &Step) -> usize {
+    match step.action {
+        Action::Capture { .. } | Action::Void => step.declared_legs_count() + HOLD_ENDING_WEIGHT,
+        Action::Pay { .. } | Action::Hold { .. } | Action::Refund { .. } => step.legs_count_max(),
+    }
 }
 
 #[cfg(test)]
@@ -272,7 +295,8 @@ mod tests {
             step(710, Action::Void),
         ];
         let request = PackedRequest::of_steps(&steps).unwrap();
-        assert_eq!((request.events_count, request.weight()), (4, 1 + 2 + 4 + 64));
+        assert_eq!((request.events_count, request.records_count_max), (4, 1 + 2 + 4 + 64));
+        assert_eq!(request.weight, 1 + 2 + 4 + 4);
         assert_eq!((request.counted_count, request.pendings_count), (2, 2 + 4));
         assert_eq!(request.roles.to_string(), "writer");
         assert_eq!(request.ledgers.first_outside(|ledger| ledger == 700), Some((2, 710)));

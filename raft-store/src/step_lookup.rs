@@ -11,7 +11,7 @@
 //!
 //! Invariants
 //! * All keys of an entry are read together, and each of them once.
-//! * Only a step that weighs as 64 transfers has all legs of another step loaded.
+//! * Only a step that counts as 64 transfers in its entry has all legs of another step loaded.
 //!
 //! Not here: how a key is found (`flushed_state/steps.rs`).
 

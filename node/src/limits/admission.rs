@@ -43,6 +43,10 @@ const EVENTS_PER_FREE_LOOKUP: usize = 16;
 /// about the same whether they are new or stored, so a single payment needn't wait for the check.
 const UNCHECKED_IDS_MAX: usize = 16;
 
+/// The legs of earlier requests that a reply may repeat without a charge, for each step of its request. For a full
+/// request, that is as much as a page of a transaction has.
+const FREE_REPEATED_LEGS_PER_STEP: usize = 8;
+
 /// Applies all limits of the node and of one group to clients' calls.
 pub struct Admission {
     concurrency: Arc<ConcurrencyLimit>,
@@ -237,10 +241,17 @@ impl Admission {
     /// Charges a tenant one lookup for each leg of earlier requests that a reply repeats, or refuses a tenant that is
     /// over its rate. A small request could otherwise draw a reply of megabytes, again and again.
     ///
-    /// The legs of one full step are free, so the retry of a single step always gets its reply.
-    pub fn admit_repeated_legs(&self, call: &CallContext, legs_count: usize) -> Result<(), CallError> {
+    /// The legs of one full step are free, so the retry of a single step always gets its reply. So does the retry of a
+    /// batch of ordinary steps, which all clients send at once after a failover.
+    pub fn admit_repeated_legs(
+        &self,
+        call: &CallContext,
+        steps_count: usize,
+        legs_count: usize,
+    ) -> Result<(), CallError> {
         let Scope::Tenant(tenant) = call.caller.scope() else { return Ok(()) };
-        self.write_capacity.admit_lookups(Priority::Start, tenant, legs_count.saturating_sub(LEGS_MAX))
+        let free_count = LEGS_MAX.max(steps_count * FREE_REPEATED_LEGS_PER_STEP);
+        self.write_capacity.admit_lookups(Priority::Start, tenant, legs_count.saturating_sub(free_count))
     }
 }
 

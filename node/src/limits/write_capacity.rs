@@ -50,9 +50,9 @@ fn share_tenths(priority: Priority) -> usize {
 const LOOKUPS_BURST: Duration = Duration::from_secs(1);
 
 /// Returns the bytes that a request counts as in the queue. A step of a few bytes can book many legs, so it counts at
-/// least as much as these legs would as transfers.
+/// least as much as its weight in transfers.
 pub fn queued_bytes(request: &PackedRequest) -> usize {
-    let records_bytes = request.weight() as usize * RECORD_BYTES;
+    let records_bytes = request.weight as usize * RECORD_BYTES;
     BatchBuilder::bytes_of(request.packed.bytes().max(records_bytes))
 }
 
@@ -276,6 +276,7 @@ impl WriteCapacity {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_ledger::{Action, STEPS_MAX, Selection, Step};
     use jangbu_proto::batch::{EVENTS_MAX, REQUEST_BYTES_MAX};
 
     use super::*;
@@ -296,6 +297,19 @@ mod tests {
         );
         drop(admitted);
         assert!(capacity.usage().tenant_bytes.is_empty());
+    }
+
+    #[test]
+    fn a_settlement_job_leaves_capacity_to_the_payments_of_its_tenant() {
+        let entropy = Environment::production().entropy;
+        let capacity = Arc::new(WriteCapacity::new(&Limits::default(), entropy, Metrics::new(1)));
+        let tenant = Scope::Tenant(Tenant(700));
+        let capture = Step::new(700, "ride-17".parse().unwrap(), Action::Capture { items: Selection::All });
+        let captures = PackedRequest::of_steps(&vec![capture; STEPS_MAX]).unwrap();
+
+        let admit = |_| capacity.admit(captures.priority, tenant, queued_bytes(&captures)).expect("it is admitted");
+        let _of_eight_workers: Vec<QueueSlot> = (0..8).map(admit).collect();
+        assert!(capacity.admit(Priority::Start, tenant, RECORD_BYTES).is_ok());
     }
 
     #[test]

@@ -73,8 +73,8 @@ impl LedgerService {
             let Some(StepRecord::Booked(range)) = outcome.record else { continue };
             ranges.push(range);
             cost.items_count += usize::from(range.count);
-            // New legs are within the weight that admission has counted. The legs of an earlier request aren't, and may
-            // have been flushed, so they wait for their turn as a query does.
+            // New legs are in memory, and are returned once. The legs of an earlier request can be asked for again, and
+            // may have been flushed, so they wait for their turn as a query does.
             if outcome.status != StepStatus::Created {
                 cost.source = ReadSource::Disk;
                 repeated_count += usize::from(range.count);
@@ -85,7 +85,7 @@ impl LedgerService {
         }
 
         // Only the outcomes show what the reply repeats: another request may have booked a key after admission.
-        self.admission.admit_repeated_legs(call, repeated_count)?;
+        self.admission.admit_repeated_legs(call, outcomes.len(), repeated_count)?;
         if !self.applied.reached(log_index, call.deadline).await {
             return Err(CallError::outcome_unknown());
         }

@@ -283,5 +283,6 @@ async fn a_tenant_that_draws_large_replies_with_repeated_steps_is_throttled_and_
     service.create_steps(&tenant, &[pay("d", 1), pay("e", 1)]).await.expect("new payments are free");
     service.create_steps(&tenant, &vec![pay("f", 1); 4]).await.expect("a few small duplicates are free");
     service.create_steps(&tenant, &[pay("a", 1)]).await.expect("the legs of one step are free");
+    service.create_steps(&tenant, &vec![pay("g", 3); 127]).await.expect("so is a full batch of repeated orders");
     process.background.stop.cancel();
 }

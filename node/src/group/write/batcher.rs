@@ -230,7 +230,7 @@ impl Size {
     fn of(requests: &[PackedRequest]) -> Self {
         Self {
             requests: requests.len(),
-            events: requests.iter().map(|request| request.weight() as usize).sum(),
+            events: requests.iter().map(|request| request.records_count_max as usize).sum(),
             bytes: requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum(),
         }
     }

@@ -82,7 +82,7 @@ impl Demand {
             class,
             owner: Owner::Ledger(request.ledgers.first()),
             waits: false,
-            work: 9 + u64::from(request.weight()),
+            work: 9 + u64::from(request.weight),
             is_single_event: request.events_count == 1,
         }
     }
