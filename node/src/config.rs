@@ -458,7 +458,7 @@ pub struct Storage {
     /// The free bytes below which this node's disk counts as low, not counting 1 KiB that is reserved for each open
     /// pending transfer. Once no quorum has space, new accounts and transfers are refused.
     ///
-    /// 0 turns the check off. The default is 2 GiB or 4 % of the disk, whichever is less.
+    /// 0 turns the check off. The default is 4 % of the disk, but at least 256 MiB and at most 2 GiB.
     pub disk_free_bytes_min: Option<u64>,
 }
 

@@ -83,9 +83,8 @@ impl Priority {
             return Self::Import;
         }
         // A capture with sources may draw money that isn't held. Each new item has sources.
-        let has_sources = step.items().iter().any(|item| !item.sources.is_empty());
         match step.action {
-            Action::Capture { .. } | Action::Void if !has_sources => Self::PostOrVoid,
+            Action::Capture { .. } | Action::Void if !step.has_sources() => Self::PostOrVoid,
             _ => Self::Start,
         }
     }

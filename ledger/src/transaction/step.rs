@@ -156,6 +156,11 @@ impl Step {
         }
     }
 
+    /// Returns whether any item names a source. A capture without sources moves only money that is held.
+    pub fn has_sources(&self) -> bool {
+        self.items().iter().any(|item| !item.sources.is_empty())
+    }
+
     /// Returns the number of sources and splits in all items. Each of them books at most one leg.
     pub fn declared_legs_count(&self) -> usize {
         self.items().iter().map(|item| item.sources.len() + item.splits.len()).sum()

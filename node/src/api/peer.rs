@@ -204,6 +204,7 @@ impl Peer for PeerApi {
             membership,
             is_disk_low: disk.is_low,
             pendings_max: disk.pendings_max,
+            events_max: disk.events_max,
         }))
     }
 

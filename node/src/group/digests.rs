@@ -68,7 +68,8 @@ impl Digests {
                 if let Some(offset) = self.clock_skew.estimate(clock, reply.clock_ns, asked.elapsed()) {
                     offsets.insert(*id, offset);
                 }
-                disks.insert(*id, DiskReport { is_low: reply.is_disk_low, pendings_max: reply.pendings_max });
+                let DigestsReply { is_disk_low, pendings_max, events_max, .. } = reply;
+                disks.insert(*id, DiskReport { is_low: is_disk_low, pendings_max, events_max });
                 if let Some(digests) = digests_of(reply) {
                     reported.insert(*id, digests);
                 }

@@ -10,6 +10,9 @@
 //! not prevent that. The *reserve* is the space for those events. The *margin* covers what is written before the next
 //! report. A disk is *low* when its free space is less than the reserve and the margin together.
 //!
+//! The splits of a capture have no reserve, because a hold doesn't declare them. On a low disk they may use half of the
+//! margin, so that holds don't expire uncaptured.
+//!
 //! Invariants
 //! * No request is refused while a quorum has space. A node whose own disk is full stops when a write fails, and the
 //!   other nodes continue.
@@ -17,6 +20,8 @@
 //! * The last report of an unreachable node stays valid, because the node may have stopped with a full disk.
 //! * New pending transfers count from the moment they are admitted. Otherwise those that are admitted between two
 //!   reports could need more space than the margin has.
+//! * Splits count from the moment they are admitted, too. A report bounds the length of the journal, so what any node
+//!   has booked since the report counts as well.
 //!
 //! Not here: asking the other nodes (`digests.rs`), which requests are refused (`quotas.rs`), purging the log before
 //! the disk is low (`snapshot_schedule.rs`).
@@ -30,6 +35,7 @@ use std::{
     },
 };
 
+use jangbu_ledger::Head;
 use jangbu_raft_store::{
     StateReader,
     panics::poisoned,
@@ -42,16 +48,16 @@ use crate::process::Process;
 /// between two reports.
 const FREE_BYTES_MIN: u64 = 2 << 30;
 
-/// The largest share of a small disk that the default margin takes, so that the alert at 5 % comes first.
+/// The share of a small disk that the default margin takes, so that the alert at 5 % comes first.
 const FREE_PERCENT_MIN: u64 = 4;
 
-/// The default margin below which a node warns at startup. Full batches can write more than this between two reports.
-const FREE_BYTES_ADVISED: u64 = 256 << 20;
+/// The least default margin. With less, full batches could fill the disk between two reports.
+const FREE_BYTES_FLOOR: u64 = 256 << 20;
 
 /// The reserve for one open pending transfer. Its post, void or expiry takes at most 730 bytes in the journal, with
 /// full text. The event also has five pairs of 16 bytes in index runs, which exist twice during a merge. The event's
 /// log entry needs no reserve, because the log is purged. The margin covers a leg's long names beside a full text.
-/// The splits of a capture have no reserve, so such a capture is refused while disk space is low.
+/// A split of a capture counts as much.
 const RESERVE_BYTES_PER_PENDING: u64 = 1 << 10;
 
 pub struct DiskSpace {
@@ -68,6 +74,10 @@ pub struct DiskSpace {
     pendings_max: AtomicU64,
     /// The pending transfers in the requests that this node has admitted and not answered yet.
     pendings_in_flight: AtomicU64,
+    /// How long the journal may grow by splits, according to a quorum in the last round of reports.
+    events_max: AtomicU64,
+    /// The splits that this node has admitted on a low disk, and not answered yet.
+    splits_in_flight: AtomicU64,
 }
 
 /// What a node reports about its disk. The default stands for a disk that sets no limit.
@@ -77,27 +87,19 @@ pub struct DiskReport {
     /// How many open pending transfers the disk has space for, including those that are open now. `None` means no
     /// limit.
     pub pendings_max: Option<u64>,
+    /// How many events the journal can have, including those that it has now, while half of the margin stays free. `None` means no
+    /// limit.
+    pub events_max: Option<u64>,
 }
 
-/// Counts the pending transfers of one request as in flight, until it is dropped.
+/// Counts the pending transfers or the splits of one request as in flight, until it is dropped.
 pub struct Reservation<'a> {
-    disk_space: &'a DiskSpace,
-    pendings_count: u64,
+    in_flight: &'a AtomicU64,
+    count: u64,
 }
 
 impl DiskSpace {
     pub fn new(Process { config, environment, .. }: &Process, state: StateReader) -> Self {
-        if config.storage.disk_free_bytes_min.is_none()
-            && let Some(space) = environment.store.log_vfs.space(&config.data_dir)
-            && margin_bytes(space, None) < FREE_BYTES_ADVISED
-        {
-            tracing::warn!(
-                disk_bytes = space.size_bytes,
-                margin_bytes = margin_bytes(space, None),
-                "the disk is so small that large batches can fill it before it counts as low: use a larger disk, or \
-                 set storage.disk_free_bytes_min"
-            );
-        }
         Self {
             node_id: config.node_id,
             vfs: environment.store.log_vfs.clone(),
@@ -108,6 +110,8 @@ impl DiskSpace {
             is_low: AtomicBool::new(false),
             pendings_max: AtomicU64::new(u64::MAX),
             pendings_in_flight: AtomicU64::new(0),
+            events_max: AtomicU64::new(u64::MAX),
+            splits_in_flight: AtomicU64::new(0),
         }
     }
 
@@ -119,20 +123,35 @@ impl DiskSpace {
     /// Reserves space for the new pending transfers of a request. Returns `None` if no quorum has that space.
     pub fn reserve(&self, pendings_count: u64) -> Option<Reservation<'_>> {
         if pendings_count == 0 {
-            return Some(Reservation { disk_space: self, pendings_count });
+            return Some(Reservation { in_flight: &self.pendings_in_flight, count: pendings_count });
         }
         let of_other_requests = self.pendings_in_flight.fetch_add(pendings_count, Ordering::Relaxed);
-        let reservation = Reservation { disk_space: self, pendings_count };
+        let reservation = Reservation { in_flight: &self.pendings_in_flight, count: pendings_count };
         let total = self.state.head().pendings_open + of_other_requests + pendings_count;
         let fits = total <= self.pendings_max.load(Ordering::Relaxed);
         // A reservation that doesn't fit is dropped, which takes its count back.
         if fits { Some(reservation) } else { None }
     }
 
+    /// Reserves space for up to `splits_count` splits of captures: for as many as leave a quorum its reserve and half of
+    /// its margin.
+    pub fn reserve_splits(&self, splits_count: u64) -> Reservation<'_> {
+        // The splits in flight are read before the journal, so a split that is booked meanwhile isn't overlooked.
+        let of_other_requests = self.splits_in_flight.fetch_add(splits_count, Ordering::SeqCst);
+        let head = self.state.head();
+        let pendings_count = head.pendings_open + self.pendings_in_flight.load(Ordering::Relaxed);
+        let promised_count = head.next_event.0 + pendings_count + of_other_requests;
+
+        let room = self.events_max.load(Ordering::Relaxed).saturating_sub(promised_count);
+        let count = splits_count.min(room);
+        self.splits_in_flight.fetch_sub(splits_count - count, Ordering::SeqCst);
+        Reservation { in_flight: &self.splits_in_flight, count }
+    }
+
     /// Measures this node's disk.
     pub fn report(&self) -> DiskReport {
         match self.vfs.space(&self.data_dir) {
-            Some(space) => report_of(space, self.free_bytes_min, self.reserved_bytes()),
+            Some(space) => report_of(space, self.free_bytes_min, &self.state.head()),
             None => DiskReport::default(),
         }
     }
@@ -160,7 +179,8 @@ impl DiskSpace {
         let mut reports = self.reports.lock().unwrap_or_else(poisoned);
         reports.extend(reported);
         reports.insert(self.node_id, own);
-        self.pendings_max.store(pendings_max_of_quorum(&reports, configs), Ordering::Relaxed);
+        self.pendings_max.store(limit_of_quorum(&reports, configs, |report| report.pendings_max), Ordering::Relaxed);
+        self.events_max.store(limit_of_quorum(&reports, configs, |report| report.events_max), Ordering::Relaxed);
         let is_low = !has_quorum_with_space(&reports, configs);
         match (self.is_low.swap(is_low, Ordering::Relaxed), is_low) {
             (false, true) => tracing::error!("no quorum has disk space: new accounts and transfers are refused"),
@@ -170,29 +190,39 @@ impl DiskSpace {
     }
 }
 
+impl Reservation<'_> {
+    pub fn count(&self) -> u64 {
+        self.count
+    }
+}
+
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
         // Payments reserve nothing, and shouldn't contend for the counter.
-        if self.pendings_count > 0 {
-            self.disk_space.pendings_in_flight.fetch_sub(self.pendings_count, Ordering::Relaxed);
+        if self.count > 0 {
+            self.in_flight.fetch_sub(self.count, Ordering::SeqCst);
         }
     }
 }
 
-fn report_of(space: Space, free_bytes_min: Option<u64>, reserved_bytes: u64) -> DiskReport {
+fn report_of(space: Space, free_bytes_min: Option<u64>, head: &Head) -> DiskReport {
     let is_guard_off = free_bytes_min == Some(0);
     if is_guard_off {
         return DiskReport::default();
     }
     let margin_bytes = margin_bytes(space, free_bytes_min);
+    let reserved_bytes = head.pendings_open * RESERVE_BYTES_PER_PENDING;
+    let events_above = |kept_bytes| space.free_bytes.saturating_sub(kept_bytes) / RESERVE_BYTES_PER_PENDING;
     DiskReport {
         is_low: space.free_bytes < margin_bytes.saturating_add(reserved_bytes),
-        pendings_max: Some(space.free_bytes.saturating_sub(margin_bytes) / RESERVE_BYTES_PER_PENDING),
+        pendings_max: Some(events_above(margin_bytes)),
+        events_max: Some(head.next_event.0 + events_above(margin_bytes / 2)),
     }
 }
 
 fn margin_bytes(space: Space, free_bytes_min: Option<u64>) -> u64 {
-    free_bytes_min.unwrap_or(FREE_BYTES_MIN.min(space.size_bytes / 100 * FREE_PERCENT_MIN))
+    let share_bytes = space.size_bytes / 100 * FREE_PERCENT_MIN;
+    free_bytes_min.unwrap_or(share_bytes.clamp(FREE_BYTES_FLOOR, FREE_BYTES_MIN))
 }
 
 fn has_quorum_with_space(reports: &BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) -> bool {
@@ -203,9 +233,13 @@ fn has_quorum_with_space(reports: &BTreeMap<u64, DiskReport>, configs: &[BTreeSe
     })
 }
 
-/// The most open pending transfers that a majority of each set of voters has space for.
-fn pendings_max_of_quorum(reports: &BTreeMap<u64, DiskReport>, configs: &[BTreeSet<u64>]) -> u64 {
-    let of_node = |id: u64| reports.get(&id).and_then(|report| report.pendings_max).unwrap_or(u64::MAX);
+/// Returns the highest value of a reported limit that a majority of each set of voters has space for.
+fn limit_of_quorum(
+    reports: &BTreeMap<u64, DiskReport>,
+    configs: &[BTreeSet<u64>],
+    limit: fn(&DiskReport) -> Option<u64>,
+) -> u64 {
+    let of_node = |id: u64| reports.get(&id).and_then(limit).unwrap_or(u64::MAX);
     let of_majority = |voters: &BTreeSet<u64>| {
         let mut maximums: Vec<u64> = voters.iter().map(|id| of_node(*id)).collect();
         maximums.sort_unstable();
@@ -226,7 +260,7 @@ mod tests {
     #[test]
     fn space_is_low_only_if_no_quorum_has_any() {
         let has_space = |low: &[u64], configs: &[&[u64]]| {
-            let report = DiskReport { is_low: true, pendings_max: Some(0) };
+            let report = DiskReport { is_low: true, ..DiskReport::default() };
             has_quorum_with_space(&low.iter().map(|id| (*id, report)).collect(), &sets(configs))
         };
         assert!(has_space(&[], &[]));
@@ -238,9 +272,9 @@ mod tests {
 
     #[test]
     fn pending_transfers_are_limited_by_the_smallest_disk_of_the_best_quorum() {
-        let report = |pendings_max: u64| DiskReport { is_low: false, pendings_max: Some(pendings_max) };
+        let report = |pendings_max: u64| DiskReport { pendings_max: Some(pendings_max), ..DiskReport::default() };
         let reports = BTreeMap::from([(1, report(10)), (2, report(30)), (3, report(20))]);
-        let pendings_max = |configs: &[&[u64]]| pendings_max_of_quorum(&reports, &sets(configs));
+        let pendings_max = |configs: &[&[u64]]| limit_of_quorum(&reports, &sets(configs), |report| report.pendings_max);
         assert_eq!(pendings_max(&[]), u64::MAX);
         assert_eq!(pendings_max(&[&[1, 2, 3]]), 20);
         assert_eq!(pendings_max(&[&[1, 2, 4]]), 30, "node 4 has never reported");
@@ -249,17 +283,26 @@ mod tests {
 
     #[test]
     fn the_default_minimum_is_reached_after_the_critical_alert() {
-        let is_low = |free_bytes: u64, size_bytes: u64| report_of(Space { free_bytes, size_bytes }, None, 0).is_low;
-        for size_bytes in [24 << 20, 8 << 30, 100 << 30, 4 << 40] {
+        let is_low =
+            |free_bytes: u64, size_bytes: u64| report_of(Space { free_bytes, size_bytes }, None, &Head::START).is_low;
+        for size_bytes in [8 << 30, 100 << 30, 4 << 40] {
             assert!(!is_low(size_bytes / 20, size_bytes), "{size_bytes}");
             assert!(is_low(size_bytes / 10_000, size_bytes), "{size_bytes}");
         }
     }
 
     #[test]
+    fn only_the_default_margin_has_a_floor() {
+        let space = Space { free_bytes: 0, size_bytes: 1 << 30 };
+        assert_eq!(margin_bytes(space, None), 256 << 20);
+        assert_eq!(margin_bytes(space, Some(1 << 20)), 1 << 20);
+    }
+
+    #[test]
     fn a_minimum_of_zero_turns_the_reserve_off_too() {
         let space = Space { free_bytes: 1 << 20, size_bytes: 1 << 30 };
-        assert!(report_of(space, Some(1), 1 << 20).is_low);
-        assert_eq!(report_of(space, Some(0), 2 << 20), DiskReport::default());
+        let head = Head { pendings_open: 1 << 10, ..Head::START };
+        assert!(report_of(space, Some(1), &head).is_low);
+        assert_eq!(report_of(space, Some(0), &head), DiskReport::default());
     }
 }

@@ -53,7 +53,7 @@ use jangbu_raft_store::{
 use tokio::time::{Instant, timeout_at};
 
 pub use self::selection::Refused;
-use self::selection::{Event, Room, UsedIds};
+use self::selection::{Disk, Event, Room, UsedIds};
 use crate::{
     error::CallError,
     group::{
@@ -93,13 +93,22 @@ impl QuotaCheck {
         deadline: Instant,
     ) -> Result<(Refused, Option<Reservation<'_>>), CallError> {
         let is_within_quotas = request.counted_count == 0 || (self.may_trust_state(request) && self.fits(request));
-        let reservation = self.disk_space.reserve(u64::from(request.pendings_count));
+        let mut reservation = self.disk_space.reserve(u64::from(request.pendings_count));
         let is_disk_low = self.disk_space.is_low() || reservation.is_none();
         if is_within_quotas && !is_disk_low {
             return Ok((Refused::default(), reservation));
         }
+
+        let mut disk = Disk::HasSpace;
+        if is_disk_low {
+            // No new pending transfer is admitted now, so only splits need a reservation.
+            drop(reservation);
+            let splits = self.disk_space.reserve_splits(steps::capture_splits_count(&request.steps()));
+            disk = Disk::Low { splits_left: splits.count() };
+            reservation = Some(splits);
+        }
         // Boxed, so that the usual request doesn't carry its state.
-        let refused = Box::pin(self.admit_each(request, is_disk_low, deadline)).await?;
+        let refused = Box::pin(self.admit_each(request, disk, deadline)).await?;
         Ok((refused, reservation))
     }
 
@@ -139,18 +148,18 @@ impl QuotaCheck {
     async fn admit_each(
         &self,
         request: &mut PackedRequest,
-        is_disk_low: bool,
+        disk: Disk,
         deadline: Instant,
     ) -> Result<Refused, CallError> {
         // No limit refuses an event whose id is used, because it creates nothing. An id that is used on this replica is
         // used on the leader too. So a retry is admitted without asking a quorum.
-        if self.is_fresh() && self.find_refused(request, is_disk_low, deadline).await?.is_empty() {
+        if self.is_fresh() && self.find_refused(request, disk, deadline).await?.is_empty() {
             return Ok(Refused::default());
         }
 
         // This catches up with the leader, where an id may be used that is still unused here.
         self.reader.check(deadline).await?;
-        let refused = self.find_refused(request, is_disk_low, deadline).await?;
+        let refused = self.find_refused(request, disk, deadline).await?;
         if let Some(limit) = refused.first_limit() {
             self.metrics.not_admitted(limit.reason());
             if refused.len() == request.events_count as usize {
@@ -162,14 +171,9 @@ impl QuotaCheck {
     }
 
     /// Looks the events' ids up on this replica, and returns the events that a limit refuses. Blocks on the disk.
-    async fn find_refused(
-        &self,
-        request: &PackedRequest,
-        is_disk_low: bool,
-        deadline: Instant,
-    ) -> Result<Refused, CallError> {
+    async fn find_refused(&self, request: &PackedRequest, disk: Disk, deadline: Instant) -> Result<Refused, CallError> {
         // The usage is read before the ids, or an event that is created in between would count as both used and new.
-        let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, is_disk_low));
+        let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, disk));
         if request.operation == Operation::CreateSteps {
             let refused = timeout_at(deadline, steps::select(&self.state, &request.steps(), room)).await;
             return Ok(refused.map_err(|_| CallError::NotProposed)??);
@@ -177,7 +181,7 @@ impl QuotaCheck {
 
         let events = &Event::all_of(request);
         let lookups = async {
-            if room.is_disk_low {
+            if room.disk != Disk::HasSpace {
                 room.closed_pendings = self.closed_pendings(events).await?;
             }
             self.used_ids(request.operation, events).await

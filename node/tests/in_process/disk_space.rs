@@ -11,7 +11,10 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use jangbu_node::{Environment, NodeConfig};
+use jangbu_node::{
+    Environment, NodeConfig,
+    group::disk_space::{DiskSpace, Reservation},
+};
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotRequest, TakeSnapshotRequest},
     jangbu::v1::Transfer,
@@ -25,6 +28,7 @@ use tonic::{Status, Streaming};
 use crate::{
     harness::{Cluster, PATIENCE, payment, reason, slow_elections, until},
     quotas::{Outcome, hold, post},
+    service::group_with,
     transactions::{legs_of_one, step},
 };
 
@@ -186,6 +190,41 @@ async fn on_a_low_disk_a_step_can_only_end_a_hold_or_be_repeated() {
     let with_split = step("d", "capture", json!({"items": [{"amount": "1", "splits": [split]}]}));
     let statuses = cluster.steps(1, &[bad_capture(1), bad_capture(2), with_split]).await.unwrap();
     assert_eq!(statuses[1..], ["low_disk_space"; 2], "the reserve covers neither a second refusal nor a split");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn on_a_low_disk_the_splits_of_captures_share_half_of_the_margin() {
+    let disk = Disk::with_room(100 * HOLD_BYTES);
+    let cluster = node_on(&disk, frequent_reports).await;
+    let holds = ["a", "b", "c"].map(|id| step(id, "hold", legs_of_one(2)));
+    assert_eq!(cluster.steps(1, &holds).await.unwrap(), ["created"; 3]);
+
+    // Beside half of the margin and the reserve for six held legs, there is space for five splits.
+    disk.free_bytes.store(MARGIN_BYTES / 2 + (6 + 5) * HOLD_BYTES, Ordering::Relaxed);
+    let probe = [Transfer { code: 0, ..payment(99, 1) }];
+    until(async || cluster.transfers(1, &probe).await, is_refused_for_disk_space).await;
+
+    let split = json!({"account_id": "1", "code": 1, "amount": "1"});
+    let body = json!({"items": [{"amount": "2", "splits": [split, split]}]});
+    let captures = ["absent", "a", "b", "c"].map(|id| step(id, "capture", body.clone()));
+    let statuses = cluster.steps(1, &captures).await.unwrap();
+    assert_eq!(statuses, ["low_disk_space", "created", "created", "low_disk_space"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn splits_in_flight_count_against_the_space_of_other_captures() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let mut environment = Environment::production();
+    environment.store.log_vfs = Arc::new(Disk { free_bytes: AtomicU64::new(MARGIN_BYTES / 2 + 5 * HOLD_BYTES) });
+    let (process, group) = group_with(&directory, frequent_reports, environment).await;
+    let space = DiskSpace::new(&process, group.state.clone());
+    space.judge(Default::default(), &[[1].into()]);
+
+    let in_flight = [2, 2, 2, 2].map(|splits_count| space.reserve_splits(splits_count));
+    assert_eq!(in_flight.each_ref().map(Reservation::count), [2, 2, 1, 0]);
+    drop(in_flight);
+    assert_eq!(space.reserve_splits(9).count(), 5);
+    process.background.stop.cancel();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -44,13 +44,20 @@ async fn service_in(directory: &TempDir) -> (Arc<Process>, LedgerService) {
 }
 
 async fn group_in(directory: &TempDir, adjust: fn(&mut NodeConfig)) -> (Arc<Process>, Group) {
+    group_with(directory, adjust, Environment::production()).await
+}
+
+pub async fn group_with(
+    directory: &TempDir,
+    adjust: fn(&mut NodeConfig),
+    environment: Environment,
+) -> (Arc<Process>, Group) {
     let toml = format!(
         "node_id = 1\ndata_dir = \"{}\"\n[listen]\nclient = \"127.0.0.1:1\"\npeer = \"127.0.0.1:1\"\n[tls]\nmode = \"off\"\n",
         directory.path().display()
     );
     let mut config = NodeConfig::read(&toml, [], []).expect("the configuration is good");
     adjust(&mut config);
-    let environment = Environment::production();
     let store_config = StoreConfig {
         data_dir: config.data_dir.clone(),
         group: 0,

@@ -490,8 +490,8 @@ tests:
   - name: the last twentieth of a disk is critical
     interval: 30s
     input_series:
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '10 4x10' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100x10' }
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '10e9 4e9x10' }
+      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100e9x10' }
       - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x10' }
     alert_rule_test:
       - { alertname: JangbuDiskAlmostFull, eval_time: 1m, exp_alerts: [] }
@@ -506,9 +506,9 @@ tests:
   - name: space that is reserved for open pending transfers does not count as free
     interval: 30s
     input_series:
-      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '20x10' }
-      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100x10' }
-      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '16x10' }
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '20e9x10' }
+      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '100e9x10' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '16e9x10' }
     alert_rule_test:
       - alertname: JangbuDiskAlmostFull
         eval_time: 2m
@@ -516,6 +516,21 @@ tests:
           - exp_labels: { severity: critical, job: jangbu, node: "1" }
             exp_annotations:
               summary: "node 1 of jangbu has 4% of its disk left, and stops when it is full"
+              runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
+
+  - name: a small disk is critical before the least default margin is reached
+    interval: 30s
+    input_series:
+      - { series: 'jangbu_disk_free_bytes{job="jangbu",node="1"}', values: '3e8x10' }
+      - { series: 'jangbu_disk_size_bytes{job="jangbu",node="1"}', values: '1e9x10' }
+      - { series: 'jangbu_disk_reserved_bytes{job="jangbu",node="1"}', values: '0x10' }
+    alert_rule_test:
+      - alertname: JangbuDiskAlmostFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: { severity: critical, job: jangbu, node: "1" }
+            exp_annotations:
+              summary: "node 1 of jangbu has 30% of its disk left, and stops when it is full"
               runbook_url: docs/operating/runbook/JangbuDiskAlmostFull.md
 
   - name: a log that is not purged fires, one that soon will be does not

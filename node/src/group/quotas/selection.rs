@@ -131,10 +131,20 @@ impl fmt::Display for Limit {
     }
 }
 
+/// The disk space that a quorum has for a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Disk {
+    HasSpace,
+    /// The request may only end pending transfers and holds. Its captures may have this many splits together.
+    Low {
+        splits_left: u64,
+    },
+}
+
 /// What a request may still create.
 pub(super) struct Room {
     resource: Resource,
-    pub(super) is_disk_low: bool,
+    pub(super) disk: Disk,
     /// The ledger of each pending transfer that the request names and that has a closed account, by the transfer's id.
     /// It is filled only while disk space is low.
     pub(super) closed_pendings: BTreeMap<u128, u32>,
@@ -158,12 +168,12 @@ struct Taken {
 }
 
 impl Room {
-    pub(super) fn new(quotas: &Quotas, usage: &Usage, request: &PackedRequest, is_disk_low: bool) -> Room {
+    pub(super) fn new(quotas: &Quotas, usage: &Usage, request: &PackedRequest, disk: Disk) -> Room {
         let resource = resource_of(request.operation);
         let left_in = |ledger| (ledger, left(quotas, usage, resource, Some(ledger)));
         Room {
             resource,
-            is_disk_low,
+            disk,
             closed_pendings: BTreeMap::new(),
             total_left: left(quotas, usage, resource, None),
             ledgers_left: left(quotas, usage, Resource::Ledgers, None),
@@ -183,7 +193,7 @@ impl Room {
             let posts_on_closed_account = event.is_post && is_closed(id);
             pending_exists && !posts_on_closed_account
         });
-        if self.is_disk_low && !resolves {
+        if self.disk != Disk::HasSpace && !resolves {
             return Err(Limit::DiskSpace);
         }
         if !event.is_counted || self.taken.contains(&(event.ledger, event.id)) {
@@ -375,7 +385,7 @@ mod tests {
     fn refused(events: &[Event], left: u64, is_disk_low: bool) -> Vec<(usize, Option<Limit>)> {
         let room = Room {
             resource: Resource::Pendings,
-            is_disk_low,
+            disk: if is_disk_low { Disk::Low { splits_left: 0 } } else { Disk::HasSpace },
             closed_pendings: BTreeMap::new(),
             total_left: 10,
             ledgers_left: 0,

@@ -4,8 +4,9 @@
 //! Invariants
 //! * A step is never refused if its key has an answer for it already: legs, or a refusal that covers its attempt.
 //! * A hold with a timeout counts each of its sources against the quota of pending transfers.
-//! * While disk space is low, a new step is admitted only if it voids a hold, or captures one without sources or
-//!   splits. It must be the first attempt, because each further attempt could store one more refusal.
+//! * While disk space is low, a new step is admitted only if it voids a hold, or captures one without sources. It
+//!   must be the first attempt, because each further attempt could store one more refusal. A capture's splits must fit
+//!   into the space that its request has reserved for them.
 //! * After a refused step, no new step of the same transaction is admitted. It could otherwise use up its attempt.
 //! * After a refused imported step, no new step is admitted, because imported timestamps must increase.
 
@@ -14,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_ledger::{Action, Step, StepKey, StepKind, StepRecord};
 use jangbu_raft_store::{StateReader, StoreError};
 
-use super::selection::{Limit, Refused, Room};
+use super::selection::{Disk, Limit, Refused, Room};
 
 /// What a step would add to the state, judged by what this replica has stored of its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,9 +60,21 @@ pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) 
     Ok(refused)
 }
 
+/// Returns the number of splits in the captures among these steps.
+pub(super) fn capture_splits_count(steps: &[Step]) -> u64 {
+    steps.iter().filter(|step| step.kind() == StepKind::Capture).map(splits_count).sum()
+}
+
+fn splits_count(step: &Step) -> u64 {
+    step.items().iter().map(|item| item.splits.len() as u64).sum()
+}
+
 fn take_room(room: &mut Room, step: &Step, effect: Effect) -> Result<(), Limit> {
-    if room.is_disk_low && effect == Effect::New {
-        return Err(Limit::DiskSpace);
+    if let Disk::Low { splits_left } = &mut room.disk {
+        if effect == Effect::New {
+            return Err(Limit::DiskSpace);
+        }
+        *splits_left = splits_left.checked_sub(splits_count(step)).ok_or(Limit::DiskSpace)?;
     }
     match step.action {
         Action::Hold { timeout: 1.., .. } => room.take_pendings(step.ledger, step.declared_legs_count() as u64),
@@ -78,10 +91,9 @@ async fn effect_of(state: &StateReader, step: &Step) -> Result<Effect, StoreErro
         None => {}
     }
 
-    let adds_legs = step.declared_legs_count() > 0;
     let other_ending = match step.kind() {
         StepKind::Void => key.capture(),
-        StepKind::Capture if !adds_legs => key.void(),
+        StepKind::Capture if !step.has_sources() => key.void(),
         _ => return Ok(Effect::New),
     };
     match &state.step_records(vec![key.opening(), other_ending]).await?[..] {

@@ -279,8 +279,10 @@ groups:
           runbook_url: docs/operating/runbook/JangbuDiskFilling.md
 
       - alert: JangbuDiskAlmostFull
+        # 5 %, and on a small disk 320 MiB: the alert comes before the default margin is reached.
         expr: |
-          (jangbu_disk_free_bytes - jangbu_disk_reserved_bytes) / jangbu_disk_size_bytes < 0.05
+          (jangbu_disk_free_bytes - jangbu_disk_reserved_bytes) / jangbu_disk_size_bytes
+            < clamp_min(320 * 2^20 / jangbu_disk_size_bytes, 0.05)
           unless on (job, node) jangbu_raft_is_read_replica == 1
         for: 1m
         labels: { severity: critical }
