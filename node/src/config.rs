@@ -326,8 +326,9 @@ pub struct Limits {
     pub queue_wait_ms_max: u64,
     /// The most microseconds that a request may be delayed for batching. 0 to 100,000.
     ///
-    /// While an entry is in flight, the delay is half of an entry's latency. Otherwise the delay is up to an entry's
-    /// latency plus 2 ms, so that callers which were just answered can join the batch.
+    /// The delay follows the latency that load adds to an entry, beyond the network's own. While an entry is in flight,
+    /// it is half of that. Otherwise it is up to 2 ms more than that, so that callers which were just answered can join
+    /// the batch.
     pub gather_us_max: u64,
     /// Entries proposed or forwarded and not yet answered. 1 to 256.
     pub entries_in_flight_max: usize,

@@ -6,6 +6,7 @@
 //! ```
 
 pub mod batcher;
+mod entry_latency;
 pub mod forwarder;
 pub mod linger;
 pub mod proposer;

@@ -83,8 +83,11 @@ const BURST: f64 = 2.0;
 /// How long early refusal stays on after a call was refused. Switching it on and off isn't free.
 const REFUSES_FOR: Duration = Duration::from_secs(5);
 
-/// Entries and read rounds are paced once the mean latency is this close to the target.
+/// Entries and read rounds are paced once the mean latency, less the base latency, is this close to the target.
 const PACED_WITHIN: Duration = Duration::from_millis(136);
+/// The base latency counts up to the target divided by this number. During a long overload even the fastest entry is
+/// slow, and that must not end the pacing.
+const BASE_LATENCY_DIVISOR: u32 = 4;
 /// Nothing is paced while fewer calls than this are in progress.
 const PACED_CALLS: f64 = 8.0;
 /// The pace is this fraction of the latency above the point where pacing begins. It is less than 1, so that the delay
@@ -138,6 +141,8 @@ pub struct ConcurrencyLimit {
 
 struct State {
     target: Duration,
+    /// How long a write takes without load (`group/write/entry_latency.rs`).
+    base_latency: Duration,
     /// The calls that have started.
     started: Shares,
     /// The calls that have started or have a reservation.
@@ -308,6 +313,13 @@ impl ConcurrencyLimit {
         if for_peer { Duration::ZERO } else { state.pace }
     }
 
+    /// Sets how long a write takes without load. That part of the calls' latency causes no pacing.
+    pub fn set_base_latency(&self, latency: Duration) {
+        if let Some(mut state) = self.lock() {
+            state.base_latency = latency.min(state.target / BASE_LATENCY_DIVISOR);
+        }
+    }
+
     /// Notes that an entry or a read round was answered. Calls don't show that: they also end when they fail.
     pub fn note_quorum(&self) {
         if let Some(mut state) = self.lock() {
@@ -389,6 +401,7 @@ impl State {
         let now = Instant::now();
         Self {
             target,
+            base_latency: Duration::ZERO,
             started: Shares::default(),
             admitted: Shares::default(),
             waiting: VecDeque::new(),
@@ -447,7 +460,8 @@ impl State {
         tracing::trace!(latency, limit = self.limit, ?recent, "the concurrency limit is adjusted");
         let calls_in_progress = recent.calls_done as f64 / recent.seconds * latency;
         if calls_in_progress >= PACED_CALLS {
-            let beyond = Duration::from_secs_f64(latency).saturating_sub(self.target.saturating_sub(PACED_WITHIN));
+            let paced_from = self.target.saturating_sub(PACED_WITHIN) + self.base_latency;
+            let beyond = Duration::from_secs_f64(latency).saturating_sub(paced_from);
             self.pace = beyond.mul_f64(PACE_PART).min(PACE_MAX);
         }
 

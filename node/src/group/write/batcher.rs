@@ -12,7 +12,8 @@
 //!
 //! **Batching.** If no entry is in flight, the queued submissions are sent at once, or after a short wait for the
 //! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions gather until that entry is
-//! answered, the next entry is full, or the oldest submission has waited for half of an entry's average latency. The
+//! answered, the next entry is full, or the oldest submission has waited for half of the latency that load adds to an
+//! entry (`entry_latency.rs`). A forwarded submission has gathered at its first node, and doesn't gather again. The
 //! concurrency limit may space entries further apart.
 //!
 //! **Retries.** Some failures prove that an entry is in no log, such as a refused connection or a refusal by a deposed
@@ -65,6 +66,7 @@ use tokio_util::task::TaskTracker;
 
 use super::{
     EntryReplies, ProposalOutcome,
+    entry_latency::EntryLatency,
     forwarder::Forwarder,
     linger::Linger,
     proposer::Proposer,
@@ -104,8 +106,8 @@ const SILENCE_MEMORY: Duration = Duration::from_secs(10);
 /// The pause before the retry of an entry that wasn't proposed. A change of the leader ends the pause early.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// The time, beyond an entry's latency, that callers may need to send their next request after a response. It allows
-/// for a hop through another node, and for a busy machine.
+/// The time that callers may need to send their next request after a response, beside the latency that load adds. It
+/// allows for a hop through a nearby node.
 const RETURN_TIME: Duration = Duration::from_millis(2);
 
 /// How long an entry is awaited at least, for each of its events: many times what the most expensive event takes to
@@ -142,7 +144,7 @@ impl Batcher {
             has_forwarded: false,
             may_hold_forwarded: false,
             gather_max: config.limits.gather_max(),
-            entry_latency: Duration::ZERO,
+            entry_latency: EntryLatency::default(),
             linger: Linger::default(),
             in_flight_max: config.limits.entries_in_flight_max,
             write_capacity: write_capacity.clone(),
@@ -410,8 +412,7 @@ struct BatchLoop {
     may_hold_forwarded: bool,
     /// The longest time that an entry is delayed so that more requests can join it.
     gather_max: Duration,
-    /// The moving average of the time from sending an entry to its response.
-    entry_latency: Duration,
+    entry_latency: EntryLatency,
     linger: Linger,
     in_flight_max: usize,
     write_capacity: Arc<WriteCapacity>,
@@ -475,6 +476,7 @@ impl BatchLoop {
         self.led_since = Instant::now();
         self.silence = None;
         self.in_flight = 0;
+        self.entry_latency = EntryLatency::default();
         self.linger.forget();
         self.paused_until = None;
     }
@@ -485,16 +487,17 @@ impl BatchLoop {
         let Attempt { is_answered, returned } = finished.attempt;
         if finished.epoch == self.epoch {
             self.in_flight -= 1;
-            self.entry_latency = (self.entry_latency * 3 + finished.took) / 4;
             let now = Instant::now();
             if is_answered {
+                self.entry_latency.record(finished.took, now);
+                self.concurrency.set_base_latency(self.entry_latency.base());
                 self.concurrency.note_quorum();
                 self.silence = if self.in_flight > 0 { Some(Silence { since: now, last_attempt: now }) } else { None };
             }
             if !returned.is_empty() {
                 self.paused_until = Some(now + RETRY_PAUSE);
             } else if self.in_flight == 0 {
-                let until = now + (self.entry_latency + RETURN_TIME).min(self.gather_max);
+                let until = now + (self.entry_latency.beyond_base() + RETURN_TIME).min(self.gather_max);
                 self.linger.answered(finished.requests_count, self.waiting.requests, until);
             }
         }
@@ -571,7 +574,12 @@ impl BatchLoop {
         let gathered_at = if self.in_flight == 0 {
             self.linger.wait_until(self.waiting.requests, now).unwrap_or(now)
         } else {
-            oldest_arrival + self.gather_max.min(self.entry_latency / 2)
+            let gathering = if self.has_forwarded { Duration::ZERO } else { self.entry_latency.beyond_base() / 2 };
+            // Entries that follow each other more closely would reach `in_flight_max`, and the next entry would then
+            // wait for most of a round trip.
+            let spacing = self.entry_latency.mean() / self.in_flight_max as u32;
+            let due = (oldest_arrival + gathering).max(self.launched_at + spacing);
+            due.min(oldest_arrival + self.gather_max)
         };
         let paced_at = self.launched_at + self.concurrency.pace(self.has_forwarded, self.in_flight);
         gathered_at.max(paced_at)

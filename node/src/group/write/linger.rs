@@ -7,7 +7,7 @@
 //! ```
 //!
 //! When the last entry in flight is answered, the next entry waits until as many new requests have arrived as were just
-//! answered. The batcher limits that wait to slightly more than an entry's latency. Callers that send at random times
+//! answered. The batcher limits that wait to a few milliseconds. Callers that send at random times
 //! don't return so soon, and gain nothing from the wait. So after a wait that timed out, the next `SKIPPED` entries
 //! aren't delayed.
 //!

@@ -230,6 +230,19 @@ async fn entries_are_paced_only_while_many_calls_are_slow() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_latency_of_the_network_causes_no_pacing() {
+    for (latency_ms, base_ms, is_paced) in [(80, 0, true), (80, 50, false), (190, 190, true)] {
+        let limit = limit();
+        limit.set_base_latency(Duration::from_millis(base_ms));
+        for _ in 0..20 {
+            let _calls: Vec<_> = (0..20).flat_map(|_| limit.start(payment(1))).collect();
+            advance(Duration::from_millis(latency_ms)).await;
+        }
+        assert_eq!(limit.pace(false, 0) > Duration::ZERO, is_paced, "{latency_ms} ms, {base_ms} without load");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn pauses_and_retry_delays_grow_with_the_refusal_rate() {
     let mut cpu = Cpu::new(payment(2));
     for (load, seconds) in [(1.5, 1), (4.4, 4), (20.0, 10)] {

@@ -1,0 +1,81 @@
+//! Divides the latency of entries into the part that the network and the disks need anyway, and the part that load
+//! adds.
+//!
+//! The *base latency* is that of the fastest recent entry. Between data centres it is mostly round trips, which fewer
+//! and larger entries wouldn't shorten. So requests gather, and entries are paced, only by the latency beyond the base.
+//!
+//! Not here: gathering (`batcher.rs`), pacing (`limits/concurrency.rs`).
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The base latency comes from the current window and the previous one. So it follows within a minute when the
+/// nearest follower is lost, while a short rush doesn't raise it.
+const WINDOW: Duration = Duration::from_secs(30);
+
+/// The latencies of the entries that one leader has applied, from sending an entry to its response.
+#[derive(Default)]
+pub(super) struct EntryLatency {
+    mean: Duration,
+    base: Duration,
+    /// The current window, which is absent before the first entry.
+    window: Option<Window>,
+}
+
+struct Window {
+    began: Instant,
+    fastest: Duration,
+}
+
+impl EntryLatency {
+    pub(super) fn record(&mut self, took: Duration, now: Instant) {
+        let new_window = Window { began: now, fastest: took };
+        let Some(window) = &mut self.window else {
+            *self = Self { mean: took, base: took, window: Some(new_window) };
+            return;
+        };
+        if now - window.began >= WINDOW {
+            self.base = window.fastest;
+            *window = new_window;
+        }
+        window.fastest = window.fastest.min(took);
+        self.base = self.base.min(took);
+        self.mean = (self.mean * 3 + took) / 4;
+    }
+
+    /// Returns the moving average of the latency.
+    pub(super) fn mean(&self) -> Duration {
+        self.mean
+    }
+
+    pub(super) fn base(&self) -> Duration {
+        self.base
+    }
+
+    /// Returns the part of the mean latency that load has added.
+    pub(super) fn beyond_base(&self) -> Duration {
+        self.mean.saturating_sub(self.base)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_higher_latency_counts_as_load_until_it_has_lasted_for_a_whole_window() {
+        let mut latency = EntryLatency::default();
+        let mut now = Instant::now();
+        let mut added_ms_after = |seconds: u64, took_ms: u64| {
+            for _ in 0..seconds * 10 {
+                now += Duration::from_millis(100);
+                latency.record(Duration::from_millis(took_ms), now);
+            }
+            latency.beyond_base().as_micros().div_ceil(1_000)
+        };
+        assert_eq!(added_ms_after(20, 10), 0);
+        assert_eq!(added_ms_after(30, 60), 50);
+        assert_eq!(added_ms_after(30, 60), 0);
+    }
+}
