@@ -6,6 +6,7 @@ pub mod authentication;
 pub mod backup;
 pub mod cluster_check;
 pub mod early_refusal;
+pub mod handshake_gate;
 pub mod http;
 pub mod ledger;
 pub mod operator;

@@ -21,7 +21,8 @@ use tonic_health::{
 use crate::{
     api::{
         SMALL_MESSAGE_BYTES_MAX, authentication::PeerAuthorizer, backup::BackupApi, cluster_check::WithClusterCheck,
-        early_refusal::LedgerRefusal, http::HttpApi, ledger::LedgerApi, operator::OperatorApi, peer::PeerApi,
+        early_refusal::LedgerRefusal, handshake_gate::handshake_gate, http::HttpApi, ledger::LedgerApi,
+        operator::OperatorApi, peer::PeerApi,
     },
     authorization::ClientAuthorizer,
     config::NodeConfig,
@@ -30,6 +31,7 @@ use crate::{
     error::NodeError,
     group::{Group, verification::Verifier},
     health::Health,
+    limits::concurrency::ClientPort,
     monitoring::MonitoringPort,
     oidc::Oidc,
     peers::member_addresses::MemberAddresses,
@@ -162,7 +164,8 @@ fn spawn_client_port(process: &Process, server: Server, listener: Listener) {
     let stop = process.clients.stop.clone();
     let grace = process.config.limits.drain_max();
     let settings = settings_of_clients(process);
-    let refusal = LedgerRefusal::new(process.concurrency.clone(), process.config.tls.is_on());
+    let refusal = LedgerRefusal::new(process.concurrency.clone());
+    let server = server.with_gate(handshake_gate(process, ClientPort::Grpc));
     let listener = listener.with_early_refusal(refusal, settings.streams_max);
     process.clients.spawn_to_end(async move {
         serve(server, listener, &settings, Arc::default(), stop.cancelled(), grace).await;

@@ -56,16 +56,13 @@ const PATHS: [&str; 11] = [
 
 pub struct LedgerRefusal {
     limit: Arc<ConcurrencyLimit>,
-    /// Whether the port uses TLS. Only then are new connections limited: a plain connection is cheap, and if it were
-    /// closed, its client couldn't tell that nothing was done.
-    has_tls: bool,
     /// The latest refusal, encoded. It changes ten times a second.
     latest: Mutex<Option<(Refused, Arc<RefusalFrame>)>>,
 }
 
 impl LedgerRefusal {
-    pub fn new(limit: Arc<ConcurrencyLimit>, has_tls: bool) -> Arc<Self> {
-        Arc::new(Self { limit, has_tls, latest: Mutex::default() })
+    pub fn new(limit: Arc<ConcurrencyLimit>) -> Arc<Self> {
+        Arc::new(Self { limit, latest: Mutex::default() })
     }
 
     /// Returns the encoded response for a refusal, and reuses the previous one while the refusal is the same.
@@ -91,10 +88,6 @@ impl EarlyRefusal for LedgerRefusal {
 
     fn pause(&self) -> Duration {
         self.limit.pause()
-    }
-
-    fn admits_connection(&self, client: &ConnectionInfo) -> bool {
-        !self.has_tls || self.limit.admit_grpc_connection(client.address())
     }
 
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
@@ -220,7 +213,7 @@ mod tests {
     #[test]
     fn a_call_without_its_message_is_refused_only_on_a_full_connection() {
         let limit = ConcurrencyLimit::new(None, crate::Environment::production().entropy, metrics::Metrics::new(1));
-        let (refusal, client) = (LedgerRefusal::new(limit, true), &connection(700));
+        let (refusal, client) = (LedgerRefusal::new(limit), &connection(700));
         for (is_connection_full, is_message_missing) in [(false, true), (true, false), (true, true)] {
             let call =
                 EarlyCall { client, path: 0, message: None, is_message_missing, is_late: false, is_connection_full };

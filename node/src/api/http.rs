@@ -16,7 +16,6 @@
 #[cfg(test)]
 mod document_tests;
 pub mod operations;
-mod overload;
 pub mod parameters;
 pub mod problem;
 pub mod routes;
@@ -39,15 +38,18 @@ use self::{
         Call,
         transactions::{TransactionPath, name_in_path},
     },
-    overload::HandshakeGate,
     parameters::Parameters,
     problem::Problem,
     routes::Matched,
 };
-use super::{authentication::bearer_token, cluster_check::check_cluster, deadline_within, status::span_error};
+use super::{
+    authentication::bearer_token, cluster_check::check_cluster, deadline_within, handshake_gate::handshake_gate,
+    status::span_error,
+};
 use crate::{
     authorization::{Authorization, ClientAuthorizer},
     error::CallError,
+    limits::concurrency::ClientPort,
     operations::{Endpoint, Operation},
     process::Process,
     service::{CallContext, LedgerService},
@@ -97,9 +99,7 @@ impl Handler for HttpApi {
     }
 
     fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
-        // Without TLS a connection is cheap, and its client sends a request before it knows whether anyone reads it.
-        self.process.config.tls.accepted_cluster()?;
-        Some(Arc::new(HandshakeGate { limit: self.process.concurrency.clone(), metrics: self.process.metrics.clone() }))
+        handshake_gate(&self.process, ClientPort::Http)
     }
 }
 

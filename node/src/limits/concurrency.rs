@@ -12,7 +12,7 @@
 //! Hundreds of calls are read at once, long before the first of them starts. Without reservations all of them would
 //! pass, and be refused at the higher price. The same measurements pace entries and read rounds
 //! ([`ConcurrencyLimit::pace`]), connections whose calls are refused ([`ConcurrencyLimit::pause`]), and new ones
-//! ([`ConcurrencyLimit::admit_grpc_connection`], [`ConcurrencyLimit::admit_http_connection`]).
+//! ([`ConcurrencyLimit::admit_connection`]).
 //!
 //! Terms
 //! * A call is *admitted* once it has a reservation or has started. It has *started* once it has reached the service.
@@ -26,8 +26,8 @@
 //! Not here: what a call's frames show (`api/early_refusal.rs`), limits on memory and on time in the queue
 //! (`limits/write_capacity.rs`). Why it is done so: docs/internals/decisions/0021-overload.md.
 
+mod handshake_bucket;
 mod handshakes;
-mod http_handshakes;
 mod shares;
 
 use std::{
@@ -50,12 +50,8 @@ use tokio::{
 };
 
 pub use self::shares::Demand;
-use self::{handshakes::Handshakes, http_handshakes::HttpHandshakes, shares::Shares};
-use crate::{
-    environment::Entropy,
-    error::CallError,
-    metrics::{self, Metrics},
-};
+use self::{handshakes::Handshakes, shares::Shares};
+use crate::{environment::Entropy, error::CallError, metrics::Metrics};
 
 /// How often the limit is adjusted.
 const TICK: Duration = Duration::from_millis(100);
@@ -166,8 +162,15 @@ struct State {
     paused_until: Instant,
     /// When a quorum last answered an entry or a read round.
     quorum_at: Instant,
-    grpc_handshakes: Handshakes,
-    http_handshakes: HttpHandshakes,
+    /// The handshakes of each [`ClientPort`]. They are counted apart, so that a storm of connections at one port
+    /// doesn't use up the other port's handshakes.
+    handshakes: [Handshakes; 2],
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum ClientPort {
+    Grpc,
+    Http,
 }
 
 /// A call that waits for capacity.
@@ -346,37 +349,22 @@ impl ConcurrencyLimit {
         pause
     }
 
-    /// Whether a new gRPC connection gets its handshake. Thousands of clients that turn from one overloaded node to the
-    /// next would otherwise take all their time. Calls that are refused for want of a leader don't show that time is
-    /// short.
-    pub fn admit_grpc_connection(&self, from: Option<IpAddr>) -> bool {
-        let Some(mut state) = self.lock() else { return true };
-        if !state.is_far_behind() || !state.has_quorum() {
-            return true;
-        }
-        let is_admitted = state.grpc_handshakes.admit(from);
-        if !is_admitted {
-            self.metrics.shed(metrics::CONNECTIONS);
-        }
-        is_admitted
-    }
-
-    /// Whether a new HTTP connection gets its handshake now.
+    /// Whether a new connection gets its handshake now.
     ///
     /// The node's calls show an overload if it has a quorum, and either is far behind or has HTTP calls that wait for
-    /// capacity. `http_handshakes.rs` decides from that, and from how long tasks wait for a thread.
-    pub fn admit_http_connection(&self, from: Option<IpAddr>) -> bool {
+    /// capacity. `handshakes.rs` decides from that, and from how long tasks wait for a thread.
+    pub fn admit_connection(&self, port: ClientPort, from: Option<IpAddr>) -> bool {
         let Some(mut state) = self.lock() else { return true };
         state.drop_cancelled_waiters();
         let are_calls_waiting = !state.waiting.is_empty();
         let is_overloaded = state.has_quorum() && (are_calls_waiting || state.is_far_behind());
-        state.http_handshakes.admit(from, is_overloaded)
+        state.handshakes[port as usize].admit(from, is_overloaded)
     }
 
-    /// Ends a round of the HTTP port's accept queue, whose timer has waited for a thread for `scheduling_delay`.
-    pub fn end_http_round(&self, scheduling_delay: Duration) {
+    /// Ends a round of a port's accept queue, whose timer has waited for a thread for `scheduling_delay`.
+    pub fn end_accept_round(&self, port: ClientPort, scheduling_delay: Duration) {
         if let Some(mut state) = self.lock() {
-            state.http_handshakes.end_round(scheduling_delay);
+            state.handshakes[port as usize].end_round(scheduling_delay);
         }
     }
 
@@ -417,8 +405,7 @@ impl State {
             pace: Duration::ZERO,
             paused_until: now,
             quorum_at: now,
-            grpc_handshakes: Handshakes::new(),
-            http_handshakes: HttpHandshakes::new(),
+            handshakes: [Handshakes::new(), Handshakes::new()],
         }
     }
 
@@ -432,8 +419,9 @@ impl State {
         }
         self.tick.seconds = (now - self.tick_began).as_secs_f64();
         self.tick_began = now;
-        self.grpc_handshakes.refill(self.tick.calls_done, self.tick.seconds);
-        self.http_handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        for handshakes in &mut self.handshakes {
+            handshakes.refill(self.tick.calls_done, self.tick.seconds);
+        }
         let is_stalled = self.tick.writes_done == 0 && self.started.has_writes();
         self.recent.push_back(std::mem::take(&mut self.tick));
         if self.recent.len() > TICKS {

@@ -15,8 +15,7 @@
 //! from its connection *pauses*. After the pause, all that the client has sent is read and answered at once.
 //!
 //! Under overload the client may open more streams than hyper would serve, because calls that wait for a stream grow
-//! stale where the server can't see them. A client that retries without waiting gets its refusals late (`tarpit`). New
-//! connections can be refused, too: they are closed before their handshakes.
+//! stale where the server can't see them. A client that retries without waiting gets its refusals late (`tarpit`).
 //!
 //! The client and hyper compress headers with a shared table, which a dropped frame must not change (`hpack`). So while
 //! calls are refused, the table is *withheld*: the client is asked not to use it (SETTINGS_HEADER_TABLE_SIZE). Until
@@ -119,9 +118,6 @@ pub trait EarlyRefusal: Send + Sync + 'static {
     /// Returns how long a connection isn't read after its calls were refused. The connection's pings wait, too.
     fn pause(&self) -> Duration;
 
-    /// Returns whether a new connection gets its handshake. If not, the connection is closed.
-    fn admits_connection(&self, client: &ConnectionInfo) -> bool;
-
     /// Decides whether to refuse a call. Some calls bypass this method, so the service must also be able to refuse by
     /// itself.
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict;
@@ -187,11 +183,9 @@ impl Listener {
     /// concurrent calls on one connection.
     pub fn with_early_refusal(self, refusal: Arc<dyn EarlyRefusal>, streams_max: u32) -> Self {
         let calls = Arc::new(hpack::Calls::new(refusal.paths()));
-        let incoming = self.incoming.filter_map(move |Incoming { io, info }| {
-            std::future::ready(refusal.admits_connection(&info).then(|| {
-                let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone(), streams_max);
-                Incoming { io: Box::new(io), info }
-            }))
+        let incoming = self.incoming.map(move |Incoming { io, info }| {
+            let io = RefusingIo::new(io, info.clone(), refusal.clone(), calls.clone(), streams_max);
+            Incoming { io: Box::new(io), info }
         });
         Self { address: self.address, incoming: incoming.boxed() }
     }

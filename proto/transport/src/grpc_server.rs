@@ -18,7 +18,8 @@ use tonic::{Status, body::Body, service::Routes};
 use tower::Service as _;
 
 use crate::{
-    CONNECTION_WINDOW_BYTES, ConnectionInfo, FRAME_BYTES_MAX, Http2Settings, Listener, STREAM_WINDOW_BYTES,
+    CONNECTION_WINDOW_BYTES, ConnectionGate, ConnectionInfo, FRAME_BYTES_MAX, Http2Settings, Listener,
+    STREAM_WINDOW_BYTES,
     request_memory::{CallKind, LimitedBody, Messages},
     server::{Builder, Protocol, serve_port},
 };
@@ -63,6 +64,7 @@ impl Authorizer for NoAuth {
 pub struct Server {
     routes: Routes,
     authorizer: Arc<dyn Authorizer>,
+    gate: Option<Arc<dyn ConnectionGate>>,
 }
 
 impl Server {
@@ -73,7 +75,12 @@ impl Server {
 
     /// Returns a server that accepts the calls which `authorizer` authorises.
     pub fn with_auth(routes: Routes, authorizer: Arc<dyn Authorizer>) -> Self {
-        Self { routes: routes.prepare(), authorizer }
+        Self { routes: routes.prepare(), authorizer, gate: None }
+    }
+
+    /// Sets the gate that limits the rate of the port's new connections. By default there is none.
+    pub fn with_gate(self, gate: Option<Arc<dyn ConnectionGate>>) -> Self {
+        Self { gate, ..self }
     }
 }
 
@@ -111,6 +118,10 @@ impl Protocol for Grpc {
         builder.http2_only()
     }
 
+    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
+        self.server.gate.clone()
+    }
+
     fn is_auxiliary(&self, path: &str) -> bool {
         self.server.authorizer.call_kind(path).is_auxiliary
     }
@@ -118,7 +129,7 @@ impl Protocol for Grpc {
     /// Refuses a call if its client has too many unread responses or isn't authorised. Otherwise routes the call to its
     /// service, with limits on its body unless clients are trusted.
     fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>> {
-        let Server { routes, authorizer } = &self.server;
+        let Server { routes, authorizer, .. } = &self.server;
         let (mut head, body) = request.into_parts();
         let authorized = if client.has_too_many_unread_responses() {
             Err(reason::overloaded("too many responses on this connection are unread: read them first", UNREAD_RETRY))

@@ -52,9 +52,7 @@ pub(crate) trait Protocol: Send + Sync + 'static {
     fn configure(&self, builder: Builder) -> Builder;
 
     /// Returns the gate that limits the rate of new connections, if there is one.
-    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>> {
-        None
-    }
+    fn connection_gate(&self) -> Option<Arc<dyn ConnectionGate>>;
 
     /// Returns whether a stopping server needn't wait for a call of this path.
     fn is_auxiliary(&self, path: &str) -> bool;

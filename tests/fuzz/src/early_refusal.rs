@@ -14,7 +14,7 @@ use futures_util::{StreamExt as _, stream};
 use h2::{SendStream, client::ResponseFuture};
 use http::{HeaderMap, Request, Response};
 use jangbu_proto::reason;
-use jangbu_transport::{ConnectionInfo, EarlyCall, EarlyRefusal, Incoming, Io, Listener, RefusalFrame, Verdict};
+use jangbu_transport::{EarlyCall, EarlyRefusal, Incoming, Io, Listener, RefusalFrame, Verdict};
 use tokio::time::{sleep, timeout};
 
 /// Only the first can be refused.
@@ -140,10 +140,6 @@ impl EarlyRefusal for Overload {
 
     fn pause(&self) -> Duration {
         Duration::from_millis(self.pause_ms.load(Relaxed).into())
-    }
-
-    fn admits_connection(&self, _: &ConnectionInfo) -> bool {
-        true
     }
 
     fn decide(&self, _: &EarlyCall<'_>) -> Verdict {

@@ -1,114 +1,168 @@
-//! A token bucket for the TLS handshakes of an overloaded node, with a reserve for addresses that connect rarely.
+//! Decides which new connections of a port for clients get their TLS handshakes.
 //!
-//! A new connection has no identity yet. Without the reserve, one address that connects in a loop would take every
-//! token, and lock out the operator who comes to revoke its credential.
+//! Over HTTP/1.1 each call in flight needs a connection, and a timeout closes it. So slow responses cause handshakes,
+//! which make responses slower. gRPC clients do the same when they turn from one slow node to the next. A single burst
+//! of handshakes can start that loop, before any call has shown an overload.
+//!
+//! The accept queue therefore works in rounds of 20 ms, each ended by a timer. If that timer fires late, tasks are
+//! waiting for a thread or a CPU. Threads then count as short for a while, and otherwise as free.
+//!
+//! The window is the number of handshakes that may begin in one round.
+//!
+//! | threads are | the next round's window    | the token bucket                       |
+//! |-------------|----------------------------|----------------------------------------|
+//! | free        | two more than were begun   | applies only if calls show an overload |
+//! | short       | half as many as were begun | applies                                |
+//!
+//! An election, a slow network and connections that stay silent delay no thread, so they don't shrink the window.
+//!
+//! Invariants
+//! * Addresses that connect often can't use up the window of those that connect rarely.
+//!
+//! Not here: the bucket (`handshake_bucket.rs`), and how connections wait (`proto/transport/src/accept_queue.rs`).
 
-use std::{
-    collections::{BTreeMap, VecDeque},
-    net::IpAddr,
+use std::{net::IpAddr, time::Duration};
+
+use tokio::time::Instant;
+
+use super::{
+    TURN_LATE,
+    handshake_bucket::{HandshakeBucket, RecentHandshakes},
 };
 
-/// One new connection is admitted for so many calls that are answered: a handshake costs as much as some five.
-const CALLS_PER_HANDSHAKE: f64 = 30.0;
-/// The handshakes a second that are admitted even if no call is answered.
-const RATE_MIN: f64 = 5.0;
-/// How many handshakes may come at once, as those of an operator's commands do.
-const BURST: usize = 16;
-/// Further tokens, for addresses with less than a burst among the recent handshakes.
-const RESERVE: f64 = BURST as f64;
-const TOKENS_MAX: f64 = BURST as f64 + RESERVE;
-/// How many handshakes are remembered. With this many, it takes more than 64 addresses to keep the reserve empty.
-const RECENT_MAX: usize = 64 * BURST;
+/// How much the window grows in a round. It doesn't double, because a distant client's handshake takes its CPU time
+/// only a round trip after it has begun.
+const WINDOW_GROWTH: usize = 2;
+
+/// After a late round, threads count as short for this many times the delay beyond [`TURN_LATE`].
+const SHORTAGE_PER_DELAY: u32 = 4;
+
+/// The most that one round prolongs a shortage of threads. A single long delay may be a pause of the machine.
+const SHORTAGE_PER_ROUND_MAX: Duration = Duration::from_secs(1);
+
+/// The longest that threads count as short after the last late round.
+const SHORTAGE_MAX: Duration = Duration::from_secs(5);
 
 pub(super) struct Handshakes {
-    tokens: f64,
-    /// The handshakes that were admitted since the bucket was last full.
+    bucket: HandshakeBucket,
+    /// All recent handshakes. The bucket's own record lacks those that needed no token.
     recent: RecentHandshakes,
+    /// How many handshakes may begin in this round, for frequent addresses and for rare ones each. At least 1.
+    window: usize,
+    /// The handshakes of this round for addresses that connect often.
+    frequent_count: usize,
+    /// The handshakes of this round for all other addresses.
+    rare_count: usize,
+    threads_short_until: Instant,
 }
 
 impl Handshakes {
     pub(super) fn new() -> Self {
-        Self { tokens: TOKENS_MAX, recent: RecentHandshakes::default() }
+        Self {
+            bucket: HandshakeBucket::new(),
+            recent: RecentHandshakes::default(),
+            window: WINDOW_GROWTH,
+            frequent_count: 0,
+            rare_count: 0,
+            threads_short_until: Instant::now(),
+        }
     }
 
     pub(super) fn refill(&mut self, calls_done: u64, seconds: f64) {
-        if self.tokens >= TOKENS_MAX {
-            self.recent = RecentHandshakes::default();
-        }
-        let earned = (calls_done as f64 / CALLS_PER_HANDSHAKE).max(seconds * RATE_MIN);
-        self.tokens = self.tokens.min(TOKENS_MAX) + earned;
+        self.bucket.refill(calls_done, seconds);
     }
 
-    /// Takes a token for a handshake, and returns whether there was one. A frequent address can't use the reserve.
-    pub(super) fn admit(&mut self, from: Option<IpAddr>) -> bool {
-        if self.tokens < 1.0 || (self.tokens < RESERVE + 1.0 && self.recent.is_frequent(from)) {
+    /// Whether a handshake may begin now. `is_overloaded` says whether the node's calls show an overload.
+    pub(super) fn admit(&mut self, from: Option<IpAddr>, is_overloaded: bool) -> bool {
+        let begun_count = if self.recent.is_frequent(from) { &mut self.frequent_count } else { &mut self.rare_count };
+        if *begun_count >= self.window {
             return false;
         }
-        self.tokens -= 1.0;
+        let needs_token = is_overloaded || Instant::now() < self.threads_short_until;
+        if needs_token && !self.bucket.admit(from) {
+            return false;
+        }
+        *begun_count += 1;
         self.recent.add(from);
         true
     }
-}
 
-/// The addresses of the last [`RECENT_MAX`] handshakes.
-#[derive(Default)]
-pub(super) struct RecentHandshakes {
-    /// The address of each handshake, with the newest at the back.
-    addresses: VecDeque<Option<IpAddr>>,
-    /// How often each address occurs in `addresses`.
-    counts: BTreeMap<Option<IpAddr>, usize>,
-}
+    /// Prolongs the shortage of threads if the round's timer was late, and sets the next round's window.
+    pub(super) fn end_round(&mut self, scheduling_delay: Duration) {
+        let now = Instant::now();
+        let earlier_shortage = self.threads_short_until.saturating_duration_since(now);
+        let added_shortage = scheduling_delay.saturating_sub(TURN_LATE) * SHORTAGE_PER_DELAY;
+        let shortage = earlier_shortage + added_shortage.min(SHORTAGE_PER_ROUND_MAX);
+        self.threads_short_until = now + shortage.min(SHORTAGE_MAX);
 
-impl RecentHandshakes {
-    /// Returns whether at least [`BURST`] of the recent handshakes came from this address.
-    pub(super) fn is_frequent(&self, from: Option<IpAddr>) -> bool {
-        self.counts.get(&from).is_some_and(|count| *count >= BURST)
-    }
-
-    pub(super) fn add(&mut self, from: Option<IpAddr>) {
-        if self.addresses.len() == RECENT_MAX {
-            self.forget_oldest();
-        }
-        self.addresses.push_back(from);
-        *self.counts.entry(from).or_default() += 1;
-    }
-
-    fn forget_oldest(&mut self) {
-        let Some(oldest) = self.addresses.pop_front() else { return };
-        let count = self.counts.get_mut(&oldest).expect("each recent address is counted");
-        *count -= 1;
-        if *count == 0 {
-            self.counts.remove(&oldest);
+        let begun_count = self.frequent_count.max(self.rare_count);
+        self.frequent_count = 0;
+        self.rare_count = 0;
+        if shortage.is_zero() {
+            self.window = begun_count + WINDOW_GROWTH;
+        } else {
+            self.window = (begun_count / 2).max(1);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::advance;
+
     use super::*;
 
-    fn admitted_count(handshakes: &mut Handshakes, host: u8) -> usize {
-        (0..100).take_while(|_| handshakes.admit(Some([10, 0, 0, host].into()))).count()
+    const ROUND: Duration = Duration::from_millis(20);
+
+    /// Offers 1,000 connections from one address, and returns how many are admitted.
+    fn storm(handshakes: &mut Handshakes) -> usize {
+        (0..1_000).filter(|_| handshakes.admit(Some([10, 0, 0, 1].into()), false)).count()
     }
 
-    #[test]
-    fn addresses_that_connect_in_a_loop_leave_handshakes_to_others() {
-        for hosts_count in [1, 20] {
-            let (mut handshakes, mut flood_count) = (Handshakes::new(), 0);
-            for _ in 0..100 {
-                handshakes.refill(0, 1.0);
-                flood_count += (0..hosts_count).map(|host| admitted_count(&mut handshakes, host)).sum::<usize>();
-            }
-            assert_eq!((flood_count, admitted_count(&mut handshakes, 200)), (516, 16), "{hosts_count} addresses");
+    /// Runs rounds with a storm in each, which all end `delay` late. Returns how many handshakes each has begun.
+    async fn rounds(handshakes: &mut Handshakes, count: usize, delay: Duration) -> Vec<usize> {
+        let mut begun_counts = Vec::new();
+        for _ in 0..count {
+            begun_counts.push(storm(handshakes));
+            advance(ROUND + delay).await;
+            handshakes.refill(0, (ROUND + delay).as_secs_f64());
+            handshakes.end_round(delay);
         }
+        begun_counts
     }
 
-    #[test]
-    fn an_earlier_overload_does_not_count_against_an_address() {
+    #[tokio::test(start_paused = true)]
+    async fn a_storm_begins_slowly_and_has_no_fixed_limit_while_threads_are_free() {
         let mut handshakes = Handshakes::new();
-        admitted_count(&mut handshakes, 200);
-        (0..10).for_each(|_| handshakes.refill(0, 1.0));
-        admitted_count(&mut handshakes, 1);
-        assert_eq!(admitted_count(&mut handshakes, 200), 16);
+        let begun_counts = rounds(&mut handshakes, 50, Duration::ZERO).await;
+        assert_eq!(begun_counts[..3], [2, 4, 6]);
+        assert_eq!(begun_counts[49], 100);
+
+        handshakes.end_round(Duration::ZERO);
+        assert_eq!(storm(&mut handshakes), 2, "a window that wasn't used isn't kept");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_bucket_applies_while_threads_are_short_and_no_burst_follows() {
+        let mut handshakes = Handshakes::new();
+        let begun_counts = rounds(&mut handshakes, 400, Duration::from_millis(30)).await;
+        let in_last_ten_seconds: usize = begun_counts[200..].iter().sum();
+        assert!((45..=55).contains(&in_last_ten_seconds), "{in_last_ten_seconds}");
+
+        advance(SHORTAGE_MAX).await;
+        assert_eq!(rounds(&mut handshakes, 3, Duration::ZERO).await, [1, 3, 5]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_newcomer_passes_a_storm_that_fills_every_window() {
+        for delay in [Duration::ZERO, Duration::from_millis(400)] {
+            let mut handshakes = Handshakes::new();
+            rounds(&mut handshakes, 100, delay).await;
+            // The calls of a busy node earn more tokens than a window can use.
+            handshakes.refill(1_000, 0.1);
+            handshakes.refill(1_000, 0.1);
+            assert!(storm(&mut handshakes) < 1_000);
+            assert!(handshakes.admit(Some([10, 0, 0, 2].into()), false), "{delay:?}");
+        }
     }
 }

@@ -291,32 +291,34 @@ async fn new_connections_are_limited_only_under_overload_and_with_a_quorum() {
         if has_quorum {
             cpu.limit.note_quorum();
         }
-        let admitted = (0..1_000).filter(|_| cpu.limit.admit_grpc_connection(None)).count();
+        let admitted = admitted_count(&cpu.limit, ClientPort::Grpc);
         assert!(expected.contains(&admitted), "{admitted} at {load} x");
     }
 }
 
-/// Whether the bucket limits new HTTP connections that come one in a round, while threads are free.
-fn limits_http(limit: &ConcurrencyLimit) -> bool {
-    (0..1_000).any(|_| {
-        limit.end_http_round(Duration::ZERO);
-        !limit.admit_http_connection(None)
-    })
+/// Returns how many of 1,000 new connections are admitted, if one comes in each round while threads are free.
+fn admitted_count(limit: &ConcurrencyLimit, port: ClientPort) -> usize {
+    let mut count = 0;
+    for _ in 0..1_000 {
+        limit.end_accept_round(port, Duration::ZERO);
+        count += usize::from(limit.admit_connection(port, None));
+    }
+    count
 }
 
 #[tokio::test(start_paused = true)]
-async fn new_http_connections_are_limited_while_calls_wait_for_capacity_but_not_without_a_quorum() {
+async fn new_connections_are_limited_while_calls_wait_for_capacity_but_not_without_a_quorum() {
     let limit = learned_limit();
     // Calls that may wait have a share of their own.
     let http_payment = payment(1).waiting().expect("it is small");
     let _in_progress: Vec<WorkSlot> = std::iter::from_fn(|| limit.start(http_payment).ok()).collect();
-    assert!(!limits_http(&limit));
+    assert_eq!(admitted_count(&limit, ClientPort::Http), 1_000);
 
     let mut waiting = Box::pin(limit.start_or_wait(payment(1), Instant::now() + Duration::from_secs(5)));
     assert!(futures_util::FutureExt::now_or_never(&mut waiting).is_none());
-    assert!(limits_http(&limit));
-    assert!((0..1_000).all(|_| limit.admit_grpc_connection(None)), "gRPC has its own rule and its own bucket");
+    assert_eq!(admitted_count(&limit, ClientPort::Http), 16);
+    assert_eq!(admitted_count(&limit, ClientPort::Grpc), 16, "each port has a bucket of its own");
 
     advance(QUORUM_LOST + TICK).await;
-    assert!(!limits_http(&limit));
+    assert_eq!(admitted_count(&limit, ClientPort::Http), 1_000);
 }

@@ -96,10 +96,6 @@ impl EarlyRefusal for Gate {
         Duration::from_millis(self.pause_ms.load(Relaxed) as u64)
     }
 
-    fn admits_connection(&self, _: &ConnectionInfo) -> bool {
-        true
-    }
-
     fn decide(&self, call: &EarlyCall<'_>) -> Verdict {
         assert_eq!(self.paths()[call.path], PATH);
         *self.message.lock().expect("nothing panics") = call.message.map(<[u8]>::to_vec);
