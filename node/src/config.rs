@@ -313,9 +313,7 @@ pub struct Limits {
     /// Whether calls are refused when more arrive than can be answered in time. The limit adapts to the node's
     /// throughput (`limits/concurrency.rs`), so there is nothing to tune. `false` is for experiments.
     pub overload_control: bool,
-    /// Requests waiting or in flight at once. 1 to 1,000,000.
-    pub requests_max: usize,
-    /// Bytes of records and text waiting or in flight at once. 8 MiB to 16 GiB.
+    /// Bytes of records and text waiting or in flight at once. A request counts as at least 12 KiB. 8 MiB to 16 GiB.
     pub requests_bytes_max: usize,
     /// The bytes that one tenant may have waiting or in flight before its writes are refused. A tenant is a caller of
     /// only some ledgers, and is counted by its first ledger. 64 KiB to 16 GiB.
@@ -371,7 +369,6 @@ impl Default for Limits {
             deadline_ms_default: 5_000,
             deadline_ms_max: 60_000,
             overload_control: true,
-            requests_max: 20_000,
             requests_bytes_max: 256 << 20,
             // This allows two full requests without text. A tenant that writes through three nodes then leaves some of
             // the leader's entries in flight to other ledgers.
@@ -660,7 +657,6 @@ impl NodeConfig {
         let limits = &self.limits;
         within("limits.deadline_ms_max", limits.deadline_ms_max, 1, 3_600_000)?;
         within("limits.deadline_ms_default", limits.deadline_ms_default, 1, limits.deadline_ms_max)?;
-        within("limits.requests_max", limits.requests_max as u64, 1, 1_000_000)?;
         within("limits.requests_bytes_max", limits.requests_bytes_max as u64, REQUESTS_BYTES_MIN as u64, 16 << 30)?;
         within("limits.tenant_bytes_max", limits.tenant_bytes_max as u64, 64 << 10, 16 << 30)?;
         within("limits.tenant_lookups_per_second", limits.tenant_lookups_per_second.into(), 1, 10_000_000)?;
@@ -814,7 +810,7 @@ impl NodeConfig {
     }
 }
 
-/// Returns the setting that an environment variable names: `JANGBU__LIMITS__REQUESTS_MAX` is `limits.requests_max`.
+/// Returns the setting that an environment variable names: `JANGBU__LIMITS__READS_MAX` is `limits.reads_max`.
 fn dotted_key(name: &str) -> Option<String> {
     Some(name.strip_prefix(ENVIRONMENT_PREFIX)?.to_lowercase().replace("__", "."))
 }
@@ -933,23 +929,23 @@ mod tests {
 
     #[test]
     fn an_unknown_key_is_refused_by_name() {
-        let error = read(&format!("{SMALLEST}\n[limits]\nrequests_maximum = 3")).unwrap_err();
-        assert!(error.contains("requests_maximum"), "{error}");
+        let error = read(&format!("{SMALLEST}\n[limits]\nreads_maximum = 3")).unwrap_err();
+        assert!(error.contains("reads_maximum"), "{error}");
     }
 
     #[test]
     fn a_setting_out_of_its_bound_is_refused_by_name() {
-        let error = read(&format!("{SMALLEST}\n[limits]\nrequests_max = 0")).unwrap_err();
-        assert_eq!(error, "limits.requests_max = 0 is not within 1 to 1000000");
+        let error = read(&format!("{SMALLEST}\n[limits]\nreads_max = 0")).unwrap_err();
+        assert_eq!(error, "limits.reads_max = 0 is not within 1 to 100000");
     }
 
     #[test]
     fn flags_override_the_environment_which_overrides_the_file() {
-        let environment = [("JANGBU__NODE_ID", "2"), ("JANGBU__LIMITS__REQUESTS_MAX", "7"), ("HOME", "/")]
+        let environment = [("JANGBU__NODE_ID", "2"), ("JANGBU__LIMITS__READS_MAX", "7"), ("HOME", "/")]
             .map(|(name, value)| (name.to_owned(), value.to_owned()));
         let flags = [("node_id".to_owned(), "3".to_owned()), ("network".to_owned(), "metro".to_owned())];
         let config = NodeConfig::read(SMALLEST, environment, flags).unwrap();
-        assert_eq!((config.node_id, config.limits.requests_max, config.network), (3, 7, Network::Metro));
+        assert_eq!((config.node_id, config.limits.reads_max, config.network), (3, 7, Network::Metro));
     }
 
     #[test]

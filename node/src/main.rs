@@ -64,7 +64,7 @@ static LOG_WRITER: Mutex<Option<WorkerGuard>> = Mutex::new(None);
     version,
     after_help = "Settings come from the file, then from the environment (JANGBU__SECTION__KEY), then from --set.\n\n\
                   Examples:\n  jangbud --config /etc/jangbu/node.toml\n  \
-                  jangbud --config node.toml --set network=metro --set limits.requests_max=5000\n  \
+                  jangbud --config node.toml --set network=metro --set limits.reads_max=5000\n  \
                   jangbud --config node.toml --check\n\n\
                   SIGTERM and SIGINT drain: leadership is transferred, calls in flight finish, exit code 0.\n\
                   Under systemd (Type=notify, WatchdogSec) it reports readiness once its ports are open, and pings the watchdog."

@@ -274,10 +274,10 @@ async fn a_misspelt_setting_is_refused_by_name_before_a_node_starts() {
         let config = cluster.node(1).config.display().to_string();
         Command::new(jangbud()).args(["--config", &config, "--check", "--set", setting]).output().expect("it starts")
     };
-    assert_eq!(check("limits.requests_max=7").status.code(), Some(WELL));
-    let refused = check("limits.requests_maximum=7");
+    assert_eq!(check("limits.reads_max=7").status.code(), Some(WELL));
+    let refused = check("limits.reads_maximum=7");
     assert_eq!(refused.status.code(), Some(USAGE));
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("requests_maximum"), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("reads_maximum"), "{refused:?}");
     assert!(!cluster.node(1).data.exists(), "checking makes nothing");
 }
 

@@ -23,7 +23,7 @@
 //! * The limit doesn't fall while no write ends (no leader, a disk that hangs). The backlog afterwards may lower it for
 //!   a moment.
 //!
-//! Not here: what a call's frames show (`api/early_refusal.rs`), limits on memory and on time in the queue
+//! Not here: what a call's frames show (`api/early_refusal.rs`), the limit on the memory of queued writes
 //! (`limits/write_capacity.rs`). Why it is done so: docs/internals/decisions/0021-overload.md.
 
 mod handshake_bucket;

@@ -1,7 +1,6 @@
 //! Bounds the writes that this node queues, by priority, and refuses the rest before any work is done for them.
 //!
-//! The bounds are on requests, bytes and time: when the oldest request has waited too long, more arrives than gets
-//! done, and a longer queue would only delay every caller.
+//! The bound is on bytes. Each request counts as at least 12 KiB, which also bounds their number.
 //!
 //! Posts and voids go before new payments, and those before imports: imports may
 //! use half of the capacity, new payments nine tenths, and the rest is reserved for what releases held money.
@@ -13,7 +12,8 @@
 //! * A refusal means that nothing was done: `RESOURCE_EXHAUSTED`, with a delay before the retry.
 //! * Capacity is released exactly once, when its [`QueueSlot`] is dropped.
 //!
-//! Not here: the order of what was admitted (`group/write/batcher.rs`), limits on connections (`transport`).
+//! Not here: the order of what was admitted, and how long it may wait (`group/write/batcher.rs`); limits on
+//! connections (`transport`).
 
 use std::{
     collections::BTreeMap,
@@ -46,6 +46,10 @@ fn share_tenths(priority: Priority) -> usize {
     }
 }
 
+/// The least that a request counts as in the node's queue, for the memory of its call. The default capacity then holds
+/// about 20,000 requests. A tenant's bound limits work and not memory, so it counts a request as it is.
+const REQUEST_BYTES_MIN: usize = 12 << 10;
+
 /// A tenant may use its allowance of lookups for this much time in one burst, and one request beyond that.
 const LOOKUPS_BURST: Duration = Duration::from_secs(1);
 
@@ -58,12 +62,10 @@ pub fn queued_bytes(request: &PackedRequest) -> usize {
 
 /// The capacity for writes.
 pub struct WriteCapacity {
-    requests_max: usize,
     bytes_max: usize,
     tenant_bytes_max: usize,
     /// The time in which a tenant earns one lookup on disk.
     lookup_interval: Duration,
-    wait_max: Duration,
     entropy: Arc<dyn Entropy>,
     metrics: Arc<Metrics>,
     usage: Mutex<Usage>,
@@ -79,17 +81,6 @@ struct Usage {
     /// The limiter of each tenant's lookups on disk. There is at most one entry for each ledger that was granted.
     lookups: BTreeMap<Tenant, RateLimiter>,
     closed: bool,
-    /// The time since which each priority's oldest request has waited while a leader was known. The batcher sets it.
-    oldest: [Option<Instant>; Priority::ALL.len()],
-}
-
-impl Usage {
-    /// Returns the longest wait among the requests of this or a higher priority. So waiting imports keep no payment
-    /// out.
-    fn waited(&self, priority: Priority) -> Duration {
-        let oldest = self.oldest[..=priority as usize].iter().flatten().min();
-        oldest.map_or(Duration::ZERO, |oldest| oldest.elapsed())
-    }
 }
 
 /// A request's place in the write queue, which is dropped when the request is answered.
@@ -101,6 +92,8 @@ pub struct QueueSlot {
     scope: Scope,
     requests: usize,
     bytes: usize,
+    /// What the request counts as against its tenant, if its scope is a tenant.
+    tenant_bytes: usize,
 }
 
 impl Drop for QueueSlot {
@@ -110,7 +103,7 @@ impl Drop for QueueSlot {
         usage.bytes -= self.bytes;
         if let Scope::Tenant(tenant) = self.scope {
             match usage.tenant_bytes.get_mut(&tenant) {
-                Some(bytes) if *bytes > self.bytes => *bytes -= self.bytes,
+                Some(bytes) if *bytes > self.tenant_bytes => *bytes -= self.tenant_bytes,
                 _ => drop(usage.tenant_bytes.remove(&tenant)),
             }
         }
@@ -124,11 +117,9 @@ impl Drop for QueueSlot {
 impl WriteCapacity {
     pub fn new(limits: &Limits, entropy: Arc<dyn Entropy>, metrics: Arc<Metrics>) -> Self {
         Self {
-            requests_max: limits.requests_max,
             bytes_max: limits.requests_bytes_max,
             tenant_bytes_max: limits.tenant_bytes_max,
             lookup_interval: Duration::from_secs(1) / limits.tenant_lookups_per_second,
-            wait_max: limits.queue_wait_max(),
             entropy,
             metrics,
             usage: Mutex::default(),
@@ -142,33 +133,23 @@ impl WriteCapacity {
         if usage.closed {
             return Err(shutting_down());
         }
-        let waited = usage.waited(priority);
-        if let Some(what) = self.exceeded_bound(&usage, priority, scope, bytes, waited) {
-            return Err(self.refuse(priority, what, waited));
+        let node_bytes = bytes.max(REQUEST_BYTES_MIN);
+        if let Some(what) = self.exceeded_bound(&usage, priority, scope, node_bytes) {
+            return Err(self.refuse(priority, what, Duration::ZERO));
         }
 
-        let mut slot = self.grant(&mut usage, priority, 1, bytes);
+        let mut slot = self.grant(&mut usage, priority, 1, node_bytes);
         if let Scope::Tenant(tenant) = scope {
             *usage.tenant_bytes.entry(tenant).or_default() += bytes;
             slot.scope = scope;
+            slot.tenant_bytes = bytes;
         }
         Ok(slot)
     }
 
     /// Returns the name of the first bound that leaves no room for a request, if there is one.
-    fn exceeded_bound(
-        &self,
-        usage: &Usage,
-        priority: Priority,
-        scope: Scope,
-        bytes: usize,
-        waited: Duration,
-    ) -> Option<&'static str> {
-        // Every priority gets the remainder of the division, so that no share of a tiny capacity is zero.
-        let share = |whole: usize| whole / 10 * share_tenths(priority) + whole % 10;
-        if usage.requests >= share(self.requests_max) {
-            return Some("requests in the queue");
-        }
+    fn exceeded_bound(&self, usage: &Usage, priority: Priority, scope: Scope, bytes: usize) -> Option<&'static str> {
+        let share = |whole: usize| whole / 10 * share_tenths(priority);
         if usage.bytes + bytes > share(self.bytes_max) {
             return Some("bytes in the queue");
         }
@@ -177,9 +158,6 @@ impl WriteCapacity {
             && *tenant_bytes >= share(self.tenant_bytes_max)
         {
             return Some("bytes of this ledger in the queue");
-        }
-        if waited > self.wait_max / 10 * share_tenths(priority) as u32 {
-            return Some("time in the queue");
         }
         None
     }
@@ -234,7 +212,15 @@ impl WriteCapacity {
         usage.requests += requests;
         usage.bytes += bytes;
         self.metrics.queue(usage.requests, usage.bytes);
-        QueueSlot { priority, is_forwarded: false, capacity: self.clone(), scope: Scope::AllLedgers, requests, bytes }
+        QueueSlot {
+            priority,
+            is_forwarded: false,
+            capacity: self.clone(),
+            scope: Scope::AllLedgers,
+            requests,
+            bytes,
+            tenant_bytes: 0,
+        }
     }
 
     /// Counts a refusal, and returns its error. `what` names the exceeded bound, and `waited` is the queue's delay.
@@ -257,10 +243,6 @@ impl WriteCapacity {
             }
             emptied.await;
         }
-    }
-
-    pub fn set_oldest(&self, oldest: [Option<Instant>; Priority::ALL.len()]) {
-        self.usage().oldest = oldest;
     }
 
     /// Returns a retry delay close to the queue's delay, with jitter, so that refused callers don't return together.
@@ -310,6 +292,17 @@ mod tests {
         let admit = |_| capacity.admit(captures.priority, tenant, queued_bytes(&captures)).expect("it is admitted");
         let _of_eight_workers: Vec<QueueSlot> = (0..8).map(admit).collect();
         assert!(capacity.admit(Priority::Start, tenant, RECORD_BYTES).is_ok());
+    }
+
+    #[test]
+    fn small_requests_are_bounded_in_number_but_count_little_against_their_tenant() {
+        let entropy = Environment::production().entropy;
+        let capacity = Arc::new(WriteCapacity::new(&Limits::default(), entropy, Metrics::new(1)));
+        for (scope, expected) in [(Scope::AllLedgers, 19_660), (Scope::Tenant(Tenant(700)), 14_063)] {
+            let admit = |_| capacity.admit(Priority::Start, scope, RECORD_BYTES).ok();
+            let admitted: Vec<QueueSlot> = (0..30_000).map_while(admit).collect();
+            assert_eq!(admitted.len(), expected);
+        }
     }
 
     #[test]

@@ -1,14 +1,15 @@
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use jangbu_node::NodeConfig;
 use jangbu_proto::{
     batch::EVENTS_MAX,
     jangbu::v1::{self as wire, CreateTransfersRequest, Transfer},
     reason::details,
 };
+use tokio::task::JoinSet;
 use tonic::{Code, Request, Status};
 
-use crate::harness::{CREATED, Cluster, pay_once, payment, reason, uint};
+use crate::harness::{CREATED, Cluster, PATIENCE, payment, reason, uint, until};
 
 /// The refused field of a call that must be refused.
 macro_rules! field {
@@ -163,48 +164,68 @@ async fn too_many_events_are_refused_and_as_many_as_allowed_are_not() {
     assert_eq!(cluster.paid(1, None).await.unwrap(), 8_189);
 }
 
+/// How many requests of [`large_request`] fit into the queue of [`small_queue`].
+const QUEUED_MAX: u128 = 7;
+
+/// Leaves room for few requests, and lets them wait for a leader.
+fn small_queue(config: &mut NodeConfig) {
+    config.limits.requests_bytes_max = 8 << 20;
+    config.limits.queue_wait_ms_max = 60_000;
+}
+
+/// Returns a request of about 1 MB, which creates the account with this id.
+fn large_request(id: u128, timeout: Duration) -> Request<wire::CreateAccountsRequest> {
+    let account = wire::Account { id: uint(id), ledger: 1, code: 1, ..Default::default() };
+    let mut request = Request::new(wire::CreateAccountsRequest { accounts: vec![account; 8_000] });
+    request.set_timeout(timeout);
+    request
+}
+
+impl Cluster {
+    async fn until_queued(&self, count: u128) {
+        until(async || self.metric(1, "jangbu_queue_requests").await, |queued| u128::from(*queued) == count).await;
+    }
+
+    /// Fills the queue of a node that has no leader. Dropping the result cancels the calls.
+    async fn fill_queue(&self) -> JoinSet<Result<(), Status>> {
+        let mut calls = JoinSet::new();
+        for id in 100..100 + QUEUED_MAX {
+            let mut ledger = self.ledger(1).await;
+            calls.spawn(async move { ledger.create_accounts(large_request(id, PATIENCE)).await.map(drop) });
+        }
+        self.until_queued(QUEUED_MAX).await;
+        calls
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn load_beyond_capacity_is_refused_with_a_retry_delay() {
-    let cluster = Cluster::adjusted(3, |config| config.limits.requests_max = 4).await;
-    cluster.open_accounts().await;
-    let ledger = cluster.ledger(1).await;
-    let callers = (1..=200_u128).map(|id| {
-        let mut ledger = ledger.clone();
-        async move { pay_once(&mut ledger, id, 1).await }
-    });
-    let answers = join_all(callers).await;
-    let paid = answers.iter().filter(|answer| answer.is_ok()).count();
-    let refused: Vec<&Status> = answers.iter().filter_map(|answer| answer.as_ref().err()).collect();
-    assert!(paid > 0 && !refused.is_empty(), "{paid} paid, {} refused", refused.len());
-    for status in refused {
-        assert_eq!((status.code(), reason(status).as_str()), (Code::ResourceExhausted, "OVERLOADED"), "{status:?}");
-        assert!(details(status).retry_after.is_some_and(|delay| !delay.is_zero()));
+    let cluster = Cluster::fresh(1, small_queue).await;
+    let admitted = cluster.fill_queue().await;
+
+    let status = cluster.ledger(1).await.create_accounts(large_request(1, PATIENCE)).await.unwrap_err();
+    assert_eq!((status.code(), reason(&status).as_str()), (Code::ResourceExhausted, "OVERLOADED"), "{status:?}");
+    assert!(details(&status).retry_after.is_some_and(|delay| !delay.is_zero()));
+
+    let cluster = cluster.initialized().await;
+    for outcome in admitted.join_all().await {
+        outcome.expect("what was admitted is served");
     }
-    // What was turned away was not done.
-    assert_eq!(cluster.paid(2, None).await.unwrap(), paid as u128);
+    // This fails if the refused request has created account 1.
+    cluster.open_accounts().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cancelled_calls_free_capacity_although_no_leader_is_known() {
-    let cluster = Cluster::fresh(1, |config| config.limits.requests_max = 10).await;
-    let ledger = cluster.ledger(1).await;
-    for round in 0..5_u128 {
-        let callers = (1..=8_u128).map(|id| {
-            let mut ledger = ledger.clone();
-            async move {
-                let mut request =
-                    Request::new(CreateTransfersRequest { transfers: vec![payment(round * 100 + id, 1)] });
-                request.set_timeout(Duration::from_millis(200));
-                ledger.create_transfers(request).await.unwrap_err()
-            }
-        });
-        for status in join_all(callers).await {
-            // On a busy machine the client's own timer may be faster than the node's response.
-            if status.code() != Code::Cancelled {
-                assert_eq!((status.code(), reason(&status).as_str()), (Code::Unavailable, "NO_LEADER"), "{status:?}");
-            }
-        }
-        // The batcher sweeps now and then; the next callers come a little later.
-        tokio::time::sleep(Duration::from_millis(100)).await;
+    let cluster = Cluster::fresh(1, small_queue).await;
+    drop(cluster.fill_queue().await);
+    cluster.until_queued(0).await;
+
+    let request = large_request(1, Duration::from_millis(500));
+    let status = cluster.ledger(1).await.create_accounts(request).await.unwrap_err();
+    // On a busy machine the client's own timer may be faster than the node's response.
+    if status.code() != Code::Cancelled {
+        assert_eq!((status.code(), reason(&status).as_str()), (Code::Unavailable, "NO_LEADER"), "{status:?}");
     }
+    cluster.until_queued(0).await;
 }

@@ -517,20 +517,7 @@ impl BatchLoop {
         if !matches!(route, Route::Here) && mem::take(&mut self.may_hold_forwarded) {
             self.refuse_forwarded();
         }
-        let wake = self.launch_entries(&route);
-        self.report_queue_ages(&route);
-        wake
-    }
-
-    /// Tells admission since when the oldest submission of each queue has waited.
-    fn report_queue_ages(&self, route: &Route) {
-        // Without a leader that answers, a long wait says nothing about the load.
-        let leader_answers = !matches!(route, Route::Unknown) && !self.is_silent(Instant::now());
-        let waiting_since = |queue: &VecDeque<Submission>| match queue.front() {
-            Some(oldest) if leader_answers => Some(oldest.arrived.max(self.led_since)),
-            _ => None,
-        };
-        self.write_capacity.set_oldest(self.queues.each_ref().map(waiting_since));
+        self.launch_entries(&route)
     }
 
     /// Refuses the submissions that can't be served in time, and sends entries along `route` until none is due. Returns

@@ -389,7 +389,7 @@ mod tests {
                 hosts: &["127.0.0.1".to_string()],
                 jangbud: "jangbud".into(),
                 network: "loopback",
-                settings: &[("limits.requests_max".into(), "7".into())],
+                settings: &[("limits.reads_max".into(), "7".into())],
                 plain: false,
             },
         )
@@ -400,7 +400,7 @@ mod tests {
         assert_eq!(found.node("3").unwrap().data_center, "seoul");
         assert!(found.node("osaka").is_err());
         let config: toml::Table = fs::read_to_string(found.config_path(&found.nodes[0])).unwrap().parse().unwrap();
-        assert_eq!(config["limits"]["requests_max"].as_integer(), Some(7));
+        assert_eq!(config["limits"]["reads_max"].as_integer(), Some(7));
         assert_eq!(config["listen"]["client"].as_str(), Some(found.nodes[0].client.as_str()));
         fs::remove_dir_all(path).unwrap();
     }

@@ -96,7 +96,7 @@ pub struct StartArgs {
     /// Preset of timeouts between nodes: loopback, metro or continent. Default: loopback.
     #[arg(long, value_name = "NAME")]
     pub network: Option<String>,
-    /// An additional setting for every node, such as limits.requests_max=100. May be repeated.
+    /// An additional setting for every node, such as limits.reads_max=100. May be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub set: Vec<(String, String)>,
     /// A file with `[[oidc]]` sections for every node. A relative `keys_file` begins at the current directory.
