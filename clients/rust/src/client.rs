@@ -16,7 +16,7 @@ use std::{
 
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountId, Balances, ChangeEventsFilter, CreateAccountStatus, CreateResult,
-    CreateTransferStatus, Cursor, QueryFilter, Step, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
+    CreateTransferStatus, Cursor, QueryFilter, TIMESTAMP_MAX, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::{
     CLIENT_REPLY_BYTES_MAX, Malformed,
@@ -40,6 +40,7 @@ use crate::{
 use batching::Batcher;
 pub use event_stream::{EventStream, has_gaps};
 pub use pages::Pages;
+use steps::StepBatchers;
 
 /// The settings of a client, and its sources of connections, time and randomness.
 #[derive(Clone)]
@@ -143,8 +144,7 @@ struct Shared {
     /// The batcher for calls that only post or void pending transfers. Nodes admit these calls first.
     posts_and_voids: Arc<Batcher<Transfer>>,
     other_transfers: Arc<Batcher<Transfer>>,
-    /// The batcher for payments of transactions. It sends all other steps directly.
-    payments: Arc<Batcher<Step>>,
+    steps: StepBatchers,
     lookups: Arc<Batcher<AccountId>>,
     stale_lookups: Arc<Batcher<AccountId>>,
     ids: IdGenerator,
@@ -203,7 +203,7 @@ impl Client {
             read_endpoints,
             posts_and_voids: Batcher::new(Kind::PostOrVoid),
             other_transfers: Batcher::new(Kind::Write),
-            payments: Batcher::new(Kind::Write),
+            steps: StepBatchers::new(),
             lookups: Batcher::new(Kind::Read),
             stale_lookups: Batcher::new(Kind::StaleRead),
             ids: IdGenerator::new(config.clock, config.entropy),

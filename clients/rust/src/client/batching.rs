@@ -30,13 +30,13 @@ use std::{
     collections::VecDeque,
     sync::{
         Arc, Mutex, MutexGuard,
-        atomic::{AtomicBool, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
 use jangbu_ledger::{
-    Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Step, StepKind, StepResult, Transfer, TransferFlags,
+    Account, AccountId, CreateTransferStatus, LEGS_MAX, STEPS_MAX, Step, StepResult, Transfer, TransferFlags,
 };
 use jangbu_proto::{batch::EVENTS_MAX, reason};
 use tokio::{
@@ -55,9 +55,12 @@ use crate::{
 /// slot each. A request that takes the whole queue at once holds all slots, so that later calls gather.
 const SLOTS: u32 = 4;
 
-/// The response time above which only one request is in flight at a time. With thousands of clients, each further
-/// request per client lengthens the node's queue. Within a region, responses take a tenth of this time.
+/// A response is late if it takes this much longer than the fastest response. Only one request is then in flight at a
+/// time, because with thousands of clients, each further request per client lengthens the node's queue.
 const LATE: Duration = Duration::from_millis(100);
+
+/// The most of a response time that counts as distance. A client that starts amid an overload sees no fast response.
+const DISTANCE_US_MAX: u64 = 150_000;
 
 /// The most transfers or ids of a call that is batched. A request costs a node as much as some six transfers, so larger
 /// calls would save little.
@@ -143,8 +146,8 @@ impl Item for Step {
     }
 
     fn can_be_batched(steps: &[Self]) -> bool {
-        // Other steps have another priority, count against a quota, or read the disk, which would affect their batch.
-        matches!(steps, [step] if step.kind() == StepKind::Pay && step.imported.is_none())
+        // A request's steps are all imported, or none is.
+        matches!(steps, [step] if step.imported.is_none())
     }
 
     fn send(client: &Client, _: Kind, steps: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {
@@ -192,7 +195,9 @@ impl Item for AccountId {
 pub(crate) struct Batcher<T: Item> {
     kind: Kind,
     slots: Semaphore,
-    /// Whether the last response took longer than [`LATE`], or was a refusal for overload.
+    /// The time of the fastest successful request, which is mostly the distance between the data centres.
+    fastest_us: AtomicU64,
+    /// Whether the last response was late ([`LATE`]), or was a refusal for overload.
     is_late: AtomicBool,
     /// Whether the last batch was refused for overload, or was late and had left calls in the queue.
     has_excess: AtomicBool,
@@ -247,6 +252,7 @@ impl<T: Item> Batcher<T> {
         Arc::new(Self {
             kind,
             slots,
+            fastest_us: AtomicU64::new(DISTANCE_US_MAX),
             is_late: AtomicBool::new(false),
             has_excess: AtomicBool::new(false),
             calls_max: AtomicUsize::new(T::CALLS_MAX),
@@ -331,12 +337,12 @@ impl<T: Item> Batcher<T> {
         let Batch { mut calls, has_left_calls_behind } = self.take();
         if has_left_calls_behind {
             // This task keeps one slot, and releases the others. If responses are late, the next task needs all slots,
-            // so it waits for this request.
-            let is_late = self.is_late.load(Ordering::Relaxed);
+            // so it waits for this request. Posts and voids don't wait, because they must catch up with their holds.
+            let must_wait = self.is_late.load(Ordering::Relaxed) && self.kind != Kind::PostOrVoid;
             if let Some(mut acquired) = slots.take() {
                 slots = acquired.split(1);
             }
-            self.spawn_sender(client, if is_late { SLOTS } else { 1 });
+            self.spawn_sender(client, if must_wait { SLOTS } else { 1 });
         }
 
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
@@ -359,9 +365,13 @@ impl<T: Item> Batcher<T> {
                 held_until = Some(Instant::now() + *retry_after);
             }
         }
+        if outcome.is_ok() {
+            self.fastest_us.fetch_min(took.as_micros() as u64, Ordering::Relaxed);
+        }
+        let was_late = took > Duration::from_micros(self.fastest_us.load(Ordering::Relaxed)) + LATE;
         let is_overloaded = pause.is_some();
-        self.is_late.store(took > LATE || is_overloaded, Ordering::Relaxed);
-        self.has_excess.store((took > LATE && has_left_calls_behind) || is_overloaded, Ordering::Relaxed);
+        self.is_late.store(was_late || is_overloaded, Ordering::Relaxed);
+        self.has_excess.store((was_late && has_left_calls_behind) || is_overloaded, Ordering::Relaxed);
 
         self.deliver(&mut calls, items.len(), &mut outcome);
 

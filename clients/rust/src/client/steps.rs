@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use jangbu_ledger::{Name, Step, StepKind, StepResult, TransactionLookup};
-use jangbu_proto::{Malformed, convert, jangbu::v1, reason};
+use jangbu_proto::{Malformed, convert, jangbu::v1, reason, request::Priority};
 
-use super::{missing, stub};
+use super::{batching::Batcher, missing, stub};
 use crate::{
     AppliedAt, Client, ClientError, Read, RetryTimer, SessionToken,
     attempts::{Kind, TimeLimit},
@@ -18,10 +18,47 @@ use crate::{
 /// The log position of a request of steps, and the result of each step.
 pub(super) type AppliedSteps = (AppliedAt, Vec<StepResult>);
 
+/// A batcher for each kind of step, so that steps share a request only with steps that a node treats alike.
+pub(super) struct StepBatchers {
+    payments: Arc<Batcher<Step>>,
+    /// Holds count against a quota and against the disk's reserve.
+    holds: Arc<Batcher<Step>>,
+    /// A node admits a request first if it has only voids, and captures without sources.
+    captures_and_voids: Arc<Batcher<Step>>,
+    captures_with_sources: Arc<Batcher<Step>>,
+    /// Refunds read the disk.
+    refunds: Arc<Batcher<Step>>,
+}
+
+impl StepBatchers {
+    pub(super) fn new() -> Self {
+        Self {
+            payments: Batcher::new(Kind::Write),
+            holds: Batcher::new(Kind::Write),
+            captures_and_voids: Batcher::new(Kind::PostOrVoid),
+            // A node treats these as new work, but the client holds back no capture.
+            captures_with_sources: Batcher::new(Kind::PostOrVoid),
+            refunds: Batcher::new(Kind::Write),
+        }
+    }
+
+    fn batcher_for(&self, steps: &[Step]) -> &Arc<Batcher<Step>> {
+        // Any batcher sends a list of steps directly.
+        let [step] = steps else { return &self.payments };
+        match step.kind() {
+            StepKind::Pay => &self.payments,
+            StepKind::Hold => &self.holds,
+            StepKind::Capture if step.has_sources() => &self.captures_with_sources,
+            StepKind::Capture | StepKind::Void => &self.captures_and_voids,
+            StepKind::Refund => &self.refunds,
+        }
+    }
+}
+
 /// Steps of transactions. Most applications use these calls through [`Client::transactions`].
 impl Client {
     /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) independent steps, and waits for a quorum. Returns a result for each
-    /// step, in order. Concurrent calls that have one payment each are batched.
+    /// step, in order. Concurrent calls that have one step each are batched.
     ///
     /// Check each result: a refusal by the ledger's rules isn't an error. [`StepError::of`](crate::StepError::of) says
     /// what a result means.
@@ -43,7 +80,7 @@ impl Client {
 
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
-            let reply = self.shared.payments.call(self, steps).await;
+            let reply = self.shared.steps.batcher_for(steps).call(self, steps).await;
             match reply.and_then(|reply| check_admitted(reply, &timer)) {
                 Ok(applied) => return Ok(applied),
                 Err(error) => timer.wait_or_give_up(error).await?,
@@ -95,9 +132,7 @@ fn validate(steps: &[Step]) -> Result<(), Malformed> {
 
 /// Returns whether a step takes no money but what is held. An overloaded node admits such steps for longest.
 fn only_ends_a_hold(step: &Step) -> bool {
-    let ends_a_hold = matches!(step.kind(), StepKind::Capture | StepKind::Void);
-    let has_sources = step.items().iter().any(|item| !item.sources.is_empty());
-    ends_a_hold && !has_sources && step.imported.is_none()
+    Priority::of_step(step) == Priority::PostOrVoid
 }
 
 fn decode_results(results: &[v1::StepResult], steps_count: usize) -> Result<Vec<StepResult>, Malformed> {

@@ -1,6 +1,9 @@
 //! Steps of transactions against in-memory nodes. `tests/cluster/transactions.rs` has the cases after a crash.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
+use jangbu_proto::{batch::Operation, request::PackedRequest};
 
 use super::*;
 use crate::{
@@ -32,6 +35,44 @@ async fn concurrent_payments_share_requests_and_each_gets_its_own_result() {
     .await;
     let requests_count = cluster.nodes[0].received().len();
     assert!((300usize.div_ceil(STEPS_MAX)..10).contains(&requests_count), "{requests_count} requests");
+}
+
+#[tokio::test(start_paused = true)]
+async fn steps_share_requests_only_with_steps_that_a_node_treats_alike() {
+    let cluster = Cluster::start(1).await;
+    let orders = &cluster.client().transactions(1);
+    // The first letter of an id names the batch in which the step belongs.
+    join_all((0..3).map(|number| async move {
+        let ids = ["p", "h", "e-capture", "e-void", "s", "r"].map(|name| format!("{name}-{number}"));
+        let _results = tokio::join!(
+            biased;
+            orders.pay(&ids[0], [fare(5)]),
+            orders.hold(&ids[1], [fare(5)], 0),
+            orders.capture(&ids[2], Selection::All),
+            orders.void(&ids[3]),
+            orders.capture(&ids[4], Selection::Listed(vec![fare(5)])),
+            orders.refund(&ids[5], "1", Selection::All),
+        );
+    }))
+    .await;
+
+    let mut batches: Vec<String> = Vec::new();
+    for received in cluster.nodes[0].received() {
+        let steps = PackedRequest::new(Operation::CreateSteps, received.packed).unwrap().steps();
+        batches.push(steps.iter().map(|step| step.transaction_id.to_string().remove(0)).collect());
+    }
+    batches.sort();
+    assert_eq!(batches, ["eeeeee", "hhh", "ppp", "rrr", "sss"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_distant_cluster_does_not_count_as_overloaded() {
+    let cluster = Cluster::start(1).await;
+    cluster.nodes[0].script(std::iter::repeat_n(Act::Slow(Duration::from_millis(130)), 100));
+    let orders = &cluster.client().transactions(1);
+    let holds = (0..4_000).map(|number| async move { orders.hold(&format!("ride-{number}"), [fare(1)], 0).await });
+    let failed_count = join_all(holds).await.iter().filter(|held| held.is_err()).count();
+    assert_eq!(failed_count, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -126,8 +126,10 @@ async fn no_call_is_refused_because_of_another() {
 async fn a_call_that_is_queued_again_after_a_refusal_keeps_its_deadline() {
     let cluster = Cluster::start(1).await;
     let refusal = reason::malformed(&jangbu_proto::Malformed::new("transfers[0].code", "is odd"));
+    let patient = cluster.client();
+    patient.create_transfers(&[payment(4, 1)]).await.expect("it shows that the cluster is near");
     cluster.nodes[0].script([Act::FailLate(5 * ANSWER, refusal), Act::Slow(LATE + ANSWER), Act::Hang]);
-    let (patient, deadline) = (cluster.client(), 9 * ANSWER);
+    let deadline = 9 * ANSWER;
     let client = patient.with_deadline(deadline);
     // Made while the first call is sent again, it gets the slots before the second.
     tokio::spawn(async move {
