@@ -21,6 +21,8 @@ type operation struct {
 	step stepKey
 	// isWrite tells whether a failed attempt can leave the outcome unknown.
 	isWrite bool
+	// isUrgent tells whether the call captures, posts or voids a hold, or has a control transfer such as a freeze.
+	isUrgent bool
 	// wait is how long a node may wait for change events. Only a long poll has it.
 	wait time.Duration
 
@@ -36,9 +38,20 @@ type operation struct {
 // eventsCount returns how many places of a batch the operation takes.
 func (o *operation) eventsCount() int { return max(len(o.ids), len(o.events)) }
 
+func (o *operation) class() class {
+	switch {
+	case o.isUrgent:
+		return urgentWrites
+	case o.isWrite:
+		return newWrites
+	}
+	return otherCalls
+}
+
 type call struct {
 	operation
 	ctx      context.Context
+	calledAt time.Time
 	timeout  time.Duration
 	deadline time.Time
 	// done is closed when value and err are set.
@@ -58,8 +71,8 @@ type call struct {
 
 // do makes a call, and waits for its result, which has the type T.
 func do[T any](ctx context.Context, q *queue, op operation) (T, error) {
-	c := &call{operation: op, ctx: ctx, timeout: q.config.Timeout, done: make(chan struct{})}
-	c.deadline = time.Now().Add(c.timeout + c.wait)
+	c := &call{operation: op, ctx: ctx, calledAt: time.Now(), timeout: q.config.Timeout, done: make(chan struct{})}
+	c.deadline = c.calledAt.Add(c.timeout + c.wait)
 	if deadline, ok := ctx.Deadline(); ok && deadline.Before(c.deadline) {
 		c.deadline = deadline
 		c.timeout = min(c.timeout, time.Until(deadline))

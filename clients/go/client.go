@@ -85,7 +85,7 @@ type Config struct {
 
 	// DisableBatching sends each call in a request of its own.
 	DisableBatching bool
-	// BatchesMax limits the batches in flight, separately for payments, transfers and lookups. The default is 2.
+	// BatchesMax limits the batches in flight, separately for each kind of call. The default is 2.
 	BatchesMax int
 	// ConnectionsMax limits the requests in flight, apart from long polls for change events. The default is 16.
 	ConnectionsMax int

@@ -14,10 +14,11 @@ import (
 )
 
 type flight struct {
-	queue   *queue
-	lane    *lane
-	cancel  context.CancelFunc
-	isBatch bool
+	queue     *queue
+	lane      *lane
+	cancel    context.CancelFunc
+	isBatch   bool
+	startedAt time.Time
 	// These fields are those of the call with the latest deadline.
 	isWrite  bool
 	wait     time.Duration
@@ -42,6 +43,7 @@ func (q *queue) startLocked(l *lane, calls []*call) *flight {
 		lane:         l,
 		cancel:       cancel,
 		isBatch:      len(calls) > 1,
+		startedAt:    time.Now(),
 		isWrite:      latest.isWrite,
 		wait:         latest.wait,
 		timeout:      latest.timeout,
@@ -67,6 +69,7 @@ func (f *flight) run(ctx context.Context) {
 	if q.isClosed && result.mayRetry {
 		result.err = unavailable("the client is closed")
 	}
+	f.lane.noteOutcome(f, result)
 	offset := 0
 	for _, c := range f.calls {
 		if !c.hasEnded {
@@ -95,10 +98,7 @@ func (f *flight) deliverLocked(c *call, result outcome, offset int) {
 		c.end(result)
 		return
 	}
-	f.queue.resent.push(c)
-	if f.queue.isClosed || c.expiry() != nil {
-		f.queue.dropLocked(c)
-	}
+	f.queue.resendLocked(c)
 }
 
 // mustSplit reports whether a batch was refused for what may be the fault of one call.

@@ -8,6 +8,7 @@
 // Invariants
 //   - A call's result is what it would have been alone, and its events stay together in one request.
 //   - A call that ends before its request has had a connection is never sent.
+//   - Only a new write that was never sent ends early, and only under sustained overload (overload.go).
 //   - A write in doubt never ends with an error that says that nothing was done.
 //
 // A method whose name ends in Locked needs the queue's mutex.
@@ -36,9 +37,23 @@ type batchKind struct {
 	request   func(calls []*call) *request
 }
 
+// class decides how a lane's calls are treated when there are more calls than can be sent.
+type class int
+
+const (
+	// urgentWrites get free slots first, and have room in a full queue.
+	urgentWrites class = iota
+	// newWrites are sent in small batches, and end early, under sustained overload.
+	newWrites
+	// otherCalls wait for their turn: reads, and new writes that were sent before and so may be in doubt.
+	otherCalls
+)
+
 type lane struct {
-	kind       *batchKind // nil if each call is sent alone
-	waiting    list.List  // the calls, oldest first
+	class      class
+	overload   overloadDetector // never detects an overload unless the class is newWrites
+	kind       *batchKind       // nil if each call is sent alone
+	waiting    list.List        // the calls, oldest first
 	flights    set[*flight]
 	flightsMax int
 }
@@ -51,6 +66,35 @@ func (l *lane) push(c *call) {
 
 func (l *lane) oldest() *call { return l.waiting.Front().Value.(*call) }
 
+// noteArrival counts a new call, even if the queue has no room for it.
+func (l *lane) noteArrival(c *call) {
+	if l.waiting.Len() == 0 && len(l.flights) == 0 {
+		l.overload.reset(c.calledAt)
+	}
+	l.overload.noteArrival()
+}
+
+// noteOutcome counts the end of a flight. A flight that has run out of attempts or time has served no call.
+func (l *lane) noteOutcome(f *flight, result outcome) {
+	if l.class != newWrites {
+		return
+	}
+	servedCount := len(f.calls)
+	if result.mayRetry {
+		servedCount = 0
+	}
+	l.overload.noteEnd(time.Now(), f.calls[0].calledAt, f.startedAt, servedCount)
+}
+
+// shed ends the calls that have waited too long in an overloaded lane.
+func (l *lane) shed() {
+	for l.waiting.Len() > 0 && l.overload.sheds(l.oldest()) {
+		c := l.oldest()
+		l.waiting.Remove(c.place)
+		c.end(queueOverloaded("calls arrive faster than the cluster serves them, so this call wasn't sent"))
+	}
+}
+
 type set[T comparable] map[T]bool
 
 type queue struct {
@@ -59,8 +103,7 @@ type queue struct {
 
 	mu         sync.Mutex
 	lanes      []*lane
-	alone      *lane        // the calls that can't be batched
-	resent     *lane        // the calls that are sent again singly
+	resent     *lane        // the calls that are sent again singly, except urgent writes
 	flights    set[*flight] // all flights
 	slots      set[*flight] // the flights that hold a slot
 	paused     set[*flight] // the flights that have given up their slot until their retry
@@ -77,16 +120,16 @@ func newQueue(cluster *cluster, config *Config) *queue {
 		slots:   set[*flight]{},
 		paused:  set[*flight]{},
 	}
-	q.alone = q.addLaneLocked(nil, config.ConnectionsMax)
 	// Resent calls are many and the oldest, so they would take all slots.
-	q.resent = q.addLaneLocked(nil, max(1, config.ConnectionsMax/2))
+	q.resent = q.addLaneLocked(otherCalls, nil, max(1, config.ConnectionsMax/2))
 	return q
 }
 
 func (q *queue) add(c *call) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	lane := q.laneLocked(c.batchKind)
+	lane := q.laneLocked(c.class(), c.batchKind)
+	lane.noteArrival(c)
 	switch {
 	case q.isClosed:
 		c.end(outcome{err: unavailable("the client is closed")})
@@ -148,25 +191,42 @@ func queueOverloaded(detail string) outcome {
 	return outcome{err: &Error{Kind: ErrOverloaded, RetryAfter: queueRetryAfter, detail: detail}}
 }
 
-func (q *queue) laneLocked(kind *batchKind) *lane {
+// laneLocked returns the lane for the calls of this class and kind, and adds the lane if they are the first.
+func (q *queue) laneLocked(class class, kind *batchKind) *lane {
+	flightsMax := q.config.BatchesMax
 	if kind == nil || q.config.DisableBatching {
-		return q.alone
+		kind = nil
+		flightsMax = q.config.ConnectionsMax
 	}
 	for _, lane := range q.lanes {
-		if lane.kind == kind {
+		if lane.class == class && lane.kind == kind && lane != q.resent {
 			return lane
 		}
 	}
-	return q.addLaneLocked(kind, q.config.BatchesMax)
+	return q.addLaneLocked(class, kind, flightsMax)
 }
 
-func (q *queue) addLaneLocked(kind *batchKind, flightsMax int) *lane {
-	added := &lane{kind: kind, flights: set[*flight]{}, flightsMax: flightsMax}
+// resendLocked queues a call of a batch again, to be sent singly.
+func (q *queue) resendLocked(c *call) {
+	if c.isUrgent {
+		q.laneLocked(urgentWrites, nil).push(c)
+	} else {
+		q.resent.push(c)
+	}
+	if q.isClosed || c.expiry() != nil {
+		q.dropLocked(c)
+	}
+}
+
+func (q *queue) addLaneLocked(class class, kind *batchKind, flightsMax int) *lane {
+	added := &lane{class: class, kind: kind, flights: set[*flight]{}, flightsMax: flightsMax}
+	added.overload = newOverloadDetector(q.config.AttemptTimeout)
 	q.lanes = append(q.lanes, added)
 	return added
 }
 
-// isFullLocked reports whether one more call in this lane would exceed QueueMax.
+// isFullLocked reports whether one more call in this lane would exceed QueueMax. Urgent writes have as much
+// room again, so that a queue full of new holds keeps no capture out.
 func (q *queue) isFullLocked(target *lane) bool {
 	// Paused requests count even while a slot is free: they leave room for new requests, which may pause too.
 	count := len(q.paused)
@@ -176,19 +236,50 @@ func (q *queue) isFullLocked(target *lane) bool {
 			count += lane.waiting.Len()
 		}
 	}
+	if target.class == urgentWrites {
+		count -= q.config.QueueMax
+	}
 	return count > q.config.QueueMax
 }
 
 func (q *queue) hasFreeSlotLocked() bool { return len(q.slots) < q.config.ConnectionsMax }
 
 func (q *queue) hasRoomLocked(l *lane) bool {
-	return q.hasFreeSlotLocked() && len(l.flights) < l.flightsMax
+	flightsMax := l.flightsMax
+	if l.kind != nil && l.overload.hasShrunk() {
+		flightsMax = 1
+	}
+	return q.hasFreeSlotLocked() && len(l.flights) < flightsMax
 }
 
-// dispatchLocked gives out the free slots: first to the retries that are due, then to the lane with the oldest call.
+// dispatchLocked gives out the free slots, first to urgent writes.
 func (q *queue) dispatchLocked() {
-	q.resumeLocked()
-	for lane := q.nextLaneLocked(); lane != nil; lane = q.nextLaneLocked() {
+	for _, lane := range q.lanes {
+		lane.shed()
+	}
+	q.dispatchAmongLocked(q.goesFirstLocked)
+	q.dispatchAmongLocked(func(*lane) bool { return true })
+}
+
+// goesFirstLocked reports whether a lane has priority. Urgent writes have it until they hold three quarters of the
+// slots. The other slots go to the oldest call, so that a job with many posts can't starve other calls.
+func (q *queue) goesFirstLocked(l *lane) bool {
+	if l.class != urgentWrites {
+		return false
+	}
+	urgentCount := 0
+	for f := range q.slots {
+		if f.lane.class == urgentWrites {
+			urgentCount++
+		}
+	}
+	return urgentCount < max(1, q.config.ConnectionsMax*3/4)
+}
+
+// dispatchAmongLocked gives free slots to some lanes: first to the retries that are due, then to the oldest call.
+func (q *queue) dispatchAmongLocked(isEligible func(*lane) bool) {
+	q.resumeLocked(isEligible)
+	for lane := q.nextLaneLocked(isEligible); lane != nil; lane = q.nextLaneLocked(isEligible) {
 		if calls := q.takeLocked(lane); len(calls) > 0 {
 			started := q.startLocked(lane, calls)
 			q.slots[started] = true
@@ -197,11 +288,14 @@ func (q *queue) dispatchLocked() {
 	}
 }
 
-func (q *queue) resumeLocked() {
+func (q *queue) resumeLocked(isEligible func(*lane) bool) {
 	var next *list.Element
 	for place := q.due.Front(); place != nil && q.hasFreeSlotLocked(); place = next {
 		next = place.Next()
 		f := place.Value.(*flight)
+		if !isEligible(f.lane) {
+			continue
+		}
 		if f.lane == q.resent {
 			if !q.hasRoomLocked(f.lane) {
 				continue
@@ -215,10 +309,10 @@ func (q *queue) resumeLocked() {
 	}
 }
 
-func (q *queue) nextLaneLocked() *lane {
+func (q *queue) nextLaneLocked(isEligible func(*lane) bool) *lane {
 	var next *lane
 	for _, lane := range q.lanes {
-		isReady := lane.waiting.Len() > 0 && q.hasRoomLocked(lane)
+		isReady := lane.waiting.Len() > 0 && q.hasRoomLocked(lane) && isEligible(lane)
 		if isReady && (next == nil || lane.oldest().number < next.oldest().number) {
 			next = lane
 		}
@@ -237,7 +331,7 @@ func (q *queue) takeLocked(l *lane) []*call {
 			continue
 		}
 		eventsCount += c.eventsCount()
-		if len(calls) > 0 && (l.kind == nil || eventsCount > l.kind.eventsMax) {
+		if len(calls) > 0 && (l.kind == nil || eventsCount > l.overload.batchSize(l.kind.eventsMax)) {
 			break
 		}
 		l.waiting.Remove(c.place)

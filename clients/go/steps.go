@@ -22,7 +22,7 @@ func (t Transactions) send(ctx context.Context, key stepKey, body stepBody, opti
 	if err := cmp.Or(key.check(), body.check()); err != nil {
 		return StepResult{}, err
 	}
-	op := operation{step: key, isWrite: true}
+	op := operation{step: key, isWrite: true, isUrgent: key.Step == StepCapture || key.Step == StepVoid}
 	op.alone = func() *request {
 		return &request{
 			method:        http.MethodPut,
@@ -32,10 +32,10 @@ func (t Transactions) send(ctx context.Context, key stepKey, body stepBody, opti
 			parse:         parser(func(received *receivedStep) bool { return received.isOf(key) }),
 		}
 	}
-	if key.Step == StepPay && body.legsCount() <= batchedEventsMax {
-		op.batchKind = paymentBatches
+	if body.legsCount() <= batchedEventsMax {
+		op.batchKind = batchKindOf(key.Step, &body)
 		op.events = [][]byte{encode(batchedStep{key, body})}
-		op.share = sharePayment
+		op.share = shareStep
 	}
 	received, err := do[receivedStep](ctx, t.client.queue, op)
 	if err != nil {
@@ -204,9 +204,36 @@ type receivedSteps struct {
 	Results []receivedStep `json:"results"`
 }
 
-var paymentBatches = &batchKind{eventsMax: stepsMax, request: paymentBatch}
+// Steps share a request only with steps that a node treats alike.
+var (
+	paymentBatches = newStepBatches()
+	// Holds count against a quota and against the disk's reserve.
+	holdBatches = newStepBatches()
+	// A node admits a request first if it has only voids, and captures without sources.
+	captureAndVoidBatches     = newStepBatches()
+	captureWithSourcesBatches = newStepBatches()
+	// Refunds read the disk.
+	refundBatches = newStepBatches()
+)
 
-func paymentBatch(calls []*call) *request {
+func newStepBatches() *batchKind { return &batchKind{eventsMax: stepsMax, request: stepBatch} }
+
+func batchKindOf(step Step, body *stepBody) *batchKind {
+	switch step {
+	case StepPay:
+		return paymentBatches
+	case StepHold:
+		return holdBatches
+	case StepRefund:
+		return refundBatches
+	}
+	if slices.ContainsFunc(body.Items, func(item sentItem) bool { return len(item.Sources) > 0 }) {
+		return captureWithSourcesBatches
+	}
+	return captureAndVoidBatches
+}
+
+func stepBatch(calls []*call) *request {
 	var keys []stepKey
 	var steps [][]byte
 	for _, c := range calls {
@@ -221,8 +248,8 @@ func paymentBatch(calls []*call) *request {
 	}
 }
 
-// sharePayment sends a payment again that met a limit, because the other payments may have taken room without using it.
-func sharePayment(batch any, offset int) (outcome, bool) {
+// shareStep sends a step again that met a limit, because the other steps may have taken room without using it.
+func shareStep(batch any, offset int) (outcome, bool) {
 	received := batch.(receivedSteps).Results[offset]
 	return outcome{value: received}, !received.status().isAtLimit()
 }

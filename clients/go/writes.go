@@ -37,6 +37,7 @@ func (c *Client) CreateTransfer(ctx context.Context, transfer NewTransfer) (Crea
 	fields := transfer
 	fields.ID = ID{}
 	op := createOne("transfers", transfer.ID, fields)
+	op.isUrgent = transfer.isUrgent()
 	if isBatchable(transfer) && transfer.isAmountKnown() {
 		op.batchKind = transferBatches
 		op.events = [][]byte{encode(transfer)}
@@ -59,6 +60,7 @@ func (c *Client) CreateTransfers(ctx context.Context, transfers ...NewTransfer) 
 	if err != nil {
 		return nil, err
 	}
+	op.isUrgent = slices.ContainsFunc(transfers, NewTransfer.isUrgent)
 	if isBatchable(transfers...) {
 		op.batchKind = transferBatches
 		op.share = func(batch any, offset int) (outcome, bool) {
@@ -245,6 +247,7 @@ func (t NewTransfer) with(flag TransferFlag) NewTransfer {
 func (t NewTransfer) has(flag TransferFlag) bool { return slices.Contains(t.Flags, flag) }
 func (t NewTransfer) isLinked() bool             { return t.has(FlagLinked) }
 func (t NewTransfer) isImported() bool           { return t.has(FlagImported) }
+func (t NewTransfer) isUrgent() bool             { return t.resolvesHold() || t.isControl() }
 func (t NewTransfer) isTimedHold() bool          { return t.has(FlagPending) && t.Timeout > 0 }
 
 func (t NewTransfer) resolvesHold() bool {

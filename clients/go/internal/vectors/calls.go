@@ -21,6 +21,7 @@ type call struct {
 	Call      string
 	Calls     []json.RawMessage
 	TimeoutMs int `json:"timeout_ms"`
+	DelayMs   int `json:"delay_ms"`
 	Says      []string
 	Result    any
 
@@ -245,6 +246,12 @@ func (c *call) generateIDs() []jangbu.ID {
 func (c *call) together(client *jangbu.Client) []any {
 	var reports []chan any
 	for index, text := range c.Calls {
+		var timing struct {
+			DelayMs int `json:"delay_ms"`
+		}
+		err := json.Unmarshal(text, &timing)
+		time.Sleep(time.Duration(must(timing.DelayMs, err)) * time.Millisecond)
+
 		queued := make(chan struct{})
 		reported := make(chan any)
 		go func() { reported <- report(client, text, sync.OnceFunc(func() { close(queued) })) }()
