@@ -8,13 +8,13 @@ use std::{
     process::{Command, Output},
 };
 
-use jangbu_ledger::Transfer;
+use jangbu_ledger::{Amount, Transfer, TransferId};
 use jangbu_tests::{Cluster, Process, Settings, Signal, jangbu, jangbu_lab, replicas_agree, until};
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::{
-    cli::{CONFLICT, DENIED, UNAVAILABLE, USAGE, WELL, ask, exits, until_healthy},
+    cli::{CONFLICT, DENIED, UNAVAILABLE, UNHEALTHY, USAGE, WELL, ask, exits, until_healthy},
     drill,
     interrupted_commands::nodes_in,
 };
@@ -109,6 +109,52 @@ async fn a_load_has_ids_of_the_chosen_kind_that_no_other_run_repeats() {
     }
     exits(WELL, &cluster, &["verify", "--acknowledged", acks]);
     assert_eq!(cluster.status(1).await.events_count, 300);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_of_transactions_is_verified_and_a_forged_ack_log_fails() {
+    let cluster = Cluster::start_with(Settings { nodes_count: 1, ..Settings::default() }).await;
+    let path = cluster.node(1).data.with_file_name("acks");
+    let acks = path.to_str().expect("a plain path");
+    let verify = ["verify", "--acknowledged", acks, "-o", "json"];
+    let load = |options: &str| {
+        let mut command = vec!["load", "--transactions", "--two-phase", "50%", "--ack-log", acks, "-o", "json"];
+        command.extend(options.split_whitespace());
+        json(&exits(WELL, &cluster, &command))
+    };
+    exits(USAGE, &cluster, &["load", "--transactions", "--batch", "128"]);
+
+    // The second run has the same seed, and must book new transactions all the same.
+    let mut legs_count = 0;
+    for _ in 0..2 {
+        let report = load("--count 60 --clients 1 --duration 60s");
+        assert_eq!(report["steps"]["acknowledged"], 60);
+        assert!(report["finish"]["answered"].as_u64().expect("a count") > 0, "some holds were captured");
+        legs_count += report["transfers_acknowledged"].as_u64().expect("a count");
+
+        let verified = json(&exits(WELL, &cluster, &verify));
+        assert_eq!(verified["audit"]["acknowledged_steps"], 60);
+        assert_eq!(verified["audit"]["events"], legs_count);
+    }
+
+    load("--rate 100 --batch 5 --clients 1 --duration 1s --retry-timeout 30s");
+    exits(WELL, &cluster, &verify);
+
+    // The first leg follows the header, which is as long as a record.
+    let mut log = fs::read(&path).expect("it was written");
+    let leg = Transfer::decode(&log.as_chunks().0[1]);
+    let lost = Transfer { id: TransferId(1), ..leg.clone() };
+    let altered = Transfer { amount: Amount(1), ..leg };
+    for (finding, forged_leg) in [("lost", lost), ("altered", altered)] {
+        let mut forged_log = log.clone();
+        forged_leg.encode(&mut forged_log.as_chunks_mut().0[1]);
+        fs::write(&path, forged_log).expect("it is written");
+        assert_eq!(json(&exits(UNHEALTHY, &cluster, &verify))["audit"][finding], 1);
+    }
+
+    log.extend_from_slice(b"not a step");
+    fs::write(&path, log).expect("it is written");
+    exits(USAGE, &cluster, &verify);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -367,6 +367,7 @@ impl Experiment<'_> {
             batch: 1,
             clients: self.arguments.connections,
             rate: None,
+            transactions: false,
             hot: 0,
             two_phase,
             read,

@@ -157,6 +157,7 @@ impl Arguments {
             batch: 1,
             clients: self.clients,
             rate: None,
+            transactions: false,
             hot: 100_000,
             two_phase: 200_000,
             read: 0,

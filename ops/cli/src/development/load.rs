@@ -3,8 +3,9 @@
 //! ```text
 //!     driver, tally            the load driver and its measurements, for any protocol; the lab uses them too
 //!     workload, request        the requests: accounts, amounts, hot accounts, two-phase transfers. Pure, from a seed
+//!     steps                    the orders and rides of `--transactions`
 //!     closed_loop, open_loop   the clients of each mode
-//!     ack_log                  the acknowledged transfers, for `jangbu verify --acknowledged`
+//!     ack_log                  the acknowledged transfers or steps, for `jangbu verify --acknowledged`
 //!     report                   the result
 //! ```
 //!
@@ -13,7 +14,7 @@
 //!
 //! Invariants
 //! * In a closed loop, a request is retried with the same ids until its outcome is known or `--retry-timeout` is over.
-//! * Only acknowledged transfers are counted, and all of them are in the ack log.
+//! * Only acknowledged transfers and steps are counted, and all of them are in the ack log.
 
 pub mod ack_log;
 mod closed_loop;
@@ -21,6 +22,7 @@ pub mod driver;
 pub mod open_loop;
 pub mod report;
 pub mod request;
+mod steps;
 pub mod tally;
 pub mod workload;
 
@@ -37,7 +39,10 @@ use std::{
 use clap::{Args, ValueEnum, builder::ArgPredicate};
 use futures_util::FutureExt as _;
 use jangbu_client::{Client, ClusterId};
-use jangbu_ledger::{Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, Transfer};
+use jangbu_ledger::{
+    Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, STEPS_MAX, StepResult, StepStatus,
+    Transfer,
+};
 use jangbu_shared::{
     credentials::SharedTransport,
     failure::{Failure, Kind},
@@ -46,7 +51,7 @@ use jangbu_shared::{
 use tokio::task::JoinHandle;
 
 use self::{
-    ack_log::AckLog,
+    ack_log::{AckLog, Content},
     driver::{Call, Pace, Step},
     open_loop::{Load, OpenLoop},
     report::{Report, Summary},
@@ -63,8 +68,14 @@ use crate::common::connection::{self, Global};
   jangbu load --rate 2000 --duration 1m                open loop: 2,000 requests per second, however slow the responses
   jangbu load --batch 8000 --ids random                random ids, which cost more as the ledger grows
   jangbu load --hot 10% --two-phase 20% --read 90%     a hot account, two-phase transfers, and mostly reads
+  jangbu load --transactions                           payments with one source and two splits
+  jangbu load --transactions --two-phase 100%          holds, and their captures with two splits
   jangbu load --ack-log acks && jangbu verify --acknowledged acks")]
 pub struct Arguments {
+    /// Send steps of transactions instead of transfers: payments with two splits, and with --two-phase also holds and
+    /// their captures. The other options then apply to steps, and --batch is at most 127.
+    #[arg(long)]
+    pub transactions: bool,
     /// How long to send new requests.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = text::duration)]
     pub duration: Duration,
@@ -91,13 +102,13 @@ pub struct Arguments {
     /// The share of requests that read balances (linearizable).
     #[arg(long, value_name = "SHARE", default_value = "0", value_parser = text::share)]
     pub read: u32,
-    /// The kind of transfer ids.
+    /// The kind of transfer ids or transaction ids.
     #[arg(long, value_name = "KIND", value_enum, default_value_t)]
     pub ids: Ids,
     /// Use only this node, by its position in the list of endpoints, from 1. May be repeated. Default: all, in turn.
     #[arg(long, value_name = "N")]
     pub node: Vec<usize>,
-    /// Write every acknowledged transfer to this file.
+    /// Write every acknowledged transfer or step to this file.
     #[arg(long, value_name = "FILE")]
     pub ack_log: Option<PathBuf>,
     /// The ledger of the accounts.
@@ -138,16 +149,17 @@ impl Ids {
 /// The state that all clients of a run share.
 pub struct Run {
     pub arguments: Arguments,
-    /// The run's id, which its transfers carry in `user_data_128`.
+    /// The run's id, which its transfers carry in `user_data_128`. The legs of steps don't carry it.
     pub id: u128,
     pub began: Instant,
     ack_log: Option<AckLog>,
-    /// Why the ack log is incomplete.
-    ack_log_failure: OnceLock<Failure>,
-    /// The number of transfers that `--count` still allows. It is unused without that option.
+    /// Why the run has failed: the ack log is incomplete, or a step was not booked as it was sent.
+    failure: OnceLock<Failure>,
+    /// The number of transfers or steps that `--count` still allows. It is unused without that option.
     left: AtomicI64,
     stopped: AtomicBool,
     acknowledged: AtomicU64,
+    steps_acknowledged: AtomicU64,
     counts: Mutex<Counts>,
 }
 
@@ -155,9 +167,17 @@ pub struct Run {
 #[derive(Default)]
 struct Counts {
     refused: BTreeMap<&'static str, u64>,
+    steps_refused: BTreeMap<&'static str, u64>,
     errors: BTreeMap<&'static str, u64>,
     unknown_resolved: u64,
     unknown_left: u64,
+}
+
+/// What a request of steps has booked.
+#[derive(Default)]
+struct Booked {
+    steps_count: u64,
+    legs_count: u64,
 }
 
 /// The clients of a closed loop: the preferred node and the task of each.
@@ -166,22 +186,29 @@ pub type Workers = Vec<(String, JoinHandle<Tally>)>;
 impl Run {
     fn new(arguments: Arguments) -> Result<Run, Failure> {
         let id = u128::from(rand::random::<u64>().max(1));
+        let content = if arguments.transactions { Content::Steps } else { Content::Transfers };
         Ok(Run {
             id,
             began: Instant::now(),
-            ack_log: arguments.ack_log.as_deref().map(|path| AckLog::create(path, id)).transpose()?,
-            ack_log_failure: OnceLock::new(),
+            ack_log: arguments.ack_log.as_deref().map(|path| AckLog::create(path, id, content)).transpose()?,
+            failure: OnceLock::new(),
             counts: Mutex::default(),
             left: AtomicI64::new(arguments.count.map_or(0, |count| i64::try_from(count).unwrap_or(i64::MAX))),
             stopped: AtomicBool::new(false),
             acknowledged: AtomicU64::new(0),
+            steps_acknowledged: AtomicU64::new(0),
             arguments,
         })
     }
 
-    /// Returns the number of transfers acknowledged so far.
+    /// Returns the number of transfers acknowledged so far, including the legs of steps.
     pub fn acknowledged(&self) -> u64 {
         self.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of steps acknowledged so far.
+    pub fn steps_acknowledged(&self) -> u64 {
+        self.steps_acknowledged.load(Ordering::Relaxed)
     }
 
     /// Sends no new requests; those in flight are finished.
@@ -189,7 +216,7 @@ impl Run {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether another request may be sent, and deducts its transfers from `--count`.
+    /// Returns whether another request may be sent, and deducts its transfers or steps from `--count`.
     fn may_send(&self) -> bool {
         let batch = i64::from(self.arguments.batch);
         !self.stopped.load(Ordering::Relaxed)
@@ -222,14 +249,20 @@ impl Run {
             let request = workload.lock().expect("it doesn't panic").request(|| self.arguments.ids.generate(&next_id));
             let class = request.class();
             let outcome = send(request, due + self.arguments.retry_timeout).map(move |ended| match ended {
-                (Request::Create(transfers), Ok(results)) => {
+                (Request::Create(transfers), Ok(Results::Transfers(results))) => {
                     let count = self.record(&mut workload.lock().expect("it doesn't panic"), &transfers, &results);
                     self.acknowledged.fetch_add(count, Ordering::Relaxed);
                     Outcome::Answered
                 }
+                (Request::Steps(sent), Ok(Results::Steps(results))) => {
+                    let booked = self.record_steps(&mut workload.lock().expect("it doesn't panic"), &sent, &results);
+                    self.steps_acknowledged.fetch_add(booked.steps_count, Ordering::Relaxed);
+                    self.acknowledged.fetch_add(booked.legs_count, Ordering::Relaxed);
+                    Outcome::Answered
+                }
                 (_, result) => result.err().unwrap_or(Outcome::Answered),
             });
-            // Nodes prefer posts and voids under overload, which only shows if they are sent.
+            // Nodes prefer posts, voids and captures under overload, which only shows if they are sent.
             Some(Call { class: class as usize, may_skip: class != Class::Finish, outcome })
         };
         driver::drive(pace, next).await
@@ -255,17 +288,49 @@ impl Run {
         for transfer in &acknowledged {
             workload.acknowledged(transfer);
         }
-        if let Some(Err(failure)) = self.ack_log.as_ref().map(|log| log.acknowledged(&acknowledged)) {
-            // Without a complete ack log, the run can't be verified.
-            let _ = self.ack_log_failure.set(failure);
-            self.stop();
-        }
+        self.log(&acknowledged);
         acknowledged.len() as u64
     }
 
-    /// Flushes the ack log; fails if it is incomplete.
+    /// Logs the steps that are booked now. Counts the statuses of the others.
+    fn record_steps(&self, workload: &mut Workload, sent: &[jangbu_ledger::Step], results: &[StepResult]) -> Booked {
+        let mut booked = Booked::default();
+        for (step, result) in sent.iter().zip(results) {
+            // Ids are unique, so `exists` means that an earlier attempt succeeded.
+            if !matches!(result.status, StepStatus::Created | StepStatus::Exists) {
+                *self.counts().steps_refused.entry(result.status.name()).or_default() += 1;
+                continue;
+            }
+            // The ack log has only the response, so `jangbu verify` can't make this comparison.
+            if !steps::is_booked_as_sent(step, &result.legs) {
+                let message = format!("the legs of transaction {} differ from what was sent", step.transaction_id);
+                self.fail(Failure::new(Kind::Unhealthy, message).advise("stop writing, and run jangbu verify --audit"));
+            }
+            workload.step_acknowledged(step);
+            self.log(&result.legs);
+            booked.steps_count += 1;
+            booked.legs_count += result.legs.len() as u64;
+        }
+        booked
+    }
+
+    /// Appends transfers or legs to the ack log, if there is one.
+    fn log(&self, acknowledged: &[Transfer]) {
+        if let Some(Err(failure)) = self.ack_log.as_ref().map(|log| log.acknowledged(acknowledged)) {
+            // Without a complete ack log, the run can't be verified.
+            self.fail(failure);
+        }
+    }
+
+    /// Stops the run, which then ends with its first failure.
+    fn fail(&self, failure: Failure) {
+        let _ = self.failure.set(failure);
+        self.stop();
+    }
+
+    /// Flushes the ack log, or returns the run's failure.
     fn finish(&self) -> Result<(), Failure> {
-        match self.ack_log_failure.get() {
+        match self.failure.get() {
             Some(failure) => Err(failure.clone()),
             None => self.ack_log.as_ref().map_or(Ok(()), AckLog::finish),
         }
@@ -274,6 +339,7 @@ impl Run {
 
 impl Arguments {
     pub async fn run(mut self, global: &Global) -> Result<(), Failure> {
+        self.check()?;
         let cluster_id = global.cluster_id;
         self.cluster_id = cluster_id;
         let endpoints = self.chosen(&global.endpoints()?)?;
@@ -298,6 +364,15 @@ impl Arguments {
         };
         output::show(global.output, &report, Report::text)?;
         report.verdict()
+    }
+
+    /// Refuses options that contradict each other.
+    fn check(&self) -> Result<(), Failure> {
+        if self.transactions && self.batch as usize > STEPS_MAX {
+            let message = format!("--batch {}: a request has at most {STEPS_MAX} steps", self.batch);
+            return Err(Failure::usage(message).advise("use a smaller --batch with --transactions"));
+        }
+        Ok(())
     }
 
     fn chosen(&self, endpoints: &[String]) -> Result<Vec<String>, Failure> {

@@ -40,7 +40,7 @@ use crate::{common::connection::Global, development::load::ack_log, ledger::even
 
 Exit code 3 if there is a problem.")]
 pub struct Arguments {
-    /// A log of acknowledged transfers (jangbu load --ack-log): each must exist once, as acknowledged.
+    /// A log of acknowledged transfers or steps (jangbu load --ack-log): each must exist once, as acknowledged.
     #[arg(long, value_name = "FILE")]
     pub acknowledged: Option<PathBuf>,
     /// Read all change events, and recompute the balances in them. Implied by --acknowledged. Needs up to 0.5 GiB of
@@ -68,8 +68,11 @@ pub struct Report {
 #[derive(Debug, Serialize)]
 pub struct AuditReport {
     pub events: u64,
-    /// The number of transfers in the ack log.
+    /// The number of transfers in the ack log, including the legs of steps.
     pub acknowledged: u64,
+    /// The number of steps in the ack log, if it has any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub acknowledged_steps: Option<u64>,
     pub lost: u64,
     pub doubled: u64,
     pub altered: u64,
@@ -149,9 +152,11 @@ async fn audited(client: &Client, acknowledged: Vec<Transfer>, events: u64) -> R
     let examples = examples.chain(&audit.step_broken).chain(&audit.period_broken).map(|id| format!("transfer {id}"));
     let accounts = audit.unexplained.iter().chain(&audit.over_limit).chain(&audit.freeze_broken);
     let accounts = accounts.map(|id| format!("account {id}"));
+    let steps_count = audit.acknowledged_steps_count();
     Ok(AuditReport {
         events: audit.events_count,
         acknowledged: acknowledged_count,
+        acknowledged_steps: (steps_count > 0).then_some(steps_count),
         lost: audit.lost.len() as u64,
         doubled: audit.doubled.len() as u64,
         altered: audit.altered.len() as u64,
@@ -195,14 +200,18 @@ impl Report {
     fn text(&self) -> String {
         let mut lines = vec![self.replicas.text()];
         if let Some(audit) = &self.audit {
-            lines.push(output::pairs([
-                ("events checked", text::grouped(audit.events)),
+            let mut pairs = vec![("events checked", text::grouped(audit.events))];
+            if let Some(count) = audit.acknowledged_steps {
+                pairs.push(("acknowledged steps", text::grouped(count)));
+            }
+            pairs.extend([
                 ("acknowledged transfers", text::grouped(audit.acknowledged)),
                 ("lost", audit.lost.to_string()),
                 ("doubled", audit.doubled.to_string()),
                 ("altered", audit.altered.to_string()),
                 ("balances unexplained", audit.balances_unexplained.to_string()),
-            ]));
+            ]);
+            lines.push(output::pairs(pairs));
         }
         if !self.deep.is_empty() {
             lines.push(stored_data::text(&self.deep));

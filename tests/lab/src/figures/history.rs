@@ -234,6 +234,7 @@ async fn begin_load(
         batch: batch as u32,
         clients: CLIENTS_COUNT,
         rate: None,
+        transactions: false,
         hot: 0,
         two_phase: 0,
         read: 0,

@@ -153,14 +153,16 @@ impl GrpcClient {
             Request::Lookup(ids) => {
                 let request =
                     LookupAccountsRequest { ids: convert::ids_to_wire(ids.iter().map(|id| id.0)), read: None };
-                connection.call::<LookupAccountsReply>(&LOOKUP, &request, timeout).await.map(|_| Vec::new())
+                connection.call::<LookupAccountsReply>(&LOOKUP, &request, timeout).await.map(|_| Results::Lookup)
             }
             Request::Create(transfers) => {
                 let request = convert::transfers_to_wire(transfers);
                 let reply: CreateTransfersReply = connection.call(&CREATE, &request, timeout).await?;
                 convert::results(&reply.results, transfers.len())
+                    .map(Results::Transfers)
                     .map_err(|malformed| Status::internal(malformed.to_string()))
             }
+            Request::Steps(_) => unreachable!("only the library sends transactions"),
         }
     }
 

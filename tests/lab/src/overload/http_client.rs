@@ -55,6 +55,7 @@ impl HttpClient {
                 let body = serde_json::to_string(&TransferView::from(&transfers[0])).expect("it is plain data");
                 http_pool::request("PUT", &format!("/v1/transfers/{}", transfers[0].id.0), &body)
             }
+            Request::Steps(_) => unreachable!("only the library sends transactions"),
         };
         let mut answer = self.pool.send(&text).await;
         for _ in 0..self.retries_max {
@@ -63,7 +64,7 @@ impl HttpClient {
             }
         }
         match (answer, request) {
-            (Ok((200, _)), Request::Lookup(_)) => Ok(Vec::new()),
+            (Ok((200, _)), Request::Lookup(_)) => Ok(Results::Lookup),
             (Ok((200, body)), _) => created(CreateTransferStatus::Exists, &body),
             (Ok((201, body)), _) => created(CreateTransferStatus::Created, &body),
             (Ok((429, _)), _) => Err(Outcome::Refused),
@@ -80,5 +81,8 @@ fn created(status: CreateTransferStatus, body: &[u8]) -> Result<Results, Outcome
         timestamp: &'a str,
     }
     let timestamp = serde_json::from_slice::<Created>(body).ok().and_then(|created| created.timestamp.parse().ok());
-    Ok(vec![CreateResult { status, timestamp: timestamp.ok_or(Outcome::failed("outcome_unknown"))? }])
+    Ok(Results::Transfers(vec![CreateResult {
+        status,
+        timestamp: timestamp.ok_or(Outcome::failed("outcome_unknown"))?,
+    }]))
 }

@@ -18,7 +18,10 @@ use jangbu_client::id;
 use jangbu_ledger::{Account, AccountId, Amount, CreateTransferStatus, Transfer};
 use jangbu_ops::{
     common::{connection, local_cluster::LocalCluster},
-    development::load::{open_loop::Sender as _, request::Request},
+    development::load::{
+        open_loop::Sender as _,
+        request::{Request, Results},
+    },
 };
 use jangbu_shared::{credentials::SharedTransport, failure::Failure};
 use jangbu_transport::{
@@ -150,7 +153,7 @@ impl Newcomers {
             ..Transfer::default()
         }]);
         while Instant::now() < deadline {
-            if let Ok(results) = client.send(&request, deadline).await {
+            if let Ok(Results::Transfers(results)) = client.send(&request, deadline).await {
                 return matches!(results[0].status, CreateTransferStatus::Created | CreateTransferStatus::Exists);
             }
             sleep(RETRY_PAUSE).await;

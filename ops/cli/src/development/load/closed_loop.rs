@@ -36,7 +36,7 @@ async fn send_until_known(run: &Run, client: &Client, request: &Request) -> Resu
             Err(error) => error,
         };
         *run.counts().errors.entry(request::error_name(&error)).or_default() += 1;
-        was_unknown |= matches!(request, Request::Create(_)) && !error.nothing_was_done();
+        was_unknown |= matches!(request, Request::Create(_) | Request::Steps(_)) && !error.nothing_was_done();
         if let Err(error) = timer.wait_or_give_up(error).await {
             break Err(error);
         }

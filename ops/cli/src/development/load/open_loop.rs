@@ -14,7 +14,7 @@ use std::{
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use jangbu_client::{Client, id};
-use jangbu_ledger::EVENTS_MAX;
+use jangbu_ledger::{EVENTS_MAX, STEPS_MAX};
 use jangbu_shared::{credentials::SharedTransport, failure::Failure};
 
 use super::{
@@ -41,7 +41,8 @@ pub struct OpenLoop {
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The most pending transfers that are created before the load; they take 13 requests and 13 MB of memory. Further
-/// posts and voids use pending transfers that the load itself has created.
+/// posts and voids use pending transfers that the load itself has created. The same limit applies to the holds of
+/// transactions, which take about 800 requests.
 const HOLDS_MAX: f64 = 100_000.0;
 
 /// The number of connections that are opened concurrently before the load.
@@ -128,8 +129,8 @@ impl Load {
         Ok(self.run.drive(pace.with_retry_timeout(self.run.arguments.retry_timeout), workload, || id().0, send).await)
     }
 
-    /// Creates the pending transfers that will be posted or voided, as under overload too few new ones are
-    /// acknowledged.
+    /// Creates the pending transfers or holds that the load will post, void or capture, as under overload too few new
+    /// ones are acknowledged.
     async fn create_holds(&self, workload: &mut Workload, threads_count: usize) -> Result<(), Failure> {
         let arguments = &self.run.arguments;
         let requests_count: f64 = self.steps.iter().map(|step| step.per_second * step.lasts.as_secs_f64()).sum();
@@ -137,7 +138,16 @@ impl Load {
         let count = (requests_count * share * f64::from(arguments.batch)).min(HOLDS_MAX) as usize / threads_count;
         let client = connection::client(&self.endpoints, arguments.cluster_id, PREPARATION_TIMEOUT, &self.transport)?;
         let client = client.with_retry_timeout(PREPARATION_TIMEOUT);
-        let holds = workload.holds(count, || arguments.ids.generate(|| id().0));
+        let next_id = || arguments.ids.generate(|| id().0);
+        if arguments.transactions {
+            let holds = workload.rides(count, next_id);
+            for holds in holds.chunks(STEPS_MAX) {
+                let results = client.create_steps(holds).await?;
+                self.run.record_steps(workload, holds, &results);
+            }
+            return Ok(());
+        }
+        let holds = workload.holds(count, next_id);
         for holds in holds.chunks(EVENTS_MAX) {
             let created = client.create_transfers(holds).await?;
             self.run.record(workload, holds, &created.results);

@@ -23,10 +23,14 @@ pub struct Report {
     pub batch: u32,
     /// The time from the first request to the end of the last, answered or not.
     pub seconds: f64,
+    /// The number of acknowledged transfers. With `--transactions`, these are the legs of the steps.
     pub transfers_acknowledged: u64,
     pub transfers_per_second: f64,
     /// The number of transfers that the ledger's rules refused, by status. Their requests were answered.
     pub transfers_refused: BTreeMap<&'static str, u64>,
+    /// The counts of steps, which only a run with `--transactions` has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub steps: Option<StepCounts>,
     #[serde(flatten)]
     pub total: Summary,
     /// Failed requests, by reason.
@@ -48,6 +52,15 @@ pub struct Report {
     pub ack_log: Option<String>,
 }
 
+/// The results of a run's payments, holds and captures.
+#[derive(Debug, Serialize)]
+pub struct StepCounts {
+    pub acknowledged: u64,
+    pub per_second: f64,
+    /// The number of steps that the ledger's rules refused, by status. Their requests were answered.
+    pub refused: BTreeMap<&'static str, u64>,
+}
+
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Pause {
     pub ms: f64,
@@ -64,6 +77,11 @@ impl Report {
         let seconds = (writes.until - writes.from).as_secs_f64();
         let has_writes = total.classes.pay.offered + total.classes.finish.offered > 0;
         let (paused_at, pause) = if has_writes { writes.longest_pause() } else { (tally.began, Duration::ZERO) };
+        let steps = arguments.transactions.then(|| StepCounts {
+            acknowledged: run.steps_acknowledged(),
+            per_second: per_second(run.steps_acknowledged(), seconds),
+            refused: counts.steps_refused.clone(),
+        });
         Report {
             run_id: run.id.to_string(),
             rate: arguments.rate.map(|open| open.per_second),
@@ -73,6 +91,7 @@ impl Report {
             transfers_acknowledged: run.acknowledged(),
             transfers_per_second: per_second(run.acknowledged(), seconds),
             transfers_refused: counts.refused.clone(),
+            steps,
             total,
             failures: tally.failures.clone(),
             errors: counts.errors.clone(),
@@ -120,6 +139,10 @@ impl Report {
             ("write latency", self.latency.text()),
             ("longest pause", format!("{ms:.1} ms, {at_second:.1} s after the start")),
         ];
+        if let Some(steps) = &self.steps {
+            pairs.insert(0, ("steps acknowledged", rate(steps.acknowledged)));
+            pairs.extend(listed("refused by the ledger", &steps.refused));
+        }
         pairs.extend(listed("answered through", &self.by_endpoint));
         pairs.extend(listed("refused by the ledger", &self.transfers_refused));
         pairs.extend(listed("failed attempts", &self.errors));

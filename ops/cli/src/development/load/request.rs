@@ -1,23 +1,30 @@
 //! A request to the ledger under load: its class, and how the client library sends it.
 
 use jangbu_client::{Client, ClientError};
-use jangbu_ledger::{AccountId, CreateResult, CreateTransferStatus, Transfer, TransferFlags};
+use jangbu_ledger::{
+    AccountId, CreateResult, CreateTransferStatus, Step, StepKind, StepResult, Transfer, TransferFlags,
+};
 
 use super::tally::Outcome;
 
 pub enum Request {
     Lookup(Vec<AccountId>),
     Create(Vec<Transfer>),
+    Steps(Vec<Step>),
 }
 
-/// The results of a request: one for each transfer, and none for a lookup.
-pub type Results = Vec<CreateResult<CreateTransferStatus>>;
+/// The results of a request: one for each transfer or step, and none for a lookup.
+pub enum Results {
+    Lookup,
+    Transfers(Vec<CreateResult<CreateTransferStatus>>),
+    Steps(Vec<StepResult>),
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// The request only posts or voids pending transfers.
+    /// The request only posts or voids pending transfers, or only captures holds.
     Finish,
-    /// The request has at least one transfer that is neither a post nor a void.
+    /// The request has at least one transfer or step that is not a post, a void or a capture.
     Pay,
     /// The request looks up balances.
     Read,
@@ -31,14 +38,18 @@ impl Request {
             Request::Create(transfers) if transfers.iter().all(|transfer| transfer.flags.intersects(finishing)) => {
                 Class::Finish
             }
-            Request::Create(_) => Class::Pay,
+            Request::Steps(steps) if steps.iter().all(|step| step.kind() == StepKind::Capture) => Class::Finish,
+            Request::Create(_) | Request::Steps(_) => Class::Pay,
         }
     }
 
     pub async fn send(&self, client: &Client) -> Result<Results, ClientError> {
         match self {
-            Request::Lookup(ids) => client.lookup_accounts(ids).await.map(|_| Vec::new()),
-            Request::Create(transfers) => client.create_transfers(transfers).await.map(|created| created.results),
+            Request::Lookup(ids) => client.lookup_accounts(ids).await.map(|_| Results::Lookup),
+            Request::Create(transfers) => {
+                client.create_transfers(transfers).await.map(|created| Results::Transfers(created.results))
+            }
+            Request::Steps(steps) => client.create_steps(steps).await.map(Results::Steps),
         }
     }
 }

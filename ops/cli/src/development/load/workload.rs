@@ -3,11 +3,12 @@
 //! Invariants
 //! * The same parameters and seed give the same amounts between the same accounts; only ids differ.
 //! * A pending transfer is posted or voided once, in full, by the client that created it, after it was acknowledged.
+//!   The hold of a transaction is captured in the same way.
 
-use jangbu_ledger::{AccountId, Amount, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{AccountId, Amount, Item, Step, StepKind, Transfer, TransferFlags, TransferId};
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
-use super::{Arguments, request::Request};
+use super::{Arguments, request::Request, steps};
 use crate::common::ids;
 
 pub const ACCOUNT_CODE: u16 = 1;
@@ -19,6 +20,8 @@ const SOURCE: &str = "load";
 pub struct Shape {
     pub accounts: u64,
     pub batch: u32,
+    /// Whether writes are steps of transactions instead of transfers.
+    pub transactions: bool,
     /// The share of transfers that debit the hot account. It is in millionths, as are `two_phase` and `read`.
     pub hot: u32,
     pub two_phase: u32,
@@ -32,6 +35,7 @@ impl Shape {
         Shape {
             accounts: arguments.accounts,
             batch: arguments.batch,
+            transactions: arguments.transactions,
             hot: arguments.hot,
             two_phase: arguments.two_phase,
             read: arguments.read,
@@ -52,18 +56,23 @@ pub struct Workload {
     random: StdRng,
     /// Acknowledged pending transfers that aren't posted or voided yet.
     holds: Vec<Transfer>,
+    /// Acknowledged holds of transactions that aren't captured yet.
+    open_rides: Vec<Step>,
 }
 
 impl Workload {
     pub fn new(shape: Shape, seed: u64) -> Workload {
-        Workload { shape, random: StdRng::seed_from_u64(seed), holds: Vec::new() }
+        Workload { shape, random: StdRng::seed_from_u64(seed), holds: Vec::new(), open_rides: Vec::new() }
     }
 
     /// Returns the next request: a read or a write.
     pub fn request(&mut self, next_id: impl Fn() -> u128) -> Request {
-        match self.happens(self.shape.read) {
-            true => Request::Lookup(self.accounts_to_read()),
-            false => Request::Create(self.transfers(next_id)),
+        if self.happens(self.shape.read) {
+            Request::Lookup(self.accounts_to_read())
+        } else if self.shape.transactions {
+            Request::Steps(self.steps(next_id))
+        } else {
+            Request::Create(self.transfers(next_id))
         }
     }
 
@@ -109,23 +118,84 @@ impl Workload {
     }
 
     fn payment(&mut self, id: TransferId, flags: TransferFlags) -> Transfer {
-        let debit = if self.happens(self.shape.hot) { self.shape.account_id(0) } else { self.account() };
-        let credit = loop {
-            let account = self.account();
-            if account != debit {
-                break account;
-            }
-        };
+        let debit = self.payer();
+        let credit = self.account_other_than(debit);
         Transfer {
             id,
             debit_account_id: debit,
             credit_account_id: credit,
-            amount: Amount(u128::from(self.random.random_range(1..=100_000u32))),
+            amount: self.amount(),
             user_data_128: self.shape.run_id,
             ledger: self.shape.ledger,
             code: TRANSFER_CODE,
             flags,
             ..Transfer::default()
+        }
+    }
+
+    /// Returns the holds of `count` new rides.
+    pub fn rides(&mut self, count: usize, next_id: impl Fn() -> u128) -> Vec<Step> {
+        (0..count).map(|_| self.ride(next_id())).collect()
+    }
+
+    /// Notes an acknowledged step. If it is a hold, a later request may capture it.
+    pub fn step_acknowledged(&mut self, step: &Step) {
+        if step.kind() == StepKind::Hold {
+            self.open_rides.push(step.clone());
+        }
+    }
+
+    fn steps(&mut self, next_id: impl Fn() -> u128) -> Vec<Step> {
+        (0..self.shape.batch).map(|_| self.step(next_id())).collect()
+    }
+
+    /// Returns an order, the hold of a new ride, or the capture of an acknowledged hold.
+    fn step(&mut self, id: u128) -> Step {
+        if !self.happens(self.shape.two_phase) {
+            let item = self.item();
+            let recipients = self.split_recipients(&item);
+            return steps::order(self.shape.ledger, id, item, recipients);
+        }
+        let captures = !self.open_rides.is_empty() && self.random.random_range(0..2) == 0;
+        if !captures {
+            return self.ride(id);
+        }
+        let index = self.random.random_range(0..self.open_rides.len());
+        let hold = self.open_rides.swap_remove(index);
+        let recipients = self.split_recipients(&hold.items()[0]);
+        steps::capture(&hold, recipients)
+    }
+
+    fn ride(&mut self, id: u128) -> Step {
+        let item = self.item();
+        steps::hold(self.shape.ledger, id, item)
+    }
+
+    fn item(&mut self) -> Item {
+        let payer = self.payer();
+        let payee = self.account_other_than(payer);
+        steps::item(payer, payee, self.amount())
+    }
+
+    fn split_recipients(&mut self, item: &Item) -> [AccountId; 2] {
+        let payee = item.to.expect("the items of a load name their payee");
+        [self.account_other_than(payee), self.account_other_than(payee)]
+    }
+
+    fn amount(&mut self) -> Amount {
+        Amount(u128::from(self.random.random_range(1..=100_000u32)))
+    }
+
+    fn payer(&mut self) -> AccountId {
+        if self.happens(self.shape.hot) { self.shape.account_id(0) } else { self.account() }
+    }
+
+    fn account_other_than(&mut self, excluded: AccountId) -> AccountId {
+        loop {
+            let account = self.account();
+            if account != excluded {
+                return account;
+            }
         }
     }
 
@@ -147,7 +217,16 @@ mod tests {
     use super::*;
 
     fn shape() -> Shape {
-        Shape { accounts: 10, batch: 50, hot: 500_000, two_phase: 400_000, read: 0, ledger: 7, run_id: 9 }
+        Shape {
+            accounts: 10,
+            batch: 50,
+            transactions: false,
+            hot: 500_000,
+            two_phase: 400_000,
+            read: 0,
+            ledger: 7,
+            run_id: 9,
+        }
     }
 
     fn ids() -> impl Fn() -> u128 {
@@ -192,5 +271,26 @@ mod tests {
             }
         }
         assert_eq!(resolved.len(), holds.len());
+    }
+
+    #[test]
+    fn orders_and_rides_are_valid_and_only_acknowledged_holds_are_captured_once() {
+        let mut workload = Workload::new(Shape { accounts: 2, transactions: true, ..shape() }, 1);
+        let next_id = ids();
+        let mut open_rides = BTreeSet::new();
+        for hold in workload.rides(20, &next_id) {
+            workload.step_acknowledged(&hold);
+            open_rides.insert(hold.transaction_id);
+        }
+        for step in (0..10).flat_map(|_| workload.steps(&next_id)) {
+            assert!(step.validate().is_ok(), "{step:?}");
+            let item = &step.items()[0];
+            match (step.kind(), item.sources.len(), item.splits.len()) {
+                (StepKind::Pay, 1, 2) | (StepKind::Hold, 1, 0) => {}
+                (StepKind::Capture, 0, 2) => assert!(open_rides.remove(&step.transaction_id)),
+                _ => panic!("an unexpected step: {step:?}"),
+            }
+        }
+        assert!(open_rides.is_empty());
     }
 }

@@ -16,14 +16,15 @@
 //! * the refunds of a transfer never exceed it;
 //! * the legs of a step are consecutive and complete, and so are the expiries of a hold's legs;
 //! * a closed period only grows, and no later transfer is effective in it;
-//! * every acknowledged transfer exists once, as acknowledged.
+//! * every acknowledged transfer exists once, as acknowledged;
+//! * every acknowledged step is booked once. Its legs are among the acknowledged transfers.
 //!
 //! Not here: reading the events (`verify.rs`).
 
 use std::collections::{HashMap, HashSet, hash_map::Entry};
 
 use jangbu_client::ChangeEvent;
-use jangbu_ledger::{Account, AccountFlags, AccountId, EventKind, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, EventKind, StepKey, Transfer, TransferFlags, TransferId};
 
 /// An account's pending debits, posted debits, pending credits and posted credits, or changes to these sums. Changes
 /// are added modulo 2^128, because an amount may take all 128 bits.
@@ -32,6 +33,8 @@ type Sums = [u128; 4];
 #[derive(Default)]
 pub struct Replay {
     acknowledged: HashMap<TransferId, Transfer>,
+    /// How often each acknowledged step was booked in the events so far.
+    step_bookings: HashMap<StepKey, u64>,
     /// Ids of the current share, each with the amount that can still be refunded of it.
     seen: HashMap<TransferId, u128>,
     /// The number of the current pass, from 0. Its share is the ids that leave this remainder when divided by `shares`.
@@ -54,6 +57,7 @@ pub struct Replay {
     pub events_count: u64,
     /// Acknowledged transfers without an event.
     pub lost: Vec<TransferId>,
+    /// Transfers with a second event, and the first leg of each repeated booking of an acknowledged step.
     pub doubled: Vec<TransferId>,
     /// Transfers that differ from what was acknowledged.
     pub altered: Vec<TransferId>,
@@ -80,8 +84,29 @@ impl Replay {
     /// begin with the cluster's first event.
     pub fn new(acknowledged: Vec<Transfer>, from_the_start: bool, shares: u64) -> Replay {
         assert!(shares > 0, "there is at least one pass");
-        let acknowledged = acknowledged.into_iter().map(|transfer| (transfer.id, transfer)).collect();
-        Replay { acknowledged, from_the_start, shares, ..Replay::default() }
+        let mut replay = Replay { from_the_start, shares, ..Replay::default() };
+        replay.acknowledged.reserve(acknowledged.len());
+        for transfer in acknowledged {
+            replay.add_acknowledged(transfer);
+        }
+        replay
+    }
+
+    fn add_acknowledged(&mut self, transfer: Transfer) {
+        if let Some(key) = step_begun_by(&transfer) {
+            self.step_bookings.insert(key, 0);
+        }
+        // Of two different records with one id, at most one can match the event.
+        if self.acknowledged.get(&transfer.id).is_some_and(|earlier| *earlier != transfer) {
+            self.altered.push(transfer.id);
+        } else {
+            self.acknowledged.insert(transfer.id, transfer);
+        }
+    }
+
+    /// Returns the number of steps to which the acknowledged transfers belong.
+    pub fn acknowledged_steps_count(&self) -> u64 {
+        self.step_bookings.len() as u64
     }
 
     /// Allocates the table of ids for about so many events: a table that grows needs half as much memory again.
@@ -112,6 +137,7 @@ impl Replay {
                 self.steps(event);
                 self.periods(event);
             }
+            self.count_booking(event);
             self.balances(event);
         }
     }
@@ -202,6 +228,20 @@ impl Replay {
         }
     }
 
+    /// Records an acknowledged step that is booked again. Its legs would get new ids, so only its key reveals that.
+    fn count_booking(&mut self, event: &ChangeEvent) {
+        // An expiry repeats the legs of its hold.
+        if event.kind == EventKind::Expired {
+            return;
+        }
+        let Some(key) = step_begun_by(&event.transfer) else { return };
+        let Some(count) = self.step_bookings.get_mut(&key) else { return };
+        *count += 1;
+        if *count > 1 {
+            self.doubled.push(event.transfer.id);
+        }
+    }
+
     /// Tracks closed periods, and records the transfers that change one.
     fn periods(&mut self, event: &ChangeEvent) {
         // An expiry repeats its pending transfer, which may be older than the closing.
@@ -267,6 +307,12 @@ impl Replay {
         }
         held
     }
+}
+
+/// Returns the key of a step, if the transfer is that step's first leg.
+fn step_begun_by(transfer: &Transfer) -> Option<StepKey> {
+    let leg = transfer.text.leg()?;
+    (leg.index == 0).then(|| leg.step_key(transfer.ledger))
 }
 
 /// Returns whether two events book, or expire, consecutive legs of one step.
@@ -466,6 +512,33 @@ mod tests {
         };
         let text = Text::NONE.with_leg(leg).unwrap();
         ChangeEvent { transfer: Transfer { text, ..transfer(20 + u128::from(index), 0) }, ..payment() }
+    }
+
+    #[test]
+    fn an_acknowledged_step_that_is_booked_again_with_new_leg_ids_is_doubled() {
+        let acknowledged = [leg("a", 0).transfer, leg("a", 1).transfer];
+        let mut events = vec![leg("a", 0), leg("a", 1)];
+        assert!(audited(&acknowledged, &events).doubled.is_empty());
+        for index in 0..2 {
+            let mut again = leg("a", index);
+            again.transfer.id.0 += 10;
+            events.push(again);
+        }
+        assert_eq!(audited(&acknowledged, &events).doubled, [TransferId(30)]);
+    }
+
+    #[test]
+    fn an_acknowledged_leg_of_another_transaction_is_altered() {
+        let audit = audited(&[leg("b", 0).transfer], &[leg("a", 0), leg("a", 1)]);
+        assert_eq!(audit.altered, [TransferId(20)]);
+    }
+
+    #[test]
+    fn a_correct_record_does_not_hide_a_wrong_record_with_the_same_id() {
+        for amounts in [[5, 6], [6, 5]] {
+            let acknowledged = amounts.map(|amount| transfer(10, amount));
+            assert!(audited(&acknowledged, &[payment()]).altered.contains(&TransferId(10)));
+        }
     }
 
     #[test]
