@@ -2,7 +2,7 @@
 //!
 //! Three nodes start as three data centres; a directory of CSV files is imported if one is named; clients pay through
 //! all nodes; the leader is killed and later restarted; then all acknowledged payments, balances and digests are
-//! checked.
+//! checked. The clients pay with transactions, and the output counts each step as a payment.
 //!
 //! Invariants
 //! * It succeeds only if every check in its table passed.
@@ -148,7 +148,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// Returns the options of the load: 10% of the payments debit one hot account, and 20% are two-phase.
+    /// Returns the options of the load: 10% of the payers are one hot account, and 20% of the steps hold or capture.
     fn load_arguments(&self) -> load::Arguments {
         load::Arguments {
             duration: self.duration,
@@ -157,7 +157,7 @@ impl Arguments {
             batch: 1,
             clients: self.clients,
             rate: None,
-            transactions: false,
+            transactions: true,
             hot: 100_000,
             two_phase: 200_000,
             read: 0,
@@ -180,7 +180,7 @@ impl Arguments {
     ) -> Result<Failover<'a>, Failure> {
         wait_until(run.began + self.duration / 3).await;
         let leader = dev::leader(cluster, timeout).await?;
-        let payments_before = run.acknowledged();
+        let payments_before = run.steps_acknowledged();
         dev::kill(cluster, leader, timeout).await?;
         let killed_at = Instant::now();
         output::note(format!(
@@ -191,7 +191,7 @@ impl Arguments {
         ));
 
         wait_until(run.began + self.duration * 2 / 3).await;
-        let payments_while_down = run.acknowledged() - payments_before;
+        let payments_while_down = run.steps_acknowledged() - payments_before;
         let new_leader = dev::leader(cluster, timeout).await?;
         output::note(format!(
             "{} more payments without it; the leader is node {} ({}) now",
@@ -289,15 +289,12 @@ struct Failover<'a> {
 
 /// Checks that payments went on through the failover, and that none was refused or has an unknown outcome.
 fn payment_checks(run: &Arc<Run>, report: &load::report::Report, failover: &Failover<'_>) -> [Check; 5] {
+    let steps = report.steps.as_ref().expect("the demo pays with transactions");
     [
         Check {
             what: "payments acknowledged",
-            found: format!(
-                "{} ({:.0} a second)",
-                text::grouped(report.transfers_acknowledged),
-                report.transfers_per_second
-            ),
-            good: failover.payments_before > 0 && report.transfers_acknowledged > 0,
+            found: format!("{} ({:.0} a second)", text::grouped(steps.acknowledged), steps.per_second),
+            good: failover.payments_before > 0 && steps.acknowledged > 0,
         },
         Check {
             what: "of these without the killed node",
@@ -316,8 +313,8 @@ fn payment_checks(run: &Arc<Run>, report: &load::report::Report, failover: &Fail
         },
         Check {
             what: "refused or failed payments",
-            found: report.transfers_refused.values().sum::<u64>().to_string(),
-            good: report.transfers_refused.is_empty(),
+            found: steps.refused.values().sum::<u64>().to_string(),
+            good: steps.refused.is_empty(),
         },
     ]
 }
