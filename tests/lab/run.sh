@@ -3,7 +3,7 @@
 #
 #   tests/lab/run.sh compare [--quick]   beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
 #   tests/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
-#   tests/lab/run.sh overload-python     a rush through the Python library, with TLS and without; two CPUs, and root
+#   tests/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
 #   tests/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
 #   tests/lab/run.sh drill PLAN          an outage scenario of tests/drills; as root with packet loss
 #   tests/lab/run.sh figures             a reconnection storm; cost, restart, replacement and restore
@@ -15,12 +15,15 @@ root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck source=ops/prepare.sh
 . "$root/ops/prepare.sh"
 
+# sudo replaces the PATH, on which the lab must find Go and the other languages.
+as_root_with_path() { as_root env "PATH=$PATH" "$@"; }
+
 prepare_build
 launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) need pg_lsclusters:postgresql ;; # the cluster that the package starts is not touched
-    *" overload-python "*) need python3; launcher=as_root ;;
+    *" rush "*) need python3 node:nodejs javac:default-jdk-headless; install_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
 esac

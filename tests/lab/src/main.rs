@@ -3,7 +3,7 @@
 //! ```text
 //!     compare           throughput and latency beside PostgreSQL and TigerBeetle
 //!     overload          goodput at many times the capacity
-//!     overload_python   a rush through the Python library, with TLS and without
+//!     rush              a rush of holds and captures through each client library
 //!     faults            how long clients wait when a network, a disk or a process fails
 //!     drill             an outage scenario under load, through the voucher service
 //!     figures           a reconnection storm; cost, restart, replacement and restore with a long history
@@ -30,8 +30,8 @@ mod http_pool;
 mod network;
 mod nodes;
 mod overload;
-mod overload_python;
 mod results;
+mod rush;
 mod svg;
 mod usage;
 
@@ -57,8 +57,8 @@ enum Experiment {
     Compare(compare::Arguments),
     /// Measure goodput and latency at up to 20 times the capacity.
     Overload(overload::Arguments),
-    /// Measure a rush of calls through the Python library, with TLS and without.
-    OverloadPython(overload_python::Arguments),
+    /// Measure a rush of holds and captures through each client library.
+    Rush(rush::Arguments),
     /// Measure how long clients wait when a network, a disk or a process fails.
     Faults(faults::Arguments),
     /// Run an outage scenario under load and write a report.
@@ -78,7 +78,7 @@ impl Cli {
         match experiment {
             Experiment::Compare(arguments) => arguments.run(output).await,
             Experiment::Overload(arguments) => arguments.run(output).await,
-            Experiment::OverloadPython(arguments) => arguments.run(output).await,
+            Experiment::Rush(arguments) => arguments.run(output).await,
             Experiment::Faults(arguments) => arguments.run().await,
             Experiment::Drill(arguments) => arguments.run(output).await,
             Experiment::Figures(arguments) => arguments.run(output).await,

@@ -1,0 +1,77 @@
+//! Prepares a new cluster for rides: creates the clients' token and the accounts.
+
+use std::{path::PathBuf, time::Duration};
+
+use jangbu_client::{Account, AccountId, Client, ClientConfig, ClientError, CreateAccountStatus, Secret};
+use jangbu_ops::common::local_cluster::LocalCluster;
+use jangbu_proto::{cluster::v1, token::BearerToken};
+use jangbu_shared::failure::Failure;
+
+use super::{
+    library::Library,
+    rides::{ACCOUNTS_COUNT, LEDGER},
+};
+
+/// The time limit of each call. It is long because the nodes have a small share of a CPU.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+const TOKEN_NAME: &str = "rush";
+
+/// The addresses and credentials with which the clients call the cluster.
+pub struct Access {
+    /// For each client, the addresses of all nodes. A client prefers its first address.
+    pub addresses: Vec<Vec<String>>,
+    pub ca: PathBuf,
+    /// The token has the role `writer` for one ledger.
+    pub token: Secret,
+}
+
+impl Access {
+    /// Creates the token and the accounts, and waits for a quorum.
+    pub async fn prepare(cluster: &LocalCluster, library: Library, clients_count: usize) -> Result<Access, Failure> {
+        let token = create_token(cluster).await?;
+        create_accounts(cluster).await?;
+
+        let mut nodes: Vec<String> = match library {
+            Library::Rust => cluster.client_addresses(),
+            _ => cluster.nodes.iter().filter_map(|node| node.api.clone()).collect(),
+        };
+        let mut addresses = Vec::new();
+        for _ in 0..clients_count {
+            addresses.push(nodes.clone());
+            nodes.rotate_left(1);
+        }
+        let ca = cluster.credentials().ca.expect("the cluster uses TLS");
+        Ok(Access { addresses, ca, token })
+    }
+}
+
+async fn create_token(cluster: &LocalCluster) -> Result<Secret, Failure> {
+    let bearer = BearerToken::new(TOKEN_NAME, rand::random()).expect("the token's name is valid");
+    let token = v1::Token {
+        token_id: TOKEN_NAME.to_owned(),
+        secret_hash: bearer.hash().to_vec().into(),
+        role: v1::Role::Writer.into(),
+        ledgers: vec![LEDGER],
+        ..v1::Token::default()
+    };
+    cluster.operator(&cluster.nodes[0], TIMEOUT)?.create_token(token).await?;
+    Ok(bearer.to_secret())
+}
+
+/// Creates accounts that may go below zero, so that the ledger's rules refuse no ride.
+async fn create_accounts(cluster: &LocalCluster) -> Result<(), Failure> {
+    let failed = |error: ClientError| Failure::general(format!("the accounts can't be created: {error}"));
+    let config = ClientConfig { transport: cluster.transport()?, deadline: TIMEOUT, ..ClientConfig::default() };
+    let client = Client::connect(cluster.client_addresses(), config).map_err(failed)?;
+
+    let account = |id: u32| Account { id: AccountId(id.into()), ledger: LEDGER, code: 1, ..Account::default() };
+    let accounts: Vec<Account> = (1..=ACCOUNTS_COUNT).map(account).collect();
+    let created = client.create_accounts(&accounts).await.map_err(failed)?;
+    for result in &created.results {
+        if !matches!(result.status, CreateAccountStatus::Created | CreateAccountStatus::Exists) {
+            return Err(Failure::general(format!("an account was refused: {}", result.status)));
+        }
+    }
+    Ok(())
+}
