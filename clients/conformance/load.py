@@ -83,17 +83,19 @@ def connections():
 
 def check_burst(runner, count, batching):
     # Before Java 21, a closed client keeps its connections until it is collected.
-    accounts, earlier = open_accounts(2), connections()
-    calls = [load(kind, accounts, count, count) for kind in ("pay", "lookup")]
+    accounts, earlier = open_accounts(4), connections()
+    calls = [load(kind, accounts, count, count) for kind in ("pay", "ride", "lookup")]
     running, most = runner.start(*calls, batching=batching, connections_max=CONNECTIONS_MAX), 0
     while not running.done():
         most = max([most, *Counter(port for port, _ in connections() - earlier).values()])
         time.sleep(0.02)
-    paid, found = (Counter(report["outcomes"]) for report in running.result())
+    paid, captured, found = (Counter(report["outcomes"]) for report in running.result())
     assert paid["created"] + paid["exists"] == found["found"] == count, (paid, found)
+    assert captured["created"] + captured["exists"] == count, captured
     assert 0 < most <= CONNECTIONS_MAX, f"{most} connections to one node"
-    seconds = running.result()[0]["seconds"]
-    print(f"{count} payments at once, batching {batching}: confirmed in {seconds:.1f} s, on {most} connections")
+    pay_seconds, ride_seconds, _ = (report["seconds"] for report in running.result())
+    times = f"payments in {pay_seconds:.1f} s, rides in {ride_seconds:.1f} s"
+    print(f"{count} calls at once, batching {batching}: {times}, on {most} connections")
 
 
 def check_failover(runner, callers, count, batching, prefers_leader):
@@ -173,9 +175,13 @@ def rust_rate(kind, callers):
     certs = Path(os.environ["CLUSTER"]) / "certs"
     command = ["jangbu", "load", "--endpoints", leader()["client"], "-o", "json", "--clients", str(callers)]
     command += ["--cert", certs / "client-dev.crt", "--key", certs / "client-dev.key"]
-    command += ["--duration", f"{SECONDS * 1000:.0f}ms", "--read", "100%" if kind == "lookup" else "0"]
+    command += ["--duration", f"{SECONDS * 1000:.0f}ms"]
+    command += ["--read", "100%"] if kind == "lookup" else ["--transactions", "--two-phase", "100%"]
     report = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
-    return report["read" if kind == "lookup" else "pay"]["answered"] / report["seconds"]
+    if kind == "lookup":
+        return report["read"]["answered"] / report["seconds"]
+    # About half of the steps are holds, and the others are their captures.
+    return report["steps"]["per_second"] / 2
 
 
 def library_rate(runner, accounts, kind, callers, batching, threads):
@@ -186,9 +192,9 @@ def library_rate(runner, accounts, kind, callers, batching, threads):
 
 
 def benchmark(commands):
-    """All clients call the leader. Prints medians."""
+    """Prints the median rates of rides (a hold and its capture) and of lookups. All clients call the leader."""
     accounts, rates = open_accounts(1000), defaultdict(lambda: defaultdict(list))
-    columns = list(product(("pay", "lookup"), (1, 64)))
+    columns = list(product(("ride", "lookup"), (1, 64)))
     with ExitStack() as stack:
         runners = {name: stack.enter_context(Runner(shlex.split(command))) for name, command in commands.items()}
         for _, column in product(range(ROUNDS), columns):

@@ -67,16 +67,34 @@ async def together(client, call):
 async def load(client, call):
     accounts, first_id = [int(id) for id in call["accounts"]], int(call.get("first_id", 0))
     numbers, outcomes, started = iter(range(call["count"])), {}, time.monotonic()
+    ledger = client.transactions(call["ledger"])
 
     def turns():
         while time.monotonic() - started < call["seconds"] and (i := next(numbers, None)) is not None:
             yield i
 
-    def start(i):
-        debit, credit = accounts[i % len(accounts)], accounts[(i + 1) % len(accounts)]
+    def account(i):
+        return accounts[i % len(accounts)]
+
+    def steps(i):
+        """Makes the library's calls for turn i, one at a time. Yields each result, or an awaitable of it."""
         if call["kind"] == "lookup":
-            return client.get_account(debit)
-        return client.create_transfer(jangbu.Transfer(first_id + i, debit, credit, 1, call["ledger"], 1))
+            yield client.get_account(account(i))
+        elif call["kind"] == "pay":
+            transfer = jangbu.Transfer(first_id + i, account(i), account(i + 1), 1, call["ledger"], 1)
+            yield client.create_transfer(transfer)
+        else:
+            yield from transaction_steps(i)
+
+    def transaction_steps(i):
+        id = f"{first_id}-{i}"
+        fare = {"amount": 10, "code": 1, "sources": [jangbu.Source(account(i))], "to": account(i + 1)}
+        splits = [jangbu.Split(account(i + 2), code=2, amount=2), jangbu.Split(account(i + 3), code=3, amount=1)]
+        if call["kind"] == "order":
+            yield ledger.pay(id, [jangbu.Item(**fare, splits=splits)])
+        else:
+            yield ledger.hold(id, [jangbu.Item(**fare)], timeout=3600)
+            yield ledger.capture(id, [jangbu.Item(amount=10, splits=splits)])
 
     def outcome(result):
         return getattr(result, "status", "found" if result else "absent")
@@ -84,14 +102,16 @@ async def load(client, call):
     def thread():
         for i in turns():
             try:
-                outcomes[i] = outcome(start(i))
+                for result in steps(i):
+                    outcomes[i] = outcome(result)
             except jangbu.Error as error:
                 outcomes[i] = type(error).__name__
 
     async def task():
         for i in turns():
             try:
-                outcomes[i] = outcome(await start(i))
+                for step in steps(i):
+                    outcomes[i] = outcome(await step)
             except jangbu.Error as error:
                 outcomes[i] = type(error).__name__
 

@@ -138,12 +138,30 @@ const calls = {
       const id = BigInt(firstId) + BigInt(index);
       return (await client.createTransfer({ id, ...sides, amount: 1n, ledger, code: 1 })).status;
     };
+    const transactions = client.transactions(ledger);
+    const fare = (index) => {
+      const sources = [{ accountId: account(index) }];
+      return { amount: 10n, code: 1, sources, to: account(index + 1) };
+    };
+    const splits = (index) => [
+      { accountId: account(index + 2), code: 2, amount: 2n },
+      { accountId: account(index + 3), code: 3, amount: 1n },
+    ];
+    const order = async (index) => {
+      const item = { ...fare(index), splits: splits(index) };
+      return (await transactions.pay(`${firstId}-${index}`, [item])).status;
+    };
+    const ride = async (index) => {
+      const id = `${firstId}-${index}`;
+      await transactions.hold(id, [fare(index)], { timeout: 3600 });
+      return (await transactions.capture(id, [{ amount: 10n, splits: splits(index) }])).status;
+    };
     const [outcomes, startedAt] = [[], performance.now()];
     const elapsed = () => (performance.now() - startedAt) / 1_000;
     const caller = async () => {
       while (outcomes.length < count && elapsed() < seconds) {
         const index = outcomes.push(undefined) - 1;
-        outcomes[index] = await { pay, lookup }[kind](index).catch((error) => error.name);
+        outcomes[index] = await { pay, lookup, order, ride }[kind](index).catch((error) => error.name);
       }
     };
     await Promise.all(Array.from({ length: callers }, caller));

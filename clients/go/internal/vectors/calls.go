@@ -299,6 +299,10 @@ func (c *call) loadCall(ctx context.Context, client *jangbu.Client, index int) (
 		_, err := client.GetAccount(ctx, account)
 		return "found", err
 	}
+	if c.Kind == "order" || c.Kind == "ride" {
+		result, err := c.loadTransaction(ctx, client.Transactions(c.Ledger), index)
+		return string(result.Status), err
+	}
 	id := c.FirstID.Bytes()
 	first := new(big.Int).SetBytes(id[:])
 	first.Add(first, big.NewInt(int64(index))).FillBytes(id[:])
@@ -311,6 +315,26 @@ func (c *call) loadCall(ctx context.Context, client *jangbu.Client, index int) (
 		Code:            1,
 	})
 	return string(created.Status), err
+}
+
+// loadTransaction books an order or a ride, and returns the result of the last step that it tried.
+func (c *call) loadTransaction(ctx context.Context, ledger jangbu.Transactions, index int) (jangbu.StepResult, error) {
+	account := func(offset int) jangbu.ID { return c.Accounts[(index+offset)%len(c.Accounts)] }
+	id := fmt.Sprintf("%s-%d", c.FirstID, index)
+	sources := []jangbu.Source{{AccountID: account(0)}}
+	fare := jangbu.Item{Amount: jangbu.Units(10), Code: 1, Sources: sources, To: account(1)}
+	splits := []jangbu.Split{
+		{AccountID: account(2), Code: 2, Amount: jangbu.Units(2)},
+		{AccountID: account(3), Code: 3, Amount: jangbu.Units(1)},
+	}
+	if c.Kind == "order" {
+		fare.Splits = splits
+		return ledger.Pay(ctx, id, []jangbu.Item{fare})
+	}
+	if held, err := ledger.Hold(ctx, id, []jangbu.Item{fare}, time.Hour); err != nil {
+		return held, err
+	}
+	return ledger.Capture(ctx, id, []jangbu.Item{{Amount: fare.Amount, Splits: splits}})
 }
 
 func mapped[T, U any](elements []T, convert func(T) U) []U {

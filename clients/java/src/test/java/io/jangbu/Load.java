@@ -5,15 +5,21 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.IntStream;
 
 /** The call {@code load} of clients/conformance: concurrent callers, each making one single call after another. */
 final class Load {
+    private static final long FARE = 10;
+    private static final long HOLD_SECONDS = 3600;
+
     private final Client client;
     private final Map<String, Object> call;
     private final List<BigInteger> accounts;
-    private final boolean isPaying;
+    private final String kind;
+    private final Transactions ledger;
+    private final AsyncTransactions asyncLedger;
     private final Map<Integer, String> outcomes = new ConcurrentHashMap<>();
     private final double startedAt = Threads.now();
     private int startedCount;
@@ -22,7 +28,9 @@ final class Load {
         this.client = client;
         this.call = call;
         accounts = ids(call.get("accounts"));
-        isPaying = call.get("kind").equals("pay");
+        kind = (String) call.get("kind");
+        ledger = client.transactions(number("ledger").longValue());
+        asyncLedger = client.async().transactions(number("ledger").longValue());
     }
 
     static List<BigInteger> ids(Object json) {
@@ -47,7 +55,7 @@ final class Load {
     private void callBlocking() {
         for (int index = next(); index >= 0; index = next()) {
             try {
-                record(index, isPaying ? client.createTransfer(payment(index)) : client.getAccount(account(index)));
+                record(index, make(index));
             } catch (JangbuException error) {
                 record(index, error);
             }
@@ -58,9 +66,7 @@ final class Load {
         // A loop, as callbacks of futures that are done at once would overflow the stack.
         for (int next = next(); next >= 0; next = next()) {
             int index = next;
-            CompletableFuture<?> future = isPaying
-                    ? client.async().createTransfer(payment(index))
-                    : client.async().getAccount(account(index));
+            CompletableFuture<?> future = start(index);
             CompletableFuture<?> recorded =
                     future.handle((result, error) -> record(index, error == null ? result : error));
             if (!recorded.isDone()) {
@@ -71,6 +77,30 @@ final class Load {
         done.complete(null);
     }
 
+    private Object make(int index) {
+        return switch (kind) {
+            case "lookup" -> client.getAccount(account(index));
+            case "pay" -> client.createTransfer(payment(index));
+            case "order" -> ledger.pay(transactionId(index), withSplits(fare(index), index));
+            case "ride" -> {
+                ledger.hold(transactionId(index), List.of(fare(index)), HOLD_SECONDS);
+                yield ledger.capture(transactionId(index), capturedItems(index));
+            }
+            default -> throw new IllegalArgumentException("unknown kind of load: " + kind);
+        };
+    }
+
+    private CompletableFuture<?> start(int index) {
+        return switch (kind) {
+            case "lookup" -> client.async().getAccount(account(index));
+            case "pay" -> client.async().createTransfer(payment(index));
+            case "order" -> asyncLedger.pay(transactionId(index), withSplits(fare(index), index));
+            case "ride" -> asyncLedger.hold(transactionId(index), List.of(fare(index)), HOLD_SECONDS)
+                    .thenCompose(held -> asyncLedger.capture(transactionId(index), capturedItems(index)));
+            default -> throw new IllegalArgumentException("unknown kind of load: " + kind);
+        };
+    }
+
     /** The index of the next call, or -1 at the end. */
     private synchronized int next() {
         boolean isOver = Threads.now() - startedAt > number("seconds").doubleValue() * 1e3;
@@ -78,6 +108,12 @@ final class Load {
     }
 
     private String record(int index, Object outcome) {
+        if (outcome instanceof CompletionException wrapper) {
+            return record(index, wrapper.getCause());
+        }
+        if (outcome instanceof StepResult step) {
+            return outcomes.put(index, step.status());
+        }
         if (outcome instanceof Optional<?> account) {
             return outcomes.put(index, account.isPresent() ? "found" : "absent");
         }
@@ -93,6 +129,22 @@ final class Load {
                 .ledger(number("ledger").longValue())
                 .code(1)
                 .build();
+    }
+
+    private String transactionId(int index) {
+        return call.get("first_id") + "-" + index;
+    }
+
+    private Item fare(int index) {
+        return Item.of("", FARE).withCode(1).from(Source.of(account(index))).to(account(index + 1));
+    }
+
+    private List<Item> capturedItems(int index) {
+        return withSplits(Item.of("", FARE), index);
+    }
+
+    private List<Item> withSplits(Item item, int index) {
+        return List.of(item.withSplits(Split.amount(account(index + 2), 2, 2), Split.amount(account(index + 3), 3, 1)));
     }
 
     private BigInteger account(int index) {
