@@ -5,6 +5,7 @@
 //!     overload          goodput at many times the capacity
 //!     rush              a rush of holds and captures through each client library
 //!     faults            how long clients wait when a network, a disk or a process fails
+//!     distance          latency, throughput and failover with 2 to 60 ms between the data centres
 //!     drill             an outage scenario under load, through the voucher service
 //!     figures           a reconnection storm; cost, restart, replacement and restore with a long history
 //!
@@ -23,6 +24,7 @@
 
 mod compare;
 mod confinement;
+mod distance;
 mod drill;
 mod faults;
 mod figures;
@@ -61,6 +63,8 @@ enum Experiment {
     Rush(rush::Arguments),
     /// Measure how long clients wait when a network, a disk or a process fails.
     Faults(faults::Arguments),
+    /// Measure latency, throughput and failover with a delay between the data centres.
+    Distance(distance::Arguments),
     /// Run an outage scenario under load and write a report.
     Drill(drill::Arguments),
     /// Measure a reconnection storm, and cost, restart, replacement and restore with a long history.
@@ -80,6 +84,7 @@ impl Cli {
             Experiment::Overload(arguments) => arguments.run(output).await,
             Experiment::Rush(arguments) => arguments.run(output).await,
             Experiment::Faults(arguments) => arguments.run().await,
+            Experiment::Distance(arguments) => arguments.run(output).await,
             Experiment::Drill(arguments) => arguments.run(output).await,
             Experiment::Figures(arguments) => arguments.run(output).await,
         }
