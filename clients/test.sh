@@ -140,6 +140,8 @@ scripts_typescript() {
     planted typescript src/queue.js 's/offset += call.events.length/offset = 0/' 30
     planted typescript src/client.js 's/ && !has(events.at(-1), "linked")//' 31
     planted typescript src/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
+    planted typescript src/overload.js 's/ROUNDS_BEFORE_SHEDDING = .*/ROUNDS_BEFORE_SHEDDING = 1;/' 98
+    planted typescript src/transactions.js 's/isUrgent = key.step === "capture" ||/isUrgent =/' 96
 }
 
 scripts_java() {

@@ -5,7 +5,7 @@
 import { Absent, Cluster } from "./cluster.js";
 import { InvalidRequest, Refused } from "./errors.js";
 import { IdGenerator } from "./ids.js";
-import { BATCHED_EVENTS_MAX, Queue, SEND_ALONE } from "./queue.js";
+import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue, SEND_ALONE } from "./queue.js";
 import { ALL, CLOSING, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.js";
 import { Transactions } from "./transactions.js";
@@ -15,12 +15,14 @@ const PAGE_MAX = 8189;
 // The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
 const SETTING_MAX = 2 ** 30;
 const CONTROL_FLAGS = ["freezing", "unfreezing", "setting_limit", "closing_period"];
+const TRANSFER_BATCHES = { eventsMax: BATCH_EVENTS_MAX, request: (events) => createMany("transfers", events) };
 
 export class Client {
   #settings;
   #cluster;
   #queue;
   #ids = new IdGenerator();
+  #lookupBatches = { eventsMax: BATCH_EVENTS_MAX, request: (ids) => this.#lookupBatch(ids) };
 
   constructor(nodes, settings = {}) {
     const {
@@ -137,8 +139,9 @@ export class Client {
       if (isAtLimit([result])) return SEND_ALONE;
       return { error: new Refused(result.status, "the rules of the ledger refuse it") };
     };
-    const makeBatch = isBatchable([event]) && isAmountKnown(event) ? transferBatch : undefined;
-    return this.#call({ ...createOne("transfers", event), makeBatch, events: [event], share }, options);
+    const batchKind = isBatchable([event]) && isAmountKnown(event) ? TRANSFER_BATCHES : undefined;
+    const isUrgent = isUrgentTransfer(event);
+    return this.#call({ ...createOne("transfers", event), isUrgent, batchKind, events: [event], share }, options);
   }
 
   /** Creates a list of `accounts` or `transfers`, as `name` says. Fails with `Refused` if any of them is refused. */
@@ -149,9 +152,10 @@ export class Client {
       const value = results.slice(offset, offset + events.length);
       return isAtLimit(value) ? SEND_ALONE : { value };
     };
-    const makeBatch = name === "transfers" && isBatchable(events) ? transferBatch : undefined;
+    const batchKind = name === "transfers" && isBatchable(events) ? TRANSFER_BATCHES : undefined;
     const ids = events.map(({ id }) => BigInt(id));
-    const results = await this.#call({ request, ids, makeBatch, events, share }, options);
+    const isUrgent = name === "transfers" && events.some(isUrgentTransfer);
+    const results = await this.#call({ request, ids, isUrgent, batchKind, events, share }, options);
     if (!results.every(succeeded)) throw refusalOfList(name, results);
     return results;
   }
@@ -160,7 +164,7 @@ export class Client {
 
   async getAccount(id, options) {
     const share = (found) => ({ value: copyOf(found.get(id)) });
-    const batching = { makeBatch: this.#lookupBatch, events: [toDecimal("id", id)], share };
+    const batching = { batchKind: this.#lookupBatches, events: [toDecimal("id", id)], share };
     return this.#get("account", id, options, batching);
   }
 
@@ -180,8 +184,8 @@ export class Client {
       const foundIds = events.map(BigInt).filter((id) => found.has(id));
       return { value: foundIds.map((id) => copyOf(found.get(id))) };
     };
-    const makeBatch = isSmall(events) ? this.#lookupBatch : undefined;
-    return this.#call({ request: this.#lookup("accounts", events), makeBatch, events, share }, options);
+    const batchKind = isSmall(events) ? this.#lookupBatches : undefined;
+    return this.#call({ request: this.#lookup("accounts", events), batchKind, events, share }, options);
   }
 
   async lookupTransfers(ids, options) {
@@ -244,14 +248,14 @@ export class Client {
   }
 
   /** Returns the request for a batch of lookups. Its result maps each id that was found to its account. */
-  #lookupBatch = (ids) => {
+  #lookupBatch(ids) {
     const request = this.#lookup("accounts", ids);
     const parse = (response) => {
       const accounts = request.parse(response);
       return new Map(accounts.map((account) => [account.id, account]));
     };
     return { ...request, parse };
-  };
+  }
 
   /**
    * Yields up to `filter.limit` records of a list, and requests each page when it is needed. `name` is the field that
@@ -285,6 +289,9 @@ const hasCursor = ({ cursor }) => typeof cursor === "string" && cursor !== "";
 const succeeded = ({ status }) => status === Status.CREATED || status === Status.EXISTS;
 const has = (event, flag) => event.flags?.includes(flag);
 const withFlag = (event, flag) => (has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] });
+const resolvesHold = (event) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer");
+const isControl = (event) => CONTROL_FLAGS.some((flag) => has(event, flag));
+const isUrgentTransfer = (event) => resolvesHold(event) || isControl(event);
 const isSmall = (events) => events.length <= BATCHED_EVENTS_MAX;
 const transfersOf = (list) => eventsOf("transfers", list, (transfer) => checkedTransfer(toJson(transfer)));
 const toIds = (ids) => listOf("ids", ids).map((id) => toDecimal("ids", id));
@@ -311,10 +318,10 @@ function refusalOfList(name, results) {
 /** Returns whether a call's transfers have the same outcome in a batch as in a request of their own. */
 function isBatchable(events) {
   // A node admits a request first if it only resolves holds. A batch would lose that priority.
-  if (events.every((event) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer"))) return false;
+  if (events.every(resolvesHold)) return false;
 
   // A node admits a control transfer first too, and exempts a single one from limits.
-  if (events.some((event) => CONTROL_FLAGS.some((flag) => has(event, flag)))) return false;
+  if (events.some(isControl)) return false;
 
   // A request's events are all imported, or none is.
   if (events.some((event) => has(event, "imported"))) return false;
@@ -367,8 +374,6 @@ function createMany(name, events) {
   };
   return { method: "POST", path: `/v1/${name}`, body: { [name]: events }, parse };
 }
-
-const transferBatch = (events) => createMany("transfers", events);
 
 /** Returns a record of a response. Throws unless it has the id that the request named. */
 function checkedId(record, id) {

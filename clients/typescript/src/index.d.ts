@@ -177,13 +177,16 @@ export interface Settings {
   attemptTimeoutMs?: number;
   /** The consistency of reads: `linearizable` (the default), `local`, or the greatest staleness, such as `500ms`. */
   read?: string;
-  /** Whether concurrent payments, transfers or lookups of accounts share requests: true if left out. */
+  /** Whether concurrent steps, transfers or lookups of accounts share requests: true if left out. */
   batching?: boolean;
-  /** The most batched requests in flight, for payments, transfers and lookups each: 2 if left out. */
+  /** The most batched requests in flight, separately for each kind of call: 2 if left out. */
   batchesMax?: number;
   /** The most requests in flight, and connections to each node, long polls aside: 16 if left out. */
   connectionsMax?: number;
-  /** The most calls that wait to be sent or for a retry; more fail with `Overloaded`. 10,000 if left out. */
+  /**
+   * The most calls that wait to be sent or for a retry; more fail with `Overloaded`. 10,000 if left out. The limit is
+   * twice as high for captures, posts, voids and control transfers.
+   */
   queueMax?: number;
 }
 

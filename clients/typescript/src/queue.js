@@ -11,16 +11,18 @@
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
 // * A call ends by its own deadline or signal. If it ends before its request has had a connection, it is not sent.
+// * Only a new write that was never sent ends early, and only under sustained overload (overload.js).
 // * A write in doubt never ends with an error that says that nothing was done.
 
 import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
+import { CallClass, Lane } from "./lane.js";
 import { Payload } from "./payload.js";
 import { AT_LIMIT, Reason } from "./schema.js";
 
 /** The most events or legs of a call that is batched: a larger one gains little. */
 export const BATCHED_EVENTS_MAX = 16;
-// The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB.
-const BATCH_EVENTS_MAX = 1_000;
+/** The most events of a batch: with full text, its body stays far below a node's limit of 4 MiB. */
+export const BATCH_EVENTS_MAX = 1_000;
 // The delay that the client's own `Overloaded` advises: about as long as a few full batches take.
 const RETRY_AFTER_MS = 100;
 // The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.js).
@@ -29,38 +31,17 @@ const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 /** A call's `share` returns this value if the call must be sent again, in a request of its own. */
 export const SEND_ALONE = Symbol("send alone");
 
-class Lane {
-  /** The calls that wait, the oldest first. */
-  waiting = new Set();
-  /** The flights that count towards the lane's own limit. */
-  inFlight = new Set();
-
-  /** `makeBatch` makes one request of the events of several calls. A lane without it sends each call alone. */
-  constructor(makeBatch) {
-    this.makeBatch = makeBatch;
-  }
-
-  get oldestCall() {
-    const [call] = this.waiting;
-    return call;
-  }
-}
-
 export class Queue {
   #cluster;
   #settings;
-  // The lane of the calls that can't be batched.
-  #alone = new Lane();
-  // The lane of calls sent again singly. They are many and the oldest, so they get only half of the connections.
-  #resent = new Lane();
-  // All lanes. The lane for a kind of batch is added with its first call.
-  #lanes = [this.#alone, this.#resent];
+  // The lane of the calls that are sent again singly, except urgent writes.
+  #resent;
+  // All lanes. The lane for a class and a kind is added with its first call.
+  #lanes = [];
   // The flights that hold a slot.
   #inFlight = new Set();
   // The flights that have given up their slot until their retry.
   #paused = new Set();
-  // The paused flights whose pause is over, and which wait for a slot.
-  #due = new Set();
   // All calls that haven't ended.
   #calls = new Set();
   // The calls of each abort signal. One listener serves them all, because Node.js warns of more than ten.
@@ -71,23 +52,30 @@ export class Queue {
   constructor(cluster, settings) {
     this.#cluster = cluster;
     this.#settings = settings;
+    // Resent calls are many and the oldest, so they would take all slots.
+    const resentMax = Math.max(1, Math.floor(settings.connectionsMax / 2));
+    this.#resent = new Lane(CallClass.OTHER_CALLS, undefined, resentMax, settings.attemptTimeoutMs);
+    this.#lanes.push(this.#resent);
   }
 
   /**
    * Queues a call, and resolves to its result. `request` is what the call sends if it is alone, and `ids` are the ids
-   * that a write creates. A call that may be batched has more properties:
+   * that a write creates. `isUrgent` tells whether the call captures, posts or voids a hold, or has a control transfer
+   * such as a freeze. A call that may be batched has more properties:
    *
    * - `events` is what the call adds to a batch.
-   * - `makeBatch(events)` returns the request of a batch. Calls with the same function share a lane.
-   * - `eventsMax`, which is optional, is the most events of such a batch.
+   * - `batchKind` is the same object for all calls that can share a request. Its `request(events)` returns the request
+   *   of a batch, and its `eventsMax` is the most events of a batch.
    * - `share(response, offset)` picks the call's outcome from the batch's response: `{ value }`, `{ error }` or
    *   `SEND_ALONE`. `offset` is the position of the call's first event in the batch.
    */
-  call({ request, ids = [], makeBatch, events, eventsMax = BATCH_EVENTS_MAX, share }, { timeoutMs, signal }) {
+  call({ request, ids = [], isUrgent = false, batchKind, events, share }, { timeoutMs, signal }) {
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       if (this.#isClosed) throw new Unavailable("the client is closed");
-      const lane = this.#laneOf(makeBatch);
+      const calledAt = performance.now();
+      const lane = this.#laneOf(classOf({ request, ids, isUrgent }), this.#settings.batching ? batchKind : undefined);
+      lane.noteArrival(calledAt);
       const isLongPoll = request.waitMs > 0;
       if (!isLongPoll && this.#isFull(lane)) {
         throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
@@ -96,10 +84,10 @@ export class Queue {
       this.#callCount += 1;
       const limitMs = timeoutMs + (request.waitMs ?? 0);
       const call = {
-        request, ids, events, eventsMax, share, timeoutMs, signal, resolve, reject, lane,
+        request, ids, events, share, calledAt, timeoutMs, signal, resolve, reject, lane,
         // The call's position in the order of arrival.
         number: this.#callCount,
-        endsAt: performance.now() + limitMs,
+        endsAt: calledAt + limitMs,
         inDoubt: false,
         // The address and the response of a node of another cluster, if an attempt has met one.
         wrongCluster: undefined,
@@ -138,11 +126,13 @@ export class Queue {
     for (const call of this.#bySignal.get(signal)) this.#leave(call);
   };
 
-  #laneOf(makeBatch) {
-    if (!makeBatch || !this.#settings.batching) return this.#alone;
-    let lane = this.#lanes.find((known) => known.makeBatch === makeBatch);
+  /** Returns the lane for the calls of this class and kind, and adds the lane if they are the first. */
+  #laneOf(callClass, batchKind) {
+    const fits = (known) => known.callClass === callClass && known.batchKind === batchKind && known !== this.#resent;
+    let lane = this.#lanes.find(fits);
     if (!lane) {
-      lane = new Lane(makeBatch);
+      const { batchesMax, connectionsMax, attemptTimeoutMs } = this.#settings;
+      lane = new Lane(callClass, batchKind, batchKind ? batchesMax : connectionsMax, attemptTimeoutMs);
       this.#lanes.push(lane);
     }
     return lane;
@@ -156,7 +146,9 @@ export class Queue {
       count += 1;
       for (const { waiting } of this.#lanes) count += waiting.size;
     }
-    return count > this.#settings.queueMax;
+    // Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
+    const { queueMax } = this.#settings;
+    return count > (lane.isUrgent ? 2 * queueMax : queueMax);
   }
 
   #hasFreeSlot() {
@@ -165,33 +157,73 @@ export class Queue {
 
   /** Returns whether another request of the lane may start. */
   #hasRoom(lane) {
-    const { connectionsMax, batchesMax } = this.#settings;
-    if (!this.#hasFreeSlot()) return false;
-    if (lane === this.#alone) return true;
-    if (lane === this.#resent) return lane.inFlight.size < Math.max(1, Math.floor(connectionsMax / 2));
-    return lane.inFlight.size < batchesMax;
+    return this.#hasFreeSlot() && lane.inFlight.size < lane.flightsMax;
   }
 
-  /** Starts requests while there is room: first the retries that are due, then for the lane with the oldest call. */
+  /** Sheds the calls of overloaded lanes. Then gives out the free slots, first to urgent writes. */
   #dispatch() {
-    for (const flight of this.#due) {
-      if (!this.#hasFreeSlot()) return;
-      if (flight.lane === this.#resent) {
-        if (!this.#hasRoom(flight.lane)) continue;
-        flight.lane.inFlight.add(flight);
-      }
-      this.#inFlight.add(flight);
-      flight.resume();
-    }
+    const now = performance.now();
+    for (const lane of this.#lanes) this.#shed(lane, now);
+    this.#dispatchAmong((lane) => this.#goesFirst(lane));
+    this.#dispatchAmong(() => true);
+  }
 
-    while (true) {
-      const ready = this.#lanes.filter((lane) => lane.waiting.size > 0 && this.#hasRoom(lane));
-      if (ready.length === 0) return;
-      ready.sort((a, b) => a.oldestCall.number - b.oldestCall.number);
-      const lane = ready[0];
+  /** Ends the calls that have waited too long in an overloaded lane. */
+  #shed(lane, now) {
+    while (lane.waiting.size > 0 && lane.overload.sheds(now, lane.oldestCall)) {
+      const message = "calls arrive faster than the cluster serves them, so this call wasn't sent";
+      this.#end(lane.oldestCall, { error: new Overloaded(RETRY_AFTER_MS, message) });
+    }
+  }
+
+  /**
+   * Returns whether a lane has priority. Urgent writes have it until they hold three quarters of the slots, so that a
+   * job with many posts can't starve other calls.
+   */
+  #goesFirst(lane) {
+    if (!lane.isUrgent) return false;
+    const urgentCount = [...this.#inFlight].filter((flight) => flight.lane.isUrgent).length;
+    return urgentCount < Math.max(1, Math.floor((this.#settings.connectionsMax * 3) / 4));
+  }
+
+  /** Gives free slots to some lanes: first to the retries that are due, then to the oldest call. */
+  #dispatchAmong(isEligible) {
+    while (this.#hasFreeSlot()) {
+      const retry = this.#nextRetry(isEligible);
+      if (retry) {
+        if (retry.lane === this.#resent) retry.lane.inFlight.add(retry);
+        this.#inFlight.add(retry);
+        retry.resume();
+        continue;
+      }
+
+      const lane = this.#nextLane(isEligible);
+      if (!lane) return;
       const calls = this.#take(lane);
       if (calls.length > 0) this.#send(calls, lane);
     }
+  }
+
+  /** Returns the flight that has been due for the longest time and may start, if there is any. */
+  #nextRetry(isEligible) {
+    let next;
+    for (const lane of this.#lanes) {
+      if (lane.due.size === 0 || !isEligible(lane)) continue;
+      if (lane === this.#resent && !this.#hasRoom(lane)) continue;
+      const flight = lane.firstDueFlight;
+      if (!next || flight.dueAt < next.dueAt) next = flight;
+    }
+    return next;
+  }
+
+  /** Returns the lane with the oldest waiting call among the eligible lanes that have room, if there is any. */
+  #nextLane(isEligible) {
+    let next;
+    for (const lane of this.#lanes) {
+      if (lane.waiting.size === 0 || !this.#hasRoom(lane) || !isEligible(lane)) continue;
+      if (!next || lane.oldestCall.number < next.oldestCall.number) next = lane;
+    }
+    return next;
   }
 
   /** Removes and returns the calls of a lane's next request. Ends the expired and aborted calls that it meets. */
@@ -205,9 +237,9 @@ export class Queue {
         this.#leave(call);
         continue;
       }
-      if (lane.makeBatch) {
+      if (lane.batchKind) {
         eventCount += call.events.length;
-        if (eventCount > call.eventsMax) break;
+        if (calls.length > 0 && eventCount > lane.overload.batchSize(lane.batchKind.eventsMax)) break;
       } else if (calls.length === 1) {
         break;
       }
@@ -229,6 +261,9 @@ export class Queue {
       abort: new AbortController(),
       lane,
       isBatch: calls.length > 1,
+      startedAt: performance.now(),
+      // When the flight's last pause was over. `#pause` sets it.
+      dueAt: undefined,
       // What the request carries. `#exchange` sets it.
       payload: undefined,
       // The function that ends the current pause. `#pause` sets it.
@@ -257,7 +292,7 @@ export class Queue {
   async #exchange(calls, flight) {
     for (const call of calls) call.flight = flight;
     const { lane, isBatch } = flight;
-    const batchOf = (members) => lane.makeBatch(members.flatMap((call) => call.events));
+    const batchOf = (members) => lane.batchKind.request(members.flatMap((call) => call.events));
     const payload = new Payload(calls, isBatch ? batchOf : () => calls[0].request);
     flight.payload = payload;
 
@@ -267,9 +302,10 @@ export class Queue {
     const pause = this.#pause.bind(this, flight);
     const outcome = await this.#cluster.send(payload.request, { endsAt, timeoutMs, signal, isBatch, pause, payload });
     for (const call of calls) call.inDoubt ||= outcome.inDoubt;
+    lane?.noteOutcome(flight, outcome);
 
     if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
-      this.#requeueSingly(flight.calls);
+      this.#requeueSingly(flight);
       return;
     }
 
@@ -282,7 +318,7 @@ export class Queue {
       }
       if (isBatch) offset += call.events.length;
     }
-    if (flight.calls.size > 0) this.#requeueSingly(flight.calls);
+    if (flight.calls.size > 0) this.#requeueSingly(flight);
     // A call that left while the response arrived isn't sent again.
     if (signal.aborted) flight.calls.forEach((call) => this.#leave(call));
   }
@@ -294,11 +330,12 @@ export class Queue {
         clearTimeout(timer);
         signal.removeEventListener("abort", flight.resume);
         this.#paused.delete(flight);
-        this.#due.delete(flight);
+        flight.lane?.due.delete(flight);
         resolve();
       };
       const onDue = () => {
-        this.#due.add(flight);
+        flight.dueAt = performance.now();
+        flight.lane.due.add(flight);
         this.#dispatch();
       };
       signal.addEventListener("abort", flight.resume);
@@ -316,14 +353,14 @@ export class Queue {
     });
   }
 
-  /** Moves calls from their batch to the lane of resent calls, which stays in the order of arrival. */
-  #requeueSingly(calls) {
-    const lane = this.#resent;
-    for (const call of calls) {
+  /** Queues the remaining calls of a batch again, in a lane that sends them singly and never sheds them. */
+  #requeueSingly(flight) {
+    const lane = flight.lane.isUrgent ? this.#laneOf(CallClass.URGENT_WRITES, undefined) : this.#resent;
+    for (const call of flight.calls) {
       call.lane = lane;
       call.flight = undefined;
     }
-    lane.waiting = new Set([...calls, ...lane.waiting].sort((a, b) => a.number - b.number));
+    lane.merge(flight.calls);
   }
 
   /** Ends a call whose deadline has passed, whose signal is aborted, or whose client is closed. */
@@ -390,7 +427,13 @@ export class Queue {
   }
 }
 
-const isWriteInDoubt = (call) => call.inDoubt && (call.ids.length > 0 || call.request.isStep);
+function classOf(call) {
+  if (call.isUrgent) return CallClass.URGENT_WRITES;
+  return isWrite(call) ? CallClass.NEW_WRITES : CallClass.OTHER_CALLS;
+}
+
+const isWrite = ({ ids, request }) => ids.length > 0 || request.isStep;
+const isWriteInDoubt = (call) => call.inDoubt && isWrite(call);
 const hasResultAtLimit = (value) => Array.isArray(value) && value.some(({ status }) => AT_LIMIT.includes(status));
 
 /** Returns the error of a write in doubt, whose last attempt has ended with `error`. */

@@ -18,6 +18,16 @@ const STEPS_MAX = 127;
 // In these states, a hold reserves nothing any more. Each has the status that a capture would get.
 const ENDED = new Map([["voided", Status.TRANSACTION_VOIDED], ["expired", Status.TRANSACTION_EXPIRED]]);
 
+// Steps share a request only with steps that a node treats alike.
+const PAYMENT_BATCHES = newStepBatches();
+// Holds count against a quota and against the disk's reserve.
+const HOLD_BATCHES = newStepBatches();
+// A node admits a request first if it has only voids, and captures without sources.
+const CAPTURE_AND_VOID_BATCHES = newStepBatches();
+const CAPTURE_WITH_SOURCES_BATCHES = newStepBatches();
+// Refunds read the disk.
+const REFUND_BATCHES = newStepBatches();
+
 export class Transactions {
   #ledger;
   #read;
@@ -90,7 +100,7 @@ export class Transactions {
     return `/v1/ledgers/${this.#ledger}/transactions/${transactionId}`;
   }
 
-  /** Sends one step, and a small payment perhaps in a batch. `route` is what follows the transaction's path. */
+  /** Sends one step, and a small step perhaps in a batch. `route` is what follows the transaction's path. */
   async #put(key, route, fields, options = {}) {
     const { attempt, effectiveAt, reference, memo, ...callOptions } = checkedOptions(options);
     const body = { ...fields };
@@ -102,9 +112,11 @@ export class Transactions {
     const transactionId = key.transaction_id;
     const path = this.#path(transactionId) + route;
     const parse = (result) => checkedResult(result, key);
-    let call = { request: { method: "PUT", path, transactionId, isStep: true, body, parse } };
-    if (key.step === "pay" && legsCount(body.items) <= BATCHED_EVENTS_MAX) {
-      call = { ...call, makeBatch: paymentBatch, eventsMax: STEPS_MAX, events: [{ ...key, ...body }], share };
+    const isUrgent = key.step === "capture" || key.step === "void";
+    let call = { request: { method: "PUT", path, transactionId, isStep: true, body, parse }, isUrgent };
+    const { items = [] } = body;
+    if (legsCount(items) <= BATCHED_EVENTS_MAX) {
+      call = { ...call, batchKind: batchKindOf(key.step, items), events: [{ ...key, ...body }], share };
     }
     return outcomeOf(await this.#submit(call, callOptions));
   }
@@ -131,8 +143,20 @@ function checkedResult({ ledger, transactionId, step, refundId, status, booked, 
   return { ledger, transactionId, step, refundId, status, booked, state, items, amounts, legs, refusal };
 }
 
-/** Returns the request for a batch of payments, each of which has its key. */
-function paymentBatch(steps) {
+function newStepBatches() {
+  return { eventsMax: STEPS_MAX, request: stepBatch };
+}
+
+function batchKindOf(step, items) {
+  if (step === "pay") return PAYMENT_BATCHES;
+  if (step === "hold") return HOLD_BATCHES;
+  if (step === "refund") return REFUND_BATCHES;
+  const hasSources = items.some(({ sources = [] }) => sources.length > 0);
+  return hasSources ? CAPTURE_WITH_SOURCES_BATCHES : CAPTURE_AND_VOID_BATCHES;
+}
+
+/** Returns the request for a batch of steps, each of which has its key. */
+function stepBatch(steps) {
   const parse = ({ results }) => {
     if (results.length !== steps.length) throw new TypeError("the results are of another request");
     return results.map((result, index) => checkedResult(result, steps[index]));
@@ -140,7 +164,7 @@ function paymentBatch(steps) {
   return { method: "POST", path: "/v1/transactions", body: { steps }, parse };
 }
 
-/** Picks a payment's result from its batch. The other payments may have taken room at a limit that they didn't use. */
+/** Picks a step's result from its batch. The other steps may have taken room at a limit that they didn't use. */
 function share(results, offset) {
   const result = results[offset];
   return AT_LIMIT.includes(result.status) ? SEND_ALONE : { value: result };

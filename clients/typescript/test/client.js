@@ -100,8 +100,8 @@ test("calls sent again singly take half of the connections, also when they retry
     ? { error: new Error("forbidden"), status: 403 }
     : new Promise((resolve) => sent.push({ id, resolve, pause: () => pause(1, signal) }));
   const queue = new Queue({ send }, { connectionsMax: 2, batchesMax: 1, queueMax: 9, batching: true });
-  const makeBatch = () => ({});
-  const call = (id) => queue.call({ request: { id }, makeBatch, events: [id] }, { timeoutMs: 1_000 }).catch(() => {});
+  const batchKind = { eventsMax: 10, request: () => ({}) };
+  const call = (id) => queue.call({ request: { id }, batchKind, events: [id] }, { timeoutMs: 1_000 }).catch(() => {});
   for (const id of [1, 2, 3, 4]) call(id);
   sent[0].resolve({});
   await new Promise(setImmediate);

@@ -124,10 +124,14 @@ const calls = {
       if (pages.length === polls) return pages;
     }
   },
-  async together(client, { calls: [first, ...others] }) {
-    const reported = report(client, first);
-    await sleep(100);
-    return Promise.all([reported, ...others.map((call) => report(client, call))]);
+  async together(client, { calls: concurrent }) {
+    const reports = [];
+    for (const call of concurrent) {
+      if (call.delay_ms) await sleep(call.delay_ms);
+      reports.push(report(client, call));
+      if (reports.length === 1) await sleep(100);
+    }
+    return Promise.all(reports);
   },
   async load(client, { kind, callers, count, seconds, first_id: firstId, accounts: texts, ledger }) {
     const accounts = texts.map(BigInt);
