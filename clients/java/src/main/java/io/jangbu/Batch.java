@@ -18,6 +18,9 @@ import java.util.stream.Collectors;
  * <p>A batch is sealed only when there is a connection. A call that has ended by then is never sent.
  */
 final class Batch {
+    /** When the calls left their lane, on the clock of {@link Threads#now}. */
+    final double startedAt = Threads.now();
+    private final Lane lane;
     private final List<Call<?, ?>> calls;
     private final Retries retries;
     /** The batcher's lock guards the fields below, so that no call ends while the batch is being sealed. */
@@ -28,16 +31,23 @@ final class Batch {
     private Request<? extends List<?>> request;
     /** How often the request was sent, without the times that a node refused it for its cluster id. */
     private int sentCount;
+    /** When the request's last pause was over, on the clock of {@link Threads#now}. */
+    double dueAt;
 
     Batch(List<Call<?, ?>> calls, Retries retries, Batcher batcher) {
         this.calls = calls;
         this.retries = retries;
         this.batcher = batcher;
+        lane = calls.get(0).lane;
         carried = calls;
     }
 
     List<Call<?, ?>> calls() {
         return calls;
+    }
+
+    List<Call<?, ?>> carried() {
+        return carried;
     }
 
     Retries retries() {
@@ -105,7 +115,8 @@ final class Batch {
         String json = parts.stream().map(Part::json).collect(Collectors.joining(","));
         List<BigInteger> ids = parts.stream().flatMap(part -> part.ids().stream()).toList();
         return switch (kind()) {
-            case PAYMENTS -> Steps.post(parts.stream().map(Part::key).toList(), json);
+            case PAYMENTS, HOLDS, CAPTURES_AND_VOIDS, CAPTURES_WITH_SOURCES, REFUNDS ->
+                    Steps.post(parts.stream().map(Part::key).toList(), json);
             case TRANSFERS -> Writes.post("transfers", ids, json);
             case ACCOUNT_LOOKUPS -> reads.lookup("accounts", Account.class, ids, json);
         };
@@ -137,8 +148,8 @@ final class Batch {
         return own;
     }
 
-    Batcher.Lane lane() {
-        return calls.get(0).lane;
+    Lane lane() {
+        return lane;
     }
 
     private Kind kind() {

@@ -2,16 +2,15 @@ package io.jangbu;
 
 import io.jangbu.JangbuException.Overloaded;
 import io.jangbu.JangbuException.Unavailable;
+import io.jangbu.Operation.CallClass;
+import io.jangbu.Operation.Kind;
 import io.jangbu.Operation.Part;
 import java.time.Duration;
 import java.util.ArrayList;
-import java.util.Comparator;
 import java.util.HashSet;
-import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
-import java.util.TreeSet;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.Future;
 import java.util.function.Predicate;
@@ -20,15 +19,15 @@ import java.util.function.Predicate;
  * Queues the calls of a client, and sends them in a bounded number of requests, each on a thread of its own.
  *
  * <pre>
- * payments        ─► up to batchesMax requests ─┐
- * transfers       ─► up to batchesMax requests ─┤
- * account lookups ─► up to batchesMax requests ─┼─► up to connectionsMax in all, the oldest call first
- * other calls     ─► a request each            ─┤
- * resent calls    ─► a request each            ─┘   up to half of connectionsMax: they are many, and the oldest
- * long polls      ─► a request each, at once
+ * a lane for each kind of batch ─► up to batchesMax requests ─┐
+ * lanes of unbatched calls      ─► a request each            ─┼─► up to connectionsMax in all
+ * the lane of resent calls      ─► a request each            ─┘
+ * long polls                    ─► a request each, at once
  * </pre>
  *
- * A request that pauses before a retry has no thread and no connection. When it is due, it goes before waiting calls.
+ * Each {@link CallClass} has lanes of its own. A free connection goes first to urgent writes, and then to the oldest
+ * call. A request that pauses before a retry has no thread and no connection. When it is due, it goes before the
+ * waiting calls of the same priority.
  *
  * <p>Invariants
  * <ul>
@@ -36,36 +35,24 @@ import java.util.function.Predicate;
  *   <li>A call that ends in a queue is never sent: {@link #end} and {@link #dispatch} hold the same lock.
  *   <li>Nor is a call that ends before its request has had a connection: {@link Batch#seal} holds that lock too.
  *   <li>No code of the application runs under that lock, or in a request's thread.
+ *   <li>Only a new write that was never sent ends early, and only under sustained overload ({@link OverloadDetector}).
  * </ul>
  */
 final class Batcher {
     /** The most events or legs of a call that is batched: a larger one gains little. */
     static final int CALL_EVENTS_MAX = 16;
-    /** The most events of a batch: its body stays far below a node's 4 MiB. */
-    private static final int BATCH_EVENTS_MAX = 1_000;
-    /** The most steps that a node takes in one request. */
-    private static final int BATCH_STEPS_MAX = 127;
 
-    /** A queue, with its requests in flight or paused. */
-    static final class Lane {
-        private final TreeSet<Call<?, ?>> waiting = new TreeSet<>(Comparator.comparingLong(call -> call.number));
-        private final Set<Batch> started = new HashSet<>();
-    }
-
-    private final Lane payments = new Lane();
-    private final Lane transfers = new Lane();
-    private final Lane lookups = new Lane();
-    private final Lane alone = new Lane();
-    private final Lane resent = new Lane();
-    private final Lane polls = new Lane();
-    /** The lanes that share the connectionsMax connections. */
-    private final List<Lane> pooled = List.of(payments, transfers, lookups, alone, resent);
+    /** The lanes that share the connectionsMax connections. A lane is added with its first call. */
+    private final List<Lane> pooled = new ArrayList<>();
+    /** The lane of the calls that are sent again singly, except urgent writes. */
+    private final Lane resent;
+    private final Lane polls;
+    /** All requests that are in flight or paused. */
+    private final Set<Batch> started = new HashSet<>();
     /** The requests that count towards connectionsMax. */
     private final Set<Batch> connected = new HashSet<>();
     /** The calls of the requests that wait for a retry. */
     private final Set<Call<?, ?>> paused = new HashSet<>();
-    /** The paused requests whose pause is over, and which wait for a connection. */
-    private final Set<Batch> due = new LinkedHashSet<>();
     private final List<Node> nodes;
     private final ReadEndpoints readEndpoints;
     private final Settings settings;
@@ -78,6 +65,11 @@ final class Batcher {
         this.readEndpoints = readEndpoints;
         this.settings = settings;
         reads = new Reads(settings.read());
+        // Resent calls are many and the oldest, so they would take all connections.
+        int resentMax = Math.max(1, settings.connectionsMax() / 2);
+        resent = new Lane(CallClass.OTHER_CALLS, null, resentMax, settings.attemptTimeout());
+        pooled.add(resent);
+        polls = new Lane(CallClass.OTHER_CALLS, null, Integer.MAX_VALUE, settings.attemptTimeout());
     }
 
     /** Returns whether a call with these events is small enough for a batch. */
@@ -105,27 +97,40 @@ final class Batcher {
         } else if (call.lane == polls) {
             start(List.of(call));
         } else {
+            call.lane.noteArrival(call);
             call.lane.waiting.add(call);
+            // Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
+            long waitingMax = call.lane.isUrgent() ? 2L * settings.queueMax() : settings.queueMax();
             // Calls that found a free connection and then paused would otherwise have no bound.
-            if (paused.size() <= settings.queueMax()) {
+            if (paused.size() <= waitingMax) {
                 dispatch();
             }
-            if (call.batch == null && waitingCount() > settings.queueMax()) {
-                leave(call, overloaded(settings.queueMax() + " calls are waiting in the client (queueMax)"));
+            if (call.batch == null && waitingCount() > waitingMax) {
+                leave(call, overloaded(waitingMax + " calls are waiting in the client (queueMax)"));
             }
         }
     }
 
     private Lane laneOf(Operation<?, ?> operation) {
-        Part part = operation.part();
-        if (part == null || !settings.batching()) {
-            return operation.request().isLongPoll() ? polls : alone;
+        if (operation.request().isLongPoll()) {
+            return polls;
         }
-        return switch (part.kind()) {
-            case PAYMENTS -> payments;
-            case TRANSFERS -> transfers;
-            case ACCOUNT_LOOKUPS -> lookups;
-        };
+        Part part = operation.part();
+        boolean isBatched = part != null && settings.batching();
+        return laneOf(operation.callClass(), isBatched ? part.kind() : null);
+    }
+
+    /** Returns the lane for the calls of this class and kind, and adds the lane if they are the first. */
+    private Lane laneOf(CallClass callClass, Kind kind) {
+        for (Lane lane : pooled) {
+            if (lane.callClass == callClass && lane.kind == kind && lane != resent) {
+                return lane;
+            }
+        }
+        int inFlightMax = kind == null ? settings.connectionsMax() : settings.batchesMax();
+        Lane added = new Lane(callClass, kind, inFlightMax, settings.attemptTimeout());
+        pooled.add(added);
+        return added;
     }
 
     /** Ends a call before its response. */
@@ -159,55 +164,89 @@ final class Batcher {
     /** Ends all calls, and closes the connections. */
     synchronized void close() {
         isClosed = true;
-        for (Lane lane : List.of(payments, transfers, lookups, alone, resent, polls)) {
+        for (Lane lane : pooled) {
             for (Call<?, ?> call : List.copyOf(lane.waiting)) {
                 leave(call, closed());
             }
-            for (Batch batch : List.copyOf(lane.started)) {
-                batch.calls().forEach(call -> leave(call, closed()));
-            }
+        }
+        for (Batch batch : List.copyOf(started)) {
+            batch.calls().forEach(call -> leave(call, closed()));
         }
         nodes.forEach(Node::close);
         readEndpoints.close();
     }
 
-    /** Starts requests while the bounds allow it: first the retries that are due, then for the oldest call. */
+    /** Sheds the calls of overloaded lanes. Then gives out the free connections, first to urgent writes. */
     private void dispatch() {
+        double now = Threads.now();
+        for (Lane lane : pooled) {
+            shed(lane, now);
+        }
+        dispatchAmong(this::goesFirst);
+        dispatchAmong(lane -> true);
+    }
+
+    /** Ends the calls that have waited too long in an overloaded lane. */
+    private void shed(Lane lane, double now) {
+        while (!lane.waiting.isEmpty() && lane.overload.sheds(now, lane.waiting.first())) {
+            String message = "calls arrive faster than the cluster serves them, so this call wasn't sent";
+            leave(lane.waiting.first(), overloaded(message));
+        }
+    }
+
+    /**
+     * Returns whether a lane has priority. Urgent writes have it until they hold three quarters of the connections, so
+     * that a job with many posts can't starve other calls.
+     */
+    private boolean goesFirst(Lane lane) {
+        if (!lane.isUrgent()) {
+            return false;
+        }
+        long urgentCount = connected.stream().filter(batch -> batch.lane().isUrgent()).count();
+        return urgentCount < Math.max(1, settings.connectionsMax() * 3L / 4);
+    }
+
+    /** Gives free connections to some lanes: first to the retries that are due, then to the oldest call. */
+    private void dispatchAmong(Predicate<Lane> isEligible) {
         while (!isClosed && connected.size() < settings.connectionsMax()) {
-            Batch retry = nextRetry();
+            Batch retry = nextRetry(isEligible);
             if (retry != null) {
+                if (retry.lane() == resent) {
+                    resent.inFlight.add(retry);
+                }
                 execute(retry);
                 continue;
             }
 
-            Lane lane = nextLane();
+            Lane lane = nextLane(isEligible);
             if (lane == null) {
                 return;
             }
-            if (lane == alone || lane == resent) {
-                start(List.of(lane.waiting.pollFirst()));
-            } else {
-                start(gather(lane.waiting, lane == payments ? BATCH_STEPS_MAX : BATCH_EVENTS_MAX));
-            }
+            start(lane.take());
         }
     }
 
-    /** Returns the first retry that is due and may start, or {@code null}. */
-    private Batch nextRetry() {
-        boolean mayResend = hasRoom(resent);
-        for (Batch batch : due) {
-            if (mayResend || batch.lane() != resent) {
-                return batch;
+    /** Returns the request that has been due for the longest time and may start, or {@code null}. */
+    private Batch nextRetry(Predicate<Lane> isEligible) {
+        Batch next = null;
+        for (Lane lane : pooled) {
+            boolean mayResume = lane != resent || lane.hasRoom();
+            if (lane.due.isEmpty() || !mayResume || !isEligible.test(lane)) {
+                continue;
+            }
+            Batch first = lane.due.iterator().next();
+            if (next == null || first.dueAt < next.dueAt) {
+                next = first;
             }
         }
-        return null;
+        return next;
     }
 
-    /** Returns the lane with the oldest waiting call among the lanes that have room, or {@code null}. */
-    private Lane nextLane() {
+    /** Returns the lane with the oldest waiting call among the eligible lanes that have room, or {@code null}. */
+    private Lane nextLane(Predicate<Lane> isEligible) {
         Lane oldest = null;
         for (Lane lane : pooled) {
-            if (lane.waiting.isEmpty() || !hasRoom(lane)) {
+            if (lane.waiting.isEmpty() || !lane.hasRoom() || !isEligible.test(lane)) {
                 continue;
             }
             if (oldest == null || lane.waiting.first().number < oldest.waiting.first().number) {
@@ -217,36 +256,11 @@ final class Batcher {
         return oldest;
     }
 
-    /** Returns whether the lane's own limit allows another request. */
-    private boolean hasRoom(Lane lane) {
-        if (lane == alone) {
-            return true;
-        }
-        if (lane == resent) {
-            long resentCount = connected.stream().filter(batch -> batch.lane() == resent).count();
-            return resentCount < Math.max(1, settings.connectionsMax() / 2);
-        }
-        return lane.started.size() < settings.batchesMax();
-    }
-
-    /** Removes and returns as many of the oldest calls as fit in one batch. */
-    private static List<Call<?, ?>> gather(TreeSet<Call<?, ?>> waiting, int eventsMax) {
-        List<Call<?, ?>> calls = new ArrayList<>();
-        int eventCount = 0;
-        while (!waiting.isEmpty()) {
-            eventCount += waiting.first().operation.part().eventCount();
-            if (eventCount > eventsMax) {
-                break;
-            }
-            calls.add(waiting.pollFirst());
-        }
-        return calls;
-    }
-
     private void start(List<Call<?, ?>> calls) {
         boolean isShared = calls.size() > 1;
         Batch batch = new Batch(calls, new Retries(nodes, readEndpoints, settings.attemptTimeout(), isShared), this);
-        batch.lane().started.add(batch);
+        started.add(batch);
+        batch.lane().inFlight.add(batch);
         if (execute(batch)) {
             // The request's thread runs already, but it can't proceed while this thread holds the lock.
             for (Call<?, ?> call : calls) {
@@ -261,7 +275,7 @@ final class Batcher {
         try {
             Threads.POOL.execute(() -> run(batch));
         } catch (OutOfMemoryError noThread) {
-            batch.lane().started.remove(batch);
+            forget(batch);
             batch.calls().forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));
             return false;
         }
@@ -275,6 +289,7 @@ final class Batcher {
     private void run(Batch batch) {
         try {
             Map<Call<?, ?>, List<?>> records = batch.divide(batch.send());
+            noteEnd(batch, true);
             boolean isShared = batch.calls().size() > 1;
             // A call that a limit refused is sent again singly: the others may have taken room that they didn't use.
             Predicate<Call<?, ?>> isResent =
@@ -303,11 +318,9 @@ final class Batcher {
      * first, or if all of its calls end.
      */
     private synchronized void pause(Batch batch) {
-        if (batch.calls().size() == 1 && batch.lane() != polls && batch.lane() != resent) {
-            // The cause may be this call's own, so the call stops counting towards its lane's batchesMax.
-            batch.lane().started.remove(batch);
-            batch.calls().get(0).lane = alone;
-            alone.started.add(batch);
+        if (batch.calls().size() == 1) {
+            // The cause may be this call's own, so the call stops counting towards its lane's limit.
+            batch.lane().inFlight.remove(batch);
         }
         connected.remove(batch);
         paused.addAll(batch.calls());
@@ -330,7 +343,8 @@ final class Batcher {
         if (batch.lane() == polls) {
             execute(batch);
         } else {
-            due.add(batch);
+            batch.dueAt = Threads.now();
+            batch.lane().due.add(batch);
             dispatch();
         }
     }
@@ -350,12 +364,14 @@ final class Batcher {
 
     private void unpause(Batch batch) {
         batch.calls().forEach(paused::remove);
-        due.remove(batch);
+        batch.lane().due.remove(batch);
     }
 
     /** Ends a request's calls with its last failure. If one of several calls may be the cause, resends each singly. */
     private void fail(Batch batch) {
         Failed failed = batch.retries().lastFailure;
+        boolean isFinal = failed.why == Failed.Why.CONTENT || failed.why == Failed.Why.CALLER;
+        noteEnd(batch, isFinal && !(failed.error instanceof Overloaded));
         boolean isSplit = failed.why == Failed.Why.CONTENT && batch.calls().size() > 1;
         finish(batch, call -> isSplit);
         if (!isSplit) {
@@ -363,20 +379,31 @@ final class Batcher {
         }
     }
 
+    /** Counts the end of a request. A request that has run out of attempts or time has served no call. */
+    private synchronized void noteEnd(Batch batch, boolean isServed) {
+        batch.lane().noteEnd(batch, isServed ? batch.carried().size() : 0);
+    }
+
     /** Frees the request's connection. The calls for which {@code isResent} holds wait again, to be sent singly. */
     private synchronized void finish(Batch batch, Predicate<Call<?, ?>> isResent) {
-        batch.lane().started.remove(batch);
-        connected.remove(batch);
+        forget(batch);
         batch.retries().abandoned.complete(null);
         for (Call<?, ?> call : batch.calls()) {
             call.inDoubt |= batch.retries().inDoubt;
             if (isResent.test(call) && !call.outcome.isDone()) {
                 call.batch = null;
-                call.lane = resent;
-                resent.waiting.add(call);
+                call.lane = call.operation.isUrgent() ? laneOf(CallClass.URGENT_WRITES, null) : resent;
+                call.lane.waiting.add(call);
             }
         }
         dispatch();
+    }
+
+    /** Stops counting a request towards any limit. */
+    private void forget(Batch batch) {
+        started.remove(batch);
+        connected.remove(batch);
+        batch.lane().inFlight.remove(batch);
     }
 
     private int waitingCount() {

@@ -20,6 +20,8 @@ import java.util.stream.Stream;
 final class Call<R, T> {
     final Operation<R, T> operation;
     final Duration timeout;
+    /** When the call was made, on the clock of {@link Threads#now}. */
+    final double calledAt;
     /** The call's deadline, on the clock of {@link Threads#now}. */
     final double endsAt;
     /** The application never gets this future, so completing it runs no code of the application. */
@@ -31,7 +33,7 @@ final class Call<R, T> {
     /** The call's position in the order of arrival. */
     long number;
     /** The queue that the call waits in, or was sent from. */
-    Batcher.Lane lane;
+    Lane lane;
     /** The request that carries the call now, or {@code null}. */
     Batch batch;
     /** Whether an earlier request may have carried the call out. */
@@ -40,7 +42,8 @@ final class Call<R, T> {
     Call(Operation<R, T> operation, Duration timeout) {
         this.operation = operation;
         this.timeout = timeout;
-        endsAt = Threads.now() + timeout.plus(operation.request().poll()).toMillis();
+        calledAt = Threads.now();
+        endsAt = calledAt + timeout.plus(operation.request().poll()).toMillis();
     }
 
     /** Ends the call with its own records of a response. */

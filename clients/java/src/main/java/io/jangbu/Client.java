@@ -19,7 +19,7 @@ import javax.net.ssl.SSLContext;
 
 /**
  * A client of one cluster, for all threads of an application. Retries each call on one node after another, and sends
- * concurrent payments, transfers and account lookups in batches; a call's result is what it would have been alone.
+ * concurrent steps, transfers and account lookups in batches; a call's result is what it would have been alone.
  *
  * <p>All calls block, at most for their timeout, and throw {@link JangbuException}. An interrupted one ends at once,
  * with the thread's interrupt status set. {@link #async} has the same calls as futures.
@@ -148,13 +148,13 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Sets whether concurrent payments, transfers and account lookups share requests; true if left out. */
+        /** Sets whether concurrent steps, transfers and account lookups share requests; true if left out. */
         public Builder batching(boolean batching) {
             this.batching = batching;
             return this;
         }
 
-        /** Sets the most batched requests in flight, of payments, transfers and lookups each; 2 if left out. */
+        /** Sets the most batched requests in flight, separately for each kind of call; 2 if left out. */
         public Builder batchesMax(int count) {
             batchesMax = Settings.atLeast(1, "batchesMax", count);
             return this;
@@ -166,7 +166,10 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
-        /** Sets the most calls that wait to be sent or retried; more are {@code Overloaded}. 10,000 if left out. */
+        /**
+         * Sets the most calls that wait to be sent or retried; more are {@code Overloaded}. 10,000 if left out. The
+         * limit is twice as high for captures, posts, voids and control transfers.
+         */
         public Builder queueMax(int count) {
             queueMax = Settings.atLeast(0, "queueMax", count);
             return this;

@@ -10,16 +10,55 @@ import java.util.function.Function;
  * @param request what is sent if the call is alone
  * @param result makes the call's result of its records in the response, or throws its error
  * @param part what the call adds to a batch; {@code null}: it is always sent alone
+ * @param isUrgent whether the call captures, posts or voids a hold, or has a control transfer such as a freeze
  */
-record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Part part) {
-    enum Kind { PAYMENTS, TRANSFERS, ACCOUNT_LOOKUPS }
+record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Part part, boolean isUrgent) {
+    /** Makes an operation that isn't urgent. */
+    Operation(Request<List<R>> request, Function<List<R>, T> result, Part part) {
+        this(request, result, part, false);
+    }
+
+    CallClass callClass() {
+        if (isUrgent) {
+            return CallClass.URGENT_WRITES;
+        }
+        return request.isWrite() ? CallClass.NEW_WRITES : CallClass.OTHER_CALLS;
+    }
+
+    /** The class decides how calls are treated when there are more calls than can be sent. */
+    enum CallClass {
+        /** These calls get free connections first, and have room in a full queue. */
+        URGENT_WRITES,
+        /** These calls are sent in small batches, and end early, under sustained overload. */
+        NEW_WRITES,
+        /** These calls wait for their turn: reads, and new writes that were sent before and so may be in doubt. */
+        OTHER_CALLS
+    }
+
+    /** The kinds of batches. Steps share a request only with steps that a node treats alike. */
+    enum Kind {
+        PAYMENTS,
+        /** Holds count against a quota and against the disk's reserve. */
+        HOLDS,
+        /** A node admits a request first if it has only voids, and captures without sources. */
+        CAPTURES_AND_VOIDS,
+        CAPTURES_WITH_SOURCES,
+        /** Refunds read the disk. */
+        REFUNDS,
+        TRANSFERS,
+        ACCOUNT_LOOKUPS;
+
+        boolean hasSteps() {
+            return this != TRANSFERS && this != ACCOUNT_LOOKUPS;
+        }
+    }
 
     /**
      * What a call adds to a batch.
      *
-     * @param ids the ids of the transfers or accounts; a payment has none
-     * @param json an array element for each id, with commas between them, or the payment
-     * @param key the key of a payment, and otherwise {@code null}
+     * @param ids the ids of the transfers or accounts; a step has none
+     * @param json an array element for each id, with commas between them, or the step
+     * @param key the key of a step, and otherwise {@code null}
      */
     record Part(Kind kind, List<BigInteger> ids, String json, Steps.Key key) {
         Part(Kind kind, List<BigInteger> ids, String json) {
@@ -27,7 +66,7 @@ record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Pa
         }
 
         int eventCount() {
-            return kind == Kind.PAYMENTS ? 1 : ids.size();
+            return kind.hasSteps() ? 1 : ids.size();
         }
     }
 }

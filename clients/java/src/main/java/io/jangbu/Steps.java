@@ -37,44 +37,33 @@ record Steps(long ledger, Map<String, Object> details) {
     }
 
     Operation<StepResult, StepResult> pay(String transactionId, List<Item> items) {
-        Key key = new Key(ledger, transactionId, "pay", null);
-        Map<String, Object> body = bodyWith(items);
-        Operation<StepResult, StepResult> alone = put(key, "", body);
-        int legsCount = items.stream().mapToInt(item -> item.sources().size() + item.splits().size()).sum();
-        if (legsCount > Batcher.CALL_EVENTS_MAX) {
-            return alone;
-        }
-
-        // In a batch, the key is a part of the step.
-        body.putAll(Map.of("ledger", ledger, "transaction_id", transactionId, "step", key.step()));
-        Part part = new Part(Kind.PAYMENTS, List.of(), Json.write(body), key);
-        return new Operation<>(alone.request(), alone.result(), part);
+        return put(new Key(ledger, transactionId, "pay", null), "", bodyWith(items), items);
     }
 
     Operation<StepResult, StepResult> hold(String transactionId, List<Item> items, long timeout) {
         Map<String, Object> body = bodyWith(items);
         body.put("hold", timeout == 0 ? Map.of() : Map.of("timeout", Records.checkNumber("timeout", timeout, 32)));
-        return put(new Key(ledger, transactionId, "hold", null), "", body);
+        return put(new Key(ledger, transactionId, "hold", null), "", body, items);
     }
 
     Operation<StepResult, StepResult> capture(String transactionId, List<Item> items) {
-        return put(new Key(ledger, transactionId, "capture", null), "/capture", bodyWith(items));
+        return put(new Key(ledger, transactionId, "capture", null), "/capture", bodyWith(items), items);
     }
 
     Operation<StepResult, StepResult> captureAll(String transactionId) {
-        return put(new Key(ledger, transactionId, "capture", null), "/capture", bodyWithAll());
+        return put(new Key(ledger, transactionId, "capture", null), "/capture", bodyWithAll(), List.of());
     }
 
     Operation<StepResult, StepResult> voidHold(String transactionId) {
-        return put(new Key(ledger, transactionId, "void", null), "/void", details);
+        return put(new Key(ledger, transactionId, "void", null), "/void", details, List.of());
     }
 
     Operation<StepResult, StepResult> refund(String transactionId, String refundId, List<Item> items) {
-        return putRefund(transactionId, refundId, bodyWith(items));
+        return putRefund(transactionId, refundId, bodyWith(items), items);
     }
 
     Operation<StepResult, StepResult> refundAll(String transactionId, String refundId) {
-        return putRefund(transactionId, refundId, bodyWithAll());
+        return putRefund(transactionId, refundId, bodyWithAll(), List.of());
     }
 
     /** Returns the request of a batch. {@code elements} has the JSON of each step, with commas between them. */
@@ -100,17 +89,53 @@ record Steps(long ledger, Map<String, Object> details) {
         return body;
     }
 
-    private Operation<StepResult, StepResult> putRefund(String transactionId, String refundId, Map<String, ?> body) {
+    private Operation<StepResult, StepResult> putRefund(
+            String transactionId, String refundId, Map<String, ?> body, List<Item> items) {
         String route = "/refunds/" + Records.checkName("refund_id", refundId);
-        return put(new Key(ledger, transactionId, "refund", refundId), route, body);
+        return put(new Key(ledger, transactionId, "refund", refundId), route, body, items);
     }
 
-    /** Returns the operation that sends one step alone. {@code route} is what follows the transaction's path. */
-    private Operation<StepResult, StepResult> put(Key key, String route, Map<String, ?> body) {
+    /**
+     * Returns the operation that sends one step, and a small step perhaps in a batch. {@code route} is what follows the
+     * transaction's path, and {@code items} are the items in {@code body}.
+     */
+    private Operation<StepResult, StepResult> put(Key key, String route, Map<String, ?> body, List<Item> items) {
         String path = path(ledger, key.transactionId()) + route;
         Request<List<StepResult>> request =
                 new Request<>("PUT", path, Json.write(body), List.of(), json -> results(List.of(json), List.of(key)));
-        return new Operation<>(request, results -> outcome(results.get(0)), null);
+        boolean isUrgent = key.step().equals("capture") || key.step().equals("void");
+        return new Operation<>(request, results -> outcome(results.get(0)), partOf(key, body, items), isUrgent);
+    }
+
+    /** Returns what a step adds to a batch, or {@code null} if the step is too large for a batch. */
+    private static Part partOf(Key key, Map<String, ?> body, List<Item> items) {
+        int legsCount = items.stream().mapToInt(item -> item.sources().size() + item.splits().size()).sum();
+        if (legsCount > Batcher.CALL_EVENTS_MAX) {
+            return null;
+        }
+
+        // In a batch, the key is a part of the step. The body is copied, because a void's body is the shared `details`.
+        Map<String, Object> step = new LinkedHashMap<>(body);
+        step.put("ledger", key.ledger());
+        step.put("transaction_id", key.transactionId());
+        step.put("step", key.step());
+        if (key.refundId() != null) {
+            step.put("refund_id", key.refundId());
+        }
+        return new Part(kindOf(key.step(), items), List.of(), Json.write(step), key);
+    }
+
+    private static Kind kindOf(String step, List<Item> items) {
+        return switch (step) {
+            case "pay" -> Kind.PAYMENTS;
+            case "hold" -> Kind.HOLDS;
+            case "refund" -> Kind.REFUNDS;
+            default -> hasSources(items) ? Kind.CAPTURES_WITH_SOURCES : Kind.CAPTURES_AND_VOIDS;
+        };
+    }
+
+    private static boolean hasSources(List<Item> items) {
+        return items.stream().anyMatch(item -> !item.sources().isEmpty());
     }
 
     /** Returns the results in a response. Throws unless they have the request's keys, in the same order. */

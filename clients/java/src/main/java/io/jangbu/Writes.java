@@ -23,11 +23,11 @@ final class Writes {
     static Operation<Created, Created> createTransfer(Transfer transfer) {
         Map<String, Object> fields = Records.toJson(transfer);
         if (!isAmountKnown(transfer) || !isBatchable(List.of(transfer))) {
-            return new Operation<>(put("transfers", transfer.id(), fields), Writes::only, null);
+            return new Operation<>(put("transfers", transfer.id(), fields), Writes::only, null, isUrgent(transfer));
         }
         Part part = new Part(Kind.TRANSFERS, List.of(transfer.id()), Json.write(fields));
         Request<List<Created>> request = put("transfers", transfer.id(), fields);
-        return new Operation<>(request, results -> withAmount(only(results), transfer), part);
+        return new Operation<>(request, results -> withAmount(only(results), transfer), part, isUrgent(transfer));
     }
 
     /** Returns the result with an amount. A batch's results have none, so the transfer's own amount is used then. */
@@ -49,7 +49,8 @@ final class Writes {
         String json = elements("transfers", transfers);
         List<BigInteger> ids = transfers.stream().map(Transfer::id).toList();
         Part part = isBatchable(transfers) ? new Part(Kind.TRANSFERS, ids, json) : null;
-        return new Operation<>(post("transfers", ids, json), results -> all("transfers", results), part);
+        boolean isUrgent = transfers.stream().anyMatch(Writes::isUrgent);
+        return new Operation<>(post("transfers", ids, json), results -> all("transfers", results), part, isUrgent);
     }
 
     /** Returns whether a call's transfers have the same outcome in a batch as in a request of their own. */
@@ -72,15 +73,24 @@ final class Writes {
         }
 
         // A request's events are all imported, or none is. A node admits a control transfer before other requests.
-        String[] neverBatched = {"imported", "freezing", "unfreezing", "setting_limit", "closing_period"};
-        if (transfers.stream().anyMatch(each -> hasAny(each, neverBatched))) {
+        if (transfers.stream().anyMatch(each -> each.has("imported") || isControl(each))) {
             return false;
         }
 
         // A node admits a request first if it only resolves holds. A batch would lose that priority.
-        boolean onlyResolvesHolds =
-                transfers.stream().allMatch(each -> hasAny(each, "post_pending_transfer", "void_pending_transfer"));
-        return !onlyResolvesHolds;
+        return !transfers.stream().allMatch(Writes::resolvesHold);
+    }
+
+    private static boolean isUrgent(Transfer transfer) {
+        return resolvesHold(transfer) || isControl(transfer);
+    }
+
+    private static boolean resolvesHold(Transfer transfer) {
+        return hasAny(transfer, "post_pending_transfer", "void_pending_transfer");
+    }
+
+    private static boolean isControl(Transfer transfer) {
+        return hasAny(transfer, "freezing", "unfreezing", "setting_limit", "closing_period");
     }
 
     private static boolean hasAny(Transfer transfer, String... flags) {

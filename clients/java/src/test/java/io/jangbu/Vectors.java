@@ -194,9 +194,12 @@ final class Vectors {
     private static List<Object> together(Client client, List<Map<String, Object>> calls) {
         List<CompletableFuture<?>> started = new ArrayList<>();
         for (Map<String, Object> call : calls) {
+            if (call.get("delay_ms") instanceof Number delayMs) {
+                sleep(delayMs.longValue());
+            }
             started.add(start(timed(client, call).async(), call));
             if (started.size() == 1) {
-                new CompletableFuture<>().completeOnTimeout(null, 100, TimeUnit.MILLISECONDS).join();
+                sleep(100);
             }
         }
         List<Object> reports = new ArrayList<>();
@@ -205,6 +208,10 @@ final class Vectors {
             reports.add(report(calls.get(index), () -> joined(future)));
         }
         return reports;
+    }
+
+    private static void sleep(long milliseconds) {
+        new CompletableFuture<>().completeOnTimeout(null, milliseconds, TimeUnit.MILLISECONDS).join();
     }
 
     private static Object joined(CompletableFuture<?> future) {

@@ -1,0 +1,87 @@
+package io.jangbu;
+
+import io.jangbu.Operation.CallClass;
+import io.jangbu.Operation.Kind;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
+
+/** The queue of the calls of one class and one kind, with their requests. The {@link Batcher}'s lock guards it. */
+final class Lane {
+    /** The most events of a batch: its body stays far below a node's 4 MiB. */
+    private static final int BATCH_EVENTS_MAX = 1_000;
+    /** The most steps that a node takes in one request. */
+    private static final int BATCH_STEPS_MAX = 127;
+
+    final CallClass callClass;
+    /** The kind of the lane's batches, or {@code null} if each call is sent alone. */
+    final Kind kind;
+    /** The calls that wait, the oldest first. */
+    final TreeSet<Call<?, ?>> waiting = new TreeSet<>(Comparator.comparingLong(call -> call.number));
+    /** The requests that count towards the lane's own limit. */
+    final Set<Batch> inFlight = new HashSet<>();
+    /** The paused requests whose pause is over, and which wait for a connection. */
+    final Set<Batch> due = new LinkedHashSet<>();
+    /** The detector never detects an overload unless the class is {@code NEW_WRITES}. */
+    final OverloadDetector overload;
+    private final int inFlightMax;
+
+    Lane(CallClass callClass, Kind kind, int inFlightMax, Duration attemptTimeout) {
+        this.callClass = callClass;
+        this.kind = kind;
+        this.inFlightMax = inFlightMax;
+        overload = new OverloadDetector(attemptTimeout);
+    }
+
+    boolean isUrgent() {
+        return callClass == CallClass.URGENT_WRITES;
+    }
+
+    /** Returns whether the lane's own limit allows another request. Small batches go one at a time. */
+    boolean hasRoom() {
+        if (kind != null && overload.hasShrunk()) {
+            return inFlight.isEmpty();
+        }
+        return inFlight.size() < inFlightMax;
+    }
+
+    /** Counts a new call, even if the queue has no room for it. */
+    void noteArrival(Call<?, ?> call) {
+        if (waiting.isEmpty() && inFlight.isEmpty()) {
+            overload.reset(call.calledAt);
+        }
+        overload.noteArrival();
+    }
+
+    /** Counts the end of one of the lane's requests. */
+    void noteEnd(Batch batch, int servedCount) {
+        if (callClass == CallClass.NEW_WRITES) {
+            overload.noteEnd(Threads.now(), batch.carried().get(0).calledAt, batch.startedAt, servedCount);
+        }
+    }
+
+    /** Removes and returns as many of the oldest calls as fit in the next request. At least one call must wait. */
+    List<Call<?, ?>> take() {
+        List<Call<?, ?>> calls = new ArrayList<>();
+        if (kind == null) {
+            calls.add(waiting.pollFirst());
+            return calls;
+        }
+
+        int eventsMax = overload.batchSize(kind.hasSteps() ? BATCH_STEPS_MAX : BATCH_EVENTS_MAX);
+        int eventCount = 0;
+        while (!waiting.isEmpty()) {
+            eventCount += waiting.first().operation.part().eventCount();
+            if (!calls.isEmpty() && eventCount > eventsMax) {
+                break;
+            }
+            calls.add(waiting.pollFirst());
+        }
+        return calls;
+    }
+}
