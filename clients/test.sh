@@ -125,7 +125,7 @@ scripts_python() {
     planted python src/jangbu/_cluster.py 's/request.pause(pause)/&; request.seal().path += "0"/' 02
     planted python src/jangbu/_calls.py 's/results = iter(/results = reversed(/' 30
     planted python src/jangbu/_calls.py 's/return not is_chain_open/return True/' 31
-    planted python src/jangbu/_dispatcher.py 's/ticket.call.lane = Lane.RESENT/&; ticket.in_doubt = False/' 32
+    planted python src/jangbu/_dispatcher.py 's/self._resend(ticket)/&; ticket.in_doubt = False/' 32
 }
 
 scripts_typescript() {

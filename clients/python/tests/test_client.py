@@ -75,7 +75,7 @@ class Client(unittest.IsolatedAsyncioTestCase):
             calls = [pool.submit(client.create_transfer, payment(1))]
             await until(lambda: self.requests)
             calls += [pool.submit(client.create_transfer, payment(id)) for id in (2, 3)]
-            await until(lambda: len(client._dispatcher()._queues["transfers"]) == 2)
+            await until(lambda: sum(len(lane.waiting) for lane in client._dispatcher()._lanes) == 2)
             self.assertRaises(jangbu.Overloaded, client.with_timeout(0.05).create_transfer, payment(4))
             self.gate.set()
         results = [(call.result().id, call.result().status) for call in calls]

@@ -59,9 +59,13 @@ async def listed(items, count=None):
 
 
 async def together(client, call):
-    first = asyncio.create_task(report(client, call["calls"][0]))
+    tasks = [asyncio.create_task(report(client, call["calls"][0]))]
     await asyncio.sleep(0.1)
-    return await asyncio.gather(first, *(report(client, other) for other in call["calls"][1:]))
+    for other in call["calls"][1:]:
+        if "delay_ms" in other:
+            await asyncio.sleep(other["delay_ms"] / 1000)
+        tasks.append(asyncio.create_task(report(client, other)))
+    return await asyncio.gather(*tasks)
 
 
 async def load(client, call):

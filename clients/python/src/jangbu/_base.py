@@ -54,10 +54,11 @@ class BaseClient:
         timeout: how long a call may take, in seconds, with its time in the queue.
         attempt_timeout: how long an attempt waits for a connection, and then for its response, in seconds.
         read: `linearizable`, `local`, or the greatest staleness that a read may have, such as `500ms`.
-        batching: whether concurrent payments, transfers or lookups of accounts may share a request.
-        batches_max: the most requests in flight for each of these three kinds of calls.
+        batching: whether concurrent steps, transfers or lookups of accounts may share a request.
+        batches_max: the most requests in flight for each kind of batch.
         connections_max: the most requests in flight, and connections to each node, long polls aside.
-        queue_max: the most calls that wait for a request or a retry; further ones raise `Overloaded`.
+        queue_max: the most calls that wait for a request or a retry; further ones raise `Overloaded`. Captures, posts,
+            voids and control transfers have as much room again.
         """
         if key and not certificate:
             raise InvalidRequest("certificate", "is required with a key")

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import datetime
 from enum import Enum
 from itertools import islice
@@ -33,26 +33,38 @@ _EVENTS_MAX = 8189
 BATCHED_MAX = 16
 #: This value replaces a call's outcome in a batch if the call must be sent again, in a request of its own.
 SEND_ALONE = object()
+#: The most transfers or ids of a batch. 1,000 transfers with full texts are far below a node's limit of 4 MiB.
+_BATCH_EVENTS_MAX = 1000
+#: A transfer with one of these flags is a control transfer.
+_CONTROLLING = {"freezing", "unfreezing", "setting_limit", "closing_period"}
 #: A transfer with one of these flags is never batched. A request's events are all imported or none is, and a node
 #: admits a control transfer before other requests.
-_NEVER_BATCHED = {"imported", "freezing", "unfreezing", "setting_limit", "closing_period"}
+_NEVER_BATCHED = {"imported", *_CONTROLLING}
 #: A transfer with one of these flags resolves a hold.
 _RESOLVING = {"post_pending_transfer", "void_pending_transfer"}
+#: A transfer with one of these flags makes its call urgent.
+_URGENT = _RESOLVING | _CONTROLLING
 
 
-class Lane(str, Enum):
-    """The queue in which a call waits. Each lane has its own limit on requests in flight."""
+class CallClass(str, Enum):
+    """Decides how a call is treated when there are more calls than can be sent."""
 
-    #: These calls pay transactions, and may share a request.
-    PAYMENTS = "payments"
-    #: These calls create transfers, and may share a request.
-    TRANSFERS = "transfers"
-    #: These calls look up accounts, and may share a request.
-    LOOKUPS = "lookups"
-    #: Each of these calls has a request of its own.
-    ALONE = "alone"
-    #: These calls are sent again singly after a batch. They may be thousands, and older than all others.
-    RESENT = "resent"
+    #: These calls get free slots first, and have room in a full queue.
+    URGENT_WRITES = "urgent writes"
+    #: Under sustained overload, these calls are sent in small batches, and end early.
+    NEW_WRITES = "new writes"
+    #: These calls wait for their turn: reads, and new writes that were sent before and so may be in doubt.
+    OTHER_CALLS = "other calls"
+
+
+@dataclass(frozen=True, eq=False)
+class BatchKind:
+    """Describes the calls that can share a request. Each instance is a kind of its own."""
+
+    events_max: int
+    #: Joins calls into one call, whose result lists each call's outcome or `SEND_ALONE`. The second argument is the
+    #: consistency of reads.
+    join: Callable[[Sequence[Call[Any]], str], Call[list[Any]]]
 
 
 class Call(Generic[T]):
@@ -68,8 +80,11 @@ class Call(Generic[T]):
     wait = 0.0
     #: Whether the result is `None` if the record isn't there.
     is_optional = False
+    #: Whether the call captures, posts or voids a hold, or has a control transfer such as a freeze.
+    is_urgent = False
 
-    lane = Lane.ALONE
+    #: The kind is `None` if the call is never batched.
+    batch_kind: BatchKind | None = None
     #: The step, the transfers or the ids that the call adds to the request of a batch.
     events: Sequence[Any] = ()
     #: Returns the call's outcome, given its own part of the batch's response.
@@ -93,14 +108,19 @@ class Call(Generic[T]):
     def is_write(self) -> bool:
         return bool(self.ids) or self.is_step
 
+    @property
+    def call_class(self) -> CallClass:
+        if self.is_urgent:
+            return CallClass.URGENT_WRITES
+        return CallClass.NEW_WRITES if self.is_write else CallClass.OTHER_CALLS
+
     def id_in_path(self) -> str | None:
         """Returns the id in the path, which each error of a node names."""
         found = re.match(r"/v1/(?:accounts|transfers)/(\d+)", self.path)
         return found[1] if found else None
 
 
-def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
-    """Joins transfers, or lookups, into one call, whose result lists each call's outcome or `SEND_ALONE`."""
+def _join_transfers(calls: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:
     events = [event for call in calls for event in call.events]
 
     def split_results(body: Body) -> list[Any]:
@@ -115,6 +135,12 @@ def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
                 outcomes.append(call.share(own_results))
         return outcomes
 
+    return Call("POST", "/v1/transfers", split_results, {"transfers": events})
+
+
+def _join_lookups(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
+    events = [event for call in calls for event in call.events]
+
     def split_accounts(body: Body) -> list[Any]:
         found = {account["id"]: account for account in _asked_for(body["accounts"], events)}
         outcomes = []
@@ -123,9 +149,11 @@ def batch(calls: Sequence[Call[Any]], read: str) -> Call[list[Any]]:
             outcomes.append(call.share(own_accounts))
         return outcomes
 
-    if calls[0].lane is Lane.TRANSFERS:
-        return Call("POST", "/v1/transfers", split_results, {"transfers": events})
     return Call("POST", f"/v1/accounts/lookup?read={read}", split_accounts, {"ids": events})
+
+
+_TRANSFER_BATCHES = BatchKind(_BATCH_EVENTS_MAX, _join_transfers)
+_LOOKUP_BATCHES = BatchKind(_BATCH_EVENTS_MAX, _join_lookups)
 
 
 def create(name: str, record: Account | Transfer) -> Call[Created]:
@@ -148,8 +176,9 @@ def create(name: str, record: Account | Transfer) -> Call[Created]:
     id_text = body.pop("id")
     call = Call("PUT", f"/v1/{name}/{id_text}", parse, body)
     call.ids = [record.id]
+    call.is_urgent = _is_urgent(event)
     if name == "transfers" and _may_be_batched([event]) and _is_amount_known(event):
-        call.lane = Lane.TRANSFERS
+        call.batch_kind = _TRANSFER_BATCHES
         call.events = [event]
         call.share = share
     return call
@@ -176,8 +205,9 @@ def create_all(name: str, records: Iterable[Account | Transfer]) -> Call[list[Cr
     ids = [record.id for record in records]
     call: Call[list[Created]] = Call("POST", f"/v1/{name}", lambda body: outcome(_results(body, ids)), {name: events})
     call.ids = ids
+    call.is_urgent = any(map(_is_urgent, events))
     if name == "transfers" and _may_be_batched(events):
-        call.lane = Lane.TRANSFERS
+        call.batch_kind = _TRANSFER_BATCHES
         call.events = events
         call.share = outcome
     return call
@@ -205,6 +235,10 @@ def _event(name: str, record: Account | Transfer, path: str = "") -> dict[str, A
     except InvalidRequest as error:
         _, _, reason = str(error).partition(f"{error.field}: ")
         raise InvalidRequest(path + error.field, reason) from None
+
+
+def _is_urgent(event: Body) -> bool:
+    return not _URGENT.isdisjoint(event.get("flags", ()))
 
 
 def _may_be_batched(events: Sequence[Body]) -> bool:
@@ -307,7 +341,7 @@ def get(name: str, record: type[R], id: int, read: str) -> Call[R | None]:
     call: Call[R | None] = Call("GET", f"/v1/{name}s/{id}?read={read}", parse)
     call.is_optional = True
     if record is Account:
-        call.lane = Lane.LOOKUPS
+        call.batch_kind = _LOOKUP_BATCHES
         call.events = [str(id)]
         call.share = lambda found: found[0] if found else None
     return call
@@ -322,7 +356,7 @@ def lookup(name: str, record: type[R], ids: Iterable[int], read: str) -> Call[li
     events: list[str] = [str(checked_int("ids", id)) for id in _checked_list("ids", ids)]
     call = Call("POST", f"/v1/{name}/lookup?read={read}", parse, {"ids": events})
     if record is Account and len(events) <= BATCHED_MAX:
-        call.lane = Lane.LOOKUPS
+        call.batch_kind = _LOOKUP_BATCHES
         call.events = events
         call.share = list
     return call

@@ -114,7 +114,7 @@ class Cluster:
         self._token = token
         self._read_token = read_token
         self._cluster_id = cluster_id
-        self._attempt_timeout = attempt_timeout
+        self.attempt_timeout = attempt_timeout
 
     def close(self) -> None:
         """Closes the idle connections, and ends the waits for a connection."""
@@ -197,7 +197,7 @@ class Cluster:
     def _avoid_if_at_fault(self, node: Node, request: Request, failed: _Failed, time_limit: float) -> None:
         """Makes requests prefer other nodes for a while, if this node has caused the attempt's failure."""
         # A node isn't to blame for the time that the request has spent in the queue.
-        had_time = time_limit >= min(self._attempt_timeout, request.timeout) / 2
+        had_time = time_limit >= min(self.attempt_timeout, request.timeout) / 2
         if failed.at_fault and had_time and not request.is_cancelled():
             node.avoided_until = time.monotonic() + _AVOIDED_FOR * (0.5 + random.random())
             if isinstance(failed, _NoResponse):
@@ -211,7 +211,7 @@ class Cluster:
 
     def _wait_ends_at(self, request: Request) -> float:
         """Returns the deadline of a wait that begins now, for a connection or for a response."""
-        return min(time.monotonic() + self._attempt_timeout + request.wait, request.ends_at())
+        return min(time.monotonic() + self.attempt_timeout + request.wait, request.ends_at())
 
     def _attempt(self, node: Node, request: Request) -> Any:
         """Sends the request to one node: again if the client learns its cluster, or has a new token. Raises `_Failed`."""
@@ -257,7 +257,7 @@ class Cluster:
                     outcome = _foreign_response(node, status, content_type, invalid)
         except NotSent as error:
             # An overloaded node refuses new connections, and goes on serving those that it has.
-            is_responding = time.monotonic() - node.responded_at < self._attempt_timeout
+            is_responding = time.monotonic() - node.responded_at < self.attempt_timeout
             raise _Failed(Unavailable(f"{node.address}: {error}"), reached=False, at_fault=not is_responding) from error
         except (OSError, http.client.HTTPException) as error:
             message = f"{node.address}: no response: {str(error) or type(error).__name__}"

@@ -1,6 +1,6 @@
 """The queue between calls and requests: bounds the requests in flight, batches waiting calls, and ends each call.
 
-    call ─► submit ─► a queue for each lane ─► Request ─► Cluster.send ─► each call's outcome ─► its waiter
+    call ─► submit ─► waits in its Lane ─► Request ─► Cluster.send ─► each call's outcome ─► its waiter
 
 A ticket is a call in progress. A slot is the right to have a request in flight: there are `connections_max` slots, and
 each lane may use only a certain number of them. A long poll needs no slot.
@@ -12,6 +12,7 @@ connection's slot; one timer thread resumes them all.
 Invariants
 * A call ends once, under the lock. If it ends before its request is sealed, it is never sent.
 * A write that may have been carried out never ends with an error that says that nothing was done (`_final_outcome`).
+* Only a new write that was never sent ends early, and only under sustained overload (`_overload.py`).
 * No call waits while a request could start for it.
 * A signal handler may raise at any point and orphan a request, so a slot is held only until the request's deadline.
 """
@@ -24,21 +25,18 @@ import copy
 import queue
 import threading
 import time
-from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Any
 
-from ._calls import SEND_ALONE, Lane
+from ._calls import SEND_ALONE, BatchKind, CallClass
 from ._cluster import Absent, Cluster
 from ._errors import Error, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
+from ._lane import Lane
 from ._refused import AlreadyBooked, Refused
 from ._request import Request, Ticket
 from ._schema import AT_LIMIT, Reason
 
-#: The most events of a batch, in each lane that has batches. A node takes 127 steps, and a body of 4 MiB, which is far
-#: more than 1,000 transfers with full text.
-_BATCH_EVENTS_MAX = {Lane.PAYMENTS: 127, Lane.TRANSFERS: 1000, Lane.LOOKUPS: 1000}
 #: The `retry_after` of the client's own `Overloaded`, in seconds: the time of several requests.
 _RETRY_AFTER = 0.1
 #: How long an idle worker stays, in seconds, so that a client that is never closed leaves no threads.
@@ -60,17 +58,13 @@ class Dispatcher:
         self.is_closed = False
         self._cluster = cluster
         self._batching = batching
+        self._batches_max = batches_max
         self._connections_max = connections_max
         self._queue_max = queue_max
-        self._requests_max = {
-            Lane.PAYMENTS: batches_max,
-            Lane.TRANSFERS: batches_max,
-            Lane.LOOKUPS: batches_max,
-            Lane.ALONE: connections_max,
-            Lane.RESENT: max(1, connections_max // 2),
-        }
-        #: The waiting calls of each lane. A queue is an ordered set, so that a call can leave from the middle.
-        self._queues: dict[Lane, OrderedDict[Ticket, None]] = {lane: OrderedDict() for lane in Lane}
+        #: This lane has the calls that are sent again singly after a batch, except urgent writes. They may be
+        #: thousands, and older than all others, so they would take all slots.
+        self._resent = Lane(CallClass.OTHER_CALLS, None, max(1, connections_max // 2), cluster.attempt_timeout)
+        self._lanes = [self._resent]
         #: The requests that hold a slot, and the running long polls.
         self._requests: set[Request] = set()
         #: The paused requests, sorted by `resumes_at`. Only the batches among them are also in `_requests`.
@@ -82,8 +76,6 @@ class Dispatcher:
     def submit(self, ticket: Ticket) -> Request | None:
         """Queues a call. If it needn't wait, returns its request, which the caller must `run` or `start`."""
         call = ticket.call
-        if not self._batching:
-            call.lane = Lane.ALONE
 
         # Reclaim the slots of requests that an exception from a signal handler has orphaned.
         with self.lock:
@@ -94,14 +86,20 @@ class Dispatcher:
         with self.lock:
             if self.is_closed:
                 raise Unavailable("the client is closed")
+            lane = self._lane(call.call_class, call.batch_kind)
+            self._note_arrival(lane, ticket)
+
+            # Urgent writes have as much room again, so that a queue full of new holds keeps no capture out.
+            queue_max = 2 * self._queue_max if lane.is_urgent else self._queue_max
             # Free slots alone would let the paused requests grow without a bound.
-            has_room = len(self._paused) < self._queue_max + self._connections_max
-            if call.is_long_poll or (has_room and self._has_slot(call.lane)):
-                return self._new_request([ticket])
-            waiting_count = sum(len(waiting) for waiting in self._queues.values())
-            if waiting_count + len(self._paused) >= self._queue_max:
+            has_room = len(self._paused) < queue_max + self._connections_max
+            if call.is_long_poll or (has_room and self._has_slot(lane)):
+                return self._new_request(lane, [ticket])
+            waiting_count = sum(len(each.waiting) for each in self._lanes)
+            if waiting_count + len(self._paused) >= queue_max:
                 raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
-            self._queues[call.lane][ticket] = None
+            lane.push(ticket)
+            self._shed()
             return None
 
     def start(self, *requests: Request) -> None:
@@ -131,6 +129,8 @@ class Dispatcher:
         with self.lock:
             ended = _end([(ticket, self._interrupted(ticket, why))])
             dropped = self._drop_paused(ticket.paused_in)
+            if dropped:
+                dropped.lane.note_outcome(dropped, dropped.error)
         _wake(ended)
         if dropped:
             self.start(*self._release(dropped))
@@ -152,9 +152,9 @@ class Dispatcher:
 
     def _close(self) -> None:
         with self.lock:
-            tickets = [ticket for waiting in self._queues.values() for ticket in waiting]
-            for waiting in self._queues.values():
-                waiting.clear()
+            tickets = [ticket for lane in self._lanes for ticket in lane.waiting]
+            for lane in self._lanes:
+                lane.waiting.clear()
             tickets += [ticket for request in (*self._requests, *self._paused) for ticket in request.tickets]
             self._paused.clear()
             ended = _end((ticket, self._interrupted(ticket, "the client is closed")) for ticket in tickets)
@@ -163,8 +163,8 @@ class Dispatcher:
 
     def _interrupted(self, ticket: Ticket, why: str) -> Error:
         """Returns the error of a call that ends before its response, and takes it out of its queue. Needs the lock."""
-        if ticket in self._queues[ticket.call.lane]:
-            del self._queues[ticket.call.lane][ticket]
+        if ticket.lane and ticket in ticket.lane.waiting:
+            del ticket.lane.waiting[ticket]
             return Overloaded(_RETRY_AFTER, f"{why} in the client's queue")
         ticket.in_doubt |= ticket.is_sent
         if ticket.error and not self.is_closed:
@@ -182,15 +182,50 @@ class Dispatcher:
             return None
         return self._paused.pop(index)
 
+    def _lane(self, call_class: CallClass, batch_kind: BatchKind | None) -> Lane:
+        """Returns the lane for the calls of this class and kind, and adds the lane if it is new. Needs the lock."""
+        if not self._batching:
+            batch_kind = None
+        for lane in self._lanes:
+            if lane.call_class is call_class and lane.batch_kind is batch_kind and lane is not self._resent:
+                return lane
+        requests_max = self._batches_max if batch_kind else self._connections_max
+        lane = Lane(call_class, batch_kind, requests_max, self._cluster.attempt_timeout)
+        self._lanes.append(lane)
+        return lane
+
+    def _note_arrival(self, lane: Lane, ticket: Ticket) -> None:
+        """Counts a new call, even if the queue has no room for it. Needs the lock."""
+        if not lane.waiting and self._requests_count(lane) == 0:
+            lane.overload.reset(ticket.started)
+        lane.overload.note_arrival()
+
+    def _shed(self) -> None:
+        """Ends the calls that have waited too long in an overloaded lane. Needs the lock."""
+        now = time.monotonic()
+        why = "calls arrive faster than the cluster serves them, so this call wasn't sent"
+        for lane in self._lanes:
+            if tickets := lane.shed(now):
+                ended = _end((ticket, Overloaded(_RETRY_AFTER, why)) for ticket in tickets)
+                _wake(ended)
+
+    def _requests_count(self, lane: Lane) -> int:
+        """Returns how many requests count towards the lane's limit. Needs the lock."""
+        return sum(request.counts_in_lane for request in self._requests if request.lane is lane)
+
+    def _slot_holders(self) -> list[Request]:
+        """Returns the requests that count towards `connections_max`. Needs the lock."""
+        return [request for request in self._requests if not request.is_long_poll and not request.is_paused]
+
+    def _has_free_slot(self) -> bool:
+        return len(self._slot_holders()) < self._connections_max
+
     def _has_slot(self, lane: Lane) -> bool:
         """Returns whether another request of the lane may start. Needs the lock."""
-        requests = [request for request in self._requests if not request.is_long_poll]
-        lane_count = sum(request.lane is lane for request in requests)
-        connection_count = sum(not request.is_paused for request in requests)
-        return lane_count < self._requests_max[lane] and connection_count < self._connections_max
+        return self._requests_count(lane) < lane.requests_max() and self._has_free_slot()
 
-    def _new_request(self, tickets: list[Ticket]) -> Request:
-        request = Request(self, tickets)
+    def _new_request(self, lane: Lane, tickets: list[Ticket]) -> Request:
+        request = Request(self, lane, tickets)
         self._requests.add(request)
         return request
 
@@ -201,48 +236,55 @@ class Dispatcher:
             return self._fill_slots()
 
     def _fill_slots(self) -> list[Request]:
-        """Gives the free slots to requests, retries first. The caller must start these requests. Needs the lock."""
+        """Gives out the free slots, first to urgent writes. The caller must start the requests. Needs the lock."""
+        self._shed()
         requests: list[Request] = []
-        while True:
-            request = self._take_due_retry() or self._take_waiting_calls()
+        while self._has_free_slot():
+            request = self._take_urgent() or self._take_among(self._lanes)
             if request is None:
-                return requests
+                break
             requests.append(request)
+        return requests
 
-    def _take_due_retry(self) -> Request | None:
+    def _take_urgent(self) -> Request | None:
+        """Gives a free slot to urgent writes, if they have priority. Needs the lock.
+
+        They have priority until they hold three quarters of the slots, so that a job with many posts can't keep all
+        other calls out.
+        """
+        urgent_lanes = {lane for lane in self._lanes if lane.is_urgent}
+        urgent_count = sum(request.lane.is_urgent for request in self._slot_holders())
+        if not urgent_lanes or urgent_count >= max(1, self._connections_max * 3 // 4):
+            return None
+        return self._take_among(urgent_lanes)
+
+    def _take_among(self, lanes: Collection[Lane]) -> Request | None:
+        """Gives a free slot to one of these lanes, retries first. Needs the lock."""
+        return self._take_due_retry(lanes) or self._take_waiting_calls(lanes)
+
+    def _take_due_retry(self, lanes: Collection[Lane]) -> Request | None:
         """Gives a free slot to the first request whose pause has ended, and returns that request. Needs the lock."""
-        if not self._paused or not self._has_slot(Lane.ALONE):
+        if not self._paused:
             return None
         now = time.monotonic()
-        may_resend = self._has_slot(Lane.RESENT)
+        may_resend = self._has_slot(self._resent)
         for request in self._paused:
             if request.resumes_at > now:
                 break
-            if may_resend or request.lane is not Lane.RESENT:
+            if request.lane in lanes and (may_resend or request.lane is not self._resent):
                 self._paused.remove(request)
                 request.is_paused = False
                 self._requests.add(request)
                 return request
         return None
 
-    def _take_waiting_calls(self) -> Request | None:
+    def _take_waiting_calls(self, lanes: Collection[Lane]) -> Request | None:
         """Returns a request for the oldest call whose lane has a slot, as a batch if possible. Needs the lock."""
-        ready = [waiting for lane, waiting in self._queues.items() if waiting and self._has_slot(lane)]
+        ready = [lane for lane in lanes if lane.waiting and self._has_slot(lane)]
         if not ready:
             return None
-        waiting = min(ready, key=lambda waiting: _first(waiting).started)
-
-        first, _ = waiting.popitem(last=False)
-        tickets = [first]
-        event_count = len(first.call.events)
-        is_batched = first.call.lane in _BATCH_EVENTS_MAX
-        while is_batched and waiting:
-            event_count += len(_first(waiting).call.events)
-            if event_count > _BATCH_EVENTS_MAX[first.call.lane]:
-                break
-            ticket, _ = waiting.popitem(last=False)
-            tickets.append(ticket)
-        return self._new_request(tickets)
+        lane = min(ready, key=lambda lane: lane.oldest().started)
+        return self._new_request(lane, lane.take())
 
     def _work(self, requests: list[Request]) -> None:
         """Runs a worker thread, until it has been idle for `_WORKER_IDLE_MAX`.
@@ -290,6 +332,7 @@ class Dispatcher:
                 ended = []
                 self._pause(request)
             else:
+                request.lane.note_outcome(request, outcome)
                 ended = self._settle(request, outcome)
                 self._requests.discard(request)
             successors = self._fill_slots()
@@ -309,8 +352,8 @@ class Dispatcher:
             ticket.in_doubt |= request.in_doubt
             ticket.is_sent = False
             ticket.error = request.error
-            if request.lane is not Lane.RESENT:
-                request.lane = Lane.ALONE
+            if request.lane is not self._resent:
+                request.counts_in_lane = False
             self._requests.discard(request)
         for ticket in request.tickets:
             ticket.paused_in = request
@@ -354,14 +397,16 @@ class Dispatcher:
         ended = _end((ticket, own) for ticket, own in zip(tickets, outcome) if own is not SEND_ALONE)
         for ticket in tickets:
             if not ticket.has_ended:
-                ticket.call.lane = Lane.RESENT
-                ticket.is_sent = False
-                self._queues[Lane.RESENT][ticket] = None
+                self._resend(ticket)
         return ended
 
-
-def _first(waiting: Iterable[Ticket]) -> Ticket:
-    return next(iter(waiting))
+    def _resend(self, ticket: Ticket) -> None:
+        """Queues a call of a batch again, to be sent singly. Needs the lock."""
+        ticket.is_sent = False
+        if ticket.call.is_urgent:
+            self._lane(CallClass.URGENT_WRITES, None).push(ticket)
+        else:
+            self._resent.push(ticket)
 
 
 def _end(outcomes: Iterable[tuple[Ticket, Any]]) -> list[Ticket]:

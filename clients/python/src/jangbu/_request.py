@@ -13,9 +13,9 @@ import time
 from collections import Counter
 from typing import Any, Protocol
 
-from . import _steps
-from ._calls import Call, Lane, batch
+from ._calls import Call
 from ._errors import Error
+from ._lane import Lane
 from ._node import Node
 
 
@@ -34,6 +34,8 @@ class Ticket:
 
     has_ended = False
     outcome: Any = None
+    #: The last lane in which the call has waited.
+    lane: Lane | None = None
     #: Whether the call is in an attempt, or in a sealed batch, which may be sent again after the call has ended.
     is_sent = False
     #: The error of the call's last attempt, from a pause until the next attempt.
@@ -62,10 +64,13 @@ class Ticket:
 class Request:
     """The calls that travel together, through all attempts."""
 
-    def __init__(self, dispatcher: DispatcherState, tickets: list[Ticket]):
+    def __init__(self, dispatcher: DispatcherState, lane: Lane, tickets: list[Ticket]):
         first = tickets[0]
         self.tickets = tickets
-        self.lane = first.call.lane
+        self.lane = lane
+        #: Whether the request's slot counts towards the limit of its lane.
+        self.counts_in_lane = not first.call.is_long_poll
+        self.started = time.monotonic()
         self.wait = first.call.wait
         self.is_write = first.call.is_write
         self.is_long_poll = first.call.is_long_poll
@@ -144,9 +149,8 @@ class Request:
         """Returns one call that carries all of these calls."""
         if len(calls) == 1:
             return calls[0]
-        if self.lane is Lane.PAYMENTS:
-            return _steps.batch(calls)
-        return batch(calls, self._dispatcher.read)
+        assert self.lane.batch_kind, "only a lane with batches gives several calls to a request"
+        return self.lane.batch_kind.join(calls, self._dispatcher.read)
 
     def unseal(self) -> None:
         """Takes back the last `seal`, because the node has refused the request for its cluster id."""

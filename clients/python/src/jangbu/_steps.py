@@ -14,7 +14,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ._calls import BATCHED_MAX, SEND_ALONE, Body, Call, Lane
+from ._calls import BATCHED_MAX, SEND_ALONE, BatchKind, Body, Call
 from ._codec import ALL, checked_int, checked_text, checked_time
 from ._errors import Error, InvalidRequest
 from ._items import Item, checked_name, list_to_json
@@ -22,6 +22,8 @@ from ._records import BookedStep, StepResult, Transaction
 from ._refused import AlreadyBooked, HoldEnded, StepRefused
 from ._schema import AT_LIMIT, Status
 
+#: The most steps that a node takes in one request.
+_STEPS_MAX = 127
 #: These fields identify a step, in a batch and in a result.
 _KEY_FIELDS = ("ledger", "transaction_id", "step", "refund_id")
 #: In these states, a hold reserves nothing any more. Each has the status that a capture would get.
@@ -31,12 +33,7 @@ _ENDED = {"voided": Status.TRANSACTION_VOIDED, "expired": Status.TRANSACTION_EXP
 def pay(ledger: int, transaction_id: str, items: Sequence[Item], details: Body) -> Call[StepResult]:
     key = _key(ledger, transaction_id, "pay")
     body = {"items": list_to_json("items", items, Item), **_checked_details(details)}
-    call = _put(key, "", body)
-    legs_count = sum(len(item.sources) + len(item.splits) for item in items)
-    if legs_count <= BATCHED_MAX:
-        call.lane = Lane.PAYMENTS
-        call.events = [{**key, **body}]
-    return call
+    return _put(key, "", body)
 
 
 def hold(ledger: int, transaction_id: str, items: Sequence[Item], timeout: int, details: Body) -> Call[StepResult]:
@@ -101,20 +98,50 @@ def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
     return page(f"{path}?read={read}", ())
 
 
-def batch(payments: Sequence[Call[Any]]) -> Call[list[Any]]:
-    """Joins payments into one call, whose result lists each payment's outcome or `SEND_ALONE`."""
+def _join(steps: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:
+    """Joins steps into one call, whose result lists each step's outcome or `SEND_ALONE`."""
 
     def parse(body: Body) -> list[Any]:
-        if len(body["results"]) != len(payments):
+        if len(body["results"]) != len(steps):
             raise ValueError("the results are of another request")
         outcomes = []
-        for payment, result in zip(payments, body["results"]):
-            outcome = payment.parse(result)
-            # The other payments of the batch may have taken room at a limit that they didn't use.
+        for step, result in zip(steps, body["results"]):
+            outcome = step.parse(result)
+            # The other steps of the batch may have taken room at a limit that they didn't use.
             outcomes.append(SEND_ALONE if result["status"] in AT_LIMIT else outcome)
         return outcomes
 
-    return Call("POST", "/v1/transactions", parse, {"steps": [payment.events[0] for payment in payments]})
+    return Call("POST", "/v1/transactions", parse, {"steps": [step.events[0] for step in steps]})
+
+
+# Steps share a request only with steps that a node treats alike.
+_PAYMENT_BATCHES = BatchKind(_STEPS_MAX, _join)
+#: Holds count against a quota and against the disk's reserve.
+_HOLD_BATCHES = BatchKind(_STEPS_MAX, _join)
+#: A node admits a request first if it has only voids, and captures without sources.
+_CAPTURE_AND_VOID_BATCHES = BatchKind(_STEPS_MAX, _join)
+_CAPTURE_WITH_SOURCES_BATCHES = BatchKind(_STEPS_MAX, _join)
+#: Refunds read the disk.
+_REFUND_BATCHES = BatchKind(_STEPS_MAX, _join)
+
+
+def _batch_kind(step: str, items: Sequence[Body]) -> BatchKind | None:
+    """Returns the kind of batch that a step may join, or `None` if the step is too large."""
+    sources_count = 0
+    splits_count = 0
+    for item in items:
+        sources_count += len(item.get("sources", ()))
+        splits_count += len(item.get("splits", ()))
+    if sources_count + splits_count > BATCHED_MAX:
+        return None
+
+    if step == "pay":
+        return _PAYMENT_BATCHES
+    if step == "hold":
+        return _HOLD_BATCHES
+    if step == "refund":
+        return _REFUND_BATCHES
+    return _CAPTURE_WITH_SOURCES_BATCHES if sources_count else _CAPTURE_AND_VOID_BATCHES
 
 
 def _put(key: Body, route: str, body: Body) -> Call[StepResult]:
@@ -127,6 +154,9 @@ def _put(key: Body, route: str, body: Body) -> Call[StepResult]:
 
     call: Call[StepResult] = Call("PUT", _path(key["ledger"], key["transaction_id"]) + route, parse, body)
     call.transaction_id = key["transaction_id"]
+    call.is_urgent = key["step"] in ("capture", "void")
+    call.batch_kind = _batch_kind(key["step"], body.get("items", ()))
+    call.events = [{**key, **body}]
     return call
 
 
