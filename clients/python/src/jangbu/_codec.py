@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import fields
+from dataclasses import MISSING, fields
 from datetime import datetime, timedelta, timezone
 from functools import cache
 from typing import Any, Callable, ClassVar, TypeVar
@@ -71,7 +71,17 @@ class Record:
     @classmethod
     def from_json(cls: type[R], body: Mapping[str, Any]) -> R:
         """Returns the record in a response. Fields that this version doesn't know are ignored."""
-        return cls(**{name: decode(body[name]) for name, decode in cls._DECODERS.items() if name in body})
+        required, defaults = _template(cls)  # type: ignore[arg-type]
+        if not body.keys() >= required:
+            raise TypeError(f"{cls.__name__} lacks the fields {sorted(required.difference(body))}")
+        values = defaults.copy()
+        for name, decode in cls._DECODERS.items():
+            if name in body:
+                values[name] = decode(body[name])
+        # The constructor of a frozen dataclass makes a call for each field, which takes longer than the decoding.
+        record = object.__new__(cls)
+        object.__setattr__(record, "__dict__", values)
+        return record
 
 
 class TransferBase(Record):
@@ -129,6 +139,15 @@ class StepResultBase(Record):
 @cache
 def _defaults(record: Any) -> list[tuple[str, object]]:
     return [(field.name, field.default) for field in fields(record)]
+
+
+@cache
+def _template(record: Any) -> tuple[set[str], dict[str, object]]:
+    """Returns the names of a record's required fields, and the attributes of an instance that has only defaults."""
+    defaults = dict(_defaults(record))
+    required = {name for name, default in defaults.items() if default is MISSING}
+    # Copies of an instance's dictionary share their keys, so they need less memory than copies of `defaults`.
+    return required, vars(record(**defaults))
 
 
 def checked_int(name: str, value: object, bits: int = 128) -> int:

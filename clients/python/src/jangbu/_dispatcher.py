@@ -95,8 +95,7 @@ class Dispatcher:
             has_room = len(self._paused) < queue_max + self._connections_max
             if call.is_long_poll or (has_room and self._has_slot(lane)):
                 return self._new_request(lane, [ticket])
-            waiting_count = sum(len(each.waiting) for each in self._lanes)
-            if waiting_count + len(self._paused) >= queue_max:
+            if self._queued_count() >= queue_max:
                 raise Overloaded(_RETRY_AFTER, f"the client's queue is full (queue_max is {self._queue_max})")
             lane.push(ticket)
             self._shed()
@@ -205,13 +204,24 @@ class Dispatcher:
         now = time.monotonic()
         why = "calls arrive faster than the cluster serves them, so this call wasn't sent"
         for lane in self._lanes:
-            if tickets := lane.shed(now):
+            if lane.waiting and (tickets := lane.shed(now)):
                 ended = _end((ticket, Overloaded(_RETRY_AFTER, why)) for ticket in tickets)
                 _wake(ended)
 
+    def _queued_count(self) -> int:
+        """Returns the number of waiting calls and paused requests, which `queue_max` limits. Needs the lock."""
+        count = len(self._paused)
+        for lane in self._lanes:
+            count += len(lane.waiting)
+        return count
+
     def _requests_count(self, lane: Lane) -> int:
         """Returns how many requests count towards the lane's limit. Needs the lock."""
-        return sum(request.counts_in_lane for request in self._requests if request.lane is lane)
+        count = 0
+        for request in self._requests:
+            if request.lane is lane and request.counts_in_lane:
+                count += 1
+        return count
 
     def _slot_holders(self) -> list[Request]:
         """Returns the requests that count towards `connections_max`. Needs the lock."""

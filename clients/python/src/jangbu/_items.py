@@ -101,9 +101,17 @@ class Item:
 
 def list_to_json(path: str, elements: object, kind: type[Item | Source | Split]) -> list[dict[str, Any]]:
     """Returns a list as JSON. An error names the field as a node does, such as `items[1].splits[0].code`."""
-    if not isinstance(elements, Sequence) or not all(isinstance(element, kind) for element in elements):
-        raise InvalidRequest(path, f"must be a list of jangbu.{kind.__name__}")
+    # `list` and `tuple` come first, because the check for an abstract class is slow.
+    if not isinstance(elements, (list, tuple, Sequence)):
+        raise _not_a_list(path, kind)
+    for element in elements:
+        if not isinstance(element, kind):
+            raise _not_a_list(path, kind)
     return [element._to_json(f"{path}[{index}]") for index, element in enumerate(elements)]
+
+
+def _not_a_list(path: str, kind: type) -> InvalidRequest:
+    return InvalidRequest(path, f"must be a list of jangbu.{kind.__name__}")
 
 
 def checked_name(field: str, value: object) -> str:

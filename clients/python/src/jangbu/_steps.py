@@ -148,8 +148,9 @@ def _put(key: Body, route: str, body: Body) -> Call[StepResult]:
     """Returns the call that sends one step. `route` is what follows the transaction's path."""
 
     def parse(result: Body) -> StepResult | Error:
-        if any(result.get(field) != key.get(field) for field in _KEY_FIELDS):
-            raise ValueError("the result is of another step")
+        for field in _KEY_FIELDS:
+            if result.get(field) != key.get(field):
+                raise ValueError("the result is of another step")
         return _outcome(StepResult.from_json(result))
 
     call: Call[StepResult] = Call("PUT", _path(key["ledger"], key["transaction_id"]) + route, parse, body)
