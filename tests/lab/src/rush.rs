@@ -57,7 +57,7 @@ use crate::{confinement::Confinement, nodes, results::machine};
   jangbu-lab rush --libraries go --capacity 500 --factors 3     one run, without the search for the capacity
   jangbu-lab rush --libraries python --sources old/clients      another version of the library
 
-The targets: the rush completes 70 % of the rate at the capacity; 99 % of the booked holds are captured;
+The targets: the rush completes 70 % of the capacity; 99 % of the booked holds are captured;
 under 1 % of the rides have an unknown outcome; and the cluster recovers within 5 s.
 Exit code 3 if a target is missed or the load couldn't be offered, 1 if a run failed.")]
 pub struct Arguments {
@@ -77,7 +77,7 @@ pub struct Arguments {
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=200))]
     clients: u32,
     /// The share of a CPU that all nodes have together, at least 10%. Below 100%, this needs root and control groups.
-    #[arg(long, value_name = "SHARE", default_value = "10%", value_parser = text::share)]
+    #[arg(long, value_name = "SHARE", default_value = "20%", value_parser = text::share)]
     cpu: u32,
     /// Another copy of the directory clients/, for the HTTP libraries. The Rust library is always this binary's own.
     #[arg(long, value_name = "DIR", default_value = SOURCES, hide_default_value = true)]

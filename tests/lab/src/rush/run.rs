@@ -56,7 +56,8 @@ pub struct Run {
     pub rate_at_capacity: f64,
     /// The rides completed per second during the rush.
     pub rate_in_rush: f64,
-    /// The rate in the rush, divided by the rate at the capacity.
+    /// The rate in the rush, divided by the capacity. The rate before the rush would be a flattering base whenever
+    /// the search has overestimated the capacity.
     pub rate_share: f64,
     /// The share of the successful holds whose capture succeeded too.
     pub captured_share: f64,
@@ -110,7 +111,7 @@ impl Run {
             load,
             rate_at_capacity,
             rate_in_rush,
-            rate_share: share(rate_in_rush, rate_at_capacity),
+            rate_share: share(rate_in_rush, f64::from(load.capacity)),
             captured_share: share(count(RideResult::is_completed), count(RideResult::is_held)),
             unknown_share: share(count(RideResult::is_unknown), rides.len() as f64),
             started_late_share: share(count(RideResult::is_started_late), rides.len() as f64),
@@ -130,7 +131,7 @@ impl Run {
             problems.push(format!("{name}: the load generator started {late} of the rides late"));
         }
         if self.rate_share < RATE_SHARE_MIN {
-            problems.push(format!("{name}: the rate fell to {} of the rate at the capacity", percent(self.rate_share)));
+            problems.push(format!("{name}: the rate fell to {} of the capacity", percent(self.rate_share)));
         }
         if self.captured_share < CAPTURED_SHARE_MIN {
             problems.push(format!("{name}: only {} of the booked holds were captured", percent(self.captured_share)));
@@ -233,7 +234,7 @@ mod tests {
     #[test]
     fn rides_that_complete_after_the_rush_do_not_raise_its_rate() {
         let run = judge(10..15, |ride| ride.ended_ms += 5_000);
-        assert_eq!(run.problems(), ["Go at 3 ×: the rate fell to 50.0 % of the rate at the capacity"]);
+        assert_eq!(run.problems(), ["Go at 3 ×: the rate fell to 50.0 % of the capacity"]);
         assert_eq!(run.p99_ms, Some(5_050));
     }
 
