@@ -5,7 +5,7 @@
 //
 // A long wait alone is no overload:
 //   - A failover is one round, however long it takes. Afterwards, more calls are served than arrive.
-//   - A burst of calls arrives in one round, however long it takes to serve them.
+//   - A burst of calls soon stops arriving, however long it takes to serve them.
 //   - Callers that wait for their results make only as many calls as are served.
 //
 // The reasons for the rules are in docs/internals/decisions/0045-rush.md.
@@ -19,8 +19,10 @@ const (
 	lateAfterMin = 500 * time.Millisecond
 	// arrivalsPerServedMax leaves a margin, because calls are served in batches.
 	arrivalsPerServedMax = 1.1
-	// Waiting calls end early after this many rounds of falling behind.
+	// Waiting calls end early only after this many rounds of falling behind.
 	roundsBeforeShedding = 4
+	// A backlog is kept if it can be served within the time limit divided by this number.
+	backlogDivisor = 3
 	// Under overload, a call may wait in its lane for its time limit divided by this number.
 	waitDivisor = 10
 	// A small batch is a full batch halved this many times: 32 steps instead of 127.
@@ -34,16 +36,19 @@ type overloadDetector struct {
 	lateAfter    time.Duration
 	roundsBehind int // in how many rounds in a row the lane has fallen behind
 	halvings     int // how often the size of a full batch is halved
-	round        round
+	round        period
+	// sinceInTime is the period since a request last ended in time, up to the end of the last round.
+	sinceInTime period
+	hasShed     bool // whether a call has ended early in this round
 	// wasStrained tells whether even the last request that ended in time took more than a third of lateAfter.
 	wasStrained bool
 }
 
-type round struct {
+// period counts the calls since a point in time.
+type period struct {
 	startedAt    time.Time
 	arrivedCount int
 	servedCount  int
-	hasShed      bool
 }
 
 func newOverloadDetector(attemptTimeout time.Duration) overloadDetector {
@@ -53,7 +58,13 @@ func newOverloadDetector(attemptTimeout time.Duration) overloadDetector {
 func (d *overloadDetector) reset(now time.Time) {
 	d.roundsBehind = 0
 	d.halvings = 0
-	d.round = round{startedAt: now}
+	d.sinceInTime = period{startedAt: now}
+	d.startRound(now)
+}
+
+func (d *overloadDetector) startRound(now time.Time) {
+	d.round = period{startedAt: now}
+	d.hasShed = false
 }
 
 func (d *overloadDetector) noteArrival() { d.round.arrivedCount++ }
@@ -76,12 +87,14 @@ func (d *overloadDetector) noteEnd(now, calledAt, sentAt time.Time, servedCount 
 func (d *overloadDetector) endRound(now time.Time) {
 	hasExcess := float64(d.round.arrivedCount) > arrivalsPerServedMax*float64(d.round.servedCount)
 	// Shedding goes on until the queue is short, or the backlog would outlast the overload.
-	if hasExcess || d.round.hasShed {
+	if hasExcess || d.hasShed {
 		d.roundsBehind++
 	} else {
 		d.roundsBehind = 0
 	}
-	d.round = round{startedAt: now}
+	d.sinceInTime.arrivedCount += d.round.arrivedCount
+	d.sinceInTime.servedCount += d.round.servedCount
+	d.startRound(now)
 }
 
 // resizeBatches sets the size of the next batches, given how long the last request took. Batches shrink long before
@@ -114,9 +127,22 @@ func (d *overloadDetector) batchSize(size int) int {
 
 // sheds reports whether a waiting call must end now.
 func (d *overloadDetector) sheds(c *call) bool {
-	if d.roundsBehind < roundsBeforeShedding || time.Since(c.calledAt) <= c.timeout/waitDivisor {
+	if !d.isSustained(c.timeout) || time.Since(c.calledAt) <= c.timeout/waitDivisor {
 		return false
 	}
-	d.round.hasShed = true
+	d.hasShed = true
 	return true
+}
+
+// isSustained reports whether the overload is so long and so large that calls with this time limit must fail.
+func (d *overloadDetector) isSustained(timeout time.Duration) bool {
+	lateFor := d.round.startedAt.Sub(d.sinceInTime.startedAt)
+	// A busy client takes seconds to make a burst of calls, and serves few of them meanwhile.
+	if d.roundsBehind < roundsBeforeShedding || lateFor < timeout/2 {
+		return false
+	}
+	// A large backlog would delay the recovery, because new calls wait behind it.
+	backlogCount := d.sinceInTime.arrivedCount - d.sinceInTime.servedCount
+	servedPerSecond := float64(d.sinceInTime.servedCount) / lateFor.Seconds()
+	return float64(backlogCount) > servedPerSecond*timeout.Seconds()/backlogDivisor
 }

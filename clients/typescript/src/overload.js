@@ -5,7 +5,7 @@
 //
 // A long wait alone is no overload:
 // * A failover is one round, however long it takes. Afterwards, more calls are served than arrive.
-// * A burst of calls arrives in one round, however long it takes to serve them.
+// * A burst of calls soon stops arriving, however long it takes to serve them.
 // * Callers that wait for their results make only as many calls as are served.
 //
 // The reasons for the rules are in docs/internals/decisions/0045-rush.md.
@@ -14,12 +14,14 @@
 const LATE_AFTER_MS_MIN = 500;
 // This ratio leaves a margin, because calls are served in batches.
 const ARRIVALS_PER_SERVED_MAX = 1.1;
-// Waiting calls end early after this many rounds of falling behind.
+// Waiting calls end early only after this many rounds of falling behind.
 const ROUNDS_BEFORE_SHEDDING = 4;
 // A small batch is a full batch halved this many times: 32 steps instead of 127.
 const HALVINGS_SMALL = 2;
 // While even small batches take twice `lateAfterMs`, they are halved further, down to 8 steps.
 const HALVINGS_MAX = 4;
+// A backlog is kept if it can be served within the time limit divided by this number.
+const BACKLOG_DIVISOR = 3;
 // Under overload, a call may wait in its lane for its time limit divided by this number.
 const WAIT_DIVISOR = 10;
 
@@ -34,6 +36,11 @@ export class OverloadDetector {
   // How often the size of a full batch is halved.
   #halvings = 0;
 
+  // These fields describe the time since a request last ended in time, up to the end of the last round.
+  #inTimeAt = 0;
+  #arrivedTotal = 0;
+  #servedTotal = 0;
+
   // The remaining fields describe the current round.
   #startedAt = 0;
   #arrivedCount = 0;
@@ -47,6 +54,9 @@ export class OverloadDetector {
   reset(now) {
     this.#roundsBehind = 0;
     this.#halvings = 0;
+    this.#inTimeAt = now;
+    this.#arrivedTotal = 0;
+    this.#servedTotal = 0;
     this.#startRound(now);
   }
 
@@ -67,6 +77,8 @@ export class OverloadDetector {
       // Shedding goes on until the queue is short, or the backlog would outlast the overload.
       const isBehind = this.#hasShed || this.#arrivedCount > ARRIVALS_PER_SERVED_MAX * this.#servedCount;
       this.#roundsBehind = isBehind ? this.#roundsBehind + 1 : 0;
+      this.#arrivedTotal += this.#arrivedCount;
+      this.#servedTotal += this.#servedCount;
       this.#startRound(now);
     }
     this.#resizeBatches(tookMs);
@@ -99,9 +111,20 @@ export class OverloadDetector {
 
   /** Returns whether a waiting call must end now. If so, the current round counts as fallen behind. */
   sheds(now, { calledAt, timeoutMs }) {
-    if (this.#roundsBehind < ROUNDS_BEFORE_SHEDDING || now - calledAt <= timeoutMs / WAIT_DIVISOR) return false;
+    if (!this.#isSustained(timeoutMs) || now - calledAt <= timeoutMs / WAIT_DIVISOR) return false;
     this.#hasShed = true;
     return true;
+  }
+
+  /** Returns whether the overload is so long and so large that calls with this time limit must fail. */
+  #isSustained(timeoutMs) {
+    const lateForMs = this.#startedAt - this.#inTimeAt;
+    // A busy client takes seconds to make a burst of calls, and serves few of them meanwhile.
+    if (this.#roundsBehind < ROUNDS_BEFORE_SHEDDING || lateForMs < timeoutMs / 2) return false;
+    // A large backlog would delay the recovery, because new calls wait behind it.
+    const backlogCount = this.#arrivedTotal - this.#servedTotal;
+    const servedPerMs = this.#servedTotal / lateForMs;
+    return backlogCount > (servedPerMs * timeoutMs) / BACKLOG_DIVISOR;
   }
 
   #startRound(now) {

@@ -5,7 +5,7 @@ behind in a round if all requests ended late, and clearly more calls have arrive
 
 A long wait alone is no overload:
 * A failover is one round, however long it takes. Afterwards, more calls are served than arrive.
-* A burst of calls arrives in one round, however long it takes to serve them.
+* A burst of calls soon stops arriving, however long it takes to serve them.
 * Callers that wait for their results make only as many calls as are served.
 
 All times are in seconds. The reasons for the rules are in docs/internals/decisions/0045-rush.md.
@@ -15,12 +15,14 @@ All times are in seconds. The reasons for the rules are in docs/internals/decisi
 LATE_AFTER_MIN = 0.5
 #: This ratio leaves a margin, because calls are served in batches.
 ARRIVALS_PER_SERVED_MAX = 1.1
-#: Waiting calls end early after this many rounds of falling behind.
+#: Waiting calls end early only after this many rounds of falling behind.
 ROUNDS_BEFORE_SHEDDING = 4
 #: A small batch is a full batch halved this many times: 32 steps instead of 127.
 HALVINGS_SMALL = 2
 #: While even small batches take twice `late_after`, they are halved further, down to 8 steps.
 HALVINGS_MAX = 4
+#: A backlog is kept if it can be served within the time limit divided by this number.
+BACKLOG_DIVISOR = 3
 #: Under overload, a call may wait in its lane for its time limit divided by this number.
 WAIT_DIVISOR = 10
 
@@ -40,6 +42,10 @@ class OverloadDetector:
         self._rounds_behind = 0
         #: How often the size of a full batch is halved.
         self._halvings = 0
+        #: When a request last ended in time. The totals count the calls from then to the end of the last round.
+        self._in_time_at = now
+        self._arrived_total = 0
+        self._served_total = 0
         self._start_round(now)
 
     def _start_round(self, now: float) -> None:
@@ -63,6 +69,8 @@ class OverloadDetector:
             # Shedding goes on until the queue is short, or the backlog would outlast the overload.
             is_behind = self._has_shed or self._arrived_count > ARRIVALS_PER_SERVED_MAX * self._served_count
             self._rounds_behind = self._rounds_behind + 1 if is_behind else 0
+            self._arrived_total += self._arrived_count
+            self._served_total += self._served_count
             self._start_round(now)
         self._resize_batches(took)
 
@@ -91,7 +99,18 @@ class OverloadDetector:
 
     def sheds(self, now: float, called_at: float, timeout: float) -> bool:
         """Returns whether a waiting call must end now."""
-        if self._rounds_behind < ROUNDS_BEFORE_SHEDDING or now - called_at <= timeout / WAIT_DIVISOR:
+        if not self._is_sustained(timeout) or now - called_at <= timeout / WAIT_DIVISOR:
             return False
         self._has_shed = True
         return True
+
+    def _is_sustained(self, timeout: float) -> bool:
+        """Returns whether the overload is so long and so large that calls with this time limit must fail."""
+        late_for = self._started_at - self._in_time_at
+        # A busy client takes seconds to make a burst of calls, and serves few of them meanwhile.
+        if self._rounds_behind < ROUNDS_BEFORE_SHEDDING or late_for < timeout / 2:
+            return False
+        # A large backlog would delay the recovery, because new calls wait behind it.
+        backlog_count = self._arrived_total - self._served_total
+        served_per_second = self._served_total / late_for
+        return backlog_count > served_per_second * timeout / BACKLOG_DIVISOR

@@ -5,13 +5,14 @@ import java.time.Duration;
 /**
  * Detects a sustained overload of one lane of new writes, and says how the lane responds to it.
  *
- * <p>Time is divided into rounds. A round lasts at least {@code lateAfterMs}, and ends only with a request. The lane has
- * fallen behind in a round if all requests ended late, and clearly more calls have arrived than were served.
+ * <p>Time is divided into rounds. A round lasts at least {@code lateAfterMs}, and ends only with a request.
+ * The lane has fallen behind in a round if all requests ended late, and clearly more calls have arrived than were
+ * served.
  *
  * <p>A long wait alone is no overload:
  * <ul>
  *   <li>A failover is one round, however long it takes. Afterwards, more calls are served than arrive.
- *   <li>A burst of calls arrives in one round, however long it takes to serve them.
+ *   <li>A burst of calls soon stops arriving, however long it takes to serve them.
  *   <li>Callers that wait for their results make only as many calls as are served.
  * </ul>
  *
@@ -23,12 +24,14 @@ final class OverloadDetector {
     private static final double LATE_AFTER_MS_MIN = 500;
     /** This ratio leaves a margin, because calls are served in batches. */
     private static final double ARRIVALS_PER_SERVED_MAX = 1.1;
-    /** Waiting calls end early after this many rounds of falling behind. */
+    /** Waiting calls end early only after this many rounds of falling behind. */
     private static final int ROUNDS_BEFORE_SHEDDING = 4;
     /** A small batch is a full batch halved this many times: 32 steps instead of 127. */
     private static final int HALVINGS_SMALL = 2;
     /** While even small batches take twice {@code lateAfterMs}, they are halved further, down to 8 steps. */
     private static final int HALVINGS_MAX = 4;
+    /** A backlog is kept if it can be served within the time limit divided by this number. */
+    private static final double BACKLOG_DIVISOR = 3;
     /** Under overload, a call may wait in its lane for its time limit divided by this number. */
     private static final double WAIT_DIVISOR = 10;
 
@@ -40,6 +43,11 @@ final class OverloadDetector {
     private int roundsBehind;
     /** How often the size of a full batch is halved. */
     private int halvings;
+
+    // These fields describe the time since a request last ended in time, up to the end of the last round.
+    private double inTimeAt;
+    private long arrivedTotal;
+    private long servedTotal;
 
     // The remaining fields describe the current round.
     private double startedAt;
@@ -54,6 +62,9 @@ final class OverloadDetector {
     void reset(double now) {
         roundsBehind = 0;
         halvings = 0;
+        inTimeAt = now;
+        arrivedTotal = 0;
+        servedTotal = 0;
         startRound(now);
     }
 
@@ -77,6 +88,8 @@ final class OverloadDetector {
             // Shedding goes on until the queue is short, or the backlog would outlast the overload.
             boolean isBehind = hasShed || arrivedCount > ARRIVALS_PER_SERVED_MAX * servedCount;
             roundsBehind = isBehind ? roundsBehind + 1 : 0;
+            arrivedTotal += arrivedCount;
+            servedTotal += servedCount;
             startRound(now);
         }
         resizeBatches(tookMs);
@@ -113,11 +126,25 @@ final class OverloadDetector {
 
     /** Returns whether a waiting call must end now. If so, the current round counts as fallen behind. */
     boolean sheds(double now, Call<?, ?> call) {
-        if (roundsBehind < ROUNDS_BEFORE_SHEDDING || now - call.calledAt <= call.timeout.toMillis() / WAIT_DIVISOR) {
+        double timeoutMs = call.timeout.toMillis();
+        if (!isSustained(timeoutMs) || now - call.calledAt <= timeoutMs / WAIT_DIVISOR) {
             return false;
         }
         hasShed = true;
         return true;
+    }
+
+    /** Returns whether the overload is so long and so large that calls with this time limit must fail. */
+    private boolean isSustained(double timeoutMs) {
+        double lateForMs = startedAt - inTimeAt;
+        // A busy client takes seconds to make a burst of calls, and serves few of them meanwhile.
+        if (roundsBehind < ROUNDS_BEFORE_SHEDDING || lateForMs < timeoutMs / 2) {
+            return false;
+        }
+        // A large backlog would delay the recovery, because new calls wait behind it.
+        long backlogCount = arrivedTotal - servedTotal;
+        double servedPerMs = servedTotal / lateForMs;
+        return backlogCount > servedPerMs * timeoutMs / BACKLOG_DIVISOR;
     }
 
     private void startRound(double now) {
