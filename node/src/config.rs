@@ -370,8 +370,8 @@ impl Default for Limits {
             deadline_ms_max: 60_000,
             overload_control: true,
             requests_bytes_max: 256 << 20,
-            // This allows two full requests without text. A tenant that writes through three nodes then leaves some of
-            // the leader's entries in flight to other ledgers.
+            // This allows two full requests of transfers without text, so other ledgers wait behind little of a
+            // tenant's work.
             tenant_bytes_max: 2_000_000,
             // A lookup takes some 20 µs, so a tenant that writes through three nodes gets an eighth of the replicas'
             // time.

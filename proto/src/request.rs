@@ -13,8 +13,8 @@ use crate::{
     identity::{Role, Roles},
 };
 
-/// What a capture or a void weighs beside its declared legs: the lookup of its hold, and a few posts or voids. A hold
-/// with more legs has been weighed by them, and ends only once.
+/// What a capture or a void weighs beside its declared legs: the lookup of its hold, and a few posts or voids.
+/// [`PackedRequest::weigh_hold`] adds the further legs of a large hold.
 const HOLD_ENDING_WEIGHT: usize = 4;
 
 /// A request whose lengths and texts were checked, with the summary of its events.
@@ -133,6 +133,11 @@ impl PackedRequest {
     /// imported or none.
     pub fn of_steps(steps: &[Step]) -> Result<Self, Malformed> {
         Ok(summarize_steps(steps, Packed::of_steps(steps)?))
+    }
+
+    /// Corrects the weight for one capture or void of the request, whose hold has this many legs.
+    pub fn weigh_hold(&mut self, legs_count: usize) {
+        self.weight += legs_count.saturating_sub(HOLD_ENDING_WEIGHT) as u32;
     }
 
     /// Decodes the request's steps. A request of accounts or transfers has none.

@@ -241,8 +241,8 @@ impl Admission {
     /// Charges a tenant one lookup for each leg of earlier requests that a reply repeats, or refuses a tenant that is
     /// over its rate. A small request could otherwise draw a reply of megabytes, again and again.
     ///
-    /// The legs of one full step are free, so the retry of a single step always gets its reply. So does the retry of a
-    /// batch of ordinary steps, which all clients send at once after a failover.
+    /// The legs of one full step are free, so a single step always gets its reply. So does a batch of ordinary steps.
+    /// `legs_count` leaves out the legs of unchanged retries, which their weight covers.
     pub fn admit_repeated_legs(
         &self,
         call: &CallContext,

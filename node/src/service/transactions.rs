@@ -11,8 +11,10 @@
 //! * A result has all legs of its step. If they can't be read, the outcome is reported as unknown.
 //! * A transaction of a ledger that the caller wasn't granted is reported as absent, and is never looked up.
 
+use std::collections::BTreeSet;
+
 use jangbu_ledger::{
-    LegRange, Name, Step, StepOutcome, StepRecord, StepResult, StepStatus, TransactionLookup, Transfer,
+    LegRange, Name, Step, StepKind, StepOutcome, StepRecord, StepResult, StepStatus, TransactionLookup, Transfer,
 };
 use jangbu_proto::{Malformed, convert::Consistency, request::PackedRequest};
 use jangbu_raft_store::Read;
@@ -41,6 +43,7 @@ impl LedgerService {
         let mut request = PackedRequest::of_steps(steps)?;
         call.caller.check_roles(request.roles)?;
         call.caller.check_request(&request.ledgers)?;
+        self.weigh_holds(steps, &mut request);
 
         // Admission may wait, so the credential is checked again afterwards.
         let (mut permit, refused_steps) = self.admission.admit_write(call, &mut request).await?;
@@ -59,6 +62,16 @@ impl LedgerService {
         Ok(CreatedSteps { log_index, term, timestamp: reply.timestamp, results })
     }
 
+    /// Adds the holds that captures and voids work on to their request's weight. A hold that isn't in memory counts
+    /// against its tenant's lookups instead.
+    fn weigh_holds(&self, steps: &[Step], request: &mut PackedRequest) {
+        for step in steps.iter().filter(|step| matches!(step.kind(), StepKind::Capture | StepKind::Void)) {
+            if let Some(legs_count) = self.state.opening_legs_in_memory(&step.key()) {
+                request.weigh_hold(legs_count);
+            }
+        }
+    }
+
     /// Returns the legs of each outcome that has legs. Blocks until the entry `log_index` is applied here.
     async fn read_legs(
         &self,
@@ -69,14 +82,19 @@ impl LedgerService {
         let mut ranges: Vec<LegRange> = Vec::new();
         let mut cost = ReadCost { items_count: 0, source: ReadSource::Memory };
         let mut repeated_count = 0;
+        let mut retried = BTreeSet::new();
         for outcome in outcomes {
             let Some(StepRecord::Booked(range)) = outcome.record else { continue };
             ranges.push(range);
             cost.items_count += usize::from(range.count);
-            // New legs are in memory, and are returned once. The legs of an earlier request can be asked for again, and
-            // may have been flushed, so they wait for their turn as a query does.
-            if outcome.status != StepStatus::Created {
-                cost.source = ReadSource::Disk;
+            if outcome.status == StepStatus::Created {
+                continue;
+            }
+            // The legs of an earlier request may have been flushed, so they wait for their turn as a query does.
+            cost.source = ReadSource::Disk;
+            // Admission has weighed a retry like its first attempt, so the retry's legs are free, once in a request.
+            let is_free = outcome.status == StepStatus::Exists && retried.insert(range.first);
+            if !is_free {
                 repeated_count += usize::from(range.count);
             }
         }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, try_join_all};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Action, Amount, ChangeEventsFilter,
     CreateAccountStatus, CreateTransferStatus, Name, QueryFilter, Step, StepStatus, TransactionLookup, Transfer,
@@ -93,7 +93,14 @@ async fn create<S: CreateStatus>(service: &LedgerService, operation: Operation, 
     results_of::<S>(&created.reply)[0].status
 }
 
-fn call() -> CallContext {
+/// Creates accounts 1 and 2 in ledger 1.
+pub async fn open_accounts(service: &LedgerService) {
+    let accounts = [1, 2].map(|id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() });
+    let request = PackedRequest::new(Operation::CreateAccounts, Packed::of_accounts(&accounts)).unwrap();
+    service.create(&call(), request).await.unwrap();
+}
+
+pub fn call() -> CallContext {
     let deadline = Instant::now() + Duration::from_secs(60);
     CallContext {
         caller: Authorization::default(),
@@ -243,9 +250,7 @@ async fn a_tenant_that_floods_refunds_of_old_transactions_is_refused_and_its_pay
     let (process, group) = group_in(&directory, |config| config.limits.tenant_lookups_per_second = 1).await;
     let service = LedgerService::new(&process, &group);
     let tenant = tenant_call(&process, Role::Writer, 1);
-    let accounts = [1, 2].map(|id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() });
-    let request = PackedRequest::new(Operation::CreateAccounts, Packed::of_accounts(&accounts)).unwrap();
-    service.create(&tenant, request).await.unwrap();
+    open_accounts(&service).await;
 
     let steps = |prefix: &str, kind: &str, body: serde_json::Value| {
         Vec::from_iter((0..32).map(|index| step(&format!("{prefix}-{index}"), kind, body.clone())))
@@ -271,9 +276,7 @@ async fn a_tenant_that_draws_large_replies_with_repeated_steps_is_throttled_and_
     let (process, group) = group_in(&directory, |config| config.limits.tenant_lookups_per_second = 1).await;
     let service = LedgerService::new(&process, &group);
     let tenant = tenant_call(&process, Role::Writer, 1);
-    let accounts = [1, 2].map(|id| Account { id: AccountId(id), ledger: 1, code: 1, ..Account::default() });
-    let request = PackedRequest::new(Operation::CreateAccounts, Packed::of_accounts(&accounts)).unwrap();
-    service.create(&tenant, request).await.unwrap();
+    open_accounts(&service).await;
 
     let pay = |id, legs_count| step(id, "pay", legs_of_one(legs_count));
     let large = [pay("a", 64), pay("b", 64)];
@@ -290,6 +293,51 @@ async fn a_tenant_that_draws_large_replies_with_repeated_steps_is_throttled_and_
     service.create_steps(&tenant, &[pay("d", 1), pay("e", 1)]).await.expect("new payments are free");
     service.create_steps(&tenant, &vec![pay("f", 1); 4]).await.expect("a few small duplicates are free");
     service.create_steps(&tenant, &[pay("a", 1)]).await.expect("the legs of one step are free");
-    service.create_steps(&tenant, &vec![pay("g", 3); 127]).await.expect("so is a full batch of repeated orders");
+    service.create_steps(&tenant, &vec![pay("d", 2); 127]).await.expect("so are a few legs for each step");
+    service.create_steps(&tenant, &large).await.expect("so is the retry of any batch");
+    process.background.stop.cancel();
+}
+
+// With one thread, the first request is still queued when the second arrives.
+#[tokio::test]
+async fn a_void_weighs_the_legs_of_its_hold_before_and_after_a_flush() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, group) = group_in(&directory, |config| config.limits.tenant_bytes_max = 64 << 10).await;
+    let service = LedgerService::new(&process, &group);
+    let tenant = tenant_call(&process, Role::Writer, 1);
+    open_accounts(&service).await;
+
+    for (name, legs_count, fills_allowance) in [("small", 1, false), ("large", 64, true), ("flushed", 64, true)] {
+        let steps = |kind: &str, body: serde_json::Value| {
+            Vec::from_iter((0..10).map(|index| step(&format!("{name}-{index}"), kind, body.clone())))
+        };
+        service.create_steps(&tenant, &steps("hold", legs_of_one(legs_count))).await.unwrap();
+        if name == "flushed" {
+            group.snapshots.take(tenant.deadline).await.expect("it flushes");
+        }
+        let voids = steps("void", json!({}));
+        let (first, second) =
+            tokio::join!(biased; service.create_steps(&tenant, &voids), service.create_steps(&tenant, &voids));
+        first.unwrap();
+        assert_eq!(matches!(second, Err(CallError::Overloaded { .. })), fills_allowance, "{name}");
+    }
+    process.background.stop.cancel();
+}
+
+// With one thread, all requests are queued before the first entry is made.
+#[tokio::test]
+async fn full_entries_of_voids_and_of_payments_take_turns() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (process, group) = group_in(&directory, |config| config.limits.queue_wait_ms_max = 60_000).await;
+    let service = LedgerService::new(&process, &group);
+    open_accounts(&service).await;
+
+    let voids = vec![step("a", "void", json!({})); 127];
+    let payments = vec![step("b", "pay", legs_of_one(64)); 64];
+    let call = call();
+    let requests = [&voids, &voids, &voids, &payments, &payments];
+    let replies = try_join_all(requests.map(|steps| service.create_steps(&call, steps))).await.unwrap();
+    let entries = Vec::from_iter(replies.iter().map(|reply| reply.log_index - replies[0].log_index));
+    assert_eq!(entries[..3], [0, 2, 4], "{entries:?}");
     process.background.stop.cancel();
 }

@@ -35,6 +35,18 @@ impl StateReader {
         Ok(self.find_steps(&keys).await?.value)
     }
 
+    /// Returns the number of legs of a transaction's hold or payment, or `None` unless these legs are in memory.
+    pub fn opening_legs_in_memory(&self, key: &StepKey) -> Option<usize> {
+        let opening = key.opening();
+        let state = self.shared.read();
+        let hash = state.flushed.hash_key.step_hash(&opening);
+        let range = match state.books.recent_step(&opening, hash) {
+            Some(record) => booked_range(Some(record))?,
+            None => state.flushed.open_pendings.hold(&opening, hash)?.0,
+        };
+        Some(range.count.into())
+    }
+
     /// Returns what these steps would read from disk if they were applied now, as a number of lookups of stored ids.
     /// Blocks on the disk, unless memory shows that they would read nothing.
     pub async fn step_lookups(&self, steps: &[Step]) -> Result<usize, StoreError> {

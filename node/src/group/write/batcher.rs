@@ -24,7 +24,8 @@
 //!
 //! **Overload.** A submission that has waited too long is refused. While the oldest submission of a queue is late, the
 //! newest is sent first: in order of arrival, each would be answered only after its caller has given up. Neither rule
-//! applies to posts and voids of pending transfers, or to forwarded submissions.
+//! applies to posts and voids of pending transfers, or to forwarded submissions. Those go first, but while they fill
+//! whole entries, every second entry begins with new transfers.
 //!
 //! **A lost leader.** If no entry is answered for longer than a failover takes, the batcher assumes that the leader is
 //! unreachable or has lost its quorum. It then sends one entry at a time as a probe, and refuses all other submissions
@@ -141,6 +142,7 @@ impl Batcher {
             paused_until: None,
             swept_at: Instant::now(),
             launched_at: Instant::now(),
+            is_turn_of_new_work: false,
             has_forwarded: false,
             may_hold_forwarded: false,
             gather_max: config.limits.gather_max(),
@@ -406,6 +408,9 @@ struct BatchLoop {
     swept_at: Instant,
     /// When the latest entry was sent.
     launched_at: Instant,
+    /// Whether posts and voids have filled the latest entry. A request of 127 captures does that, so a few callers
+    /// could otherwise keep all payments waiting.
+    is_turn_of_new_work: bool,
     /// Whether another node has forwarded requests since the latest entry was sent.
     has_forwarded: bool,
     /// Whether the queues may hold a forwarded submission. If it is false, they needn't be searched for one.
@@ -677,13 +682,17 @@ impl BatchLoop {
     fn next_entry(&mut self, now: Instant) -> Vec<Submission> {
         let mut entry = Vec::new();
         let mut size = Size::default();
-        for priority in Priority::ALL {
+        let is_turn_of_new_work = mem::take(&mut self.is_turn_of_new_work);
+        let order =
+            if is_turn_of_new_work { [Priority::Start, Priority::PostOrVoid, Priority::Import] } else { Priority::ALL };
+        for priority in order {
             let oldest = self.queues[priority as usize].front();
             let newest_first = priority != Priority::PostOrVoid
                 && oldest.is_some_and(|submission| self.waited(submission, now) > LATE);
             let queue = &mut self.queues[priority as usize];
             while let Some(submission) = if newest_first { queue.back() } else { queue.front() } {
                 if !size.plus(submission.size).fits_one_entry() && !entry.is_empty() {
+                    self.is_turn_of_new_work = priority == Priority::PostOrVoid && !is_turn_of_new_work;
                     return entry;
                 }
                 let submission = if newest_first { queue.pop_back() } else { queue.pop_front() };
