@@ -139,6 +139,11 @@ impl StateReader {
         self.shared.read().books.head()
     }
 
+    /// Returns the number of events that are in the state on disk. Later events are only in the log and in memory.
+    pub fn flushed_events_count(&self) -> u64 {
+        self.shared.read().flushed.header.head.next_event.0
+    }
+
     pub fn accounts_count(&self) -> u64 {
         self.shared.read().books.accounts_count() as u64
     }

@@ -22,6 +22,7 @@
 //!   reports could need more space than the margin has.
 //! * Splits count from the moment they are admitted, too. A report bounds the length of the journal, so what any node
 //!   has booked since the report counts as well.
+//! * An event takes its space only when it is flushed. So a low disk doesn't offer the space of unflushed events again.
 //!
 //! Not here: asking the other nodes (`digests.rs`), which requests are refused (`quotas.rs`), purging the log before
 //! the disk is low (`snapshot_schedule.rs`).
@@ -35,7 +36,6 @@ use std::{
     },
 };
 
-use jangbu_ledger::Head;
 use jangbu_raft_store::{
     StateReader,
     panics::poisoned,
@@ -78,6 +78,8 @@ pub struct DiskSpace {
     events_max: AtomicU64,
     /// The splits that this node has admitted on a low disk, and not answered yet.
     splits_in_flight: AtomicU64,
+    /// The length of the journal when this node's disk last had space. The margin covers the flush of those events.
+    events_before_low: AtomicU64,
 }
 
 /// What a node reports about its disk. The default stands for a disk that sets no limit.
@@ -87,8 +89,7 @@ pub struct DiskReport {
     /// How many open pending transfers the disk has space for, including those that are open now. `None` means no
     /// limit.
     pub pendings_max: Option<u64>,
-    /// How many events the journal can have, including those that it has now, while half of the margin stays free. `None` means no
-    /// limit.
+    /// How many events the journal can have in all while half of the margin stays free. `None` means no limit.
     pub events_max: Option<u64>,
 }
 
@@ -112,6 +113,7 @@ impl DiskSpace {
             pendings_in_flight: AtomicU64::new(0),
             events_max: AtomicU64::new(u64::MAX),
             splits_in_flight: AtomicU64::new(0),
+            events_before_low: AtomicU64::new(0),
         }
     }
 
@@ -133,8 +135,8 @@ impl DiskSpace {
         if fits { Some(reservation) } else { None }
     }
 
-    /// Reserves space for up to `splits_count` splits of captures: for as many as leave a quorum its reserve and half of
-    /// its margin.
+    /// Reserves space for up to `splits_count` splits of captures: for as many as leave a quorum its reserve and half
+    /// of its margin.
     pub fn reserve_splits(&self, splits_count: u64) -> Reservation<'_> {
         // The splits in flight are read before the journal, so a split that is booked meanwhile isn't overlooked.
         let of_other_requests = self.splits_in_flight.fetch_add(splits_count, Ordering::SeqCst);
@@ -150,10 +152,14 @@ impl DiskSpace {
 
     /// Measures this node's disk.
     pub fn report(&self) -> DiskReport {
-        match self.vfs.space(&self.data_dir) {
-            Some(space) => report_of(space, self.free_bytes_min, &self.state.head()),
-            None => DiskReport::default(),
+        // The flushed events are counted before the disk is measured, so that the free space accounts for all of them.
+        let covered_count = self.state.flushed_events_count().max(self.events_before_low.load(Ordering::Relaxed));
+        let Some(space) = self.vfs.space(&self.data_dir) else { return DiskReport::default() };
+        let report = report_of(space, self.free_bytes_min, self.reserved_bytes(), covered_count);
+        if !report.is_low {
+            self.events_before_low.store(self.state.head().next_event.0, Ordering::Relaxed);
         }
+        report
     }
 
     pub fn is_low_here(&self) -> bool {
@@ -205,18 +211,18 @@ impl Drop for Reservation<'_> {
     }
 }
 
-fn report_of(space: Space, free_bytes_min: Option<u64>, head: &Head) -> DiskReport {
+/// Returns the report of a disk on which the first `covered_count` events of the journal need no further space.
+fn report_of(space: Space, free_bytes_min: Option<u64>, reserved_bytes: u64, covered_count: u64) -> DiskReport {
     let is_guard_off = free_bytes_min == Some(0);
     if is_guard_off {
         return DiskReport::default();
     }
     let margin_bytes = margin_bytes(space, free_bytes_min);
-    let reserved_bytes = head.pendings_open * RESERVE_BYTES_PER_PENDING;
     let events_above = |kept_bytes| space.free_bytes.saturating_sub(kept_bytes) / RESERVE_BYTES_PER_PENDING;
     DiskReport {
         is_low: space.free_bytes < margin_bytes.saturating_add(reserved_bytes),
         pendings_max: Some(events_above(margin_bytes)),
-        events_max: Some(head.next_event.0 + events_above(margin_bytes / 2)),
+        events_max: Some(covered_count + events_above(margin_bytes / 2)),
     }
 }
 
@@ -283,8 +289,7 @@ mod tests {
 
     #[test]
     fn the_default_minimum_is_reached_after_the_critical_alert() {
-        let is_low =
-            |free_bytes: u64, size_bytes: u64| report_of(Space { free_bytes, size_bytes }, None, &Head::START).is_low;
+        let is_low = |free_bytes: u64, size_bytes: u64| report_of(Space { free_bytes, size_bytes }, None, 0, 0).is_low;
         for size_bytes in [8 << 30, 100 << 30, 4 << 40] {
             assert!(!is_low(size_bytes / 20, size_bytes), "{size_bytes}");
             assert!(is_low(size_bytes / 10_000, size_bytes), "{size_bytes}");
@@ -301,8 +306,7 @@ mod tests {
     #[test]
     fn a_minimum_of_zero_turns_the_reserve_off_too() {
         let space = Space { free_bytes: 1 << 20, size_bytes: 1 << 30 };
-        let head = Head { pendings_open: 1 << 10, ..Head::START };
-        assert!(report_of(space, Some(1), &head).is_low);
-        assert_eq!(report_of(space, Some(0), &head), DiskReport::default());
+        assert!(report_of(space, Some(1), 1 << 20, 0).is_low);
+        assert_eq!(report_of(space, Some(0), 2 << 20, 0), DiskReport::default());
     }
 }

@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use jangbu_node::{
     Environment, NodeConfig,
     group::disk_space::{DiskSpace, Reservation},
+    service::LedgerService,
 };
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogReply, ReadLogRequest, ReadSnapshotRequest, TakeSnapshotRequest},
@@ -28,7 +29,7 @@ use tonic::{Status, Streaming};
 use crate::{
     harness::{Cluster, PATIENCE, payment, reason, slow_elections, until},
     quotas::{Outcome, hold, post},
-    service::group_with,
+    service::{call, group_with, open_accounts},
     transactions::{legs_of_one, step},
 };
 
@@ -198,6 +199,7 @@ async fn on_a_low_disk_the_splits_of_captures_share_half_of_the_margin() {
     let cluster = node_on(&disk, frequent_reports).await;
     let holds = ["a", "b", "c"].map(|id| step(id, "hold", legs_of_one(2)));
     assert_eq!(cluster.steps(1, &holds).await.unwrap(), ["created"; 3]);
+    cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.expect("it flushes the holds");
 
     // Beside half of the margin and the reserve for six held legs, there is space for five splits.
     disk.free_bytes.store(MARGIN_BYTES / 2 + (6 + 5) * HOLD_BYTES, Ordering::Relaxed);
@@ -224,6 +226,29 @@ async fn splits_in_flight_count_against_the_space_of_other_captures() {
     assert_eq!(in_flight.each_ref().map(Reservation::count), [2, 2, 1, 0]);
     drop(in_flight);
     assert_eq!(space.reserve_splits(9).count(), 5);
+    process.background.stop.cancel();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_low_disk_does_not_offer_the_space_of_unflushed_events_again() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let disk = Disk::with_room(100 * HOLD_BYTES);
+    let mut environment = Environment::production();
+    environment.store.log_vfs = disk.clone();
+    let (process, group) = group_with(&directory, frequent_reports, environment).await;
+    let service = LedgerService::new(&process, &group);
+    open_accounts(&service).await;
+    service.create_steps(&call(), &[step("a", "hold", legs_of_one(2))]).await.unwrap();
+    let space = DiskSpace::new(&process, group.state.clone());
+    assert!(!space.report().is_low);
+
+    disk.free_bytes.store(MARGIN_BYTES / 2 + 10 * HOLD_BYTES, Ordering::Relaxed);
+    assert_eq!(space.report().events_max, Some(2 + 10));
+    service.create_steps(&call(), &[step("a", "capture", json!({"all": true}))]).await.unwrap();
+    assert_eq!(space.report().events_max, Some(2 + 10));
+
+    group.snapshots.take(call().deadline).await.expect("it flushes");
+    assert_eq!(space.report().events_max, Some(4 + 10), "the free space now accounts for the capture");
     process.background.stop.cancel();
 }
 
