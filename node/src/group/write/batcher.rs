@@ -13,7 +13,7 @@
 //! **Batching.** If no entry is in flight, the queued submissions are sent at once, or after a short wait for the
 //! callers of the previous entry (`linger.rs`). If an entry is in flight, submissions gather until that entry is
 //! answered, the next entry is full, or the oldest submission has waited for half of the latency that load adds to an
-//! entry (`entry_latency.rs`). A forwarded submission has gathered at its first node, and doesn't gather again. The
+//! entry (`entry_latency.rs`). A submission from a distant node has gathered there, and doesn't gather again. The
 //! concurrency limit may space entries further apart.
 //!
 //! **Retries.** Some failures prove that an entry is in no log, such as a refused connection or a refusal by a deposed
@@ -566,7 +566,8 @@ impl BatchLoop {
         let gathered_at = if self.in_flight == 0 {
             self.linger.wait_until(self.waiting.requests, now).unwrap_or(now)
         } else {
-            let gathering = if self.has_forwarded { Duration::ZERO } else { self.entry_latency.beyond_base() / 2 };
+            let has_come_far = self.has_forwarded && !self.entry_latency.base().is_zero();
+            let gathering = if has_come_far { Duration::ZERO } else { self.entry_latency.beyond_base() / 2 };
             // Entries that follow each other more closely would reach `in_flight_max`, and the next entry would then
             // wait for most of a round trip.
             let spacing = self.entry_latency.mean() / self.in_flight_max as u32;

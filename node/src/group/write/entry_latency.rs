@@ -14,6 +14,9 @@ use tokio::time::Instant;
 /// nearest follower is lost, while a short rush doesn't raise it.
 const WINDOW: Duration = Duration::from_secs(30);
 
+/// The least base latency. A faster entry spends its time on CPUs and disks, which larger entries do relieve.
+const BASE_MIN: Duration = Duration::from_millis(2);
+
 /// The latencies of the entries that one leader has applied, from sending an entry to its response.
 #[derive(Default)]
 pub(super) struct EntryLatency {
@@ -49,13 +52,14 @@ impl EntryLatency {
         self.mean
     }
 
+    /// Returns the base latency, which is zero if the nodes are next to each other.
     pub(super) fn base(&self) -> Duration {
-        self.base
+        if self.base < BASE_MIN { Duration::ZERO } else { self.base }
     }
 
     /// Returns the part of the mean latency that load has added.
     pub(super) fn beyond_base(&self) -> Duration {
-        self.mean.saturating_sub(self.base)
+        self.mean.saturating_sub(self.base())
     }
 }
 
@@ -77,5 +81,6 @@ mod tests {
         assert_eq!(added_ms_after(20, 10), 0);
         assert_eq!(added_ms_after(30, 60), 50);
         assert_eq!(added_ms_after(30, 60), 0);
+        assert_eq!(added_ms_after(30, 1), 1, "so short a latency is no distance");
     }
 }
