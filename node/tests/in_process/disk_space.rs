@@ -200,6 +200,8 @@ async fn on_a_low_disk_the_splits_of_captures_share_half_of_the_margin() {
     let holds = ["a", "b", "c"].map(|id| step(id, "hold", legs_of_one(2)));
     assert_eq!(cluster.steps(1, &holds).await.unwrap(), ["created"; 3]);
     cluster.operator(1).await.take_snapshot(TakeSnapshotRequest {}).await.expect("it flushes the holds");
+    // A finished flush takes effect with the next entry.
+    assert_eq!(cluster.steps(1, &holds).await.unwrap(), ["exists"; 3]);
 
     // Beside half of the margin and the reserve for six held legs, there is space for five splits.
     disk.free_bytes.store(MARGIN_BYTES / 2 + (6 + 5) * HOLD_BYTES, Ordering::Relaxed);
@@ -248,6 +250,8 @@ async fn a_low_disk_does_not_offer_the_space_of_unflushed_events_again() {
     assert_eq!(space.report().events_max, Some(2 + 10));
 
     group.snapshots.take(call().deadline).await.expect("it flushes");
+    // A finished flush takes effect with the next entry.
+    open_accounts(&service).await;
     assert_eq!(space.report().events_max, Some(4 + 10), "the free space now accounts for the capture");
     process.background.stop.cancel();
 }

@@ -314,6 +314,8 @@ async fn a_void_weighs_the_legs_of_its_hold_before_and_after_a_flush() {
         service.create_steps(&tenant, &steps("hold", legs_of_one(legs_count))).await.unwrap();
         if name == "flushed" {
             group.snapshots.take(tenant.deadline).await.expect("it flushes");
+            // A finished flush takes effect with the next entry.
+            open_accounts(&service).await;
         }
         let voids = steps("void", json!({}));
         let (first, second) =
