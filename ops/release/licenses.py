@@ -23,6 +23,7 @@ BUNDLED = {
             ["rocksdb/utilities/transactions/lock/range/range_tree/lib/COPYING.APACHEv2"],
         ),
     ],
+    "aws-lc-sys": [("AWS-LC, with its third-party code", "see its text", ["aws-lc/LICENSE"])],
     "lz4-sys": [("LZ4, and xxHash in it and in RocksDB", "BSD-2-Clause", ["liblz4/lib/LICENSE"])],
     "zstd-sys": [("Zstandard", "BSD-3-Clause", ["zstd/LICENSE"])],
 }
