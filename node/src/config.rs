@@ -102,6 +102,9 @@ pub struct Tls {
     /// Whether a client needs a certificate to connect at all. A client with neither a certificate nor a token may only
     /// check health.
     pub client_certificates: ClientCertificates,
+    /// The authorities by which clients verify this node, if they aren't those of `client.authority`. The node checks
+    /// its own certificate with this file, and accepts no client because of it.
+    pub server_authority: Option<PathBuf>,
     /// The files that the ports for clients use.
     pub client: Option<TlsFiles>,
     /// The files that the peer port and the calls to other nodes use.

@@ -60,7 +60,10 @@ impl TlsIdentity {
         let id = config.node_id;
         let myself = if is_read_replica { Identity::Replica { cluster, id } } else { Identity::Node { cluster, id } };
         let myself = OwnName::Node(myself);
-        let address = OwnName::Address(config.advertise.client.as_ref().unwrap_or(&config.listen.client).clone());
+        let address = OwnName::Address {
+            address: config.advertise.client.as_ref().unwrap_or(&config.listen.client).clone(),
+            authority: tls.server_authority.clone(),
+        };
         // Clients reach read replicas by a name that all of them share, and not at their advertised addresses.
         let address = if is_read_replica { None } else { Some(address) };
         let peer = TlsCredentials::open(peer.into(), ClientAuth::Required, Some(myself)).map_err(unusable)?;

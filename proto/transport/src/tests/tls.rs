@@ -81,9 +81,14 @@ impl Files {
     }
 
     fn open(&self) -> Arc<TlsCredentials> {
+        self.open_verified_by(None)
+    }
+
+    fn open_verified_by(&self, authority: Option<PathBuf>) -> Arc<TlsCredentials> {
         let own = Some(CertificateFiles { certificate: self.path("certificate"), key: self.path("key") });
         let files = TlsFiles { authority: self.path("authority"), own };
-        TlsCredentials::open(files, ClientAuth::Optional, Some(OwnName::Address(format!("{HOST}:7400")))).unwrap()
+        let name = OwnName::Address { address: format!("{HOST}:7400"), authority };
+        TlsCredentials::open(files, ClientAuth::Optional, Some(name)).unwrap()
     }
 }
 
@@ -162,6 +167,23 @@ fn a_certificate_with_a_fault_is_opened_and_named_and_its_successor_may_have_the
     files.put_own(&certificate, &key);
     assert!(credentials.refresh(now()).unwrap());
     assert_eq!(credentials.faults(now()).len(), 1);
+}
+
+#[test]
+fn a_server_can_change_to_an_authority_that_only_its_clients_trust() {
+    let (clients, company) = (authority("clients"), authority("company"));
+    let files = Files::new(&clients.pem(), &certificate(&clients, HOST, 2026..2027));
+    files.put("trusted by clients", &(clients.pem() + &company.pem()));
+    let credentials = files.open_verified_by(Some(files.path("trusted by clients")));
+
+    let (chain, key) = certificate(&authority("stranger"), HOST, 2026..2027);
+    files.put_own(&chain, &key);
+    assert!(refusal(&credentials).contains("trusted by clients has signed it"));
+
+    let (chain, key) = certificate(&company, HOST, 2026..2027);
+    files.put_own(&chain, &key);
+    assert!(credentials.refresh(now()).unwrap());
+    assert_eq!(credentials.faults(now()), []);
 }
 
 /// The client's and the server's end of a new connection.

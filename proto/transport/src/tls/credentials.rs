@@ -75,8 +75,14 @@ pub enum OwnName {
     /// The identity of this node, which also shows the certificate as a client. The certificate of another identity
     /// isn't loaded.
     Node(Identity),
-    /// The host of the address (host:port) at which clients connect.
-    Address(String),
+    /// The host of the address at which clients connect.
+    Address {
+        /// The address, as host:port.
+        address: String,
+        /// The file with the authorities by which clients verify the server, if these aren't [`TlsFiles::authority`].
+        /// The file only serves to check the server's own certificate: no client is accepted because of it.
+        authority: Option<PathBuf>,
+    },
 }
 
 /// A PEM file that can't be used, or that other ends refuse.
@@ -125,6 +131,8 @@ struct Own {
     key: PrivateKeyDer<'static>,
     info: CertificateInfo,
     validity: Validity,
+    /// The authorities by which other ends verify the chain.
+    authority: Arc<RootCertStore>,
 }
 
 /// The reasons for which other ends refuse a certificate. There is one place for each check: validity period, chain,
@@ -220,7 +228,7 @@ impl TlsCredentials {
 
     fn faults_of(&self, loaded: &Loaded, now: Duration) -> Faults {
         let Some(own) = &loaded.own else { return Faults::default() };
-        let chain = own.check_chain(&loaded.authority, self.own_name.as_ref(), now);
+        let chain = own.check_chain(self.own_name.as_ref(), now);
         [
             own.check_time(now).err(),
             chain.err().map(|error| self.chain_fault(error)),
@@ -233,7 +241,7 @@ impl TlsCredentials {
         match error {
             TlsError::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
                 "no authority in {} has signed it; intermediate certificates must follow it in the same file",
-                self.files.authority.display()
+                own_authority_path(&self.files, self.own_name.as_ref()).display()
             ),
             TlsError::InvalidCertificate(CertificateError::Expired | CertificateError::ExpiredContext { .. }) => {
                 "an intermediate certificate after it has expired".into()
@@ -290,16 +298,11 @@ impl Loaded {
     /// Reads the authorities. If this end has a certificate of its own, also reads that, and builds the server
     /// configurations.
     fn read(files: &TlsFiles, client_auth: ClientAuth, own_name: Option<&OwnName>) -> Result<Self, TlsFileError> {
-        let mut authority = RootCertStore::empty();
-        for certificate in certificates(&files.authority)? {
-            authority.add(certificate).map_err(|error| unusable(&files.authority, error))?;
-        }
-        let authority = Arc::new(authority);
-
+        let authority = authorities(&files.authority)?;
         let Some(own_files) = &files.own else {
             return Ok(Self { authority, own: None, server: None, http1_server: None });
         };
-        let own = Own::read(own_files, own_name)?;
+        let own = Own::read(own_files, own_name, own_authority_path(files, own_name))?;
 
         let server = server_config(&own, authority.clone(), client_auth)
             .map_err(|message| unusable(&own_files.certificate, message))?;
@@ -352,7 +355,7 @@ impl Loaded {
 impl Own {
     /// Reads a chain and its key. Fails if they don't belong together, or if a node's certificate names another
     /// identity.
-    fn read(files: &CertificateFiles, name: Option<&OwnName>) -> Result<Self, TlsFileError> {
+    fn read(files: &CertificateFiles, name: Option<&OwnName>, authority: &Path) -> Result<Self, TlsFileError> {
         let chain = certificates(&files.certificate)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| unusable(&files.key, error))?;
         check_key(&chain, &key, files)?;
@@ -366,7 +369,7 @@ impl Own {
         }
 
         let validity = validity(&chain[0]).map_err(|message| unusable(&files.certificate, message))?;
-        Ok(Self { chain, key, info, validity })
+        Ok(Self { chain, key, info, validity, authority: authorities(authority)? })
     }
 
     /// Fails if `now`, the time since the Unix epoch, is outside the certificate's validity period.
@@ -384,28 +387,23 @@ impl Own {
 
     /// Fails unless a trusted authority has signed the certificate for use by a server, and a node's certificate also
     /// for use by a client.
-    fn check_chain(
-        &self,
-        authority: &Arc<RootCertStore>,
-        name: Option<&OwnName>,
-        now: Duration,
-    ) -> Result<(), TlsError> {
+    fn check_chain(&self, name: Option<&OwnName>, now: Duration) -> Result<(), TlsError> {
         // Verify at the nearest time at which the certificate itself is valid: `check_time` reports its expiry.
         let valid_from_s = self.validity.not_before.timestamp();
         let valid_until_s = self.validity.not_after.timestamp();
         let nearest_valid_s = (now.as_secs() as i64).max(valid_from_s).min(valid_until_s);
         let at = UnixTime::since_unix_epoch(Duration::from_secs(nearest_valid_s.max(0) as u64));
 
-        verify_server(&self.chain, authority, at)?;
+        verify_server(&self.chain, &self.authority, at)?;
         if let Some(OwnName::Node(_)) = name {
-            verify_client(&self.chain, authority, at)?;
+            verify_client(&self.chain, &self.authority, at)?;
         }
         Ok(())
     }
 
     /// Fails if the certificate must name the host at which clients connect, and doesn't.
     fn check_name(&self, name: Option<&OwnName>) -> Result<(), String> {
-        let Some(OwnName::Address(address)) = name else { return Ok(()) };
+        let Some(OwnName::Address { address, .. }) = name else { return Ok(()) };
         let host = server_name(address).map_err(|error| format!("{address}: {error}"))?;
         let parsed = ParsedCertificate::try_from(&self.chain[0]).map_err(|error| error.to_string())?;
         verify_server_name(&parsed, &host)
@@ -455,6 +453,22 @@ fn check_key(
 fn validity(certificate: &CertificateDer<'_>) -> Result<Validity, String> {
     let (_, certificate) = X509Certificate::from_der(certificate).map_err(|error| error.to_string())?;
     Ok(certificate.validity().clone())
+}
+
+/// Returns the file with the authorities by which other ends verify this end.
+fn own_authority_path<'a>(files: &'a TlsFiles, own_name: Option<&'a OwnName>) -> &'a Path {
+    match own_name {
+        Some(OwnName::Address { authority: Some(path), .. }) => path,
+        _ => &files.authority,
+    }
+}
+
+fn authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsFileError> {
+    let mut authorities = RootCertStore::empty();
+    for certificate in certificates(path)? {
+        authorities.add(certificate).map_err(|error| unusable(path, error))?;
+    }
+    Ok(Arc::new(authorities))
 }
 
 /// Reads the certificates of a PEM file. Fails if the file has none.
