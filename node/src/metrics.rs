@@ -73,6 +73,7 @@ pub struct Metrics {
     /// The number of leader changes that this node has seen, including the first election.
     pub leader_changes: Counter,
     certificate_expiry: Family<CertificateLabels, Gauge>,
+    certificate_renewal_overdue: Family<CertificateLabels, Gauge>,
     oidc_checks: Family<OutcomeLabels, Counter>,
     /// The number of OIDC providers whose file of keys can't be used. It must be 0.
     pub oidc_key_files_unusable: Gauge,
@@ -287,6 +288,7 @@ impl Metrics {
             expiry_entries: Counter::default(),
             leader_changes: Counter::default(),
             certificate_expiry: Family::default(),
+            certificate_renewal_overdue: Family::default(),
             oidc_checks: Family::default(),
             oidc_key_files_unusable: Gauge::default(),
             raft: RaftGauges::default(),
@@ -308,7 +310,7 @@ impl Metrics {
             drop(metrics.oidc_checks.get_or_create(&OutcomeLabels { outcome: outcome.name() }));
         }
         for shown_to in [CLIENTS, PEERS] {
-            metrics.certificate_expires_at(shown_to, 0);
+            metrics.record_certificate(shown_to, 0, false);
         }
         Arc::new(Self { registry, process_registry, ..metrics })
     }
@@ -373,6 +375,11 @@ impl Metrics {
             Unit::Seconds,
             self.certificate_expiry.clone(),
         );
+        registry.register(
+            "certificate_renewal_overdue",
+            "1 if a certificate of this node has less than a tenth of its lifetime and less than a week left",
+            self.certificate_renewal_overdue.clone(),
+        );
         registry.register("oidc_checks", "OIDC tokens that weren't in the cache, by outcome", self.oidc_checks.clone());
         registry.register(
             "oidc_key_files_unusable",
@@ -398,13 +405,17 @@ impl Metrics {
     }
 
     /// Records when a certificate expires, in seconds since the Unix epoch. 0 means that there is no certificate.
-    pub fn certificate_expires_at(&self, shown_to: &'static str, at_s: i64) {
-        self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).set(at_s);
+    pub fn record_certificate(&self, shown_to: &'static str, expires_at_s: i64, is_renewal_overdue: bool) {
+        let labels = CertificateLabels { shown_to };
+        self.certificate_expiry.get_or_create(&labels).set(expires_at_s);
+        self.certificate_renewal_overdue.get_or_create(&labels).set(is_renewal_overdue.into());
     }
 
-    /// Returns the expiry that [`Self::certificate_expires_at`] has recorded.
-    pub fn certificate_expiry_s(&self, shown_to: &'static str) -> i64 {
-        self.certificate_expiry.get_or_create(&CertificateLabels { shown_to }).get()
+    /// Returns the expiry that [`Self::record_certificate`] has recorded, if the renewal is overdue.
+    pub fn overdue_certificate_expiry_s(&self, shown_to: &'static str) -> Option<i64> {
+        let labels = CertificateLabels { shown_to };
+        let is_overdue = self.certificate_renewal_overdue.get_or_create(&labels).get() == 1;
+        is_overdue.then(|| self.certificate_expiry.get_or_create(&labels).get())
     }
 
     /// Counts an OIDC token that wasn't in the cache.

@@ -35,9 +35,6 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How often the log warns that a certificate will expire.
 const WARN_EVERY: Duration = Duration::from_secs(24 * 3_600);
 
-/// How long before a certificate's expiry the warnings begin. Monthly renewals happen earlier, and cause no warning.
-const WARN_BEFORE: Duration = Duration::from_secs(7 * 24 * 3_600);
-
 /// The certificates and keys of a node's ports.
 pub struct TlsIdentity {
     cluster: String,
@@ -89,15 +86,13 @@ impl TlsIdentity {
         [(CLIENTS, &self.client), (PEERS, &self.peer)]
     }
 
-    /// Records each certificate's expiry in the metrics, and returns the earliest, in seconds since the Unix epoch.
-    fn record_expiries(&self, metrics: &Metrics) -> i64 {
-        let mut earliest_s = i64::MAX;
+    /// Records in the metrics when each certificate expires, and whether its renewal is overdue.
+    fn record_expiries(&self, metrics: &Metrics, now: Duration) {
         for (shown_to, credentials) in self.ports() {
             let Some(certificate) = credentials.own() else { continue };
-            metrics.certificate_expires_at(shown_to, certificate.expires_at_s);
-            earliest_s = earliest_s.min(certificate.expires_at_s);
+            let is_overdue = credentials.is_renewal_overdue(now);
+            metrics.record_certificate(shown_to, certificate.expires_at_s, is_overdue);
         }
-        earliest_s
     }
 
     /// Reloads changed files, and warns before certificates expire.
@@ -113,15 +108,12 @@ impl TlsIdentity {
                 refresh(shown_to, credentials, now());
             }
 
-            let earliest_expiry_s = self.record_expiries(&metrics);
-            let left_s = earliest_expiry_s - now().as_secs() as i64;
-            let expires_soon = left_s < WARN_BEFORE.as_secs() as i64;
-            if expires_soon && warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
-                warned_at = Some(Instant::now());
-                tracing::warn!(
-                    left_hours = left_s / 3_600,
-                    "a certificate of this node expires soon, or has expired: replace its files"
-                );
+            self.record_expiries(&metrics, now());
+            if warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+                for warning in expiry_warnings(&metrics, &*clock) {
+                    warned_at = Some(Instant::now());
+                    tracing::warn!(warning, "a certificate of this node expires soon, or has expired");
+                }
             }
             sleep(LOOK_EVERY).await;
         }
@@ -134,16 +126,11 @@ fn names_read_replica(peer: &TlsFiles) -> Result<bool, NodeError> {
     Ok(credentials.own().is_some_and(|own| matches!(own.identity, Ok(Identity::Replica { .. }))))
 }
 
-/// Returns a warning for each certificate in use that has expired, or soon will.
+/// Returns a warning for each certificate in use whose renewal is overdue.
 pub fn expiry_warnings(metrics: &Metrics, clock: &dyn Clock) -> impl Iterator<Item = String> {
     let now_s = Duration::from_nanos(clock.wall_ns()).as_secs() as i64;
     [CLIENTS, PEERS].into_iter().filter_map(move |shown_to| {
-        let expires_at_s = metrics.certificate_expiry_s(shown_to);
-        let has_certificate = expires_at_s != 0;
-        let left_s = expires_at_s - now_s;
-        if !has_certificate || left_s >= WARN_BEFORE.as_secs() as i64 {
-            return None;
-        }
+        let left_s = metrics.overdue_certificate_expiry_s(shown_to)? - now_s;
         if left_s < 0 {
             return Some(format!("its certificate for {shown_to} has expired: replace its files"));
         }

@@ -284,11 +284,13 @@ tests:
               runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
       - { alertname: JangbuLogTimeAhead, eval_time: 8m, exp_alerts: [] }
 
-  - name: a certificate fires a week before it expires; without one nothing does
+  - name: a certificate fires when its renewal is overdue, and a short-lived one does not before
     interval: 5m
     input_series:
       - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",shown_to="peers"}', values: '691200x320' }
-      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",shown_to="clients"}', values: '6912000x320' }
+      - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu",node="1",shown_to="clients"}', values: '100000x320' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",shown_to="peers"}', values: '0x288 1x32' }
+      - { series: 'jangbu_certificate_renewal_overdue{job="jangbu",node="1",shown_to="clients"}', values: '0x320' }
       - { series: 'jangbu_certificate_expiry_timestamp_seconds{job="jangbu-plain",node="1",shown_to="peers"}', values: '0x320' }
     alert_rule_test:
       - { alertname: JangbuCertificateExpires, eval_time: 23h, exp_alerts: [] }

@@ -23,7 +23,8 @@ use crate::{
     failure::{During as _, Failure, Kind},
 };
 
-/// How long before its creation a certificate becomes valid, so that a machine whose clock is late accepts it.
+/// How long before its creation a certificate becomes valid, so that a machine whose clock is late accepts it. A
+/// shorter certificate is backdated only by its lifetime, because nodes judge it by the share of its validity that is left.
 const BACKDATED: Duration = Duration::minutes(10);
 
 /// The algorithm of all keys. It isn't rcgen's default, P-384, whose handshakes take several times the CPU, and all
@@ -319,7 +320,7 @@ impl Authority {
 fn params(name: &str, cluster: &str, lifetime: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     let now = OffsetDateTime::now_utc();
-    params.not_before = now - BACKDATED;
+    params.not_before = now - BACKDATED.min(lifetime);
     params.not_after = now + lifetime;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);

@@ -129,9 +129,8 @@ groups:
           runbook_url: docs/operating/runbook/JangbuLogTimeAhead.md
 
       - alert: JangbuCertificateExpires
-        # 0: there is none.
-        expr: (jangbu_certificate_expiry_timestamp_seconds > 0) - time() < 7 * 86400
-        for: 10m
+        expr: jangbu_certificate_expiry_timestamp_seconds - time() and jangbu_certificate_renewal_overdue == 1
+        for: 1m
         labels: { severity: warning }
         annotations:
           summary: "node {{ $labels.node }} of {{ $labels.job }} uses a certificate for {{ $labels.shown_to }} that expires in {{ $value | humanizeDuration }}"

@@ -186,6 +186,22 @@ fn a_server_can_change_to_an_authority_that_only_its_clients_trust() {
     assert_eq!(credentials.faults(now()), []);
 }
 
+#[test]
+fn a_renewal_is_overdue_in_the_last_tenth_of_the_lifetime_but_at_most_for_a_week() {
+    let root = authority("root");
+    let yearly = Files::new(&root.pem(), &certificate(&root, HOST, 2026..2027)).open();
+    assert!(!yearly.is_renewal_overdue(day(2026, 12, 24)));
+    assert!(yearly.is_renewal_overdue(day(2026, 12, 26)));
+
+    let mut params = CertificateParams::new([HOST.to_owned()]).unwrap();
+    (params.not_before, params.not_after) = (date_time_ymd(2026, 1, 1), date_time_ymd(2026, 1, 2));
+    let key = KeyPair::generate().unwrap();
+    let daily = Files::new(&root.pem(), &(params.signed_by(&key, &root).unwrap().pem(), key.serialize_pem())).open();
+    assert!(!daily.is_renewal_overdue(day(2026, 1, 1) + Duration::from_hours(21)));
+    assert!(daily.is_renewal_overdue(day(2026, 1, 1) + Duration::from_hours(22)));
+    assert!(daily.is_renewal_overdue(day(2026, 1, 3)), "it has expired");
+}
+
 /// The client's and the server's end of a new connection.
 async fn ends(client: &Arc<TlsCredentials>, server: &Arc<TlsCredentials>) -> (Io, Io) {
     let [client, server] = [client, server].map(|own| TlsTransport::to_hosts(Arc::new(TcpTransport), own.clone()));

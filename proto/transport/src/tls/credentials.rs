@@ -44,6 +44,11 @@ const ALPN: &[u8] = b"h2";
 /// The name of HTTP/1.1, which a server may offer as well.
 const ALPN_HTTP1: &[u8] = b"http/1.1";
 
+/// A certificate's renewal is overdue in the last tenth of its lifetime. Tools such as cert-manager renew much earlier.
+const OVERDUE_SHARE_DIVISOR: i64 = 10;
+/// How long before its expiry a renewal is overdue at the earliest, so that a year's certificate isn't for a month.
+const OVERDUE_S_MAX: i64 = 7 * 86_400;
+
 /// The paths of the PEM files of one end.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -254,6 +259,17 @@ impl TlsCredentials {
     /// Returns the identity and the expiry of this end's own certificate, if it has one.
     pub fn own(&self) -> Option<CertificateInfo> {
         self.loaded().own.as_ref().map(|own| own.info.clone())
+    }
+
+    /// Returns whether this end's own certificate has less than a tenth of its lifetime and less than a week left at
+    /// `now`, the time since the Unix epoch.
+    pub fn is_renewal_overdue(&self, now: Duration) -> bool {
+        let loaded = self.loaded();
+        let Some(own) = &loaded.own else { return false };
+        let expires_at_s = own.validity.not_after.timestamp();
+        let lifetime_s = expires_at_s - own.validity.not_before.timestamp();
+        let left_s = expires_at_s - now.as_secs() as i64;
+        left_s < OVERDUE_S_MAX.min(lifetime_s / OVERDUE_SHARE_DIVISOR)
     }
 
     /// Returns when this end's own certificate expires, in seconds since the Unix epoch.

@@ -55,7 +55,6 @@ const CRITICAL: &[&str] = &["no_answer", "no_leader", "payments_stalled", "repli
 
 // These thresholds are those of the alerts (ops/deploy/prometheus/alerts.yaml).
 const BACKUP_AGE_S_MAX: f64 = 26.0 * 3_600.0;
-const CERTIFICATE_S_MIN: f64 = 7.0 * 86_400.0;
 const DISK_FREE_SHARE_MIN: f64 = 0.15;
 const LOAD_MAX: f64 = 0.8;
 const LOG_TIME_AHEAD_MS_MAX: u64 = 2_000;
@@ -302,12 +301,12 @@ fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
         }
     }
 
-    if let Some(expires_at) = metrics.least("jangbu_certificate_expiry_timestamp_seconds", |at| at > 0.0) {
-        let seconds_left = expires_at - now_s;
-        if seconds_left < CERTIFICATE_S_MIN {
-            let days_left = (seconds_left / 86_400.0).floor().max(0.0);
-            wrong.push(Problem::new("certificate_ends", id, days_left));
-        }
+    let is_renewal_overdue = metrics.least("jangbu_certificate_renewal_overdue", |overdue| overdue > 0.0).is_some();
+    if is_renewal_overdue
+        && let Some(expires_at) = metrics.least("jangbu_certificate_expiry_timestamp_seconds", |at| at > 0.0)
+    {
+        let days_left = ((expires_at - now_s) / 86_400.0).floor().max(0.0);
+        wrong.push(Problem::new("certificate_ends", id, days_left));
     }
     wrong
 }
@@ -394,6 +393,7 @@ mod tests {
                 "jangbu_backup_newest_timestamp_seconds 0\n\
                  jangbu_certificate_expiry_timestamp_seconds{shown_to=\"clients\"} 1000172800\n\
                  jangbu_certificate_expiry_timestamp_seconds{shown_to=\"peers\"} 0\n\
+                 jangbu_certificate_renewal_overdue{shown_to=\"clients\"} 1\n\
                  jangbu_disk_free_bytes 10\njangbu_disk_size_bytes 100\njangbu_clock_wrong 1\n",
             );
         });
