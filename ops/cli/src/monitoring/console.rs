@@ -36,6 +36,7 @@ use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use clap::Args;
 use jangbu_shared::{
+    clock,
     credentials::{self, SharedTransport},
     failure::{During as _, Failure, Kind},
     interruption, output,
@@ -142,7 +143,18 @@ impl Arguments {
         let files = TlsFiles { authority, own: Some(CertificateFiles { certificate, key }) };
         let credentials = TlsCredentials::open(files, ClientAuth::Optional, None)
             .map_err(|error| Failure::new(Kind::Usage, error.to_string()))?;
+        tokio::spawn(follow_renewals(credentials.clone()));
         Ok(Arc::new(TlsTransport::to_hosts(credentials::plain_text(), credentials).accepting_http1()))
+    }
+}
+
+/// Reloads the console's certificate when its files change, until the process ends.
+async fn follow_renewals(credentials: Arc<TlsCredentials>) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        if let Err(error) = credentials.refresh(Duration::from_nanos(clock::now_ns())) {
+            eprintln!("warning: the new certificate can't be used, and the old one stays in use: {error}");
+        }
     }
 }
 
