@@ -61,7 +61,7 @@ pub(crate) fn admit(
         // The state is older than the node, as after the Secret was restored from a copy.
         (None, Contents::Node { id }, _) if voter.answers_as(id) => id,
         (None, Contents::Empty, None) if is_new => voter.ordinal,
-        (None, _, _) if is_restoring && voter.is_outdated => {
+        (None, _, _) if is_restoring && seen.is_outdated(voter) => {
             return Err(Refusal::Wait("this pod is outdated, and may name another backup"));
         }
         (None, Contents::Empty, Some(id)) if is_restoring && voter.ordinal == 1 => {

@@ -5,6 +5,8 @@
 //! namespace = "pay"
 //! cluster_domain = "cluster.local"
 //! certificate_lifetime = "720h"
+//! canary_seconds = 120
+//! checksum = "5f1c…"
 //! extra_hosts = ["ledger.example.org"]    # optional
 //! authorities_secret = "my-authorities"   # optional
 //! restore_node_id = 1000                  # optional
@@ -40,6 +42,10 @@ pub(crate) struct Config {
     /// How long the certificates of nodes and clients are valid.
     #[serde(deserialize_with = "lifetime")]
     pub(crate) certificate_lifetime: Duration,
+    /// How long the first voter of an upgrade must be healthy before another voter is upgraded.
+    pub(crate) canary_seconds: u32,
+    /// The annotation `jangbu/checksum` of the StatefulSet that was rendered together with this file.
+    pub(crate) checksum: String,
     /// Further names by which clients reach the voters.
     #[serde(default)]
     pub(crate) extra_hosts: Vec<String>,

@@ -6,10 +6,11 @@
 //! * A request is decided on an observation that began after the request arrived.
 //! * No new authorities are made while the ConfigMap of earlier ones exists.
 //! * While the configuration contradicts the state, nothing is issued, published or done. A controller that starts so
-//!   doesn't open the enrolment port, and therefore isn't ready.
+//!   doesn't open the enrolment port.
+//! * The controller becomes ready only when the cluster is as the chart's values describe it.
 
 use std::{
-    env,
+    env, fs,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -17,6 +18,7 @@ use std::{
 use jangbu_shared::{
     Failure,
     credentials::{SharedTransport, plain_text},
+    failure::During as _,
     interruption,
     operator::Operator,
     text,
@@ -33,8 +35,9 @@ use crate::{
     enrollment::{EnrollmentPort, Queued},
     kubernetes::{Document, EventType, Kubernetes, Store},
     metrics::Metrics,
-    observation::{Observation, observe},
+    observation::{Observation, Role, observe},
     problems::{Problem, Problems, Reason, diagnose},
+    rollout::{self, HealthHistory},
     state::State,
 };
 
@@ -48,6 +51,9 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(10);
 
 const STATE_KEY: &str = "state.json";
 
+/// The file in the temporary directory for which the pod's readiness probe waits, and with it `helm --wait`.
+const READY_FILE: &str = "ready";
+
 pub(crate) async fn run(config: Config, metrics: Metrics) -> Result<(), Failure> {
     let mut controller = Controller {
         config: &config,
@@ -55,6 +61,7 @@ pub(crate) async fn run(config: Config, metrics: Metrics) -> Result<(), Failure>
         port: EnrollmentPort::new(&config, metrics.enrollments_denied.clone()),
         metrics,
         problems: Problems::default(),
+        health: HealthHistory::default(),
         last_secret: None,
         server_credentials: None,
         transport: plain_text(),
@@ -77,6 +84,7 @@ struct Controller<'a> {
     port: Arc<EnrollmentPort>,
     metrics: Metrics,
     problems: Problems,
+    health: HealthHistory,
     /// The controller's Secret, as it was last read or written.
     last_secret: Option<Document>,
     /// The certificate of the enrolment port, once that is served.
@@ -106,8 +114,11 @@ impl Controller<'_> {
             self.refresh(&authorities).await?;
         }
 
-        let seen = observe(self.config, &self.kubernetes, &self.transport, &state.phase).await?;
-        self.metrics.voters_outdated.set(seen.voters.iter().filter(|voter| voter.is_outdated).count() as i64);
+        let mut seen = observe(self.config, &self.kubernetes, &self.transport, &state.phase).await?;
+        self.health.update(&mut seen);
+        state.learn(&seen);
+        self.store(&mut secret, &state).await?;
+        self.metrics.voters_outdated.set(seen.voters.iter().filter(|voter| seen.is_outdated(voter)).count() as i64);
         for problem in diagnose(&state, &seen).into_iter().chain(authorities.problems()) {
             self.problems.note(problem);
         }
@@ -130,6 +141,10 @@ impl Controller<'_> {
             let _ = reply.send(outcome);
         }
         self.act(&mut secret, &state, &seen).await;
+        if has_reached_values(&seen) {
+            let path = env::temp_dir().join(READY_FILE);
+            fs::write(&path, "").during(|| path.display().to_string())?;
+        }
         Ok(())
     }
 
@@ -227,4 +242,11 @@ impl Controller<'_> {
         tracing::warn!("failed to {task}, and will try again: {}", text::printable(&failure.message));
         self.problems.note(Problem::new(Reason::ReconcileFailed, task));
     }
+}
+
+/// Returns whether the cluster has exactly the voters of the chart's values, and all serve with the present revision.
+fn has_reached_values(seen: &Observation) -> bool {
+    let Some(leader) = &seen.leader else { return false };
+    let members_count = leader.members.iter().filter(|member| member.role != Role::Replica).count();
+    seen.has_own_values && rollout::is_complete(seen) && members_count == seen.voters.len()
 }

@@ -5,7 +5,8 @@
 //! Invariants
 //! * A cluster is founded only by the volumes that were enrolled before [`Phase::Founding`] was stored.
 //! * A voter is removed only when its successor at the same address votes. Silence and scaling down remove no voter.
-//! * A voter that serves is stopped only while all voters serve.
+//! * A healthy voter is stopped only while all other voters serve, and an unhealthy one only while a quorum does.
+//! * A voter's pod is deleted only if `rollout.rs` allows the revision of its successor.
 //! * No replica is added while an enrolled voter has yet to be added, because a higher id would lock that voter out.
 
 use std::fmt;
@@ -14,6 +15,7 @@ use crate::{
     config::PEER_PORT,
     https,
     observation::{Leader, Observation, Pod, Role, Voter},
+    rollout::{self, Change},
     state::{Phase, State},
 };
 
@@ -44,14 +46,18 @@ pub(crate) enum Action {
 /// succeeds, so an action that keeps failing holds up no other. At most one of them concerns the voters.
 pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     let Some(leader) = &seen.leader else {
-        return found(state, seen).or_else(|| recreate_down_voter(seen)).into_iter().collect();
+        let action = found(state, seen)
+            .or_else(|| recreate_down_voter(state, seen))
+            .or_else(|| withdraw_from_unhealthy_voter(state, seen));
+        return Vec::from_iter(action);
     };
     if !matches!(state.phase, Phase::Running { .. }) {
         return vec![Action::EnterPhase(Phase::Running { cluster_id: leader.cluster_id.clone() })];
     }
-    let for_voters = recreate_down_voter(seen)
+    let for_voters = recreate_down_voter(state, seen)
         .or_else(|| seen.voters.iter().find_map(|voter| join_voter(state, leader, voter)))
-        .or_else(|| evict_voter(seen, leader));
+        .or_else(|| evict_voter(state, seen, leader))
+        .or_else(|| withdraw_from_unhealthy_voter(state, seen));
 
     let mut actions = Vec::from_iter(for_voters);
     actions.extend(remove_replica(state, seen, leader));
@@ -65,7 +71,7 @@ fn found(state: &State, seen: &Observation) -> Option<Action> {
     let first = seen.voters.first()?;
     for voter in &seen.voters {
         let node = voter.node.as_ref()?;
-        if node.has_members || node.id != state.voters.get(&voter.name)?.node_id {
+        if !node.voter_ids.is_empty() || node.id != state.voters.get(&voter.name)?.node_id {
             return None;
         }
     }
@@ -99,49 +105,60 @@ fn join_voter(state: &State, leader: &Leader, voter: &Voter) -> Option<Action> {
     })
 }
 
+/// Returns the voters whose pod may be replaced by a pod of the present revision, with that pod.
+fn replaceable<'a>(state: &'a State, seen: &'a Observation) -> impl Iterator<Item = (&'a Voter, &'a Pod)> {
+    let allowed = seen.voters.iter().filter(|voter| rollout::may_recreate(state, seen, voter));
+    allowed.filter_map(|voter| Some((voter, voter.pod.as_ref()?))).filter(|(_, pod)| !pod.is_terminating)
+}
+
 /// Deletes a pod that is down anyway, if its successor will differ. So a bad image can be rolled back.
-fn recreate_down_voter(seen: &Observation) -> Option<Action> {
-    seen.voters.iter().find_map(|voter| {
-        let pod = voter.pod.as_ref()?;
+fn recreate_down_voter(state: &State, seen: &Observation) -> Option<Action> {
+    replaceable(state, seen).find_map(|(voter, pod)| {
         let is_ready = pod.ready_since_s.is_some() || voter.node.as_ref().is_some_and(|node| node.is_ready);
-        if is_ready || pod.is_terminating {
+        if is_ready {
             return None;
         }
-        let is_spare = others_have_quorum(seen, voter);
+        let is_spare = seen.others_have_quorum(voter);
         if voter.is_claim_deleted {
             // The pod keeps its volume from being deleted, and without a quorum that may be the last copy.
             let is_scheduled = pod.data_center.is_some();
             return (is_scheduled && is_spare).then(|| delete(pod, "its claim was deleted"));
         }
         // A node that runs without being ready may still be needed for a quorum.
-        let is_stopped = !pod.is_running && voter.node.is_none();
-        (voter.is_outdated && (is_stopped || is_spare)).then(|| delete(pod, "it is outdated and down"))
+        let is_stopped = !pod.is_running() && voter.node.is_none();
+        (seen.is_outdated(voter) && (is_stopped || is_spare)).then(|| delete(pod, "it is outdated and down"))
     })
 }
 
-fn others_have_quorum(seen: &Observation, voter: &Voter) -> bool {
-    let Some(leader) = &seen.leader else { return false };
-    let serving = seen.voters.iter().filter(|other| other.name != voter.name && leader.is_served_by(other));
-    serving.count() > leader.members_with(Role::Voter).count() / 2
-}
-
-/// Evicts a voter that is outdated or whose claim was deleted, the leader last.
-fn evict_voter(seen: &Observation, leader: &Leader) -> Option<Action> {
+/// Evicts a voter that is outdated or whose claim was deleted: one with a warning first, and the leader last.
+fn evict_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
     if leader.members_with(Role::Voter).count() != seen.voters.len() {
         return None;
     }
-    for voter in &seen.voters {
-        let ready_for_s = seen.now_s - voter.pod.as_ref()?.ready_since_s?;
-        if !leader.is_served_by(voter) || ready_for_s < READY_S_MIN {
-            return None;
-        }
-    }
-    let due = seen.voters.iter().filter(|voter| match voter.is_claim_deleted {
-        true => others_have_quorum(seen, voter),
-        false => voter.is_outdated,
-    });
-    let pod = due.min_by_key(|voter| voter.answers_as(leader.id))?.pod.as_ref()?;
+    let serves_steadily = |voter: &Voter| {
+        let ready_since_s = voter.pod.as_ref().and_then(|pod| pod.ready_since_s);
+        leader.is_served_by(voter) && ready_since_s.is_some_and(|since_s| seen.now_s - since_s >= READY_S_MIN)
+    };
+    let is_spare = |voter: &Voter| {
+        let mut others = seen.voters.iter().filter(|other| other.name != voter.name);
+        others.all(serves_steadily) && seen.others_have_quorum(voter)
+    };
+    let due = replaceable(state, seen).filter(|(voter, _)| seen.is_outdated(voter) || voter.is_claim_deleted);
+    let (_, pod) = due
+        .filter(|(voter, _)| is_spare(voter))
+        .min_by_key(|(voter, _)| (voter.warning_kinds().is_empty(), voter.answers_as(leader.id)))?;
     Some(Action::EvictPod { name: pod.name.clone(), uid: pod.uid.clone() })
+}
+
+/// Rolls back a voter that is ready but unhealthy, when it can't be evicted: another of five voters is down, or the
+/// voter leads without answering the controller.
+fn withdraw_from_unhealthy_voter(state: &State, seen: &Observation) -> Option<Action> {
+    replaceable(state, seen).find_map(|(voter, pod)| {
+        let is_withdrawn = rollout::change_for(state, seen, voter) == Some(Change::Withdrawal);
+        let is_unhealthy = voter.node.as_ref().is_none_or(|node| !node.warnings.is_empty());
+        (is_withdrawn && is_unhealthy && seen.others_have_quorum(voter))
+            .then(|| delete(pod, "it is unhealthy, and its revision was rolled back"))
+    })
 }
 
 /// Removes a replica whose pod has ended.
@@ -158,11 +175,11 @@ fn give_up_replica(state: &State, leader: &Leader, pod: &Pod) -> Option<Action> 
         return None;
     }
     let Some(enrolled) = state.replicas.get(&pod.uid) else {
-        return (pod.is_running || pod.restarts_count > 0).then(|| delete(pod, "its node is unknown"));
+        return (pod.is_running() || pod.restarts_count > 0).then(|| delete(pod, "its node is unknown"));
     };
     let why = match leader.member(enrolled.node_id) {
         None if !leader.can_add(enrolled.node_id) => "its node was removed, or overtaken by a higher id",
-        Some(_) if !pod.is_running && pod.restarts_count >= REPLICA_RESTARTS_MAX => "its node keeps stopping",
+        Some(_) if !pod.is_running() && pod.restarts_count >= REPLICA_RESTARTS_MAX => "its node keeps stopping",
         Some(member) if member.peer_address != peer_address(pod)? => "its address has changed",
         _ => return None,
     };
@@ -183,7 +200,7 @@ fn add_replicas(state: &State, seen: &Observation, leader: &Leader) -> Vec<Actio
 
     let mut actions = Vec::new();
     for (pod, replica) in waiting {
-        if pod.is_running
+        if pod.is_running()
             && let Some(peer_address) = peer_address(pod)
         {
             actions.push(Action::Add { id: replica.node_id, peer_address });

@@ -3,13 +3,14 @@
 //! ```text
 //!     a node's pod                     the controller's pod: one round a second (controller)
 //!     agent ─► enrollment ─► token ─►  observation ─┬► admission ─► state ─► authorities ─► certificates for the pod
-//!                                                   ├► decision  ─► one action on the cluster or on a pod
+//!                                                   ├► decision, rollout ─► one action on the cluster or on a pod
 //!                                                   └► problems  ─► log, metrics, Events
 //! ```
 //!
 //! What the chart (`ops/deploy/helm`) provides for `run`:
 //! * The configuration (`config.rs`), the service account's usual token, and a writable `/tmp` in memory.
-//! * A liveness probe of `/metrics`, at `--metrics-listen`, and a start-up probe of the enrolment port.
+//! * A liveness probe of `/metrics`, at `--metrics-listen`, and a readiness probe of the file `/tmp/ready`.
+//! * A Service for the enrolment port that doesn't wait for that readiness.
 //! * The label `app.kubernetes.io/instance=NAME` on the nodes' pods and claims. The node's container is `jangbud`.
 //! * A Role with these verbs:
 //!
@@ -38,6 +39,7 @@ mod kubernetes;
 mod metrics;
 mod observation;
 mod problems;
+mod rollout;
 mod state;
 #[cfg(test)]
 mod tests;

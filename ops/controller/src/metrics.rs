@@ -1,8 +1,7 @@
 //! The controller's Prometheus metrics.
 //!
-//! `jangbu_controller_problems` has a series for each `reason`, which is also the reason of the Kubernetes Event:
-//! `VoterDown`, `QuorumLost`, `EmptyVolume`, `UnknownVolume`, `SurplusVoter`, `StateLost`, `AuthorityExpiring`,
-//! `AuthorityChanged`, `RestoreRefused`, `RestoreUnfinished` and `ReconcileFailed`.
+//! `jangbu_controller_problems` has a series for each `reason` of `problems.rs`, which is also the reason of the
+//! Kubernetes Event.
 
 use jangbu_shared::{Failure, metrics::MetricsListener};
 use prometheus_client::{

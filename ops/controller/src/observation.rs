@@ -3,7 +3,7 @@
 //! Invariants
 //! * A replica is never called. What is known about it comes from its pod and from the leader.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
 use jangbu_proto::cluster::v1::{MemberStatus, StatusReply};
@@ -26,9 +26,21 @@ const SILENCE_MAX: Duration = Duration::from_secs(2);
 /// The most entries that a member lacks when it counts as caught up. The leader has the same limit for a promotion.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
+/// After this many restarts, a container that waits for another start counts as unable to start.
+const CRASH_LOOP_RESTARTS_MIN: u64 = 3;
+
+/// The annotation of the StatefulSet that tells which values of the chart it was rendered from.
+const CHECKSUM_ANNOTATION: &str = "jangbu/checksum";
+
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
     pub(crate) now_s: i64,
+    /// How long the first voter of an upgrade must be healthy.
+    pub(crate) canary_s: i64,
+    /// The revision that a new pod gets. It is `None` for a moment after each change of the StatefulSet.
+    pub(crate) revision: Option<String>,
+    /// Whether the StatefulSet was rendered from the same values as this controller's configuration.
+    pub(crate) has_own_values: bool,
     /// One entry for each voter that the StatefulSet asks for, in the order of their ordinals.
     pub(crate) voters: Vec<Voter>,
     /// The replicas' pods that haven't ended.
@@ -44,33 +56,41 @@ pub(crate) struct Voter {
     pub(crate) name: String,
     pub(crate) host: String,
     pub(crate) pod: Option<Pod>,
-    /// Whether the pod was made from another template than the StatefulSet's present one.
-    pub(crate) is_outdated: bool,
     /// Whether the claim was deleted. Kubernetes keeps such a claim for as long as its pod exists.
     pub(crate) is_claim_deleted: bool,
     /// The node that answers at the voter's address.
     pub(crate) node: Option<Node>,
+    /// For how long the voter has been healthy without a break. `rollout::HealthHistory` sets it.
+    pub(crate) healthy_for_s: Option<i64>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Pod {
     pub(crate) name: String,
     pub(crate) uid: String,
+    /// The revision of the StatefulSet's template from which the pod was made.
+    pub(crate) revision: String,
     pub(crate) ip: Option<String>,
     /// The zone, or else the machine. It is `None` until the pod is scheduled.
     pub(crate) data_center: Option<String>,
     pub(crate) is_terminating: bool,
-    /// Whether the node's container runs.
-    pub(crate) is_running: bool,
+    /// Since when the node's container runs, if it does.
+    pub(crate) running_since_s: Option<i64>,
     pub(crate) restarts_count: u64,
+    /// Whether the node's container has never run, or is in a crash loop. A single crash doesn't count.
+    pub(crate) cannot_start: bool,
     pub(crate) ready_since_s: Option<i64>,
 }
 
-#[derive(Clone, Debug)]
+/// What a node says about itself.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Node {
     pub(crate) id: u64,
-    pub(crate) has_members: bool,
+    /// The voters that the node knows. There are none while the node is in no cluster.
+    pub(crate) voter_ids: Vec<u64>,
     pub(crate) is_ready: bool,
+    /// What `jangbu cluster health` would list for a ready node, such as a full disk.
+    pub(crate) warnings: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -100,7 +120,44 @@ pub(crate) enum Role {
     Replica,
 }
 
+impl Observation {
+    /// Returns whether a voter's pod has another revision than a new pod would get.
+    pub(crate) fn is_outdated(&self, voter: &Voter) -> bool {
+        let (Some(pod), Some(present)) = (&voter.pod, &self.revision) else { return false };
+        pod.revision != *present
+    }
+
+    /// Returns whether a quorum serves without this voter.
+    pub(crate) fn others_have_quorum(&self, voter: &Voter) -> bool {
+        let others = || self.voters.iter().filter(|other| other.name != voter.name);
+        if let Some(leader) = &self.leader {
+            let serving_count = others().filter(|other| leader.is_served_by(other)).count();
+            return serving_count > leader.members_with(Role::Voter).count() / 2;
+        }
+        // The leader may have a bad setting that keeps it from answering the controller. Its followers still answer.
+        let staying = others().filter(|other| other.pod.as_ref().is_some_and(|pod| !pod.is_terminating));
+        let ready: Vec<&Node> = staying.filter_map(|other| other.node.as_ref()).filter(|node| node.is_ready).collect();
+        let counts_quorum = |node: &&Node| {
+            let ready_voters_count = ready.iter().filter(|other| node.voter_ids.contains(&other.id)).count();
+            ready_voters_count > node.voter_ids.len() / 2
+        };
+        !ready.is_empty() && ready.iter().all(counts_quorum)
+    }
+}
+
+impl Pod {
+    pub(crate) fn is_running(&self) -> bool {
+        self.running_since_s.is_some()
+    }
+}
+
 impl Voter {
+    /// Returns the node's warnings without their figures, so that those of two nodes can be compared.
+    pub(crate) fn warning_kinds(&self) -> BTreeSet<String> {
+        let warnings = self.node.iter().flat_map(|node| &node.warnings);
+        warnings.map(|warning| warning.replace(|character: char| character.is_ascii_digit(), "")).collect()
+    }
+
     pub(crate) fn peer_address(&self) -> String {
         https::address(&self.host, PEER_PORT)
     }
@@ -155,8 +212,7 @@ pub(crate) async fn observe(
     let now_s = clock::now_s();
 
     let ordinals = 1..=stateful_set["spec"]["replicas"].as_u64().unwrap_or(0);
-    let mut voters: Vec<Voter> =
-        ordinals.map(|ordinal| voter(config, ordinal, &stateful_set, &pods, &claims)).collect();
+    let mut voters: Vec<Voter> = ordinals.map(|ordinal| voter(config, ordinal, &pods, &claims)).collect();
     let replicas = pods.iter().filter(|pod| runs_as(pod, &config.name_of("replica")) && !has_ended(pod, now_s));
     let replicas = replicas.map(pod).collect();
 
@@ -164,21 +220,43 @@ pub(crate) async fn observe(
     let mut leaders = Vec::new();
     for (voter, status) in voters.iter_mut().zip(statuses) {
         let Some(status) = status else { continue };
-        let id = status.node.as_ref().map_or(0, |node| node.node_id);
-        voter.node = Some(Node { id, has_members: !status.members.is_empty(), is_ready: status.ready });
-        leaders.extend(leader(id, voter, &status));
+        let node = node(&status);
+        leaders.extend(leader(node.id, voter, &status));
+        voter.node = Some(node);
     }
     if let Phase::Running { cluster_id } = phase {
         leaders.retain(|leader| leader.cluster_id == *cluster_id);
     }
     // Two nodes claim to lead only around an election. The next round will know which of them does.
     let leader = if leaders.len() == 1 { leaders.pop() } else { None };
-    Ok(Observation { now_s, voters, replicas, leader })
+    Ok(Observation {
+        now_s,
+        canary_s: config.canary_seconds.into(),
+        revision: present_revision(&stateful_set),
+        has_own_values: stateful_set["metadata"]["annotations"][CHECKSUM_ANNOTATION] == config.checksum,
+        voters,
+        replicas,
+        leader,
+    })
 }
 
 async fn status(transport: &SharedTransport, voter: &Voter) -> Option<StatusReply> {
     let operator = Operator::new(transport, &voter.client_address(), STATUS_LIMIT).ok()?;
     timeout(STATUS_LIMIT, operator.status()).await.ok()?.ok()
+}
+
+fn node(status: &StatusReply) -> Node {
+    let voters = status.members.iter().filter(|member| member.voter);
+    let mut warnings = status.warnings.clone();
+    if status.ready && !status.payments_fail_because.is_empty() {
+        warnings.push(status.payments_fail_because.clone());
+    }
+    Node {
+        id: status.node.as_ref().map_or(0, |node| node.node_id),
+        voter_ids: voters.filter_map(|member| member.node.as_ref()).map(|node| node.node_id).collect(),
+        is_ready: status.ready,
+        warnings,
+    }
 }
 
 /// Returns what a node knows as the leader, if it leads a quorum.
@@ -210,7 +288,7 @@ fn member(status: &MemberStatus, leader_id: u64) -> Option<Member> {
     })
 }
 
-fn voter(config: &Config, ordinal: u64, stateful_set: &Value, pods: &[Value], claims: &[Value]) -> Voter {
+fn voter(config: &Config, ordinal: u64, pods: &[Value], claims: &[Value]) -> Voter {
     let name = config.name_of(&ordinal.to_string());
     let object = pods.iter().find(|pod| pod["metadata"]["name"] == name && runs_as(pod, &config.name_of("voter")));
     let claim_name = format!("data-{name}");
@@ -220,16 +298,18 @@ fn voter(config: &Config, ordinal: u64, stateful_set: &Value, pods: &[Value], cl
         host: config.host(&name),
         name,
         pod: object.map(pod),
-        is_outdated: object.is_some_and(|pod| is_outdated(pod, stateful_set)),
         is_claim_deleted: claim.is_some_and(|claim| deletion_time_s(claim).is_some()),
         node: None,
+        healthy_for_s: None,
     }
 }
 
-fn is_outdated(pod: &Value, stateful_set: &Value) -> bool {
+fn present_revision(stateful_set: &Value) -> Option<String> {
     let status = &stateful_set["status"];
-    let is_status_current = status["observedGeneration"] == stateful_set["metadata"]["generation"];
-    is_status_current && pod["metadata"]["labels"]["controller-revision-hash"] != status["updateRevision"]
+    if status["observedGeneration"] != stateful_set["metadata"]["generation"] {
+        return None;
+    }
+    status["updateRevision"].as_str().map(str::to_owned)
 }
 
 fn pod(object: &Value) -> Pod {
@@ -238,14 +318,23 @@ fn pod(object: &Value) -> Pod {
     let container = find(&object["status"]["containerStatuses"], "name", "jangbud");
     let ready = find(&object["status"]["conditions"], "type", "Ready");
     let zone = string(&metadata["labels"]["topology.kubernetes.io/zone"]);
+    let restarts_count = container["restartCount"].as_u64().unwrap_or(0);
+    let state = &container["state"];
+    let has_run = state["running"].is_object()
+        || state["terminated"].is_object()
+        || container["lastState"]["terminated"].is_object();
+    let is_in_crash_loop =
+        state["waiting"]["reason"] == "CrashLoopBackOff" && restarts_count >= CRASH_LOOP_RESTARTS_MIN;
     Pod {
         name: string(&metadata["name"]).unwrap_or_default(),
         uid: string(&metadata["uid"]).unwrap_or_default(),
+        revision: string(&metadata["labels"]["controller-revision-hash"]).unwrap_or_default(),
         ip: string(&object["status"]["podIP"]),
         data_center: zone.or(string(&object["spec"]["nodeName"])),
         is_terminating: deletion_time_s(object).is_some(),
-        is_running: container["state"]["running"].is_object(),
-        restarts_count: container["restartCount"].as_u64().unwrap_or(0),
+        running_since_s: time_s(&state["running"]["startedAt"]),
+        restarts_count,
+        cannot_start: !has_run || is_in_crash_loop,
         ready_since_s: if ready["status"] == "True" { time_s(&ready["lastTransitionTime"]) } else { None },
     }
 }

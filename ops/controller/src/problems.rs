@@ -10,7 +10,8 @@ use std::{
 use crate::{
     kubernetes::{EventType, Kubernetes},
     metrics::Metrics,
-    observation::{Observation, Role},
+    observation::{Observation, Role, Voter},
+    rollout::{self, Fault},
     state::{Phase, State},
 };
 
@@ -29,6 +30,7 @@ const ABSENT_ROUNDS_MAX: u32 = 5;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
     VoterDown,
+    UpgradeStalled,
     QuorumLost,
     EmptyVolume,
     UnknownVolume,
@@ -42,8 +44,9 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    const ALL: [Reason; 11] = [
+    const ALL: [Reason; 12] = [
         Reason::VoterDown,
+        Reason::UpgradeStalled,
         Reason::QuorumLost,
         Reason::EmptyVolume,
         Reason::UnknownVolume,
@@ -78,6 +81,11 @@ impl fmt::Display for Problem {
                 f,
                 "voter {subject} doesn't serve: see its pod and its log; if it has stopped for good, delete the claim \
                  data-{subject}, and the voter is replaced"
+            ),
+            Reason::UpgradeStalled => write!(
+                f,
+                "the upgraded voter {subject}, so no other voter is upgraded: roll back with `helm rollback`, unless \
+                 the voter is still loading its state; delete no pod, because it would get the same revision"
             ),
             Reason::QuorumLost => write!(
                 f,
@@ -129,17 +137,21 @@ impl fmt::Display for Problem {
 
 /// Returns the problems of the voters. It is pure.
 pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
+    let faults = rollout::faults(state, seen);
+    let mut problems: Vec<Problem> = faults.iter().map(|(voter, fault)| upgrade_stalled(voter, *fault)).collect();
     let Some(leader) = &seen.leader else {
-        return match &state.phase {
-            Phase::New | Phase::Restoring => Vec::new(),
-            Phase::Founding | Phase::Restored => vec![Problem::new(Reason::QuorumLost, "the new cluster")],
-            Phase::Running { cluster_id } => vec![Problem::new(Reason::QuorumLost, format!("cluster {cluster_id}"))],
-        };
+        problems.extend(match &state.phase {
+            Phase::New | Phase::Restoring => None,
+            Phase::Founding | Phase::Restored => Some(Problem::new(Reason::QuorumLost, "the new cluster")),
+            Phase::Running { cluster_id } => Some(Problem::new(Reason::QuorumLost, format!("cluster {cluster_id}"))),
+        });
+        return problems;
     };
-    let mut problems = Vec::new();
     for voter in &seen.voters {
         let is_catching_up = leader.members_at(voter).any(|member| member.role == Role::Learner && member.answers);
-        if !leader.is_served_by(voter) && !is_catching_up {
+        // The remedy for a failed upgrade is a rollback, and not the voter's replacement.
+        let stalls_upgrade = faults.iter().any(|(faulty, _)| faulty.name == voter.name);
+        if !leader.is_served_by(voter) && !is_catching_up && !stalls_upgrade {
             problems.push(Problem::new(Reason::VoterDown, &voter.name));
         }
     }
@@ -149,6 +161,14 @@ pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
         }
     }
     problems
+}
+
+fn upgrade_stalled(voter: &Voter, fault: Fault) -> Problem {
+    let symptom = match fault {
+        Fault::NotServing => "doesn't serve steadily",
+        Fault::NewWarning => "has a warning that other voters lack (see `jangbu cluster health`)",
+    };
+    Problem::new(Reason::UpgradeStalled, format!("{} {symptom}", voter.name))
 }
 
 /// The problems of the last rounds.
@@ -164,7 +184,10 @@ struct History {
 impl Problems {
     /// Records that this round has met a problem.
     pub(crate) fn note(&mut self, problem: Problem) {
-        let delay = if problem.reason == Reason::VoterDown { VOTER_REPORTED_AFTER } else { REPORTED_AFTER };
+        let delay = match problem.reason {
+            Reason::VoterDown | Reason::UpgradeStalled => VOTER_REPORTED_AFTER,
+            _ => REPORTED_AFTER,
+        };
         let new = History { report_at: Instant::now() + delay, is_reported: false, absent_rounds: 0 };
         self.0.entry(problem).or_insert(new).absent_rounds = 0;
     }

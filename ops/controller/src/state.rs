@@ -9,7 +9,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::problems::{Problem, Reason};
+use crate::{
+    observation::Observation,
+    problems::{Problem, Reason},
+    rollout,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct State {
@@ -24,9 +28,16 @@ pub(crate) struct State {
     pub(crate) voters: BTreeMap<String, EnrolledVoter>,
     /// The node of each replica's pod, by the pod's UID.
     pub(crate) replicas: BTreeMap<String, EnrolledReplica>,
+    /// The revisions of the StatefulSet with which voters have served well, the oldest first (`rollout.rs`).
+    pub(crate) proven_revisions: Vec<String>,
 }
 
 impl State {
+    /// Records what later decisions must know about an observation.
+    pub(crate) fn learn(&mut self, seen: &Observation) {
+        rollout::record_proven(&mut self.proven_revisions, seen);
+    }
+
     /// Records the configured authorities and backup. Fails if they contradict what is recorded.
     pub(crate) fn accept(&mut self, trust: Trust, restore_source: Option<&str>) -> Result<(), Problem> {
         let recorded = self.trust.get_or_insert_with(|| trust.clone());

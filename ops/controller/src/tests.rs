@@ -6,6 +6,7 @@ use crate::{
     enrollment::{Contents, EnrollRequest},
     observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
     problems::{Problem, Reason, diagnose},
+    rollout::HealthHistory,
     state::{Phase, State, Trust},
 };
 
@@ -13,11 +14,21 @@ use crate::{
 struct World {
     state: State,
     seen: Observation,
+    health: HealthHistory,
     restore_node_id: Option<u64>,
 }
 
+const CANARY_S: i64 = 60;
+
 fn pod(name: &str) -> Pod {
-    Pod { name: name.into(), uid: name.into(), ip: Some(name.into()), data_center: Some("a".into()), ..Pod::default() }
+    Pod {
+        name: name.into(),
+        uid: name.into(),
+        revision: "old".into(),
+        ip: Some(name.into()),
+        data_center: Some("a".into()),
+        ..Pod::default()
+    }
 }
 
 fn member(id: u64, peer_address: String, role: Role) -> Member {
@@ -33,6 +44,8 @@ impl World {
     fn installed(count: u64) -> World {
         let mut world = World::default();
         world.seen.now_s = 100;
+        world.seen.canary_s = CANARY_S;
+        world.set_revision("old");
         world.grow_to(count);
         world
     }
@@ -85,28 +98,51 @@ impl World {
         self.start(ordinal, id);
     }
 
-    fn start(&mut self, ordinal: u64, id: u64) {
-        let voter = self.voter(ordinal);
-        voter.node = Some(Node { id, has_members: false, is_ready: true });
-        voter.pod = Some(Pod { is_running: true, ready_since_s: Some(0), ..pod(&voter.name) });
+    fn pod(&mut self, ordinal: u64) -> &mut Pod {
+        self.voter(ordinal).pod.as_mut().unwrap()
     }
 
+    /// Starts a node in a new pod, which has the present revision.
+    fn start(&mut self, ordinal: u64, id: u64) {
+        let revision = self.seen.revision.clone().unwrap();
+        let voter = self.voter(ordinal);
+        voter.node = Some(Node { id, is_ready: true, ..Node::default() });
+        voter.pod = Some(Pod { revision, running_since_s: Some(0), ready_since_s: Some(0), ..pod(&voter.name) });
+        for member in self.seen.leader.iter_mut().flat_map(|leader| &mut leader.members) {
+            member.answers |= member.id == id;
+        }
+    }
+
+    fn warn(&mut self, ordinal: u64, warning: &str) {
+        self.voter(ordinal).node.as_mut().unwrap().warnings = vec![warning.into()];
+    }
+
+    /// Stops a node, as between two starts of its container.
     fn stop(&mut self, ordinal: u64) {
         let voter = self.voter(ordinal);
         let id = voter.node.take().unwrap().id;
-        voter.pod = Some(pod(&voter.name));
+        let revision = voter.pod.take().unwrap().revision;
+        voter.pod = Some(Pod { revision, ..pod(&voter.name) });
         for member in &mut self.leader().members {
             member.answers &= member.id != id;
         }
     }
 
     fn add_replica(&mut self, name: &str, is_running: bool) {
-        self.seen.replicas.push(Pod { is_running, ..pod(name) });
+        self.seen.replicas.push(Pod { running_since_s: is_running.then_some(0), ..pod(name) });
         self.enroll(name, 0, Contents::Empty).unwrap();
     }
 
-    fn upgrade(&mut self) {
-        self.seen.voters.iter_mut().for_each(|voter| voter.is_outdated = true);
+    fn set_revision(&mut self, revision: &str) {
+        self.seen.revision = Some(revision.into());
+    }
+
+    /// Begins an upgrade to the revision `new`, and returns when voter 2 has started with it.
+    fn start_canary(&mut self) {
+        self.set_revision("new");
+        assert_eq!(self.settle(), ["evict pod v2"]);
+        self.start(2, 2);
+        assert_eq!(self.step(), None);
     }
 
     fn elect(&mut self, members: Vec<Member>) {
@@ -117,6 +153,8 @@ impl World {
 
     /// Takes the most urgent action, and returns its description.
     fn step(&mut self) -> Option<String> {
+        self.health.update(&mut self.seen);
+        self.state.learn(&self.seen);
         let action = decide(&self.state, &self.seen).into_iter().next()?;
         match action.clone() {
             Action::EnterPhase(phase) => self.state.phase = phase,
@@ -195,7 +233,7 @@ fn one_old_volume_prevents_founding_after_the_state_was_lost() {
     }
     assert_eq!(world.step(), None);
     // With supplied authorities, the old node still answers the controller.
-    world.voter(3).node = Some(Node { id: 3, has_members: true, is_ready: false });
+    world.voter(3).node = Some(Node { id: 3, voter_ids: vec![1, 2, 3], ..Node::default() });
     assert_eq!(world.enroll("v3", 3, Contents::Node { id: 3 }), Ok(3));
     assert_eq!(world.step(), None);
 }
@@ -253,41 +291,150 @@ fn voters_are_added_one_at_a_time_and_never_removed_by_scaling_down() {
     assert_eq!(world.settle(), ["add node 5 at v4:7401", "make node 5 a voter"]);
 
     world.seen.voters.truncate(3);
-    world.upgrade();
+    world.set_revision("new");
     assert_eq!(world.step(), None);
     assert_eq!(world.reasons(), [Reason::SurplusVoter; 2]);
 }
 
 #[test]
-fn an_upgrade_evicts_one_voter_at_a_time_and_the_leader_last() {
+fn an_upgrade_watches_its_canary_and_evicts_the_leader_last() {
     let mut world = World::running(3);
-    world.upgrade();
-    for ordinal in [2, 3, 1] {
+    world.start_canary();
+    world.seen.now_s += CANARY_S - 1;
+    assert_eq!(world.step(), None);
+    world.seen.now_s += 1;
+    for ordinal in [3, 1] {
         assert_eq!(world.settle(), [format!("evict pod v{ordinal}")]);
-        world.voter(ordinal).is_outdated = false;
         world.start(ordinal, ordinal);
     }
+    assert_eq!(world.step(), None);
+    assert_eq!(world.state.proven_revisions, ["old", "new"]);
+}
+
+#[test]
+fn a_crash_between_two_rounds_restarts_the_canary_time() {
+    let mut world = World::running(3);
+    world.start_canary();
+    world.pod(2).restarts_count = 1;
+    world.seen.now_s += CANARY_S;
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::UpgradeStalled]);
+}
+
+#[test]
+fn a_voter_that_restarts_beside_a_crashing_canary_keeps_its_revision() {
+    let mut world = World::running(3);
+    world.start_canary();
+    world.stop(2);
+    world.stop(3);
+    world.seen.leader = None;
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::UpgradeStalled, Reason::QuorumLost]);
+
+    world.set_revision("old");
+    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and down"]);
+}
+
+#[test]
+fn a_second_upgrade_goes_to_the_failed_canary() {
+    let mut world = World::running(3);
+    world.start_canary();
+    world.warn(2, "its disk is almost full");
+    world.set_revision("newer");
+    world.stop(3);
     assert_eq!(world.step(), None);
 }
 
 #[test]
-fn a_bad_image_stops_the_upgrade_and_can_be_rolled_back() {
+fn a_new_warning_stops_an_upgrade_and_no_warning_stops_its_rollback() {
     let mut world = World::running(3);
-    world.upgrade();
-    world.stop(2);
-    world.voter(2).is_outdated = false;
+    world.start_canary();
+    world.warn(2, "its disk is almost full");
+    world.voter(3).is_claim_deleted = true;
+    world.seen.now_s += CANARY_S;
     assert_eq!(world.step(), None);
-    world.upgrade();
-    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and down"]);
+    assert_eq!(world.reasons(), [Reason::UpgradeStalled]);
+
+    world.voter(3).is_claim_deleted = false;
+    world.warn(1, "its disk has stalled for 3 s");
+    world.set_revision("old");
+    assert_eq!(world.settle(), ["evict pod v2"]);
+}
+
+#[test]
+fn a_warning_of_all_voters_stops_no_upgrade() {
+    let mut world = World::running(3);
+    world.start_canary();
+    for ordinal in 1..=3 {
+        world.warn(ordinal, &format!("its certificate expires within {ordinal} h"));
+    }
+    world.seen.now_s += CANARY_S;
+    assert_eq!(world.settle(), ["evict pod v3"]);
+}
+
+#[test]
+fn an_unhealthy_canary_is_rolled_back_while_another_of_five_voters_is_down() {
+    let mut world = World::running(5);
+    world.start_canary();
+    world.warn(2, "its disk is almost full");
+    world.stop(5);
+    world.set_revision("old");
+    assert_eq!(world.settle(), ["delete pod v2, because it is unhealthy, and its revision was rolled back"]);
+}
+
+#[test]
+fn a_canary_that_leads_without_answering_is_rolled_back() {
+    let mut world = World::running(3);
+    world.start_canary();
+    world.voter(2).node = None;
+    world.seen.leader = None;
+    world.set_revision("old");
+    for ordinal in [1, 3] {
+        assert_eq!(world.step(), None);
+        world.voter(ordinal).node.as_mut().unwrap().voter_ids = vec![1, 2, 3];
+    }
+    assert_eq!(world.settle(), ["delete pod v2, because it is unhealthy, and its revision was rolled back"]);
+}
+
+#[test]
+fn a_rollback_stops_if_the_old_revision_no_longer_starts() {
+    let mut world = World::running(3);
+    world.set_revision("new");
+    (1..=3).for_each(|ordinal| world.start(ordinal, ordinal));
+    assert_eq!(world.step(), None);
+
+    world.set_revision("old");
+    assert_eq!(world.settle(), ["evict pod v2"]);
+    world.start(2, 2);
+    world.stop(2);
+    world.stop(3);
+    assert_eq!(world.step(), None);
+}
+
+#[test]
+fn an_upgrade_rescues_voters_that_can_no_longer_start() {
+    let mut world = World::running(3);
+    for ordinal in 1..=3 {
+        world.stop(ordinal);
+        world.pod(ordinal).cannot_start = true;
+    }
+    world.seen.leader = None;
+    world.set_revision("more memory");
+    assert_eq!(world.settle(), ["delete pod v1, because it is outdated and down"]);
+    world.start(1, 1);
+    assert_eq!(world.settle().len(), 2);
 }
 
 #[test]
 fn without_a_quorum_neither_a_running_voter_nor_a_deleted_claim_is_given_up() {
     let mut world = World::running(3);
-    world.upgrade();
-    (1..=3).for_each(|ordinal| world.stop(ordinal));
+    world.set_revision("new");
+    for ordinal in 1..=3 {
+        world.stop(ordinal);
+        world.pod(ordinal).cannot_start = true;
+    }
     world.seen.leader = None;
-    world.voter(1).pod.as_mut().unwrap().is_running = true;
+    world.pod(1).running_since_s = Some(0);
     world.voter(2).is_claim_deleted = true;
     assert_eq!(world.settle(), ["delete pod v3, because it is outdated and down"]);
 }
@@ -307,9 +454,9 @@ fn a_restored_cluster_is_adopted_and_never_restored_again() {
     world.configure_restore(Some("monday")).unwrap();
     assert!(matches!(world.ask("v2", 2, Contents::Empty), Err(Refusal::Wait(_))));
     assert!(matches!(world.ask("v1", 1, Contents::Empty), Ok(Admission::Restore(_))));
-    world.seen.voters[0].is_outdated = true;
+    world.set_revision("new");
     assert!(world.enroll("v1", 1, Contents::Data).is_err(), "an outdated pod may have restored another backup");
-    world.seen.voters[0].is_outdated = false;
+    world.set_revision("old");
     assert_eq!(world.enroll("v1", 1, Contents::Data), Ok(1_000));
     assert_eq!(world.enroll("v1", 77, Contents::Empty), problem(Reason::EmptyVolume, "v1"));
 

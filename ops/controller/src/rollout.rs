@@ -1,0 +1,190 @@
+//! Decides which voters may get the StatefulSet's present revision, so that a bad image or setting reaches only one.
+//!
+//! Kubernetes gives the present revision to every new pod. So each deletion of a pod is an upgrade, whatever its reason,
+//! and `decision.rs` asks [`may_recreate`] before each.
+//!
+//! The first voter with a revision is its *canary*. A revision is *proven* once its canary has been healthy for the
+//! canary time, or once all voters serve with it. A return to an earlier proven revision is a rollback.
+//!
+//! Invariants (checked in `tests/model.rs`)
+//! * An upgrade goes on only while all upgraded voters are healthy, and one has been for the canary time.
+//! * While a voter has an unproven revision, no other voter becomes a canary.
+//! * A rollback waits for no voter's health.
+//!
+//! Not here: whether the cluster can spare a voter now (`decision.rs`).
+
+use std::collections::BTreeMap;
+
+use crate::{
+    observation::{Observation, Pod, Voter},
+    state::State,
+};
+
+/// How many proven revisions are remembered. Helm keeps as many releases.
+const REVISIONS_MAX: usize = 10;
+
+/// How long a node runs before it counts as started. A bad setting or an unreadable volume stops it sooner.
+const STARTED_AFTER_S: i64 = 5;
+
+/// What the present revision means for an outdated pod.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Change {
+    Upgrade,
+    /// The pod's revision is proven, and the present revision was proven before it.
+    Rollback,
+    /// The pod's revision isn't proven, and the present revision is. This is the rollback of a failed upgrade.
+    Withdrawal,
+}
+
+/// Why an upgraded voter stops an upgrade.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Fault {
+    NotServing,
+    /// The node has a warning that an outdated voter lacks.
+    NewWarning,
+}
+
+/// Returns what a new pod would change for a voter, or `None` if the voter isn't outdated.
+pub(crate) fn change_for(state: &State, seen: &Observation, voter: &Voter) -> Option<Change> {
+    let pod = voter.pod.as_ref()?;
+    let present = seen.revision.as_ref()?;
+    if pod.revision == *present {
+        return None;
+    }
+    let position = |revision: &String| state.proven_revisions.iter().position(|proven| proven == revision);
+    Some(match (position(present), position(&pod.revision)) {
+        (Some(_), None) => Change::Withdrawal,
+        (Some(present), Some(own)) if present < own => Change::Rollback,
+        _ => Change::Upgrade,
+    })
+}
+
+/// Returns whether a voter's pod may be replaced by a pod of the present revision.
+pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> bool {
+    // Until Kubernetes has named the present revision, a new pod's revision is unknown.
+    let (Some(pod), Some(_)) = (&voter.pod, &seen.revision) else { return false };
+    let has_never_served = state.proven_revisions.is_empty();
+    match change_for(state, seen, voter) {
+        None | Some(Change::Withdrawal) => true,
+        Some(_) if has_never_served => true,
+        Some(_) if upgraded(seen).next().is_none() => may_be_canary(state, seen, voter, pod),
+        // Even a proven revision can fail to start, as an old binary does after `jangbu upgrade finalize`.
+        Some(Change::Rollback) => upgraded(seen).any(|other| has_started(seen, other)),
+        Some(Change::Upgrade) => has_passed(seen) || is_rescue(seen, pod),
+    }
+}
+
+fn may_be_canary(state: &State, seen: &Observation, voter: &Voter, pod: &Pod) -> bool {
+    let is_unproven = |pod: &Pod| !state.proven_revisions.contains(&pod.revision);
+    if seen.voters.iter().filter_map(|other| other.pod.as_ref()).any(is_unproven) {
+        return is_unproven(pod);
+    }
+    // A container that merely restarts may be about to restore the quorum.
+    seen.others_have_quorum(voter) || pod.cannot_start
+}
+
+/// Returns whether all upgraded voters are healthy, and one of them has been for the canary time.
+fn has_passed(seen: &Observation) -> bool {
+    upgraded(seen).all(|voter| voter.healthy_for_s.is_some())
+        && upgraded(seen).any(|voter| voter.healthy_for_s >= Some(seen.canary_s))
+}
+
+/// Returns whether the old revision has brought the cluster down, as a memory limit that has become too low does. The
+/// canary can't be healthy without a quorum, so it only has to run.
+fn is_rescue(seen: &Observation, pod: &Pod) -> bool {
+    let runs_well = |voter: &Voter| has_started(seen, voter) && !has_new_warning(seen, voter);
+    seen.leader.is_none() && pod.cannot_start && upgraded(seen).any(runs_well)
+}
+
+/// Returns the voters that have the present revision, or whose next pod is about to get it.
+fn upgraded(seen: &Observation) -> impl Iterator<Item = &Voter> {
+    seen.voters
+        .iter()
+        .filter(|voter| !seen.is_outdated(voter) || voter.pod.as_ref().is_some_and(|pod| pod.is_terminating))
+}
+
+/// Returns whether a voter's node runs and answers. A node that has crashed before must have run for the canary time.
+fn has_started(seen: &Observation, voter: &Voter) -> bool {
+    let Some(pod) = &voter.pod else { return false };
+    let needed_s = if pod.restarts_count == 0 { STARTED_AFTER_S } else { seen.canary_s };
+    let has_run = pod.running_since_s.is_some_and(|since_s| seen.now_s - since_s >= needed_s);
+    has_run && !pod.is_terminating && voter.node.is_some()
+}
+
+fn present_fault(seen: &Observation, voter: &Voter) -> Option<Fault> {
+    if !seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter)) {
+        return Some(Fault::NotServing);
+    }
+    has_new_warning(seen, voter).then_some(Fault::NewWarning)
+}
+
+/// Returns whether a voter has a warning that some outdated voter lacks. What all voters warn of isn't due to the
+/// revision, and the upgrade may be its remedy.
+fn has_new_warning(seen: &Observation, voter: &Voter) -> bool {
+    let mut outdated = seen.voters.iter().filter(|other| seen.is_outdated(other));
+    outdated.any(|other| !voter.warning_kinds().is_subset(&other.warning_kinds()))
+}
+
+/// Returns the upgraded voters that stop an upgrade. A voter that has crashed counts until it has passed the canary time,
+/// so that a loop of crashes is one lasting fault.
+pub(crate) fn faults<'a>(state: &State, seen: &'a Observation) -> Vec<(&'a Voter, Fault)> {
+    let is_upgrading = seen.voters.iter().any(|voter| change_for(state, seen, voter) == Some(Change::Upgrade));
+    if !is_upgrading || state.proven_revisions.is_empty() {
+        return Vec::new();
+    }
+    let fault = |voter: &Voter| {
+        let has_crashed = voter.pod.as_ref().is_some_and(|pod| pod.restarts_count > 0);
+        let is_on_probation = has_crashed && voter.healthy_for_s < Some(seen.canary_s);
+        present_fault(seen, voter).or(is_on_probation.then_some(Fault::NotServing))
+    };
+    upgraded(seen).filter_map(|voter| Some((voter, fault(voter)?))).collect()
+}
+
+/// Returns whether all voters serve with the present revision.
+pub(crate) fn is_complete(seen: &Observation) -> bool {
+    let (Some(leader), Some(_)) = (&seen.leader, &seen.revision) else { return false };
+    seen.voters.iter().all(|voter| !seen.is_outdated(voter) && leader.is_served_by(voter))
+}
+
+/// Adds the present revision to the proven revisions if it has earned that. After a rollback, it forgets the revisions
+/// that were rolled back.
+pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
+    let (Some(leader), Some(present)) = (&seen.leader, &seen.revision) else { return };
+    if proven.is_empty() {
+        let serving = seen.voters.iter().filter(|voter| leader.is_served_by(voter));
+        proven.extend(serving.filter_map(|voter| voter.pod.as_ref()).map(|pod| pod.revision.clone()).take(1));
+    }
+    match proven.iter().position(|revision| revision == present) {
+        Some(position) if is_complete(seen) => proven.truncate(position + 1),
+        None if is_complete(seen) || has_passed(seen) => proven.push(present.clone()),
+        _ => {}
+    }
+    if proven.len() > REVISIONS_MAX {
+        proven.remove(0);
+    }
+}
+
+/// Remembers since when each voter has been healthy. It isn't stored, so a new controller watches the canary anew.
+#[derive(Default)]
+pub(crate) struct HealthHistory {
+    /// The times by the pod's UID and its count of restarts, which reveals a crash between two rounds.
+    healthy_since_s: BTreeMap<(String, u64), i64>,
+}
+
+impl HealthHistory {
+    /// Records an observation, and sets its voters' `healthy_for_s`.
+    pub(crate) fn update(&mut self, seen: &mut Observation) {
+        let earlier = std::mem::take(&mut self.healthy_since_s);
+        for index in 0..seen.voters.len() {
+            let voter = &seen.voters[index];
+            let mut healthy_for_s = None;
+            if let (Some(pod), None) = (&voter.pod, present_fault(seen, voter)) {
+                let key = (pod.uid.clone(), pod.restarts_count);
+                let since_s = earlier.get(&key).copied().unwrap_or(seen.now_s);
+                self.healthy_since_s.insert(key, since_s);
+                healthy_for_s = Some(seen.now_s - since_s);
+            }
+            seen.voters[index].healthy_for_s = healthy_for_s;
+        }
+    }
+}
