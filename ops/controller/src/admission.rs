@@ -4,6 +4,7 @@
 //! * The pod's service account decides between voter and replica. Nothing in the request does.
 //! * Once a cluster may exist, an empty volume is enrolled only with a quorum, one at a time, and only if the node that
 //!   it replaces doesn't answer. It never gets the id of another volume, and never restores a backup.
+//! * A volume is emptied only if a scale-down has removed its node, and a quorum serves without it.
 //! * A repeated request gets the same id. It needs no quorum, so a cluster whose certificates have expired recovers.
 
 use crate::{
@@ -28,6 +29,8 @@ pub(crate) enum Admission {
     Replica(Assignment),
     /// The pod must restore the backup, and then ask again.
     Restore(Assignment),
+    /// The pod must delete the data of a removed node, and then ask again.
+    Discard,
 }
 
 #[derive(Debug, PartialEq)]
@@ -53,7 +56,17 @@ pub(crate) fn admit(
         return Err(Refusal::Wait("the token's pod is neither a voter nor a replica of this release"));
     };
 
-    let known = state.voters.get(&voter.name).filter(|known| known.volume_id == request.volume_id);
+    let mut known = state.voters.get(&voter.name).filter(|known| known.volume_id == request.volume_id);
+    if known.is_some_and(|known| known.is_scaled_away) {
+        let is_retired = seen.leader.as_ref().is_some_and(|leader| state.is_retired(leader, voter));
+        match request.contents {
+            // The data is discarded already, so the volume must never get its old id again.
+            Contents::Empty => known = None,
+            _ if is_retired && seen.others_have_quorum(voter) => return Ok(Admission::Discard),
+            _ => {}
+        }
+    }
+    let is_scaled_away = known.is_some_and(|known| known.is_scaled_away);
     let is_new = state.phase == Phase::New;
     let is_restoring = state.phase == Phase::Restoring;
     let node_id = match (known, request.contents, restore_node_id) {
@@ -76,7 +89,7 @@ pub(crate) fn admit(
         (None, _, _) => return Err(Refusal::Problem(Problem::new(Reason::UnknownVolume, &voter.name))),
     };
     state.highest_node_id = state.highest_node_id.max(node_id);
-    state.voters.insert(voter.name.clone(), EnrolledVoter { node_id, volume_id: request.volume_id });
+    state.voters.insert(voter.name.clone(), EnrolledVoter { node_id, volume_id: request.volume_id, is_scaled_away });
     Ok(Admission::Voter { name: voter.name.clone(), assignment: assignment(node_id, &voter.host, pod) })
 }
 

@@ -14,6 +14,8 @@
 //! * `enrolled.json` is written after the certificates, and the node never starts without it.
 //! * With `enrolled.json`, `enroll` doesn't call the controller, even if the certificates have expired. The node then
 //!   starts, and serves as soon as `renew` has replaced them.
+//! * Only `enroll` deletes data, because then no node runs. `renew` only deletes `enrolled.json`, so that the next pod
+//!   asks the controller.
 
 use std::{
     fs::{self, File},
@@ -49,9 +51,13 @@ pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &
             return volume.configure_node(settings, &enrolled);
         }
         volume.check_restored_by(restore_command)?;
-        if let EnrollReply::Restore(assignment) = request_until_admitted(pod, &volume).await {
-            volume.write(RESTORE_FILE, &json!(restore_command).to_string())?;
-            restore(restore_command, &volume.data, &assignment).await?;
+        match request_until_admitted(pod, &volume).await {
+            EnrollReply::Enrolled(_) => {}
+            EnrollReply::Restore(assignment) => {
+                volume.write(RESTORE_FILE, &json!(restore_command).to_string())?;
+                restore(restore_command, &volume.data, &assignment).await?;
+            }
+            EnrollReply::Discard => volume.discard_data()?,
         }
     }
 }
@@ -59,10 +65,16 @@ pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &
 pub(crate) async fn renew(pod: &PodOptions) -> Result<(), Failure> {
     let volume = Volume::open(&pod.volume)?;
     loop {
-        let EnrollReply::Enrolled(enrolled) = request_until_admitted(pod, &volume).await else {
-            return Err(Failure::usage("the volume has no identity").advise("run `jangbu-controller enroll` first"));
-        };
-        sleep(Duration::from_secs(enrolled.renew_after_s)).await;
+        match request_until_admitted(pod, &volume).await {
+            EnrollReply::Enrolled(enrolled) => sleep(Duration::from_secs(enrolled.renew_after_s)).await,
+            EnrollReply::Discard => {
+                volume.forget_enrollment()?;
+                sleep(RETRY_PAUSE).await;
+            }
+            EnrollReply::Restore(_) => {
+                return Err(Failure::usage("the volume has no identity").advise("run `jangbu-controller enroll` first"));
+            }
+        }
     }
 }
 
@@ -166,6 +178,20 @@ impl Volume {
             }
             _ => Ok(()),
         }
+    }
+
+    fn forget_enrollment(&self) -> Result<(), Failure> {
+        let path = self.identity.join(ENROLLED_FILE);
+        if exists(&path)? {
+            tracing::warn!("a scale-down has removed this node: the next pod joins as a new node");
+            fs::remove_file(&path).during(|| path.display().to_string())?;
+        }
+        Ok(())
+    }
+
+    fn discard_data(&self) -> Result<(), Failure> {
+        tracing::warn!("deleting the data of a node that a scale-down has removed");
+        fs::remove_dir_all(&self.data).during(|| self.data.display().to_string())
     }
 
     fn install(&self, enrolled: &Enrolled, private_key: &str) -> Result<(), Failure> {

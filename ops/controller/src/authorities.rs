@@ -114,6 +114,7 @@ impl<'a> Authorities<'a> {
         let cluster = self.cluster();
         let (identity, hosts, assignment) = match admission {
             Admission::Restore(assignment) => return Ok(EnrollReply::Restore(assignment)),
+            Admission::Discard => return Ok(EnrollReply::Discard),
             Admission::Voter { name, assignment } => {
                 let mut hosts = [config.hosts(&name), config.hosts(&config.name), config.extra_hosts.clone()].concat();
                 // This name is for `kubectl port-forward`.

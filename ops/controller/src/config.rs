@@ -29,6 +29,9 @@ pub(crate) const CLIENT_PORT: u16 = 7400;
 pub(crate) const PEER_PORT: u16 = 7401;
 pub(crate) const ENROLLMENT_PORT: u16 = 7410;
 
+/// The fewest voters to which the controller shrinks a cluster.
+pub(crate) const VOTERS_MIN: usize = 3;
+
 const LIFETIME_MIN: Duration = Duration::from_mins(1);
 const LIFETIME_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 

@@ -4,7 +4,8 @@
 //!
 //! Invariants
 //! * A cluster is founded only by the volumes that were enrolled before [`Phase::Founding`] was stored.
-//! * A voter is removed only when its successor at the same address votes. Silence and scaling down remove no voter.
+//! * A voter is removed only when its successor at the same address votes, or when the StatefulSet was scaled down to
+//!   at least three voters that are all healthy. Silence removes no voter.
 //! * A healthy voter is stopped only while all other voters serve, and an unhealthy one only while a quorum does.
 //! * A voter's pod is deleted only if `rollout.rs` allows the revision of its successor.
 //! * No replica is added while an enrolled voter has yet to be added, because a higher id would lock that voter out.
@@ -12,7 +13,7 @@
 use std::fmt;
 
 use crate::{
-    config::PEER_PORT,
+    config::{PEER_PORT, VOTERS_MIN},
     https,
     observation::{Leader, Observation, Pod, Role, Voter},
     rollout::{self, Change},
@@ -21,6 +22,9 @@ use crate::{
 
 /// How long all voters must be ready before one is evicted. In this time clients reconnect to the last one.
 const READY_S_MIN: i64 = 5;
+
+/// How long a retired node's pod may run. Meanwhile its sidecar learns that the next pod must enrol anew.
+const RETIRED_POD_S_MAX: i64 = 15;
 
 /// How long replicas wait for a replica with a lower id, before they overtake it.
 const JOIN_WAIT_S: i64 = 60;
@@ -56,6 +60,8 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     }
     let for_voters = recreate_down_voter(state, seen)
         .or_else(|| seen.voters.iter().find_map(|voter| join_voter(state, leader, voter)))
+        .or_else(|| remove_surplus_member(state, seen, leader))
+        .or_else(|| restart_retired_voter(state, seen, leader))
         .or_else(|| evict_voter(state, seen, leader))
         .or_else(|| withdraw_from_unhealthy_voter(state, seen));
 
@@ -102,6 +108,29 @@ fn join_voter(state: &State, leader: &Leader, voter: &Voter) -> Option<Action> {
         Some(member) if member.role == Role::Learner && member.has_caught_up => Some(Action::Promote { id }),
         Some(member) if member.role == Role::Voter => remove_earlier(Role::Voter),
         _ => None,
+    })
+}
+
+/// Removes a member whose ordinal the StatefulSet no longer has.
+fn remove_surplus_member(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
+    let is_healthy = |voter: &Voter| {
+        // The warning of a voter that awaits its rollback doesn't count, because the rollback waits for this removal.
+        let is_rolled_back =
+            matches!(rollout::change_for(state, seen, voter), Some(Change::Rollback | Change::Withdrawal));
+        leader.is_served_by(voter) && (voter.warning_kinds().is_empty() || is_rolled_back)
+    };
+    if seen.voters.len() < VOTERS_MIN || !seen.voters.iter().all(is_healthy) {
+        return None;
+    }
+    let member = seen.surplus_voters.iter().rev().flat_map(|voter| leader.members_at(voter)).next()?;
+    Some(Action::Remove { id: member.id })
+}
+
+/// Deletes a pod that a scale-up has started on the volume of a removed node. The next pod enrols a new node.
+fn restart_retired_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
+    replaceable(state, seen).find_map(|(voter, pod)| {
+        let is_due = pod.has_started_node() && seen.now_s - pod.created_at_s >= RETIRED_POD_S_MAX;
+        (is_due && state.is_retired(leader, voter)).then(|| delete(pod, "its node was removed by a scale-down"))
     })
 }
 
@@ -175,7 +204,7 @@ fn give_up_replica(state: &State, leader: &Leader, pod: &Pod) -> Option<Action> 
         return None;
     }
     let Some(enrolled) = state.replicas.get(&pod.uid) else {
-        return (pod.is_running() || pod.restarts_count > 0).then(|| delete(pod, "its node is unknown"));
+        return pod.has_started_node().then(|| delete(pod, "its node is unknown"));
     };
     let why = match leader.member(enrolled.node_id) {
         None if !leader.can_add(enrolled.node_id) => "its node was removed, or overtaken by a higher id",

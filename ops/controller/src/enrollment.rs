@@ -65,6 +65,8 @@ pub(crate) enum EnrollReply {
     Enrolled(Enrolled),
     /// The pod must restore the backup as this node, and then ask again.
     Restore(Assignment),
+    /// The volume's node was removed by a scale-down. The pod must delete its data, and then ask again.
+    Discard,
 }
 
 /// A node's id and location.

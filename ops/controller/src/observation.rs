@@ -29,6 +29,9 @@ const LAG_ENTRIES_MAX: u64 = 1_000;
 /// After this many restarts, a container that waits for another start counts as unable to start.
 const CRASH_LOOP_RESTARTS_MIN: u64 = 3;
 
+/// The highest ordinal that is looked for after a scale-down. The chart stops at 5, but `kubectl scale` doesn't.
+const ORDINAL_MAX: u64 = 9;
+
 /// The annotation of the StatefulSet that tells which values of the chart it was rendered from.
 const CHECKSUM_ANNOTATION: &str = "jangbu/checksum";
 
@@ -43,6 +46,8 @@ pub(crate) struct Observation {
     pub(crate) has_own_values: bool,
     /// One entry for each voter that the StatefulSet asks for, in the order of their ordinals.
     pub(crate) voters: Vec<Voter>,
+    /// The ordinals above those, which may still have members after the StatefulSet was scaled down. None is called.
+    pub(crate) surplus_voters: Vec<Voter>,
     /// The replicas' pods that haven't ended.
     pub(crate) replicas: Vec<Pod>,
     /// The leader, if it has a quorum and belongs to the recorded cluster.
@@ -70,6 +75,7 @@ pub(crate) struct Pod {
     pub(crate) uid: String,
     /// The revision of the StatefulSet's template from which the pod was made.
     pub(crate) revision: String,
+    pub(crate) created_at_s: i64,
     pub(crate) ip: Option<String>,
     /// The zone, or else the machine. It is `None` until the pod is scheduled.
     pub(crate) data_center: Option<String>,
@@ -149,6 +155,11 @@ impl Pod {
     pub(crate) fn is_running(&self) -> bool {
         self.running_since_s.is_some()
     }
+
+    /// Returns whether the pod is past its enrolment: the node's container runs, or was restarted.
+    pub(crate) fn has_started_node(&self) -> bool {
+        self.is_running() || self.restarts_count > 0
+    }
 }
 
 impl Voter {
@@ -211,8 +222,10 @@ pub(crate) async fn observe(
     let claims = kubernetes.list("persistentvolumeclaims").await?;
     let now_s = clock::now_s();
 
-    let ordinals = 1..=stateful_set["spec"]["replicas"].as_u64().unwrap_or(0);
-    let mut voters: Vec<Voter> = ordinals.map(|ordinal| voter(config, ordinal, &pods, &claims)).collect();
+    let voters_count = stateful_set["spec"]["replicas"].as_u64().unwrap_or(0);
+    let voter_at = |ordinal| voter(config, ordinal, &pods, &claims);
+    let mut voters: Vec<Voter> = (1..=voters_count).map(voter_at).collect();
+    let surplus_voters = (voters_count + 1..=ORDINAL_MAX).map(voter_at).collect();
     let replicas = pods.iter().filter(|pod| runs_as(pod, &config.name_of("replica")) && !has_ended(pod, now_s));
     let replicas = replicas.map(pod).collect();
 
@@ -235,6 +248,7 @@ pub(crate) async fn observe(
         revision: present_revision(&stateful_set),
         has_own_values: stateful_set["metadata"]["annotations"][CHECKSUM_ANNOTATION] == config.checksum,
         voters,
+        surplus_voters,
         replicas,
         leader,
     })
@@ -329,6 +343,7 @@ fn pod(object: &Value) -> Pod {
         name: string(&metadata["name"]).unwrap_or_default(),
         uid: string(&metadata["uid"]).unwrap_or_default(),
         revision: string(&metadata["labels"]["controller-revision-hash"]).unwrap_or_default(),
+        created_at_s: time_s(&metadata["creationTimestamp"]).unwrap_or_default(),
         ip: string(&object["status"]["podIP"]),
         data_center: zone.or(string(&object["spec"]["nodeName"])),
         is_terminating: deletion_time_s(object).is_some(),

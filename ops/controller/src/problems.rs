@@ -104,8 +104,8 @@ impl fmt::Display for Problem {
             ),
             Reason::SurplusVoter => write!(
                 f,
-                "node {subject} is a voter without a pod: raise voters.count again, or remove the node with `jangbu \
-                 node decommission {subject}` and delete its claim"
+                "voter {subject} has no pod, and is removed from the cluster only while at least three voters remain \
+                 and all of them are healthy: restore the former voters.count, and repair the cluster first"
             ),
             Reason::StateLost => write!(
                 f,
@@ -139,6 +139,7 @@ impl fmt::Display for Problem {
 pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
     let faults = rollout::faults(state, seen);
     let mut problems: Vec<Problem> = faults.iter().map(|(voter, fault)| upgrade_stalled(voter, *fault)).collect();
+    problems.extend(surplus_voters(state, seen).map(|voter| Problem::new(Reason::SurplusVoter, &voter.name)));
     let Some(leader) = &seen.leader else {
         problems.extend(match &state.phase {
             Phase::New | Phase::Restoring => None,
@@ -155,12 +156,19 @@ pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
             problems.push(Problem::new(Reason::VoterDown, &voter.name));
         }
     }
-    for member in leader.members_with(Role::Voter) {
-        if !seen.voters.iter().any(|voter| voter.peer_address() == member.peer_address) {
-            problems.push(Problem::new(Reason::SurplusVoter, member.id));
-        }
-    }
     problems
+}
+
+/// Returns the voters that still count for the quorum, although the StatefulSet no longer has their ordinals.
+fn surplus_voters<'a>(state: &'a State, seen: &'a Observation) -> impl Iterator<Item = &'a Voter> {
+    seen.surplus_voters.iter().filter(|voter| {
+        if let Some(leader) = &seen.leader {
+            return leader.members_at(voter).any(|member| member.role == Role::Voter);
+        }
+        let Some(enrolled) = state.voters.get(&voter.name) else { return false };
+        let mut nodes = seen.voters.iter().filter_map(|other| other.node.as_ref());
+        nodes.any(|node| node.voter_ids.contains(&enrolled.node_id))
+    })
 }
 
 fn upgrade_stalled(voter: &Voter, fault: Fault) -> Problem {

@@ -10,7 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    observation::Observation,
+    config::VOTERS_MIN,
+    observation::{Leader, Observation, Voter},
     problems::{Problem, Reason},
     rollout,
 };
@@ -36,6 +37,20 @@ impl State {
     /// Records what later decisions must know about an observation.
     pub(crate) fn learn(&mut self, seen: &Observation) {
         rollout::record_proven(&mut self.proven_revisions, seen);
+        let Some(leader) = &seen.leader else { return };
+        for (name, enrolled) in &mut self.voters {
+            match seen.voters.iter().find(|voter| voter.name == *name) {
+                None if seen.voters.len() >= VOTERS_MIN => enrolled.is_scaled_away = true,
+                Some(voter) if leader.is_served_by(voter) => enrolled.is_scaled_away = false,
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns whether a voter's enrolled node has left the cluster for good, because of a scale-down.
+    pub(crate) fn is_retired(&self, leader: &Leader, voter: &Voter) -> bool {
+        let Some(enrolled) = self.voters.get(&voter.name) else { return false };
+        enrolled.is_scaled_away && leader.member(enrolled.node_id).is_none() && !leader.can_add(enrolled.node_id)
     }
 
     /// Records the configured authorities and backup. Fails if they contradict what is recorded.
@@ -91,6 +106,9 @@ pub(crate) enum Phase {
 pub(crate) struct EnrolledVoter {
     pub(crate) node_id: u64,
     pub(crate) volume_id: u64,
+    /// Whether the StatefulSet was scaled down below this voter, and the node hasn't served since. It is stored before
+    /// the node is removed, and only such a node's data is ever discarded.
+    pub(crate) is_scaled_away: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

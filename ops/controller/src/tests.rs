@@ -61,6 +61,7 @@ impl World {
     }
 
     fn grow_to(&mut self, count: u64) {
+        self.seen.surplus_voters.clear();
         for ordinal in self.seen.voters.len() as u64 + 1..=count {
             let name = format!("v{ordinal}");
             self.seen.voters.push(Voter {
@@ -71,6 +72,13 @@ impl World {
                 ..Voter::default()
             });
         }
+    }
+
+    fn shrink_to(&mut self, count: u64) {
+        for ordinal in count + 1..=self.seen.voters.len() as u64 {
+            self.stop(ordinal);
+        }
+        self.seen.surplus_voters = self.seen.voters.split_off(count as usize);
     }
 
     fn voter(&mut self, ordinal: u64) -> &mut Voter {
@@ -89,7 +97,7 @@ impl World {
     fn enroll(&mut self, pod_uid: &str, volume_id: u64, contents: Contents) -> Result<u64, Refusal> {
         match self.ask(pod_uid, volume_id, contents)? {
             Admission::Voter { assignment, .. } | Admission::Replica(assignment) => Ok(assignment.node_id),
-            Admission::Restore(_) => panic!("{pod_uid} is told to restore"),
+            other => panic!("{pod_uid} is told to {other:?}"),
         }
     }
 
@@ -279,7 +287,7 @@ fn a_volume_that_is_lost_at_any_step_of_a_replacement_leaves_no_stray_member() {
 }
 
 #[test]
-fn voters_are_added_one_at_a_time_and_never_removed_by_scaling_down() {
+fn voters_are_added_one_at_a_time() {
     let mut world = World::running(3);
     world.grow_to(5);
     world.enroll_and_start(5, 5);
@@ -289,11 +297,53 @@ fn voters_are_added_one_at_a_time_and_never_removed_by_scaling_down() {
     }
     world.enroll_and_start(4, 4);
     assert_eq!(world.settle(), ["add node 5 at v4:7401", "make node 5 a voter"]);
+}
 
-    world.seen.voters.truncate(3);
-    world.set_revision("new");
+#[test]
+fn five_voters_shrink_to_three_and_grow_again_on_their_old_volumes() {
+    let mut world = World::running(5);
+    world.shrink_to(3);
+    assert_eq!(world.settle(), ["remove node 5", "remove node 4"]);
+    assert_eq!(world.reasons(), []);
+
+    world.grow_to(5);
+    world.pod(4).restarts_count = 1;
+    assert_eq!(world.ask("v4", 4, Contents::Node { id: 4 }), Ok(Admission::Discard));
+    assert_eq!(world.settle(), ["delete pod v4, because its node was removed by a scale-down"]);
+    assert_eq!(world.ask("v4", 4, Contents::Data), Ok(Admission::Discard));
+    world.enroll_and_start(4, 4);
+    assert_eq!(world.settle(), ["add node 6 at v4:7401", "make node 6 a voter"]);
+}
+
+#[test]
+fn no_member_is_removed_unless_three_healthy_voters_remain() {
+    let mut too_few = World::running(3);
+    too_few.shrink_to(2);
+    assert_eq!(too_few.step(), None);
+    assert_eq!(too_few.reasons(), [Reason::SurplusVoter]);
+
+    let mut world = World::running(5);
+    world.warn(2, "its disk is almost full");
+    world.shrink_to(3);
     assert_eq!(world.step(), None);
     assert_eq!(world.reasons(), [Reason::SurplusVoter; 2]);
+
+    world.stop(2);
+    world.seen.leader = None;
+    world.voter(1).node.as_mut().unwrap().voter_ids = vec![1, 2, 3, 4, 5];
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::SurplusVoter, Reason::SurplusVoter, Reason::QuorumLost]);
+    world.grow_to(5);
+    assert_eq!(world.enroll("v4", 4, Contents::Node { id: 4 }), Ok(4));
+}
+
+#[test]
+fn the_data_of_a_node_that_someone_else_has_removed_is_kept() {
+    let mut world = World::running(5);
+    world.stop(5);
+    world.leader().members.pop();
+    assert_eq!(world.step(), None);
+    assert_eq!(world.enroll("v5", 5, Contents::Node { id: 5 }), Ok(5));
 }
 
 #[test]
