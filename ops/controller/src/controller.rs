@@ -4,7 +4,7 @@
 //! * The state is stored by compare-and-set before a certificate is issued or a cluster is founded. So neither a crash
 //!   nor a second controller gives one id to two volumes.
 //! * A request is decided on an observation that began after the request arrived.
-//! * No new authorities are made while the ConfigMap of earlier ones exists.
+//! * No new state and no new authorities are made while a marked claim, or the ConfigMap of earlier authorities, exists.
 //! * While the configuration contradicts the state, nothing is issued, published or done. A controller that starts so
 //!   doesn't open the enrolment port.
 //! * The controller becomes ready only when the cluster is as the chart's values describe it.
@@ -28,14 +28,14 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::{
-    admission::{Refusal, admit},
+    admission::{Admission, Refusal, admit},
     authorities::{self, Authorities},
     config::Config,
     decision::{Action, decide},
     enrollment::{EnrollmentPort, Queued},
     kubernetes::{Document, EventType, Kubernetes, Store},
     metrics::Metrics,
-    observation::{Observation, Role, observe},
+    observation::{Observation, Role, claim_name, observe},
     problems::{Problem, Problems, Reason, diagnose},
     rollout::{self, HealthHistory},
     state::State,
@@ -129,6 +129,7 @@ impl Controller<'_> {
                     if self.store(&mut secret, &state).await? {
                         tracing::info!(?admission, "enrolled a node");
                     }
+                    self.mark_claim(&admission, &seen).await;
                     authorities.reply(admission, &request.public_key).map_err(|failure| failure.message)
                 }
                 Err(Refusal::Wait(why)) => Err(why.to_owned()),
@@ -155,7 +156,7 @@ impl Controller<'_> {
             if let Some(last) = &self.last_secret {
                 tracing::warn!("the controller's Secret was deleted, and is written again");
                 secret.copy_data_from(last);
-            } else if self.kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?.exists() {
+            } else if self.has_earlier_cluster().await? {
                 return Ok(None);
             } else {
                 authorities::generate(self.config, &mut secret)?;
@@ -163,8 +164,25 @@ impl Controller<'_> {
             }
             self.kubernetes.write(&mut secret).await?;
         }
+        if secret.get(STATE_KEY).is_none() {
+            return Ok(None);
+        }
         self.last_secret = Some(secret.clone());
         Ok(Some(secret))
+    }
+
+    async fn has_earlier_cluster(&self) -> Result<bool, Failure> {
+        let config_map = self.kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?;
+        Ok(config_map.exists() || self.kubernetes.has_marked_claim().await?)
+    }
+
+    /// Marks the claim of an admitted voter. After a failure, the pod's next request tries again.
+    async fn mark_claim(&mut self, admission: &Admission, seen: &Observation) {
+        let Admission::Voter { name, .. } = admission else { return };
+        let is_unmarked = seen.voters.iter().any(|voter| voter.name == *name && !voter.is_claim_marked);
+        if is_unmarked && let Err(failure) = self.kubernetes.mark_claim(&claim_name(name)).await {
+            self.note_failure("mark a voter's claim", &failure);
+        }
     }
 
     /// Stores the state if it has changed, and returns whether it has.

@@ -51,11 +51,12 @@ impl Https {
         let url = format!("https://{}{path}", self.address);
         let failed = |why: String| Failure::new(Kind::Unavailable, format!("{url}: {why}"));
         let token = small_file::read(&self.token_file)?;
+        let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
             .method(method)
             .uri(&url)
             .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
-            .header(CONTENT_TYPE, "application/json")
+            .header(CONTENT_TYPE, content_type)
             .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
             .map_err(|error| failed(error.to_string()))?;
         dialer::exchange(&self.client, request, RESPONSE_BYTES_MAX, CALL_LIMIT).await

@@ -1,7 +1,8 @@
 //! The calls of Kubernetes' API that the controller makes, all within its namespace.
 //!
 //! Invariants
-//! * Each change names the version or the UID of what was observed, so it fails if the object has changed since.
+//! * Each change but the mark of a claim names the version or the UID of what was observed, so it fails if the object
+//!   has changed since.
 
 use std::{collections::BTreeMap, env, path::Path};
 
@@ -18,6 +19,8 @@ use crate::{
 };
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The annotation of a claim whose volume was enrolled. It proves that a cluster has existed, even without any Secret.
+const ENROLLED_ANNOTATION: &str = "jangbu/enrolled";
 const INSTANCE_LABEL: &str = "app.kubernetes.io/instance";
 
 pub(crate) struct Kubernetes {
@@ -128,6 +131,16 @@ impl Kubernetes {
         Ok(())
     }
 
+    pub(crate) async fn mark_claim(&self, name: &str) -> Result<(), Failure> {
+        let patch = json!({"metadata": {"annotations": {ENROLLED_ANNOTATION: "true"}}});
+        self.change(Method::PATCH, &format!("persistentvolumeclaims/{name}"), patch).await
+    }
+
+    /// Returns whether some claim of the release has the mark of [`Self::mark_claim`].
+    pub(crate) async fn has_marked_claim(&self) -> Result<bool, Failure> {
+        Ok(self.list("persistentvolumeclaims").await?.iter().any(is_marked))
+    }
+
     pub(crate) async fn delete_pod(&self, name: &str, uid: &str) -> Result<(), Failure> {
         self.change(Method::DELETE, &format!("pods/{name}"), json!({"preconditions": {"uid": uid}})).await
     }
@@ -193,4 +206,8 @@ impl Kubernetes {
     async fn call<T: DeserializeOwned>(&self, method: Method, path: &str, body: Option<&Value>) -> Result<T, Failure> {
         https::parse(path, &self.api.call(method, path, body).await?)
     }
+}
+
+pub(crate) fn is_marked(claim: &Value) -> bool {
+    claim["metadata"]["annotations"][ENROLLED_ANNOTATION].is_string()
 }

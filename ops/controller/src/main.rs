@@ -18,7 +18,7 @@
 //! |---|---|
 //! | pods | list, delete |
 //! | pods/eviction, events (core group) | create |
-//! | persistentvolumeclaims | list |
+//! | persistentvolumeclaims | list, patch |
 //! | statefulsets | get |
 //! | secrets, configmaps | get, create, update |
 //!

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use crate::{
     config::{CLIENT_PORT, Config, PEER_PORT},
     https,
-    kubernetes::Kubernetes,
+    kubernetes::{self, Kubernetes},
     state::Phase,
 };
 
@@ -63,6 +63,8 @@ pub(crate) struct Voter {
     pub(crate) pod: Option<Pod>,
     /// Whether the claim was deleted. Kubernetes keeps such a claim for as long as its pod exists.
     pub(crate) is_claim_deleted: bool,
+    /// Whether the claim is marked as that of an enrolled volume.
+    pub(crate) is_claim_marked: bool,
     /// The node that answers at the voter's address.
     pub(crate) node: Option<Node>,
     /// For how long the voter has been healthy without a break. `rollout::HealthHistory` sets it.
@@ -305,7 +307,7 @@ fn member(status: &MemberStatus, leader_id: u64) -> Option<Member> {
 fn voter(config: &Config, ordinal: u64, pods: &[Value], claims: &[Value]) -> Voter {
     let name = config.name_of(&ordinal.to_string());
     let object = pods.iter().find(|pod| pod["metadata"]["name"] == name && runs_as(pod, &config.name_of("voter")));
-    let claim_name = format!("data-{name}");
+    let claim_name = claim_name(&name);
     let claim = claims.iter().find(|claim| claim["metadata"]["name"] == claim_name);
     Voter {
         ordinal,
@@ -313,9 +315,15 @@ fn voter(config: &Config, ordinal: u64, pods: &[Value], claims: &[Value]) -> Vot
         name,
         pod: object.map(pod),
         is_claim_deleted: claim.is_some_and(|claim| deletion_time_s(claim).is_some()),
+        is_claim_marked: claim.is_some_and(kubernetes::is_marked),
         node: None,
         healthy_for_s: None,
     }
+}
+
+/// Returns the name of the claim of the voter with this name.
+pub(crate) fn claim_name(voter: &str) -> String {
+    format!("data-{voter}")
 }
 
 fn present_revision(stateful_set: &Value) -> Option<String> {

@@ -109,8 +109,9 @@ impl fmt::Display for Problem {
             ),
             Reason::StateLost => write!(
                 f,
-                "the Secret {subject}-controller is gone, though the ConfigMap {subject}-ca shows that it existed: \
-                 restore the Secret before the certificates expire; to begin anew, delete the ConfigMap and the claims"
+                "the state in the Secret {subject}-controller is gone, though the claims or the ConfigMap {subject}-ca \
+                 show that a cluster exists: the controller changes nothing; restore the Secret before the \
+                 certificates expire"
             ),
             Reason::AuthorityExpiring => {
                 write!(f, "{subject} expires soon, and all its certificates with it: restore into a new namespace")
