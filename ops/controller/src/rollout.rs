@@ -152,7 +152,9 @@ pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
     let (Some(leader), Some(present)) = (&seen.leader, &seen.revision) else { return };
     if proven.is_empty() {
         let serving = seen.voters.iter().filter(|voter| leader.is_served_by(voter));
-        proven.extend(serving.filter_map(|voter| voter.pod.as_ref()).map(|pod| pod.revision.clone()).take(1));
+        // If an upgrade has overlapped the founding, the cluster begins with the earlier revision.
+        let first = serving.max_by_key(|voter| seen.is_outdated(voter)).and_then(|voter| voter.pod.as_ref());
+        proven.extend(first.map(|pod| pod.revision.clone()));
     }
     match proven.iter().position(|revision| revision == present) {
         Some(position) if is_complete(seen) => proven.truncate(position + 1),

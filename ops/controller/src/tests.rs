@@ -1,4 +1,7 @@
-//! Tests of the controller's decisions, on a model of the pods and the cluster. `tests/kubernetes` has the real ones.
+//! Examples of the controller's decisions. `model.rs` tries random faults, and `tests/kubernetes` a real Kubernetes.
+
+mod model;
+mod simulated_kubernetes;
 
 use crate::{
     admission::{Admission, Refusal, admit},
