@@ -33,6 +33,16 @@ pub(crate) enum Admission {
     Discard,
 }
 
+impl Admission {
+    /// Returns the id of the node that is entitled to certificates, if there is one.
+    pub(crate) fn node_id(&self) -> Option<u64> {
+        match self {
+            Admission::Voter { assignment, .. } | Admission::Replica(assignment) => Some(assignment.node_id),
+            Admission::Restore(_) | Admission::Discard => None,
+        }
+    }
+}
+
 #[derive(Debug, PartialEq)]
 pub(crate) enum Refusal {
     /// A later request is likely to succeed.

@@ -4,7 +4,7 @@
 //! VOLUME/data/                               the node's data directory
 //! VOLUME/identity/volume-id                  tells a repeated request from that of a new volume
 //!                 client.pem, peer.pem       a port's key and certificate, in one file so that both change at once
-//!                 client-authority.crt, peer-authority.crt
+//!                 client-authority.crt, peer-authority.crt, server-authority.crt
 //!                 enrolled.json              the controller's last reply
 //!                 restore.json               the command that restored the data directory, if any
 //!                 node.toml                  the node's configuration, written at each start of the pod
@@ -20,7 +20,7 @@
 use std::{
     fs::{self, File},
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use http::Method;
@@ -38,6 +38,9 @@ use crate::{
 
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
+/// How often `renew` asks whether the authorities have changed, and so reports which of them the node has.
+const POLL_PAUSE: Duration = Duration::from_secs(10);
+
 const VOLUME_ID_FILE: &str = "volume-id";
 const ENROLLED_FILE: &str = "enrolled.json";
 const RESTORE_FILE: &str = "restore.json";
@@ -51,8 +54,8 @@ pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &
             return volume.configure_node(settings, &enrolled);
         }
         volume.check_restored_by(restore_command)?;
-        match request_until_admitted(pod, &volume).await {
-            EnrollReply::Enrolled(_) => {}
+        match request_until_admitted(pod, &volume, Instant::now()).await {
+            EnrollReply::Enrolled(_) | EnrollReply::Unchanged => {}
             EnrollReply::Restore(assignment) => {
                 volume.write(RESTORE_FILE, &json!(restore_command).to_string())?;
                 restore(restore_command, &volume.data, &assignment).await?;
@@ -64,25 +67,26 @@ pub(crate) async fn enroll(pod: &PodOptions, settings: &Path, restore_command: &
 
 pub(crate) async fn renew(pod: &PodOptions) -> Result<(), Failure> {
     let volume = Volume::open(&pod.volume)?;
+    let mut renew_at = Instant::now();
     loop {
-        match request_until_admitted(pod, &volume).await {
-            EnrollReply::Enrolled(enrolled) => sleep(Duration::from_secs(enrolled.renew_after_s)).await,
-            EnrollReply::Discard => {
-                volume.forget_enrollment()?;
-                sleep(RETRY_PAUSE).await;
-            }
+        match request_until_admitted(pod, &volume, renew_at).await {
+            EnrollReply::Enrolled(enrolled) => renew_at = Instant::now() + Duration::from_secs(enrolled.renew_after_s),
+            EnrollReply::Unchanged => {}
+            EnrollReply::Discard => volume.forget_enrollment()?,
             EnrollReply::Restore(_) => {
                 return Err(Failure::usage("the volume has no identity").advise("run `jangbu-controller enroll` first"));
             }
         }
+        // The node loads new files within a second. So by the next request it uses the version that is reported.
+        sleep(POLL_PAUSE).await;
     }
 }
 
 /// Blocks until the controller admits this pod, and logs each new reason why it doesn't.
-async fn request_until_admitted(pod: &PodOptions, volume: &Volume) -> EnrollReply {
+async fn request_until_admitted(pod: &PodOptions, volume: &Volume, renew_at: Instant) -> EnrollReply {
     let mut last_message = String::new();
     loop {
-        match request(pod, volume).await {
+        match request(pod, volume, renew_at).await {
             Ok(reply) => return reply,
             Err(failure) if failure.message == last_message => {}
             Err(failure) => {
@@ -94,11 +98,18 @@ async fn request_until_admitted(pod: &PodOptions, volume: &Volume) -> EnrollRepl
     }
 }
 
-/// Asks for the certificates of a new key, and stores them.
-async fn request(pod: &PodOptions, volume: &Volume) -> Result<EnrollReply, Failure> {
+/// Asks for the certificates of a new key, and stores them. Before `renew_at`, the controller issues them only if the
+/// authorities have changed.
+async fn request(pod: &PodOptions, volume: &Volume, renew_at: Instant) -> Result<EnrollReply, Failure> {
     let key = NewKey::generate()?;
     let contents = volume.contents()?;
-    let request = EnrollRequest { volume_id: volume.id()?, contents, public_key: key.public };
+    let request = EnrollRequest {
+        volume_id: volume.id()?,
+        contents,
+        public_key: key.public,
+        version: volume.read::<Enrolled>(ENROLLED_FILE)?.map(|enrolled| enrolled.version).unwrap_or_default(),
+        is_renewal_due: renew_at <= Instant::now(),
+    };
     let controller = Https::new(&pod.controller, &pod.ca, &pod.token_file)?;
     let response = controller.call(Method::POST, enrollment::PATH, Some(&json!(request))).await?;
     let reply = https::parse(enrollment::PATH, &response)?;
@@ -195,9 +206,11 @@ impl Volume {
     }
 
     fn install(&self, enrolled: &Enrolled, private_key: &str) -> Result<(), Failure> {
+        self.write("server-authority.crt", &enrolled.server_authority)?;
         for (port, certificates) in [("client", &enrolled.client), ("peer", &enrolled.peer)] {
             self.write(&format!("{port}-authority.crt"), &certificates.authority)?;
-            self.write(&format!("{port}.pem"), &format!("{}{private_key}", certificates.certificate))?;
+            let key = certificates.key.as_deref().unwrap_or(private_key);
+            self.write(&format!("{port}.pem"), &format!("{}{key}", certificates.certificate))?;
         }
         self.write(ENROLLED_FILE, &json!(enrolled).to_string())
     }
@@ -213,6 +226,7 @@ impl Volume {
         set(&mut settings, "tls.mode", "on")?;
         set(&mut settings, "tls.cluster", enrolled.cluster.as_str())?;
         let directory = self.identity.display();
+        set(&mut settings, "tls.server_authority", format!("{directory}/server-authority.crt"))?;
         for port in ["client", "peer"] {
             set(&mut settings, &format!("tls.{port}.authority"), format!("{directory}/{port}-authority.crt"))?;
             set(&mut settings, &format!("tls.{port}.certificate"), format!("{directory}/{port}.pem"))?;

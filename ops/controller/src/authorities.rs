@@ -1,8 +1,10 @@
-//! The two certificate authorities, and the certificates that they issue: to nodes, to clients and to the controller.
+//! Issues certificates from the keyrings in use: to nodes, to clients and to the controller.
 //!
 //! Invariants
 //! * A replica's certificate for clients has only the names of the read Service, so it passes neither for a voter nor
-//!   for the controller.
+//!   for the controller. A replica never gets the supplied certificate of the voters.
+//!
+//! Not here: how the keyrings change (`rotation.rs`).
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -18,103 +20,74 @@ use jangbu_transport::{CertificateFiles, ClientAuth, TlsCredentials, TlsFiles, T
 use crate::{
     admission::Admission,
     config::Config,
-    enrollment::{EnrollReply, Enrolled, PortCertificates},
+    enrollment::{EnrollReply, EnrollRequest, Enrolled, PortCertificates},
+    keyrings::{self, CLIENT_AUTHORITY, Keyrings, PEER_AUTHORITY},
     kubernetes::{Document, Kubernetes, Store},
     problems::{Problem, Reason},
-    state::Trust,
+    rotation::Keyring,
 };
 
-const CLIENT_AUTHORITY: &str = "client-authority";
-const PEER_AUTHORITY: &str = "peer-authority";
+/// The key of the CAs by which clients verify the nodes, in the ConfigMap and in the clients' Secrets.
+pub(crate) const SERVER_AUTHORITIES_KEY: &str = "ca.crt";
 
-const AUTHORITY_DAYS: u32 = 3_650;
+/// The annotation of a client's Secret that has the version of the keyrings from which it was issued.
+const VERSION_ANNOTATION: &str = "jangbu/authorities";
 
-/// How long before its expiry an authority is reported.
-const EXPIRY_NOTICE_S: i64 = 90 * 86_400;
+/// An authority is reported in the last tenth of its lifetime, but at most this long before its expiry.
+const EXPIRY_NOTICE_S_MAX: i64 = 90 * 86_400;
 
 /// Nodes renew at least this often. So they can do without the controller for almost a whole lifetime.
 const NODE_RENEWAL_S_MAX: u64 = 3_600;
 
 pub(crate) struct Authorities<'a> {
     config: &'a Config,
-    clients: Signer,
-    peers: Signer,
+    /// The cluster's name in certificates.
+    cluster: String,
+    keyrings: Keyrings,
+    version: String,
+    clients: Authority,
+    peers: Authority,
 }
 
-struct Signer {
-    name: &'static str,
-    authority: Authority,
-    /// The certificates to trust (PEM).
-    trusted: String,
-}
-
-/// Puts new authorities into the controller's Secret.
-pub(crate) fn generate(config: &Config, secret: &mut Document) -> Result<(), Failure> {
-    for (name, signs) in [(CLIENT_AUTHORITY, "clients"), (PEER_AUTHORITY, "nodes")] {
-        let pair = Authority::generate(&config.name, signs, AUTHORITY_DAYS)?;
-        secret.set(&format!("{name}.crt"), &pair.certificate);
-        secret.set(&format!("{name}.key"), &pair.key);
-    }
-    Ok(())
-}
-
-impl Signer {
-    /// Returns the authority of this name, if the Secret has it.
-    fn read(secret: &Document, name: &'static str) -> Result<Option<Signer>, Failure> {
-        match (secret.get(&format!("{name}.crt")), secret.get(&format!("{name}.key"))) {
-            (Some(trusted), Some(key)) => {
-                let authority = Authority::parse(&trusted, &key, &Files::of(Path::new(""), name))?;
-                Ok(Some(Signer { name, authority, trusted }))
-            }
-            (None, None) => Ok(None),
-            _ => Err(Failure::usage(format!("a Secret has only one of {name}.crt and {name}.key"))),
-        }
-    }
+/// Returns the CA that signs in a keyring.
+pub(crate) fn parse(name: &str, keyring: &Keyring) -> Result<Authority, Failure> {
+    let signer = keyrings::signer(keyring);
+    Authority::parse(&signer.certificate, &signer.key, &Files::of(Path::new(""), name))
 }
 
 impl<'a> Authorities<'a> {
-    /// Reads the supplied authorities, and takes the others from the controller's own Secret.
-    pub(crate) async fn read(config: &'a Config, kubernetes: &Kubernetes, own: &Document) -> Result<Self, Failure> {
-        let mut clients = None;
-        let mut peers = None;
-        if let Some(name) = &config.authorities_secret {
-            let supplied = kubernetes.read(Store::Secret, name).await?;
-            clients = Signer::read(&supplied, CLIENT_AUTHORITY)?;
-            peers = Signer::read(&supplied, PEER_AUTHORITY)?;
-            if clients.is_none() && peers.is_none() {
-                let files = format!("{CLIENT_AUTHORITY}.crt or {PEER_AUTHORITY}.crt");
-                return Err(Failure::usage(format!("there is no Secret {name} with {files}")));
+    pub(crate) fn new(config: &'a Config, cluster: &str, keyrings: Keyrings) -> Result<Self, Failure> {
+        Ok(Authorities {
+            config,
+            cluster: cluster.to_owned(),
+            version: keyrings.version(),
+            clients: parse(CLIENT_AUTHORITY, &keyrings.clients)?,
+            peers: parse(PEER_AUTHORITY, &keyrings.peers)?,
+            keyrings,
+        })
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for keyring in [&self.keyrings.clients, &self.keyrings.peers] {
+            for signer in keyring.needs().certificates() {
+                let notice_s = EXPIRY_NOTICE_S_MAX.min((signer.expires_at_s - signer.valid_from_s) / 10);
+                if signer.expires_at_s - clock::now_s() < notice_s {
+                    problems.push(Problem::new(Reason::AuthorityExpiring, &signer.name));
+                }
             }
         }
-        let or_own = |supplied, name| match supplied {
-            Some(signer) => Ok(signer),
-            None => Signer::read(own, name)?
-                .ok_or_else(|| Failure::general(format!("the controller's Secret has no {name}.crt"))),
-        };
-        Ok(Authorities { config, clients: or_own(clients, CLIENT_AUTHORITY)?, peers: or_own(peers, PEER_AUTHORITY)? })
+        problems
     }
 
-    pub(crate) fn trust(&self) -> Trust {
-        Trust {
-            cluster: self.cluster(),
-            client_authority: self.clients.trusted.trim().to_owned(),
-            peer_authority: self.peers.trusted.trim().to_owned(),
-        }
-    }
-
-    pub(crate) fn problems(&self) -> impl Iterator<Item = Problem> {
-        let is_expiring = |signer: &&Signer| signer.authority.expires_at_s - clock::now_s() < EXPIRY_NOTICE_S;
-        let expiring = [&self.clients, &self.peers].into_iter().filter(is_expiring);
-        expiring.map(|signer| Problem::new(Reason::AuthorityExpiring, signer.name))
-    }
-
-    /// Returns the reply to an admitted pod, with the certificates of its key.
-    pub(crate) fn reply(&self, admission: Admission, public_key: &str) -> Result<EnrollReply, Failure> {
+    /// Returns the reply to an admitted pod, with the certificates of its key if it needs new ones.
+    pub(crate) fn reply(&self, admission: Admission, request: &EnrollRequest) -> Result<EnrollReply, Failure> {
         let config = self.config;
-        let cluster = self.cluster();
+        let cluster = self.cluster.clone();
         let (identity, hosts, assignment) = match admission {
             Admission::Restore(assignment) => return Ok(EnrollReply::Restore(assignment)),
             Admission::Discard => return Ok(EnrollReply::Discard),
+            _ if request.version == self.version && !request.is_renewal_due => return Ok(EnrollReply::Unchanged),
             Admission::Voter { name, assignment } => {
                 let mut hosts = [config.hosts(&name), config.hosts(&config.name), config.extra_hosts.clone()].concat();
                 // This name is for `kubectl port-forward`.
@@ -127,35 +100,47 @@ impl<'a> Authorities<'a> {
             }
         };
         let common_name = &format!("node {}", assignment.node_id);
-        let sign = |signer: &Signer, subject| {
-            let certificate = signer.authority.sign(&subject, public_key, self.lifetime_s())?;
-            Ok::<_, Failure>(PortCertificates { certificate, authority: signer.trusted.clone() })
+        let sign = |authority: &Authority, subject| authority.sign(&subject, &request.public_key, self.lifetime_s());
+        let (certificate, key) = match (&identity, &self.keyrings.server.credential) {
+            (Identity::Node { .. }, Some(supplied)) => (supplied.certificate.clone(), Some(supplied.key.clone())),
+            _ => (sign(&self.clients, Subject { common_name, identity: None, hosts: &hosts })?, None),
         };
-        Ok(EnrollReply::Enrolled(Enrolled {
+        let client = PortCertificates { certificate, key, authority: self.keyrings.clients.trusted.pem() };
+        let certificate = sign(&self.peers, Subject { common_name, identity: Some(&identity), hosts: &[] })?;
+        let peer = PortCertificates { certificate, key: None, authority: self.keyrings.peers.trusted.pem() };
+        Ok(EnrollReply::Enrolled(Box::new(Enrolled {
             assignment,
-            cluster: self.cluster(),
-            client: sign(&self.clients, Subject { common_name, identity: None, hosts: &hosts })?,
-            peer: sign(&self.peers, Subject { common_name, identity: Some(&identity), hosts: &[] })?,
+            cluster: self.cluster.clone(),
+            version: self.version.clone(),
+            client,
+            peer,
+            server_authority: self.keyrings.trusted_by_clients().pem(),
             renew_after_s: NODE_RENEWAL_S_MAX.min(config.certificate_lifetime.as_secs() / 3),
-        }))
+        })))
     }
 
-    /// Brings the authority's ConfigMap and the clients' Secrets up to date.
+    /// Brings the authorities' ConfigMap and the clients' Secrets up to date.
     pub(crate) async fn publish(&self, kubernetes: &Kubernetes) -> Result<(), Failure> {
-        let mut config_map = kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?;
-        if !self.is_trusted_by(&config_map) {
-            config_map.set("ca.crt", &self.clients.trusted);
+        let server_authorities = self.keyrings.trusted_by_clients().pem();
+        let published = kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?;
+        let mut config_map = published.clone();
+        config_map.set(SERVER_AUTHORITIES_KEY, &server_authorities);
+        config_map.set(&format!("{CLIENT_AUTHORITY}.crt"), &self.keyrings.clients.trusted.pem());
+        config_map.set(&format!("{PEER_AUTHORITY}.crt"), &self.keyrings.peers.trusted.pem());
+        if !config_map.has_data_of(&published) {
             kubernetes.write(&mut config_map).await?;
         }
         for grant in &self.config.clients {
             let name = self.config.name_of(&format!("client-{}", grant.name));
             let mut secret = kubernetes.read(Store::Secret, &name).await?;
             let identity = self.client_identity(grant.clone());
-            if self.is_trusted_by(&secret) && self.is_fresh(&secret, &identity) {
+            let has_authorities = secret.get(SERVER_AUTHORITIES_KEY).as_ref() == Some(&server_authorities);
+            if has_authorities && self.is_fresh(&secret, &identity) {
                 continue;
             }
             let pair = self.issue(&Subject { common_name: &grant.name, identity: Some(&identity), hosts: &[] })?;
-            secret.set("ca.crt", &self.clients.trusted);
+            secret.annotate(VERSION_ANNOTATION, &self.version);
+            secret.set(SERVER_AUTHORITIES_KEY, &server_authorities);
             secret.set("tls.crt", &pair.certificate);
             secret.set("tls.key", &pair.key);
             kubernetes.write(&mut secret).await?;
@@ -164,15 +149,14 @@ impl<'a> Authorities<'a> {
         Ok(())
     }
 
-    fn is_trusted_by(&self, document: &Document) -> bool {
-        document.get("ca.crt").as_ref() == Some(&self.clients.trusted)
-    }
-
-    /// Returns whether a client's certificate has this identity, and two thirds of a lifetime left.
+    /// Returns whether a client's certificate is from these keyrings, has this identity, and has two thirds of a lifetime
+    /// left.
     fn is_fresh(&self, secret: &Document, identity: &Identity) -> bool {
         let Ok(certificate) = issuer::read(secret.get("tls.crt").unwrap_or_default().as_bytes()) else { return false };
         let left_s = certificate.expires_at_s - clock::now_s();
-        certificate.identity == identity.to_string() && left_s > self.lifetime_s() * 2 / 3
+        secret.annotation(VERSION_ANNOTATION) == Some(&self.version)
+            && certificate.identity == identity.to_string()
+            && left_s > self.lifetime_s() * 2 / 3
     }
 
     /// Issues the certificate of the enrolment port.
@@ -194,8 +178,8 @@ impl<'a> Authorities<'a> {
         let pair = self.issue(subject)?;
         let Files { certificate, key } = Files::of(directory, subject.common_name);
         let authority = directory.join("ca.crt");
-        for (path, text) in [(&authority, &self.clients.trusted), (&certificate, &pair.certificate), (&key, &pair.key)]
-        {
+        let trusted = self.keyrings.trusted_by_clients().pem();
+        for (path, text) in [(&authority, &trusted), (&certificate, &pair.certificate), (&key, &pair.key)] {
             atomic_file::replace(path, text.as_bytes(), 0o600).during(|| path.display().to_string())?;
         }
         Ok(TlsFiles { authority, own: Some(CertificateFiles { certificate, key }) })
@@ -204,18 +188,12 @@ impl<'a> Authorities<'a> {
     /// Generates a key, and signs its certificate as the clients' authority.
     fn issue(&self, subject: &Subject) -> Result<PemPair, Failure> {
         let key = NewKey::generate()?;
-        let certificate = self.clients.authority.sign(subject, &key.public, self.lifetime_s())?;
+        let certificate = self.clients.sign(subject, &key.public, self.lifetime_s())?;
         Ok(PemPair { certificate, key: key.private })
     }
 
     fn client_identity(&self, grant: Grant) -> Identity {
-        Identity::Client { cluster: self.cluster(), grant: Arc::new(grant) }
-    }
-
-    /// Returns the cluster's name. It is that of the clients' authority, so that certificates which a supplied
-    /// authority has issued elsewhere are valid here.
-    fn cluster(&self) -> String {
-        self.clients.authority.cluster.clone()
+        Identity::Client { cluster: self.cluster.clone(), grant: Arc::new(grant) }
     }
 
     fn lifetime_s(&self) -> i64 {

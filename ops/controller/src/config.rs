@@ -9,6 +9,7 @@
 //! checksum = "5f1c…"
 //! extra_hosts = ["ledger.example.org"]    # optional
 //! authorities_secret = "my-authorities"   # optional
+//! tls_secret = "my-certificate"           # optional
 //! restore_node_id = 1000                  # optional
 //! restore_source = "s3://backups/pay"     # with restore_node_id
 //!
@@ -55,6 +56,8 @@ pub(crate) struct Config {
     /// A Secret with the files of `jangbu cert authority`: `client-authority.crt` and `.key`, `peer-authority.crt` and
     /// `.key`, or both pairs. They take the place of the controller's own.
     pub(crate) authorities_secret: Option<String>,
+    /// A Secret with `tls.crt`, `tls.key` and `ca.crt`, whose certificate the voters show to clients.
+    pub(crate) tls_secret: Option<String>,
     /// If this is set, no cluster is founded: the first voter restores a backup under this id, which must be above all
     /// ids of the old cluster.
     pub(crate) restore_node_id: Option<u64>,

@@ -16,7 +16,7 @@ use std::{
 };
 
 use jangbu_shared::{
-    Failure,
+    Failure, clock,
     credentials::{SharedTransport, plain_text},
     failure::During as _,
     interruption,
@@ -33,12 +33,15 @@ use crate::{
     config::Config,
     decision::{Action, decide},
     enrollment::{EnrollmentPort, Queued},
+    keyrings::Keyrings,
     kubernetes::{Document, EventType, Kubernetes, Store},
     metrics::Metrics,
     observation::{Observation, Role, claim_name, observe},
     problems::{Problem, Problems, Reason, diagnose},
     rollout::{self, HealthHistory},
+    rotation::Spread,
     state::State,
+    supply::Supply,
 };
 
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -62,6 +65,8 @@ pub(crate) async fn run(config: Config, metrics: Metrics) -> Result<(), Failure>
         metrics,
         problems: Problems::default(),
         health: HealthHistory::default(),
+        spread: Spread::default(),
+        has_supplied_keyrings: false,
         last_secret: None,
         server_credentials: None,
         transport: plain_text(),
@@ -85,6 +90,9 @@ struct Controller<'a> {
     metrics: Metrics,
     problems: Problems,
     health: HealthHistory,
+    spread: Spread,
+    /// Whether the keyrings in use were those that the operator supplies, in the last round.
+    has_supplied_keyrings: bool,
     /// The controller's Secret, as it was last read or written.
     last_secret: Option<Document>,
     /// The certificate of the enrolment port, once that is served.
@@ -101,15 +109,15 @@ impl Controller<'_> {
             self.problems.note(Problem::new(Reason::StateLost, &self.config.name));
             return Ok(());
         };
-        let mut state: State = serde_json::from_str(&secret.get(STATE_KEY).unwrap_or_default())
-            .map_err(|error| Failure::general(format!("{STATE_KEY} of the controller's Secret: {error}")))?;
-        let authorities = Authorities::read(self.config, &self.kubernetes, &secret).await?;
+        let mut state = State::parse(&secret.get(STATE_KEY).unwrap_or_default())
+            .map_err(|why| Failure::general(format!("{STATE_KEY} of the controller's Secret: {why}")))?;
         let restore_source = self.config.restore_node_id.map(|_| self.config.restore_source.as_str());
-        if let Err(problem) = state.accept(authorities.trust(), restore_source) {
+        if let Err(problem) = state.accept_restore(restore_source) {
             self.problems.note(problem);
             return Ok(());
         }
-        self.store(&mut secret, &state).await?;
+        let Some(keyrings) = self.update_keyrings(&mut secret, &mut state).await? else { return Ok(()) };
+        let authorities = Authorities::new(self.config, &state.cluster, keyrings)?;
         if self.refresh_at <= Instant::now() {
             self.refresh(&authorities).await?;
         }
@@ -130,7 +138,10 @@ impl Controller<'_> {
                         tracing::info!(?admission, "enrolled a node");
                     }
                     self.mark_claim(&admission, &seen).await;
-                    authorities.reply(admission, &request.public_key).map_err(|failure| failure.message)
+                    if let Some(node_id) = admission.node_id() {
+                        self.spread.note_installed(node_id, &request.version);
+                    }
+                    authorities.reply(admission, &request).map_err(|failure| failure.message)
                 }
                 Err(Refusal::Wait(why)) => Err(why.to_owned()),
                 Err(Refusal::Problem(problem)) => {
@@ -141,12 +152,67 @@ impl Controller<'_> {
             // A pod that no longer waits asks again, and gets the same id.
             let _ = reply.send(outcome);
         }
+        self.spread.note_members(&seen);
         self.act(&mut secret, &state, &seen).await;
-        if has_reached_values(&seen) {
+        if has_reached_values(&seen) && self.has_supplied_keyrings && self.spread.has_reached_members() {
             let path = env::temp_dir().join(READY_FILE);
             fs::write(&path, "").during(|| path.display().to_string())?;
         }
         Ok(())
+    }
+
+    /// Moves the keyrings towards those that the operator supplies, and stores them with the state. Returns `None` if
+    /// there are no keyrings from which anything may be issued.
+    async fn update_keyrings(&mut self, secret: &mut Document, state: &mut State) -> Result<Option<Keyrings>, Failure> {
+        let mut keyrings =
+            Keyrings::read(secret).map_err(|why| Failure::general(format!("the controller's Secret: {why}")))?;
+        // The last round may have stored a step without learning that it has.
+        self.note_version(&keyrings);
+        let mut supply = Supply::read(self.config, &self.kubernetes, &keyrings).await?;
+        let has_reached_clients = self.spread.has_reached_clients(clock::now_s());
+        let mut steps = Vec::new();
+        if state.voters.is_empty() {
+            supply.begin(self.config, state, &mut keyrings)?;
+        } else {
+            let config_map = self.kubernetes.read(Store::ConfigMap, &self.config.name_of("ca")).await?;
+            let is_settled = has_reached_clients && self.spread.has_reached_members();
+            match supply.advance(self.config, &config_map, &mut keyrings, is_settled) {
+                Ok(taken) => steps = taken,
+                Err(problem) => {
+                    self.problems.note(problem);
+                    return Ok(None);
+                }
+            }
+        }
+
+        let is_refused = !supply.refusals.is_empty();
+        for problem in supply.refusals {
+            self.problems.note(problem);
+        }
+        if is_refused && state.voters.is_empty() {
+            return Ok(None);
+        }
+        let is_rotating = keyrings != supply.wanted;
+        if is_rotating && has_reached_clients {
+            for id in self.spread.lagging_ids() {
+                self.problems.note(Problem::new(Reason::RotationStalled, id));
+            }
+        }
+        self.has_supplied_keyrings = !is_rotating && !is_refused;
+
+        keyrings.write(secret);
+        self.store(secret, state).await?;
+        for step in steps {
+            self.kubernetes.report(EventType::Normal, "Rotated", &step).await;
+        }
+        self.note_version(&keyrings);
+        Ok(Some(keyrings))
+    }
+
+    fn note_version(&mut self, keyrings: &Keyrings) {
+        if self.spread.set_version(&keyrings.version()) {
+            self.refresh_at = Instant::now();
+        }
     }
 
     /// Returns the controller's Secret, which it creates at the first installation. Returns `None` if it is lost.
@@ -159,8 +225,8 @@ impl Controller<'_> {
             } else if self.has_earlier_cluster().await? {
                 return Ok(None);
             } else {
-                authorities::generate(self.config, &mut secret)?;
-                secret.set(STATE_KEY, &json!(State::default()).to_string());
+                Keyrings::generate(&self.config.name)?.write(&mut secret);
+                secret.set(STATE_KEY, &json!(State::new()).to_string());
             }
             self.kubernetes.write(&mut secret).await?;
         }
@@ -185,13 +251,12 @@ impl Controller<'_> {
         }
     }
 
-    /// Stores the state if it has changed, and returns whether it has.
+    /// Puts the state into the Secret, and stores the Secret if it has changed. Returns whether it has.
     async fn store(&mut self, secret: &mut Document, state: &State) -> Result<bool, Failure> {
-        let text = json!(state).to_string();
-        if secret.get(STATE_KEY).as_ref() == Some(&text) {
+        secret.set(STATE_KEY, &json!(state).to_string());
+        if self.last_secret.as_ref().is_some_and(|last| last.has_data_of(secret)) {
             return Ok(false);
         }
-        secret.set(STATE_KEY, &text);
         self.kubernetes.write(secret).await?;
         self.last_secret = Some(secret.clone());
         Ok(true)
@@ -212,7 +277,10 @@ impl Controller<'_> {
         }
         // A client's Secret that can't be written must not keep the nodes from renewing.
         match authorities.publish(&self.kubernetes).await {
-            Ok(()) => self.refresh_at = Instant::now() + REFRESH_EVERY,
+            Ok(()) => {
+                self.spread.note_published(clock::now_s());
+                self.refresh_at = Instant::now() + REFRESH_EVERY;
+            }
             Err(failure) => self.note_failure("publish the clients' certificates", &failure),
         }
         Ok(())
@@ -243,7 +311,9 @@ impl Controller<'_> {
         let leader = || operator(&seen.leader.as_ref().expect("members change only under a leader").client_address);
         match action {
             Action::EnterPhase(phase) => {
-                self.store(secret, &State { phase: phase.clone(), ..state.clone() }).await.map(drop)
+                let mut state = state.clone();
+                state.phase = phase.clone();
+                self.store(secret, &state).await.map(drop)
             }
             Action::Found { client_address, peer_addresses } => {
                 operator(client_address)?.initialize(peer_addresses.clone()).await.map(drop)

@@ -44,6 +44,10 @@ pub(crate) struct EnrollRequest {
     pub(crate) contents: Contents,
     /// The key to certify (P-256, PEM). The private key never leaves the pod.
     pub(crate) public_key: String,
+    /// The version of the keyrings that the volume's certificates are from. It is empty if there are none.
+    pub(crate) version: String,
+    /// Whether the pod wants new certificates even if that version is current.
+    pub(crate) is_renewal_due: bool,
 }
 
 /// What a pod has found on its volume.
@@ -62,7 +66,9 @@ pub(crate) enum Contents {
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum EnrollReply {
-    Enrolled(Enrolled),
+    Enrolled(Box<Enrolled>),
+    /// The volume's certificates are current.
+    Unchanged,
     /// The pod must restore the backup as this node, and then ask again.
     Restore(Assignment),
     /// The volume's node was removed by a scale-down. The pod must delete its data, and then ask again.
@@ -78,14 +84,18 @@ pub(crate) struct Assignment {
     pub(crate) data_center: String,
 }
 
-/// All that a node needs to start, but its private key.
+/// All that a node needs to start, but the private key of its request.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Enrolled {
     pub(crate) assignment: Assignment,
     /// The cluster's name in certificates.
     pub(crate) cluster: String,
+    /// The version of the keyrings.
+    pub(crate) version: String,
     pub(crate) client: PortCertificates,
     pub(crate) peer: PortCertificates,
+    /// The authorities by which clients verify the node (PEM).
+    pub(crate) server_authority: String,
     pub(crate) renew_after_s: u64,
 }
 
@@ -93,7 +103,16 @@ pub(crate) struct Enrolled {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PortCertificates {
     pub(crate) certificate: String,
+    /// The key of a supplied certificate. Otherwise the certificate is for the key of the request.
+    pub(crate) key: Option<String>,
     pub(crate) authority: String,
+}
+
+#[cfg(test)]
+impl EnrollRequest {
+    pub(crate) fn of_volume(volume_id: u64, contents: Contents) -> EnrollRequest {
+        EnrollRequest { volume_id, contents, public_key: String::new(), version: String::new(), is_renewal_due: true }
+    }
 }
 
 /// A request that waits for its reply, or for the message of its refusal.

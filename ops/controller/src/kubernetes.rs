@@ -65,6 +65,23 @@ impl Document {
         };
     }
 
+    pub(crate) fn annotation(&self, key: &str) -> Option<&str> {
+        self.object["metadata"]["annotations"][key].as_str()
+    }
+
+    pub(crate) fn annotate(&mut self, key: &str, value: &str) {
+        self.object["metadata"]["annotations"][key] = value.into();
+    }
+
+    pub(crate) fn has_data_of(&self, other: &Document) -> bool {
+        self.object["data"] == other.object["data"]
+    }
+
+    #[cfg(test)]
+    pub(crate) fn unsaved_secret() -> Document {
+        Document { store: Store::Secret, name: String::new(), object: Value::Null }
+    }
+
     pub(crate) fn copy_data_from(&mut self, other: &Document) {
         self.object["data"] = other.object["data"].clone();
     }

@@ -36,15 +36,17 @@ pub(crate) enum Reason {
     UnknownVolume,
     SurplusVoter,
     StateLost,
+    StateOutdated,
     AuthorityExpiring,
-    AuthorityChanged,
+    CertificateRefused,
+    RotationStalled,
     RestoreRefused,
     RestoreUnfinished,
     ReconcileFailed,
 }
 
 impl Reason {
-    const ALL: [Reason; 12] = [
+    const ALL: [Reason; 14] = [
         Reason::VoterDown,
         Reason::UpgradeStalled,
         Reason::QuorumLost,
@@ -52,8 +54,10 @@ impl Reason {
         Reason::UnknownVolume,
         Reason::SurplusVoter,
         Reason::StateLost,
+        Reason::StateOutdated,
         Reason::AuthorityExpiring,
-        Reason::AuthorityChanged,
+        Reason::CertificateRefused,
+        Reason::RotationStalled,
         Reason::RestoreRefused,
         Reason::RestoreUnfinished,
         Reason::ReconcileFailed,
@@ -113,13 +117,20 @@ impl fmt::Display for Problem {
                  show that a cluster exists: the controller changes nothing; restore the Secret before the \
                  certificates expire"
             ),
-            Reason::AuthorityExpiring => {
-                write!(f, "{subject} expires soon, and all its certificates with it: restore into a new namespace")
-            }
-            Reason::AuthorityChanged => write!(
+            Reason::StateOutdated => write!(
                 f,
-                "the authorities aren't those that the nodes of cluster {subject} trust: the controller does nothing \
-                 until certificates.authoritiesSecret and that Secret are as they were at the installation"
+                "the Secret {subject}-controller has other CAs than the ConfigMap {subject}-ca, as a copy from before a \
+                 rotation has: the controller changes nothing; restore a newer copy, or supply the present CAs with \
+                 their keys in certificates.authoritiesSecret"
+            ),
+            Reason::AuthorityExpiring => {
+                write!(f, "the CA {subject} expires soon: reissue its certificate, or rotate the CA")
+            }
+            Reason::CertificateRefused => write!(f, "nothing is taken from the Secret {subject}"),
+            Reason::RotationStalled => write!(
+                f,
+                "the next step of a CA's rotation waits, because node {subject} hasn't fetched the last one: see the \
+                 log of its container `renew`, and repair or replace the node"
             ),
             Reason::RestoreRefused => write!(
                 f,

@@ -3,7 +3,7 @@
 //! Invariants
 //! * A change is stored before anything is done or issued because of it (`controller.rs`).
 //! * The phase never goes back, and the highest id never falls.
-//! * The authorities never change, and neither does the origin of a cluster that has a voter.
+//! * Neither the name nor the origin of a cluster changes once it has a voter.
 
 use std::collections::BTreeMap;
 
@@ -16,11 +16,15 @@ use crate::{
     rollout,
 };
 
+/// The version of this format and of the keys beside it in the Secret. Version 1 had no number.
+const FORMAT: u32 = 2;
+
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct State {
+    format: u32,
     pub(crate) phase: Phase,
-    /// What the nodes trust. It is recorded before the first certificate is issued.
-    pub(crate) trust: Option<Trust>,
+    /// The cluster's name in certificates.
+    pub(crate) cluster: String,
     /// The backup with which the cluster begins, unless it begins empty.
     pub(crate) restore_source: Option<String>,
     /// The highest id that was given to a node.
@@ -34,6 +38,19 @@ pub(crate) struct State {
 }
 
 impl State {
+    pub(crate) fn new() -> State {
+        State { format: FORMAT, ..State::default() }
+    }
+
+    pub(crate) fn parse(text: &str) -> Result<State, String> {
+        let json: serde_json::Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
+        let format = json["format"].as_u64().unwrap_or(1);
+        if format != u64::from(FORMAT) {
+            return Err(format!("it has the format {format}, and this controller reads only the format {FORMAT}"));
+        }
+        serde_json::from_value(json).map_err(|error| error.to_string())
+    }
+
     /// Records what later decisions must know about an observation.
     pub(crate) fn learn(&mut self, seen: &Observation) {
         rollout::record_proven(&mut self.proven_revisions, seen);
@@ -53,12 +70,8 @@ impl State {
         enrolled.is_scaled_away && leader.member(enrolled.node_id).is_none() && !leader.can_add(enrolled.node_id)
     }
 
-    /// Records the configured authorities and backup. Fails if they contradict what is recorded.
-    pub(crate) fn accept(&mut self, trust: Trust, restore_source: Option<&str>) -> Result<(), Problem> {
-        let recorded = self.trust.get_or_insert_with(|| trust.clone());
-        if *recorded != trust {
-            return Err(Problem::new(Reason::AuthorityChanged, &recorded.cluster));
-        }
+    /// Records the configured backup. Fails if it contradicts what is recorded.
+    pub(crate) fn accept_restore(&mut self, restore_source: Option<&str>) -> Result<(), Problem> {
         let origin = self.restore_source.as_deref();
         let has_begun = !self.voters.is_empty() || !matches!(self.phase, Phase::New | Phase::Restoring);
         match restore_source {
@@ -76,14 +89,6 @@ impl State {
             _ => Ok(()),
         }
     }
-}
-
-/// The cluster's name, and the certificates of its authorities (PEM).
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Trust {
-    pub(crate) cluster: String,
-    pub(crate) client_authority: String,
-    pub(crate) peer_authority: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

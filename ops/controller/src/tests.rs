@@ -10,7 +10,7 @@ use crate::{
     observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
     problems::{Problem, Reason, diagnose},
     rollout::HealthHistory,
-    state::{Phase, State, Trust},
+    state::{Phase, State},
 };
 
 #[derive(Default)]
@@ -93,7 +93,7 @@ impl World {
     }
 
     fn ask(&mut self, pod_uid: &str, volume_id: u64, contents: Contents) -> Result<Admission, Refusal> {
-        let request = EnrollRequest { volume_id, contents, public_key: String::new() };
+        let request = EnrollRequest::of_volume(volume_id, contents);
         admit(&mut self.state, &self.seen, self.restore_node_id, pod_uid, &request)
     }
 
@@ -196,7 +196,7 @@ impl World {
     }
 
     fn configure_restore(&mut self, source: Option<&str>) -> Result<(), Reason> {
-        self.state.accept(Trust::default(), source).map_err(|problem| problem.reason)
+        self.state.accept_restore(source).map_err(|problem| problem.reason)
     }
 
     fn reasons(&self) -> Vec<Reason> {
@@ -221,7 +221,8 @@ fn founding_waits_for_all_voters_and_is_recorded_first() {
 #[test]
 fn empty_volumes_get_no_id_without_a_quorum() {
     for phase in [Phase::Founding, Phase::Restored, Phase::Running { cluster_id: "c".into() }] {
-        let mut world = World { state: State { phase, ..World::running(3).state }, ..World::installed(3) };
+        let mut world = World { state: World::running(3).state, ..World::installed(3) };
+        world.state.phase = phase;
         assert_eq!(world.enroll("v1", 77, Contents::Empty), problem(Reason::EmptyVolume, "v1"));
         assert_eq!(world.reasons(), [Reason::QuorumLost]);
     }
@@ -560,20 +561,6 @@ fn a_voter_is_never_overtaken() {
     assert_eq!(world.step(), None);
     world.start(2, 4);
     assert_eq!(world.settle().last().unwrap(), "add node 5 at r1:7401");
-}
-
-#[test]
-fn another_name_or_authority_is_refused_until_it_is_taken_back() {
-    let mut state = State::default();
-    state.accept(Trust::default(), None).unwrap();
-    for changed in [
-        Trust { cluster: "other".into(), ..Trust::default() },
-        Trust { client_authority: "other".into(), ..Trust::default() },
-        Trust { peer_authority: "other".into(), ..Trust::default() },
-    ] {
-        assert_eq!(state.accept(changed, None).unwrap_err().reason, Reason::AuthorityChanged);
-        assert_eq!(state.accept(Trust::default(), None), Ok(()));
-    }
 }
 
 #[test]

@@ -206,7 +206,7 @@ fn member(
     let clients = Authority::open(Files::client_authority(dir))?;
     let to_peers = Files::node_to_peers(dir, id);
     let to_clients = Files::node_to_clients(dir, id);
-    let identity = identity_in(peers.cluster.clone());
+    let identity = identity_in(peers.cluster()?);
     refuse_to_promote(&to_peers, &identity)?;
     let installation = Installation::begin(dir, &format!("node-{id}"), &[&to_peers, &to_clients], validity.renew)?;
     let common_name = &format!("node {id}");
@@ -228,7 +228,7 @@ pub fn client(dir: &Path, grant: Grant, validity: Validity) -> Result<Files, Fai
     let files = Files::client(dir, &grant.name);
     let name = grant.name.clone();
     let installation = Installation::begin(dir, &format!("client-{name}"), &[&files], validity.renew)?;
-    let identity = Identity::Client { cluster: authority.cluster.clone(), grant: Arc::new(grant) };
+    let identity = Identity::Client { cluster: authority.cluster()?, grant: Arc::new(grant) };
     let shown = authority.issue(&Subject { common_name: &name, identity: Some(&identity), hosts: &[] }, validity)?;
     installation.put(&[(&files, shown)])?;
     Ok(files)
@@ -236,7 +236,8 @@ pub fn client(dir: &Path, grant: Grant, validity: Validity) -> Result<Files, Fai
 
 /// A certificate authority with its key, ready to sign.
 pub struct Authority {
-    pub cluster: String,
+    /// The organization in the authority's subject. `jangbu cert authority` puts the cluster's name there.
+    pub organization: Option<String>,
     pub expires_at_s: i64,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -244,7 +245,8 @@ pub struct Authority {
 impl Authority {
     /// Generates the key and the certificate of a new authority. `signs` says for whom it is: "clients" or "nodes".
     pub fn generate(cluster: &str, signs: &str, days: u32) -> Result<PemPair, Failure> {
-        let mut params = params(&format!("{cluster} authority for {signs}"), cluster, Duration::days(days.into()));
+        let mut params =
+            params(&format!("{cluster} authority for {signs}"), Some(cluster), Duration::days(days.into()));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate_for(KEY_ALGORITHM).map_err(not_issued)?;
@@ -261,8 +263,14 @@ impl Authority {
         Authority::parse(&read(&files.certificate)?, &read(&files.key)?, &files)
     }
 
-    /// Parses an authority's key and the certificate of that key, whose organization is the cluster's name. Errors name
-    /// the `files`.
+    fn cluster(&self) -> Result<String, Failure> {
+        self.organization.clone().ok_or_else(|| {
+            Failure::usage("the authority's subject has no organization, which names the cluster")
+                .advise("use an authority of `jangbu cert authority`")
+        })
+    }
+
+    /// Parses an authority's key (PKCS#8, PKCS#1 or SEC1) and the certificate of that key. Errors name the `files`.
     pub fn parse(certificate: &str, key: &str, files: &Files) -> Result<Authority, Failure> {
         let invalid = |why: String| Failure::usage(format!("{}: {why}", files.certificate.display()));
         let key =
@@ -274,12 +282,11 @@ impl Authority {
         let pem = Pem::iter_from_buffer(certificate.as_bytes()).map_while(Result::ok).find(has_key);
         let pem = pem.ok_or_else(|| invalid(format!("it has no certificate of the key {}", files.key.display())))?;
         let parsed = pem.parse_x509().map_err(|error| invalid(error.to_string()))?;
-        let cluster = parsed.subject().iter_organization().next().and_then(|name| name.as_str().ok());
-        let cluster = cluster
-            .ok_or_else(|| invalid("it has no cluster name: use an authority of `jangbu cert authority`".into()))?;
+        let organization = parsed.subject().iter_organization().next().and_then(|name| name.as_str().ok());
         let issuer = Issuer::from_ca_cert_der(&pem.contents.as_slice().into(), key)
             .map_err(|error| invalid(error.to_string()))?;
-        Ok(Authority { cluster: cluster.to_owned(), issuer, expires_at_s: parsed.validity().not_after.timestamp() })
+        let expires_at_s = parsed.validity().not_after.timestamp();
+        Ok(Authority { organization: organization.map(str::to_owned), issuer, expires_at_s })
     }
 
     /// Generates a key and signs its certificate. Fails if the certificate would outlive the authority.
@@ -300,7 +307,7 @@ impl Authority {
         if public_key.algorithm() != KEY_ALGORITHM {
             return Err(Failure::usage("the public key isn't of the curve P-256"));
         }
-        let mut params = params(subject.common_name, &self.cluster, Duration::seconds(lifetime_s));
+        let mut params = params(subject.common_name, self.organization.as_deref(), Duration::seconds(lifetime_s));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         if !matches!(subject.identity, Some(Identity::Client { .. })) {
@@ -317,14 +324,16 @@ impl Authority {
     }
 }
 
-fn params(name: &str, cluster: &str, lifetime: Duration) -> CertificateParams {
+fn params(name: &str, organization: Option<&str>, lifetime: Duration) -> CertificateParams {
     let mut params = CertificateParams::default();
     let now = OffsetDateTime::now_utc();
     params.not_before = now - BACKDATED.min(lifetime);
     params.not_after = now + lifetime;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    params.distinguished_name.push(DnType::OrganizationName, cluster);
+    if let Some(organization) = organization {
+        params.distinguished_name.push(DnType::OrganizationName, organization);
+    }
     params
 }
 

@@ -194,7 +194,7 @@ impl Run {
         if kubernetes.qualities[pod.revision] == Quality::NeverStarts {
             return;
         }
-        let request = EnrollRequest { volume_id: volume.id, contents: volume.contents, public_key: String::new() };
+        let request = EnrollRequest::of_volume(volume.id, volume.contents);
         match admit(&mut self.state, seen, None, &pod.uid, &request) {
             Ok(Admission::Voter { assignment, .. }) => {
                 let id = assignment.node_id;
