@@ -12,6 +12,26 @@ image:
 # The DNS domain of the Kubernetes cluster. Certificates are valid with and without it.
 clusterDomain: cluster.local
 
+# The address at which all pods listen. Choose "::" if pods have IPv6 addresses. It accepts IPv4 connections too.
+listenAddress: 0.0.0.0
+
+# Labels for all objects and pods of the chart. A change restarts every pod.
+commonLabels: {}
+# Annotations for all objects of the chart, but not for pods.
+commonAnnotations: {}
+
+# Each of voters, replicas, controller, toolbox, backup, console and publisher also takes these settings for its pods.
+# They add to what the chart sets (docs/operating/kubernetes.md#platform-settings).
+#
+#   podAnnotations: {}
+#   podLabels: {}
+#   priorityClassName: ""
+#   nodeSelector: {}
+#   tolerations: []
+#   affinity: {}
+#   topologySpreadConstraints: []
+#   extraEnv: []    # as [{ name: HTTPS_PROXY, value: "http://proxy:3128" }]
+
 voters:
   # 3 or 5. It can be raised later, but not lowered.
   count: 3
@@ -28,8 +48,8 @@ voters:
   # machines: no two voters share a machine.
   # preferred: voters are spread where that is possible. This is for trials.
   spread: zones
-  nodeSelector: {}
-  tolerations: []
+  # The Service RELEASE, which has only the ports for clients. Each voter's own Service is always a ClusterIP.
+  service: { type: ClusterIP, annotations: {}, loadBalancerSourceRanges: [] }
 
 # Settings of all nodes, as in node/jangbud.example.toml. The chart sets ids, addresses, directories and TLS itself.
 settings:
@@ -80,15 +100,11 @@ controller:
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }
-  nodeSelector: {}
-  tolerations: []
 
 # A pod in which `kubectl exec` runs `jangbu`, with the certificate of `clients.admin`.
 toolbox:
   resources:
     requests: { cpu: 10m, memory: 64Mi }
-  nodeSelector: {}
-  tolerations: []
 
 # Read replicas behind the Service RELEASE-read, under a HorizontalPodAutoscaler.
 replicas:
@@ -108,10 +124,10 @@ replicas:
   storage:
     size: 100Gi
     className: ""
-  nodeSelector: {}
-  tolerations: []
+  # The Service RELEASE-read.
+  service: { type: ClusterIP, annotations: {}, loadBalancerSourceRanges: [] }
 
-# Continuous backup: `jangbu backup run --follow`. Set either `s3` or `existingClaim`.
+# Continuous backup by `jangbu backup run --follow`, and a CronJob for full backups. Set either `s3` or `existingClaim`.
 backup:
   enabled: false
   # s3://BUCKET/PREFIX
@@ -123,6 +139,20 @@ backup:
   directory: jangbu
   # A Secret with the encryption key in `backup.key`. Without it, the backup isn't encrypted.
   keySecret: ""
+  # The annotations of the service account RELEASE-backup, for a cloud's workload identity instead of `s3Secret`.
+  serviceAccount: { annotations: {} }
+  # When the CronJob RELEASE-full-backup takes a full backup. With "", there is no CronJob.
+  schedule: "0 2 * * *"
+  timeZone: Etc/UTC
+  # After this time a Job is stopped, even if it never got a machine, so that later Jobs can run.
+  activeDeadlineSeconds: 43200
+  # What a Job keeps when it prunes after a successful backup. While both values are 0, nothing is ever deleted.
+  retention:
+    # The number of full backups. Each start of the continuous backup also takes a full backup.
+    keep: 0
+    # The number of past days of which any moment can be restored. With both values, the longer retention applies.
+    keepDays: 0
+  # The CronJob has the same resources and pod settings as the continuous backup.
   resources:
     requests: { cpu: 100m, memory: 256Mi }
 
@@ -135,6 +165,8 @@ restore:
   existingClaim: ""
   directory: jangbu
   keySecret: ""
+  # The annotations that the service account RELEASE-voter has during the restore, for a cloud's workload identity.
+  serviceAccount: { annotations: {} }
   # The moment to restore, as 2026-11-23T09:00:00Z. The default is the end of the backup.
   time: ""
   # The id of the first voter. It must be above every id that the old cluster has used.
@@ -146,6 +178,8 @@ console:
   # A Secret of the type kubernetes.io/tls that browsers trust. With it, the Service RELEASE-console serves HTTPS.
   # Without it, only `kubectl port-forward` reaches the console.
   tlsSecret: ""
+  # The Service RELEASE-console, which exists only with `tlsSecret`.
+  service: { type: ClusterIP, annotations: {}, loadBalancerSourceRanges: [] }
   # The contents of the names file (docs/operating/console.md#names).
   names: ""
   signIn:
@@ -191,8 +225,11 @@ monitoring:
   # The labels by which your Prometheus selects these objects.
   labels: {}
 
-# Restricts the connections to all pods. It needs a network plugin that enforces policies.
+# Policies have an effect only with a network plugin that enforces them.
 networkPolicy:
+  # Lets only the release's nodes reach the controller's enrolment port. Every pod can still read the metrics.
+  controller: true
+  # Restricts the connections to all pods, including the controller.
   enabled: false
   # The peers that may reach the client ports and the console, as in a NetworkPolicy's `from`. The default is everyone.
   clients: []

@@ -138,7 +138,8 @@ groups:
 
       - alert: JangbuBackupOld
         # The first line allows for a nightly backup that takes two hours longer than the night before. With
-        # `backup run --follow`, lower it to 15 * 60, and `for` to 5m. A node that isn't ready may have missed the newest report.
+        # `backup run --follow`, lower it to 10 * 60, and `for` to 3m, as the Helm chart does (templates/monitoring.yaml).
+        # A node that isn't ready may have missed the newest report.
         # The second line is for a cluster that has changes and never had a backup.
         expr: |
           max by (job) (jangbu_backup_lag_seconds and jangbu_ready == 1) > 26 * 3600

@@ -1,22 +1,43 @@
 {{/* What all pods have in common. A template with several arguments takes a list, which begins with the root context. */}}
 
-{{/* Returns the labels that select the pods of a component. Arguments: the component. */}}
-{{- define "jangbu.labels" -}}
+{{/*
+Returns the labels that select the pods of a component. Arguments: the component.
+A parent chart shares the names of templates with this chart, so no template has a name that `helm create` generates.
+*/}}
+{{- define "jangbu.selector" -}}
 app.kubernetes.io/name: jangbu
 app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
-{{/* Returns the metadata of an object. Arguments: the component, and optionally a name other than RELEASE-COMPONENT. */}}
+{{/*
+Returns a label selector for the pods of several components. Arguments: the list of components.
+The list is needed because the pods of a parent chart can have the same name and instance.
+*/}}
+{{- define "jangbu.componentsSelector" -}}
+matchLabels:
+  app.kubernetes.io/name: jangbu
+  app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+matchExpressions:
+  - { key: app.kubernetes.io/component, operator: In, values: {{ toJson (last .) }} }
+{{- end }}
+
+{{/*
+Returns the metadata of an object. Arguments: the component, optionally a name other than RELEASE-COMPONENT, and
+optionally a dictionary of further arguments for "jangbu.labelsAndAnnotations". An empty name is the default name.
+*/}}
 {{- define "jangbu.metadata" -}}
 {{- $ := first . -}}
 {{- $component := index . 1 -}}
-{{- $name := printf "%s-%s" $.Release.Name $component -}}
-{{- if eq (len .) 3 }}{{ $name = last . }}{{ end -}}
-name: {{ $name | quote }}
+{{- $name := "" -}}
+{{- if ge (len .) 3 }}{{ $name = index . 2 }}{{ end -}}
+{{- $arguments := dict -}}
+{{- if eq (len .) 4 }}{{ $arguments = last . }}{{ end -}}
+{{- $_ := set $arguments "root" $ -}}
+{{- $_ := set $arguments "component" $component -}}
+name: {{ $name | default (printf "%s-%s" $.Release.Name $component) | quote }}
 namespace: {{ $.Release.Namespace | quote }}
-labels:
-  {{- include "jangbu.labels" (list $ $component) | nindent 2 }}
+{{ include "jangbu.labelsAndAnnotations" $arguments }}
 {{- end }}
 
 {{/* Returns the host name of the Service RELEASE-SUFFIX. Arguments: the suffix. */}}
@@ -39,7 +60,7 @@ replicas: 1
 strategy: { type: Recreate }
 selector:
   matchLabels:
-    {{- include "jangbu.labels" . | nindent 4 }}
+    {{- include "jangbu.selector" . | nindent 4 }}
 {{- end }}
 
 {{/* Returns the fields of every pod. With those of "jangbu.container", they meet the "restricted" Pod Security Standard. */}}
@@ -105,16 +126,6 @@ resources:
   secret: { secretName: {{ (first .).Release.Name }}-client-{{ last . }}, defaultMode: 0440 }
 - name: tmp
   emptyDir: {}
-{{- end }}
-
-{{/* Returns the fields that choose a pod's machines. Its argument is the pod's part of the values. */}}
-{{- define "jangbu.placement" -}}
-{{- with .nodeSelector }}
-nodeSelector: {{ toJson . }}
-{{- end }}
-{{- with .tolerations }}
-tolerations: {{ toJson . }}
-{{- end }}
 {{- end }}
 
 {{/* Returns certificates.lifetime in seconds. */}}

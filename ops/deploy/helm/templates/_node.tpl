@@ -2,10 +2,10 @@
 
 {{/* Returns node.toml, to which `jangbu-controller enroll` adds the node's id, addresses and certificates. */}}
 {{- define "jangbu.node.settings" -}}
-listen.client = "0.0.0.0:7400"
-listen.peer = "0.0.0.0:7401"
-listen.http = "0.0.0.0:7402"
-listen.api = "0.0.0.0:7403"
+listen.client = {{ include "jangbu.listen" (list . 7400) | quote }}
+listen.peer = {{ include "jangbu.listen" (list . 7401) | quote }}
+listen.http = {{ include "jangbu.listen" (list . 7402) | quote }}
+listen.api = {{ include "jangbu.listen" (list . 7403) | quote }}
 tls.client_certificates = "optional"
 {{- /* `toToml` would write whole numbers as floats. */}}
 {{- range $name, $setting := .Values.settings }}
@@ -31,7 +31,7 @@ tls.client_certificates = "optional"
 - { name: token, mountPath: /var/run/secrets/jangbu, readOnly: true }
 {{- end }}
 
-{{/* Returns the template of a node's pod, without the rules that spread it. Arguments: "voter" or "replica". */}}
+{{/* Returns the template of a node's pod, without its placement. Arguments: "voter" or "replica". */}}
 {{- define "jangbu.node" -}}
 {{- $ := first . -}}
 {{- $component := last . -}}
@@ -41,21 +41,17 @@ tls.client_certificates = "optional"
 {{- $controller := include "jangbu.host" (list $ "controller") -}}
 {{- $drainSeconds := div (dig "limits" "drain_ms_max" 10000 $.Values.settings) 1000 -}}
 {{- $sidecar := fromYaml "resources: { requests: { cpu: 1m, memory: 16Mi }, limits: { memory: 128Mi } }" -}}
+{{- /* The settings are part of the pod, so a bad setting reaches only the pods that were upgraded. */ -}}
+{{- $settings := printf "%s\n" (include "jangbu.node.settings" $) -}}
+{{- $annotations := dict "jangbu/settings" $settings "kubectl.kubernetes.io/default-container" "jangbud" -}}
 metadata:
-  labels:
-    {{- include "jangbu.labels" . | nindent 4 }}
-  annotations:
-    # The settings are part of the pod, so a bad setting reaches only the pods that were upgraded.
-    jangbu/settings: |
-      {{- include "jangbu.node.settings" $ | nindent 6 }}
-    kubectl.kubernetes.io/default-container: jangbud
+  {{- include "jangbu.podMetadata" (list $ $component $annotations) | nindent 2 }}
 spec:
   {{- include "jangbu.pod" $ | nindent 2 }}
   # The service account decides whether the controller enrols a voter or a replica.
   serviceAccountName: {{ $.Release.Name }}-{{ $component }}
   automountServiceAccountToken: false
   terminationGracePeriodSeconds: {{ add $drainSeconds 20 }}
-  {{- include "jangbu.placement" $part | indent 2 }}
   initContainers:
     # This container has the node's resources, because a restore loads the state.
     - name: enroll
@@ -74,10 +70,8 @@ spec:
         - --time={{ . }}
         {{- end }}
       {{- include "jangbu.backup.envFrom" $restore | indent 6 }}
-      {{- with include "jangbu.backup.env" $restore }}
-      env: {{- indent 8 . }}
       {{- end }}
-      {{- end }}
+      {{- include "jangbu.env" (list $ $component (include "jangbu.backup.env" $restore)) | indent 6 }}
       volumeMounts:
         {{- include "jangbu.node.agentMounts" $ | nindent 8 }}
         - { name: settings, mountPath: /etc/jangbu, readOnly: true }
@@ -87,12 +81,14 @@ spec:
       {{- include "jangbu.container" (list $ $sidecar) | nindent 6 }}
       restartPolicy: Always
       command: [jangbu-controller, renew, --controller, "{{ $controller }}:7410"]
+      {{- include "jangbu.env" . | indent 6 }}
       volumeMounts:
         {{- include "jangbu.node.agentMounts" $ | nindent 8 }}
   containers:
     - name: jangbud
       {{- include "jangbu.container" (list $ $part) | nindent 6 }}
       command: [jangbud, --config, /var/lib/jangbu/identity/node.toml]
+      {{- include "jangbu.env" . | indent 6 }}
       ports:
         - { name: client, containerPort: 7400 }
         - { name: peer, containerPort: 7401 }
@@ -120,7 +116,7 @@ spec:
       volumeMounts:
         - { name: data, mountPath: /var/lib/jangbu }
         - { name: tmp, mountPath: /tmp }
-    {{- include "jangbu.oidc.containers" (list $ $sidecar) | indent 4 }}
+    {{- include "jangbu.oidc.containers" (list $ $component $sidecar) | indent 4 }}
   volumes:
     - name: settings
       downwardAPI:
@@ -143,7 +139,7 @@ spec:
         volumeClaimTemplate:
           metadata:
             labels:
-              {{- include "jangbu.labels" . | nindent 14 }}
+              {{- include "jangbu.selector" . | nindent 14 }}
           spec:
             {{- include "jangbu.claim" $part.storage | nindent 12 }}
     {{- end }}

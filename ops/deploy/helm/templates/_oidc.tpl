@@ -31,9 +31,10 @@ lifetime_s_max = {{ toJson . }}
 {{- end }}
 {{- end }}
 
-{{/* Returns a sidecar for each provider, which keeps its keys current. Arguments: a part with `resources`. */}}
+{{/* Returns a sidecar for each provider, which keeps its keys current. Arguments: the component, and a part with `resources`. */}}
 {{- define "jangbu.oidc.containers" -}}
 {{- $ := first . -}}
+{{- $component := index . 1 -}}
 {{- $sidecar := last . -}}
 {{- range $name, $provider := $.Values.oidc }}
 - name: oidc-{{ $name }}
@@ -63,6 +64,7 @@ lifetime_s_max = {{ toJson . }}
     {{- if or .serviceAccounts .caConfigMap }}
     - --provider-ca=/etc/jangbu-oidc/ca.crt
     {{- end }}
+  {{- include "jangbu.env" (list $ $component) | indent 2 }}
   volumeMounts:
     # The sidecar sees neither the ledger, nor the node's private keys, nor another provider's keys.
     - { name: data, mountPath: /var/lib/jangbu/oidc-{{ $name }}, subPath: oidc-{{ $name }} }

@@ -24,6 +24,22 @@
 {{- end }}
 {{- end }}
 
+{{- $retention := .Values.backup.retention | default dict }}
+{{- if and (or $retention.keep $retention.keepDays) (not (and .Values.backup.enabled .Values.backup.schedule)) }}
+{{- fail "backup.retention has no effect: set backup.enabled=true and a backup.schedule, or remove the value" }}
+{{- end }}
+
+{{- $consoleService := .Values.console.service | default dict }}
+{{- $isConsoleExposed := ne ($consoleService.type | default "ClusterIP") "ClusterIP" }}
+{{- if and (or $isConsoleExposed $consoleService.annotations) (not .Values.console.tlsSecret) }}
+{{- fail "console.service has no effect: set console.tlsSecret, without which the console has no Service" }}
+{{- end }}
+
+{{- /* Helm doesn't render a subchart whose condition is false. */}}
+{{- if and (hasKey .Values "enabled") (not .Values.enabled) }}
+{{- fail "enabled=false has no effect: give this dependency a `condition` in the parent's Chart.yaml" }}
+{{- end }}
+
 {{- if and .Values.publisher.enabled (empty .Values.publisher.args) }}
 {{- fail "publisher.args must name a sink: see `jangbu-publish --help`" }}
 {{- end }}

@@ -1,3 +1,8 @@
+{{- define "jangbu.console.env" -}}
+- { name: JANGBU_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
+- { name: JANGBU_CA, value: /etc/jangbu-ca/ca.crt }
+{{- end }}
+
 {{- if .Values.console.enabled }}
 {{- $tlsSecret := .Values.console.tlsSecret }}
 {{- $signIn := .Values.console.signIn }}
@@ -18,12 +23,11 @@ spec:
   {{- include "jangbu.singleton" (list . "console") | nindent 2 }}
   template:
     metadata:
-      labels:
-        {{- include "jangbu.labels" (list . "console") | nindent 8 }}
-      annotations:
-        checksum/names: {{ sha256sum .Values.console.names | quote }}
+      {{- $annotations := dict "checksum/names" (sha256sum .Values.console.names) }}
+      {{- include "jangbu.podMetadata" (list . "console" $annotations) | nindent 6 }}
     spec:
       {{- include "jangbu.pod" . | nindent 6 }}
+      {{- include "jangbu.placement" (list . "console") | indent 6 }}
       automountServiceAccountToken: false
       containers:
         - name: console
@@ -51,7 +55,7 @@ spec:
             {{- end }}
             {{- end }}
           {{- if $tlsSecret }}
-          args: [--listen, "0.0.0.0:7480", --listen-cert, /etc/console/tls.crt, --listen-key, /etc/console/tls.key]
+          args: [--listen, {{ include "jangbu.listen" (list . 7480) | quote }}, --listen-cert, /etc/console/tls.crt, --listen-key, /etc/console/tls.key]
           ports:
             - { name: console, containerPort: 7480 }
           readinessProbe:
@@ -59,9 +63,7 @@ spec:
           {{- else }}
           args: [--listen, "127.0.0.1:7480"]
           {{- end }}
-          env:
-            - { name: JANGBU_ENDPOINTS, value: {{ include "jangbu.endpoints" (list . 7400) | quote }} }
-            - { name: JANGBU_CA, value: /etc/jangbu-ca/ca.crt }
+          {{- include "jangbu.env" (list . "console" (include "jangbu.console.env" .)) | indent 10 }}
           volumeMounts:
             - { name: names, mountPath: /etc/jangbu, readOnly: true }
             - { name: ca, mountPath: /etc/jangbu-ca, readOnly: true }
@@ -93,13 +95,7 @@ spec:
         {{- end }}
 {{- if $tlsSecret }}
 ---
-apiVersion: v1
-kind: Service
-metadata:
-  {{- include "jangbu.metadata" (list . "console") | nindent 2 }}
-spec:
-  selector:
-    {{- include "jangbu.labels" (list . "console") | nindent 4 }}
+{{ include "jangbu.clientService" (list . "console" "") }}
   ports:
     - { name: https, port: 443, targetPort: console }
 {{- end }}

@@ -67,7 +67,7 @@ metadata:
   {{- $metadata | nindent 2 }}
 spec:
   selector:
-    {{- include "jangbu.labels" (list . "controller") | nindent 4 }}
+    {{- include "jangbu.selector" (list . "controller") | nindent 4 }}
   ports:
     - { name: enrollment, port: 7410, targetPort: enrollment, appProtocol: https }
     - { name: metrics, port: 7402, targetPort: metrics }
@@ -80,18 +80,17 @@ spec:
   {{- include "jangbu.singleton" (list . "controller") | nindent 2 }}
   template:
     metadata:
-      labels:
-        {{- include "jangbu.labels" (list . "controller") | nindent 8 }}
-      annotations:
-        checksum/config: {{ include "jangbu.controller.config" . | sha256sum | quote }}
+      {{- $annotations := dict "checksum/config" (include "jangbu.controller.config" . | sha256sum) }}
+      {{- include "jangbu.podMetadata" (list . "controller" $annotations) | nindent 6 }}
     spec:
       {{- include "jangbu.pod" . | nindent 6 }}
-      {{- include "jangbu.placement" .Values.controller | indent 6 }}
+      {{- include "jangbu.placement" (list . "controller") | indent 6 }}
       serviceAccountName: {{ $name }}
       containers:
         - name: controller
           {{- include "jangbu.container" (list . .Values.controller) | nindent 10 }}
-          command: [jangbu-controller, run, --config, /etc/jangbu/controller.toml, --metrics-listen, "0.0.0.0:7402"]
+          command: [jangbu-controller, run, --config, /etc/jangbu/controller.toml, --metrics-listen, {{ include "jangbu.listen" (list . 7402) | quote }}]
+          {{- include "jangbu.env" (list . "controller") | indent 10 }}
           ports:
             - { name: enrollment, containerPort: 7410 }
             - { name: metrics, containerPort: 7402 }

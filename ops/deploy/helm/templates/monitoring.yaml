@@ -1,16 +1,33 @@
+{{/*
+Returns the alert rules, with JangbuBackupOld set for a backup that follows the log, as the chart's backup always does.
+
+Such a backup reports every five minutes, so a lag of ten minutes tolerates one lost report. With three minutes of
+`for`, two minutes remain for scraping and evaluation, and the alert fires within 15 minutes.
+*/}}
+{{- define "jangbu.alerts" -}}
+{{- $alerts := .Files.Get "files/alerts.yaml" | fromYaml -}}
+{{- range $group := $alerts.groups }}
+{{- range $rule := $group.rules }}
+{{- if eq (get $rule "alert") "JangbuBackupOld" }}
+{{- $_ := set $rule "expr" (replace "26 * 3600" "10 * 60" $rule.expr) }}
+{{- $_ := set $rule "for" "3m" }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toYaml $alerts }}
+{{- end }}
+
+{{- $labels := dict "monitoring.labels" .Values.monitoring.labels }}
 {{- if .Values.monitoring.podMonitor }}
 {{- $job := printf "jangbu/%s/%s" .Release.Namespace .Release.Name }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
-  {{- include "jangbu.metadata" (list . "monitoring") | nindent 2 }}
-    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "jangbu.metadata" (list . "monitoring" "" (dict "labels" $labels)) | nindent 2 }}
 spec:
   selector:
-    matchLabels:
-      app.kubernetes.io/name: jangbu
-      app.kubernetes.io/instance: {{ quote .Release.Name }}
+    {{- include "jangbu.componentsSelector" (list . (list "voter" "replica" "controller" "publisher")) | nindent 4 }}
   podMetricsEndpoints:
     - port: metrics
       interval: 15s
@@ -28,18 +45,16 @@ spec:
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
-  {{- include "jangbu.metadata" (list . "monitoring") | nindent 2 }}
-    {{- with .Values.monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+  {{- include "jangbu.metadata" (list . "monitoring" "" (dict "labels" $labels)) | nindent 2 }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
+  {{- include "jangbu.alerts" . | nindent 2 }}
 {{- end }}
 {{- if .Values.monitoring.dashboards }}
 ---
 apiVersion: v1
 kind: ConfigMap
 metadata:
-  {{- include "jangbu.metadata" (list . "dashboards") | nindent 2 }}
-    grafana_dashboard: "1"
+  {{- include "jangbu.metadata" (list . "dashboards" "" (dict "ownLabels" (dict "grafana_dashboard" "1"))) | nindent 2 }}
 data:
   {{- range $path, $_ := .Files.Glob "files/*.json" }}
   jangbu-{{ base $path }}: |

@@ -3,8 +3,8 @@
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  {{- include "jangbu.metadata" (list . "publisher") | nindent 2 }}
-  annotations: { helm.sh/resource-policy: keep }
+  {{- $keep := dict "helm.sh/resource-policy" "keep" }}
+  {{- include "jangbu.metadata" (list . "publisher" "" (dict "ownAnnotations" $keep)) | nindent 2 }}
 spec:
   {{- include "jangbu.claim" .Values.publisher.storage | nindent 2 }}
 ---
@@ -16,19 +16,18 @@ spec:
   {{- include "jangbu.singleton" (list . "publisher") | nindent 2 }}
   template:
     metadata:
-      labels:
-        {{- include "jangbu.labels" (list . "publisher") | nindent 8 }}
+      {{- include "jangbu.podMetadata" (list . "publisher" dict) | nindent 6 }}
     spec:
       {{- include "jangbu.pod" . | nindent 6 }}
+      {{- include "jangbu.placement" (list . "publisher") | indent 6 }}
       automountServiceAccountToken: false
       containers:
         - name: publisher
           {{- include "jangbu.container" (list . .Values.publisher) | nindent 10 }}
-          command: [jangbu-publish, {{ first .Values.publisher.args | quote }}, --metrics-listen, "0.0.0.0:7402"]
+          command: [jangbu-publish, {{ first .Values.publisher.args | quote }}, --metrics-listen, {{ include "jangbu.listen" (list . 7402) | quote }}]
           args: {{ rest .Values.publisher.args | toJson }}
           workingDir: /var/lib/jangbu
-          env:
-            {{- include "jangbu.client.env" . | nindent 12 }}
+          {{- include "jangbu.env" (list . "publisher" (include "jangbu.client.env" .)) | indent 10 }}
           {{- with .Values.publisher.envSecret }}
           envFrom:
             - secretRef: { name: {{ quote . }} }

@@ -1,17 +1,11 @@
 {{- if .Values.replicas.enabled }}
-{{- $labels := include "jangbu.labels" (list . "replica") }}
+{{- $labels := include "jangbu.selector" (list . "replica") }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
 ---
-apiVersion: v1
-kind: Service
-metadata:
-  {{- include "jangbu.metadata" (list . "replica" (printf "%s-read" .Release.Name)) | nindent 2 }}
-spec:
-  selector:
-    {{- $labels | nindent 4 }}
+{{ include "jangbu.clientService" (list . "replica" (printf "%s-read" .Release.Name)) }}
   ports:
     {{- include "jangbu.node.clientPorts" . | nindent 4 }}
 ---
@@ -31,6 +25,7 @@ spec:
       {{- $labels | nindent 6 }}
   template:
     {{- include "jangbu.node" (list . "replica") | nindent 4 }}
+      {{- include "jangbu.placement" (list . "replica") | indent 6 }}
 ---
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler

@@ -6,22 +6,27 @@ metadata:
 spec:
   # A restore can take hours.
   progressDeadlineSeconds: 86400
-  {{- include "jangbu.singleton" (list . "toolbox") | nindent 2 }}
+  replicas: 1
+  # The old pod stays until the new pod is ready, so that an operator still has `jangbu` after a bad upgrade.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  selector:
+    matchLabels:
+      {{- include "jangbu.selector" (list . "toolbox") | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- include "jangbu.labels" (list . "toolbox") | nindent 8 }}
+      {{- include "jangbu.podMetadata" (list . "toolbox" dict) | nindent 6 }}
     spec:
       {{- include "jangbu.pod" . | nindent 6 }}
-      {{- include "jangbu.placement" .Values.toolbox | indent 6 }}
+      {{- include "jangbu.placement" (list . "toolbox") | indent 6 }}
       automountServiceAccountToken: false
       containers:
         - name: toolbox
           {{- include "jangbu.container" (list . .Values.toolbox) | nindent 10 }}
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           workingDir: /tmp
-          env:
-            {{- include "jangbu.client.env" . | nindent 12 }}
+          {{- include "jangbu.env" (list . "toolbox" (include "jangbu.client.env" .)) | indent 10 }}
           # `helm install --wait` doesn't wait for a StatefulSet with the strategy OnDelete, but it waits for this probe.
           # The probe passes once the clients' Service answers and all voters serve. `kubectl exec` works before that.
           startupProbe:

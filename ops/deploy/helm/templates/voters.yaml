@@ -1,18 +1,51 @@
-{{- $labels := include "jangbu.labels" (list . "voter") }}
+{{/* Returns the rules that keep the voters apart. */}}
+{{- define "jangbu.voter.spread" -}}
+{{- $labels := include "jangbu.selector" (list . "voter") }}
 {{- $spread := .Values.voters.spread -}}
+topologySpreadConstraints:
+  - topologyKey: topology.kubernetes.io/zone
+    maxSkew: 1
+    {{- if eq $spread "zones" }}
+    minDomains: 3
+    whenUnsatisfiable: DoNotSchedule
+    {{- else }}
+    whenUnsatisfiable: ScheduleAnyway
+    {{- end }}
+    labelSelector:
+      matchLabels:
+        {{- $labels | nindent 8 }}
+affinity:
+  podAntiAffinity:
+    {{- if eq $spread "preferred" }}
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels:
+              {{- $labels | nindent 14 }}
+    {{- else }}
+    requiredDuringSchedulingIgnoredDuringExecution:
+      - topologyKey: kubernetes.io/hostname
+        labelSelector:
+          matchLabels:
+            {{- $labels | nindent 12 }}
+    {{- end }}
+{{- end }}
+
+{{- $labels := include "jangbu.selector" (list . "voter") }}
+{{- /* A restore runs in a voter's pod, so the voters have the restore's cloud identity, but only while it is enabled. */}}
+{{- $identity := dict }}
+{{- if .Values.restore.enabled }}
+{{- $identity = dict "restore.serviceAccount.annotations" (.Values.restore.serviceAccount).annotations }}
+{{- end -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "jangbu.metadata" (list . "voter") | nindent 2 }}
+  {{- include "jangbu.metadata" (list . "voter" "" (dict "annotations" $identity)) | nindent 2 }}
 ---
 # This Service leads to any voter that is ready.
-apiVersion: v1
-kind: Service
-metadata:
-  {{- include "jangbu.metadata" (list . "voter" .Release.Name) | nindent 2 }}
-spec:
-  selector:
-    {{- $labels | nindent 4 }}
+{{ include "jangbu.clientService" (list . "voter" .Release.Name) }}
   ports:
     {{- include "jangbu.node.clientPorts" . | nindent 4 }}
 {{- range $index := until (int .Values.voters.count) }}
@@ -63,37 +96,12 @@ spec:
       {{- $labels | nindent 6 }}
   template:
     {{- include "jangbu.node" (list . "voter") | nindent 4 }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          {{- if eq $spread "zones" }}
-          minDomains: 3
-          whenUnsatisfiable: DoNotSchedule
-          {{- else }}
-          whenUnsatisfiable: ScheduleAnyway
-          {{- end }}
-          labelSelector:
-            matchLabels:
-              {{- $labels | nindent 14 }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq $spread "preferred" }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm:
-                topologyKey: kubernetes.io/hostname
-                labelSelector:
-                  matchLabels:
-                    {{- $labels | nindent 20 }}
-          {{- else }}
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  {{- $labels | nindent 18 }}
-          {{- end }}
+      {{- include "jangbu.placement" (list . "voter" (include "jangbu.voter.spread" .)) | indent 6 }}
+  # Kubernetes refuses any change of this template, so it has no commonLabels and no commonAnnotations.
   volumeClaimTemplates:
-    - metadata:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
         name: data
       spec:
         {{- include "jangbu.claim" .Values.voters.storage | nindent 8 }}
