@@ -13,10 +13,12 @@ replicas:
   resources: *node
   storage: { size: 4Gi }
   scaleInAfterSeconds: 30
-controller: &small
+toolbox: &small
   resources:
     requests: { cpu: 10m, memory: 32Mi }
-toolbox: *small
+controller:
+  <<: *small
+  canarySeconds: 20
 backup: *small
 console: *small
 publisher: *small

@@ -33,7 +33,7 @@ commonAnnotations: {}
 #   extraEnv: []    # as [{ name: HTTPS_PROXY, value: "http://proxy:3128" }]
 
 voters:
-  # 3 or 5. It can be raised later, but not lowered.
+  # 3 or 5. It can be changed later. Lower it only while the first three voters are healthy.
   count: 3
   # The memory fits the default quotas (docs/operating/quotas.md). With less memory, lower them.
   # Set no CPU limit: a throttled leader misses heartbeats.
@@ -59,14 +59,17 @@ settings:
 
 certificates:
   # How long the certificates of nodes and clients are valid, as 90d. The controller renews them.
-  # Choose at least 30d: `jangbu cluster health` fails, and an alert fires, when a certificate has less than a week left.
+  # Payments stop if the controller is down for about this long.
   lifetime: 90d
   # Further names by which clients reach the voters, such as that of a load balancer.
   extraHosts: []
   # A Secret with your own authorities, as `jangbu cert authority` writes them: client-authority.crt and .key,
   # peer-authority.crt and .key, or both pairs. By default, the controller creates both authorities.
-  # The authorities can't be changed after the installation.
+  # A .crt file may be a bundle of several CAs, and so replace one CA by another (docs/operating/kubernetes-tls.md).
   authoritiesSecret: ""
+  # A Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it, whose certificate the voters show to clients.
+  # The certificate must name RELEASE.NAMESPACE.svc, and RELEASE-1.NAMESPACE.svc and so on for each voter.
+  tlsSecret: ""
 
 # For each entry, the controller keeps a client certificate in the Secret RELEASE-client-NAME.
 # `ledgers` is `all`, or a list of numbers. docs/security/roles.md describes the roles.
@@ -97,6 +100,8 @@ oidc: {}
 #    caConfigMap: corp-ca
 
 controller:
+  # How long the first voter of an upgrade must be healthy before a second voter is upgraded.
+  canarySeconds: 120
   resources:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 256Mi }
@@ -171,6 +176,11 @@ restore:
   time: ""
   # The id of the first voter. It must be above every id that the old cluster has used.
   nodeId: 1000
+
+# For the commands that need stopped nodes: `jangbu recover` and `jangbu skip-entry`.
+maintenance:
+  # If this list isn't empty, ALL VOTERS STOP. Each listed voter's volume is then in the pod RELEASE-maintenance-N.
+  voters: []
 
 # The web console. Each person pastes a token, or signs in by OIDC.
 console:

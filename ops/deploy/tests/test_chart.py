@@ -105,7 +105,27 @@ class Chart(unittest.TestCase):
         (toolbox,) = containers(self.pods["books-toolbox"])
         self.assertIn("5 of 5", toolbox["startupProbe"]["exec"]["command"][-1])
         (controller,) = containers(self.pods["books-controller"])
-        self.assertEqual(controller["startupProbe"]["tcpSocket"], {"port": "enrollment"})
+        self.assertEqual(controller["readinessProbe"]["exec"]["command"], ["test", "-e", "/tmp/ready"])
+        self.assertTrue(self.objects["Service", "books-controller"]["spec"]["publishNotReadyAddresses"])
+
+    def test_each_change_of_the_voters_starts_a_controller_that_waits_for_it(self):
+        controllers = []
+        for value in ("voters.count=3", "voters.count=5", "settings.limits.reads_max=5", "voters.podLabels.team=pay"):
+            objects = render("--set", value)
+            config = tomllib.loads(objects["ConfigMap", "books-controller"]["data"]["controller.toml"])
+            annotations = objects["StatefulSet", "books"]["metadata"]["annotations"]
+            self.assertEqual(config["checksum"], annotations["jangbu/checksum"])
+            self.assertNotIn(pod_templates(objects)["books-controller"], controllers)
+            controllers.append(pod_templates(objects)["books-controller"])
+
+    def test_maintenance_stops_all_voters_and_no_service_leads_to_its_pods(self):
+        objects = render("--set=maintenance.voters={1,3}")
+        self.assertEqual(objects["StatefulSet", "books"]["spec"]["replicas"], 0)
+        pod = objects["Pod", "books-maintenance-3"]
+        self.assertEqual(pod["spec"]["volumes"][-1]["persistentVolumeClaim"]["claimName"], "data-books-3")
+        for (kind, name), item in objects.items():
+            if kind == "Service":
+                self.assertFalse(item["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), name)
 
     def test_the_controller_and_the_toolbox_can_be_placed(self):
         for part in ("controller", "toolbox"):

@@ -102,13 +102,3 @@
 {{- if or (lt $lifetimeSeconds 60) (gt $lifetimeSeconds (mul 3650 86400)) }}
 {{- fail "certificates.lifetime must be between 1m and 3650d" }}
 {{- end }}
-
-{{- /* Claims survive `helm uninstall`, so this check also covers a second installation. */}}
-{{- range $ordinal := untilStep (int (add1 .Values.voters.count)) 6 1 }}
-{{- $claim := printf "data-%s-%d" $.Release.Name $ordinal }}
-{{- $found := lookup "v1" "PersistentVolumeClaim" $.Release.Namespace $claim }}
-{{- if ne (dig "status" "phase" "Pending" $found) "Pending" }}
-{{- $advice := "If `jangbu member list` doesn't show its voter, delete the claim" }}
-{{- fail (printf "voters.count can't be lowered while the claim %s has a volume. %s" $claim $advice) }}
-{{- end }}
-{{- end }}

@@ -4,9 +4,14 @@ name = {{ quote .Release.Name }}
 namespace = {{ quote .Release.Namespace }}
 cluster_domain = {{ quote .Values.clusterDomain }}
 certificate_lifetime = {{ quote .Values.certificates.lifetime }}
+canary_seconds = {{ dig "canarySeconds" 120 .Values.controller | int }}
+checksum = {{ include "jangbu.voters.checksum" . | quote }}
 extra_hosts = {{ toJson .Values.certificates.extraHosts }}
 {{- with .Values.certificates.authoritiesSecret }}
 authorities_secret = {{ quote . }}
+{{- end }}
+{{- with .Values.certificates.tlsSecret }}
+tls_secret = {{ quote . }}
 {{- end }}
 {{- if .Values.restore.enabled }}
 restore_node_id = {{ int64 .Values.restore.nodeId }}
@@ -41,7 +46,7 @@ metadata:
 rules:
   - { apiGroups: [""], resources: [pods], verbs: [list, delete] }
   - { apiGroups: [""], resources: [pods/eviction, events], verbs: [create] }
-  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list] }
+  - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch] }
   - { apiGroups: [""], resources: [secrets, configmaps], verbs: [get, create, update] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get] }
 ---
@@ -66,6 +71,8 @@ kind: Service
 metadata:
   {{- $metadata | nindent 2 }}
 spec:
+  # The controller becomes ready only after the voters have enrolled.
+  publishNotReadyAddresses: true
   selector:
     {{- include "jangbu.selector" (list . "controller") | nindent 4 }}
   ports:
@@ -77,6 +84,8 @@ kind: Deployment
 metadata:
   {{- $metadata | nindent 2 }}
 spec:
+  # An upgrade or a restore can take hours.
+  progressDeadlineSeconds: 86400
   {{- include "jangbu.singleton" (list . "controller") | nindent 2 }}
   template:
     metadata:
@@ -97,11 +106,12 @@ spec:
           livenessProbe:
             httpGet: { path: /metrics, port: metrics }
             timeoutSeconds: 5
-          # The port opens only if the values agree with the controller's state. Otherwise `helm --wait` fails.
-          startupProbe:
-            tcpSocket: { port: enrollment }
-            failureThreshold: 1000000
-            periodSeconds: 2
+          # Helm doesn't wait for a StatefulSet with the strategy OnDelete, but it waits for this probe. Each change of the
+          # voters starts a new controller, which writes the file once the cluster is as the values describe it.
+          readinessProbe:
+            exec:
+              command: [test, -e, /tmp/ready]
+            periodSeconds: 3
             timeoutSeconds: 5
           volumeMounts:
             - { name: config, mountPath: /etc/jangbu, readOnly: true }

@@ -27,7 +27,6 @@ spec:
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           workingDir: /tmp
           {{- include "jangbu.env" (list . "toolbox" (include "jangbu.client.env" .)) | indent 10 }}
-          # `helm install --wait` doesn't wait for a StatefulSet with the strategy OnDelete, but it waits for this probe.
           # The probe passes once the clients' Service answers and all voters serve. `kubectl exec` works before that.
           startupProbe:
             exec:

@@ -33,6 +33,21 @@ affinity:
     {{- end }}
 {{- end }}
 
+{{- define "jangbu.voters.template" -}}
+{{ include "jangbu.node" (list . "voter") }}
+  {{- include "jangbu.placement" (list . "voter" (include "jangbu.voter.spread" .)) | indent 2 }}
+{{- end }}
+
+{{/* Returns the number of the voters' pods, which is 0 during maintenance. */}}
+{{- define "jangbu.voters.podsCount" -}}
+{{ ternary .Values.voters.count 0 (empty (.Values.maintenance).voters) }}
+{{- end }}
+
+{{/* Returns a hash of what the controller must bring about. It is in the StatefulSet and in controller.toml. */}}
+{{- define "jangbu.voters.checksum" -}}
+{{ print (include "jangbu.voters.podsCount" .) (include "jangbu.voters.template" .) | sha256sum }}
+{{- end }}
+
 {{- $labels := include "jangbu.selector" (list . "voter") }}
 {{- /* A restore runs in a voter's pod, so the voters have the restore's cloud identity, but only while it is enabled. */}}
 {{- $identity := dict }}
@@ -81,10 +96,11 @@ spec:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "jangbu.metadata" (list . "voter" .Release.Name) | nindent 2 }}
+  {{- $checksum := dict "jangbu/checksum" (include "jangbu.voters.checksum" .) }}
+  {{- include "jangbu.metadata" (list . "voter" .Release.Name (dict "ownAnnotations" $checksum)) | nindent 2 }}
 spec:
   serviceName: {{ quote .Release.Name }}
-  replicas: {{ .Values.voters.count }}
+  replicas: {{ include "jangbu.voters.podsCount" . }}
   ordinals: { start: 1 }
   # No voter can become ready alone, so none may wait for another.
   podManagementPolicy: Parallel
@@ -95,8 +111,7 @@ spec:
     matchLabels:
       {{- $labels | nindent 6 }}
   template:
-    {{- include "jangbu.node" (list . "voter") | nindent 4 }}
-      {{- include "jangbu.placement" (list . "voter" (include "jangbu.voter.spread" .)) | indent 6 }}
+    {{- include "jangbu.voters.template" . | nindent 4 }}
   # Kubernetes refuses any change of this template, so it has no commonLabels and no commonAnnotations.
   volumeClaimTemplates:
     - apiVersion: v1
