@@ -175,28 +175,68 @@ class Release(Namespace):
     def __init__(self, prefix, values=None):
         super().__init__(prefix)
         self.values = merged(VALUES, values or {})
-        self.voters_count = self.values["voters"].get("count", 3)
+        self.earlier_values = None
+
+    @property
+    def voters_count(self):
+        return self.values["voters"].get("count", 3)
 
     @property
     def endpoints(self):
         """The voters' gRPC addresses, separated by commas."""
         return ",".join(f"jangbu-{ordinal}.{self.name}.svc:7400" for ordinal in range(1, self.voters_count + 1))
 
-    def helm(self, verb, *words):
+    def helm(self, verb, *words, code=0):
         """Runs `helm install`, `upgrade` or `template` with the release's values, and returns its output."""
         values = ["--values", CHART / "values-small.yaml", "--values=-"]
         command = ["helm", verb, "jangbu", CHART, "--namespace", self.name, *values, *words]
-        return run(*command, input=json.dumps(self.values)).stdout
+        return run(*command, input=json.dumps(self.values), code=code).stdout
 
     def install(self):
         """Runs `helm install --wait`, and returns its output, which includes the chart's notes."""
         with self.explaining_failure():
             return self.helm("install", "--wait", f"--timeout={PATIENCE_S}s")
 
+    def change_values(self, changes):
+        self.earlier_values = self.values
+        self.values = merged(self.values, changes)
+
     def upgrade(self, changes):
         """Changes values by `helm upgrade`, and doesn't wait for the pods."""
-        self.values = merged(self.values, changes)
+        self.change_values(changes)
         self.helm("upgrade")
+
+    def upgrade_and_wait(self, changes):
+        self.change_values(changes)
+        self.helm("upgrade", "--wait", f"--timeout={PATIENCE_S}s")
+
+    def upgrade_and_fail(self, changes, timeout_s):
+        """Changes values by `helm upgrade --wait`, which must fail. The objects keep the new values."""
+        self.change_values(changes)
+        self.helm("upgrade", "--wait", f"--timeout={timeout_s}s", code=1)
+
+    def roll_back(self):
+        """Undoes the last upgrade by `helm rollback --wait`."""
+        self.values = self.earlier_values
+        run("helm", "rollback", "jangbu", "--namespace", self.name, "--wait", f"--timeout={PATIENCE_S}s")
+
+    def wait_for_controller(self):
+        """Restarts the controller, and waits until it finds the cluster as the values and the Secrets describe it."""
+        self.kubectl("rollout", "restart", "deploy/jangbu-controller")
+        self.kubectl("rollout", "status", "deploy/jangbu-controller", f"--timeout={PATIENCE_S}s")
+
+    def has_warning(self, reason, *phrases):
+        """Returns whether the controller has reported an Event with this reason and all these phrases."""
+        events = self.get("events", f"--field-selector=type=Warning,reason={reason}")["items"]
+        return any(all(phrase in event["message"] for phrase in phrases) for event in events)
+
+    def evict(self, pod):
+        """Evicts a pod, as `kubectl drain` does, and waits until its successor is ready."""
+        uid = self.get("pod", pod)["metadata"]["uid"]
+        eviction = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}})
+        path = f"/api/v1/namespaces/{self.name}/pods/{pod}/eviction"
+        wait_for("the eviction", lambda: self.kubectl("create", "--raw", path, "--filename=-", input=eviction))
+        wait_for("the new pod", lambda: (new := self.get("pod", pod))["metadata"]["uid"] != uid and is_ready(new))
 
     def jangbu(self, *words, code=0):
         """Runs `jangbu` with the admin's present certificate, and returns its parsed JSON."""

@@ -1,4 +1,4 @@
-"""A cluster with supplied authorities loses the controller's Secret until its certificates have expired."""
+"""The controller loses its state beside a running cluster, and gets it back from a copy."""
 
 import unittest
 
@@ -17,15 +17,14 @@ class ControllerRecovery(unittest.TestCase):
         release.install()
         members = release.members()
         self.assertEqual(release.secret("jangbu-client-admin")["ca.crt"], (certs / "client-authority.crt").read_text())
-        wait_for("the report of the short-lived authorities", lambda: release.problems_count("AuthorityExpiring"))
 
         copy = release.secret("jangbu-controller")
         release.kubectl("scale", "deployment/jangbu-controller", "--replicas=0")
         wait_for("the controller's end", lambda: not release.pods("controller"))
-        release.kubectl("delete", "secret", "jangbu-controller")
+        release.kubectl("delete", "secret/jangbu-controller")
         release.kubectl("scale", "deployment/jangbu-controller", "--replicas=1")
         wait_for("the report of the lost Secret", lambda: release.problems_count("StateLost"))
-        self.assertIn("StateLost", release.kubectl("events", "--types=Warning"))
+        self.assertTrue(release.has_warning("StateLost"))
 
         wait_for("the certificates' expiry", lambda: not any(is_ready(pod) for pod in release.pods("voter")))
         # Two voters start with expired certificates, and the third keeps running with them.
@@ -35,3 +34,22 @@ class ControllerRecovery(unittest.TestCase):
         release.put_secret("jangbu-controller", copy)
         wait_for("three ready voters", lambda: sum(map(is_ready, release.pods("voter"))) == 3)
         wait_for("the same members", lambda: release.members() == members)
+
+    def test_a_controller_without_its_secret_and_its_config_map_changes_nothing(self):
+        release = self.enterContext(Release("stateless"))
+        release.install()
+        with release.under_load("a controller without its state"):
+            copy = release.secret("jangbu-controller")
+            admin = release.secret("jangbu-client-admin")
+            release.kubectl("scale", "deployment/jangbu-controller", "--replicas=0")
+            wait_for("the controller's end", lambda: not release.pods("controller"))
+            release.kubectl("delete", "secret/jangbu-controller", "configmap/jangbu-ca")
+            release.kubectl("scale", "deployment/jangbu-controller", "--replicas=1")
+
+            wait_for("the report", lambda: release.has_warning("StateLost", "changes nothing"))
+            self.assertTrue(release.secret("jangbu-client-admin") == admin, "the admin has another certificate")
+            self.assertEqual(release.kubectl("get", "secret/jangbu-controller", "--ignore-not-found"), "")
+            release.toolbox("cluster", "health")
+
+            release.put_secret("jangbu-controller", copy)
+            release.wait_for_controller()

@@ -9,19 +9,6 @@ from kube import Namespace, Release, is_ready, metrics, pay_from_another_namespa
 
 CERTIFICATE_LIFETIME_S = 180
 UPGRADE_PAUSE_S_MAX = 2
-UNHEALTHY = 3
-
-
-class ReleaseWithShortCertificates(Release):
-    """A release whose certificates last minutes. `jangbu cluster health` always reports that they expire soon."""
-
-    def __init__(self, prefix):
-        super().__init__(prefix, {"certificates": {"lifetime": f"{CERTIFICATE_LIFETIME_S // 60}m"}})
-
-    def health(self):
-        report = self.jangbu("cluster", "health", code=UNHEALTHY)
-        assert all("expires within" in problem for problem in report["problems"]), report
-        return report
 
 
 class Operations(unittest.TestCase):
@@ -29,7 +16,8 @@ class Operations(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.release = cls.enterClassContext(ReleaseWithShortCertificates("operations"))
+        values = {"certificates": {"lifetime": f"{CERTIFICATE_LIFETIME_S}s"}}
+        cls.release = cls.enterClassContext(Release("operations", values))
         cls.release.install()
         cls.installed_at = time.monotonic()
         cls.first_health = cls.release.health()
@@ -52,29 +40,6 @@ class Operations(unittest.TestCase):
             wait_for("the upgrade", is_upgraded)
         self.assertEqual(self.release.members(), members)
         self.assertLess(load.longest_pause_s, UPGRADE_PAUSE_S_MAX)
-
-    def test_an_upgrade_stops_no_voter_while_another_is_down(self):
-        release = self.release
-
-        def ready_uids():
-            return {pod["metadata"]["uid"] for pod in self.ready_voters()}
-
-        with release.under_load("an upgrade with a voter down, and its rollback"):
-            members = release.members()
-            before = ready_uids()
-            try:
-                release.helm("upgrade", "--skip-schema-validation", "--set=settings.limits.no_such_setting=1")
-                wait_for("a voter that is down", lambda: ready_uids() != before)
-                # This second upgrade begins while that voter is down.
-                release.helm("upgrade", "--skip-schema-validation", "--set=settings.limits.no_such_setting=2")
-                wait_for("the report of that voter", lambda: release.problems_count("VoterDown"))
-                wait_for("two outdated voters", lambda: self.outdated_count() == 2)
-                survivors = ready_uids() & before
-                self.assertEqual(len(survivors), 2)
-            finally:
-                release.helm("upgrade")
-        self.assertLess(survivors, ready_uids())
-        self.assertEqual(release.members(), members, "a silent voter must not be replaced")
 
     def test_the_leaders_lost_volume_is_replaced(self):
         release = self.release
@@ -131,9 +96,6 @@ class Operations(unittest.TestCase):
     def ready_voters(self):
         return [pod for pod in self.release.pods("voter") if is_ready(pod)]
 
-    def outdated_count(self):
-        return self.release.controller_metrics()["jangbu_controller_voters_outdated"]
-
     def certificates(self):
         """Returns, for each certificate in use, a value that changes with its renewal."""
         read_file = ["sh", "-c", 'cat "$JANGBU_CERT"']
@@ -150,7 +112,8 @@ class Operations(unittest.TestCase):
         """Asks the controller for a node's certificates, and returns the HTTP status."""
         private_key = run("openssl", "ecparam", "-genkey", "-noout", "-name", "prime256v1").stdout
         public_key = run("openssl", "pkey", "-pubout", input=private_key).stdout
-        body = json.dumps({"volume_id": volume_id, "contents": "empty", "public_key": public_key})
+        first_request = {"version": "", "is_renewal_due": True}
+        body = json.dumps({"volume_id": volume_id, "contents": "empty", "public_key": public_key} | first_request)
         url = f"https://jangbu-controller.{self.release.name}.svc:7410/v1/enroll"
         request = ["--cacert", self.release.directory / "ca.crt", "--oauth2-bearer", token, "--json", body, url]
         return int(run("curl", "--output", "/dev/null", "--write-out", "%{http_code}", *request).stdout)
