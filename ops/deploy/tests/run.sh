@@ -6,6 +6,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")"
 . ../../../tests/prepare.sh
 
 use_helm
+install_promtool
 use_venv chart
 helm lint --strict --quiet --kube-version 1.34.0 ../helm --values all-options.yaml
 python3 -B -m unittest "$@"

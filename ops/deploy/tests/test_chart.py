@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 import subprocess
 import tempfile
 import tomllib
@@ -13,23 +14,41 @@ import yaml
 ROOT = Path(__file__).resolve().parents[3]
 CHART = ROOT / "ops/deploy/helm"
 ALL_OPTIONS = f"--values={Path(__file__).with_name('all-options.yaml')}"
+REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"
 
 
-def helm_template(*options):
-    command = ["helm", "template", "books", CHART, "--namespace=bank", "--kube-version=1.34.0", *options]
+def helm_template(*options, chart=CHART):
+    command = ["helm", "template", "books", chart, "--namespace=bank", "--kube-version=1.34.0", *options]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
-def render(*options):
+def render(*options, chart=CHART):
     """Returns the rendered objects by their kind and name."""
-    result = helm_template(*options)
+    result = helm_template(*options, chart=chart)
     assert result.returncode == 0, result.stderr
     return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(result.stdout) if item}
 
 
 def pod_templates(objects):
     workloads = ("Deployment", "StatefulSet")
-    return {name: item["spec"]["template"] for (kind, name), item in objects.items() if kind in workloads}
+    specs = {name: item["spec"] for (kind, name), item in objects.items() if kind in workloads}
+    specs |= {name: item["spec"]["jobTemplate"]["spec"] for (kind, name), item in objects.items() if kind == "CronJob"}
+    return {name: spec["template"] for name, spec in specs.items()}
+
+
+def selects(selector, labels):
+    """Returns whether a label selector matches these labels. The chart uses only the operator In."""
+    expressions = selector.get("matchExpressions", [])
+    has_labels = selector["matchLabels"].items() <= labels.items()
+    return has_labels and all(labels.get(expression["key"]) in expression["values"] for expression in expressions)
+
+
+def selected_pods(selector, pods):
+    return {name for name, pod in pods.items() if selects(selector, pod["metadata"]["labels"])}
+
+
+def set_json(field, value):
+    return f"--set-json={field}={json.dumps(value)}"
 
 
 def containers(pod):
@@ -66,7 +85,8 @@ class Chart(unittest.TestCase):
         basic = {"books", "books-controller", "books-toolbox"}
         self.assertEqual(set(pod_templates(render())), basic)
         self.assertEqual(set(pod_templates(render(f"--values={CHART}/values-small.yaml"))), basic)
-        self.assertEqual(set(self.pods) - basic, {"books-replica", "books-backup", "books-console", "books-publisher"})
+        optional = {"books-replica", "books-backup", "books-full-backup", "books-console", "books-publisher"}
+        self.assertEqual(set(self.pods) - basic, optional)
 
     def test_a_bad_value_fails_with_its_name(self):
         cases = {
@@ -85,6 +105,12 @@ class Chart(unittest.TestCase):
             "backup.enabled=true": "backup.existingClaim",
             "restore.enabled=true,restore.s3=s3://a/b,restore.existingClaim=c": "restore.s3",
             "publisher.enabled=true": "publisher.args",
+            "backup.retention.keep=3": "backup.retention",
+            "console.service.type=LoadBalancer": "console.tlsSecret",
+            "controller.service.type=LoadBalancer": "service",
+            "toolbox.podLabel.a=b": "podLabel",
+            "listenAddress=127.0.0.1": "listenAddress",
+            "enabled=false": "condition",
         }
         for value, name in cases.items():
             with self.subTest(value):
@@ -127,12 +153,11 @@ class Chart(unittest.TestCase):
             if kind == "Service":
                 self.assertFalse(item["spec"]["selector"].items() <= pod["metadata"]["labels"].items(), name)
 
-    def test_the_controller_and_the_toolbox_can_be_placed(self):
-        for part in ("controller", "toolbox"):
-            objects = render(f"--set={part}.nodeSelector.pool=ledger,{part}.tolerations[0].key=ledger")
-            pod = pod_templates(objects)[f"books-{part}"]["spec"]
-            self.assertEqual(pod["nodeSelector"], {"pool": "ledger"})
-            self.assertEqual(pod["tolerations"], [{"key": "ledger"}])
+    def test_a_bad_image_leaves_the_old_toolbox_and_nothing_else_runs_twice(self):
+        toolbox = self.objects["Deployment", "books-toolbox"]["spec"]
+        self.assertEqual(toolbox["strategy"]["rollingUpdate"]["maxUnavailable"], 0)
+        for part in ("backup", "controller", "publisher"):
+            self.assertEqual(self.objects["Deployment", f"books-{part}"]["spec"]["strategy"], {"type": "Recreate"})
 
     def test_the_controller_knows_what_is_restored(self):
         config = tomllib.loads(self.objects["ConfigMap", "books-controller"]["data"]["controller.toml"])
@@ -171,7 +196,7 @@ class Chart(unittest.TestCase):
         self.assertEqual(self.objects["StatefulSet", "books"]["spec"]["updateStrategy"], {"type": "OnDelete"})
         budget = self.objects["PodDisruptionBudget", "books"]["spec"]
         self.assertEqual(budget["maxUnavailable"], 1)
-        self.assertEqual(budget["selector"]["matchLabels"], self.pods["books"]["metadata"]["labels"])
+        self.assertEqual(selected_pods(budget["selector"], self.pods), {"books"})
 
     def test_a_node_has_time_to_load_and_to_drain(self):
         pod = self.pods["books"]["spec"]
@@ -184,13 +209,223 @@ class Chart(unittest.TestCase):
         open_ports = [port["port"] for rule in rules if "from" not in rule for port in rule["ports"]]
         self.assertEqual(open_ports, [7400, 7403, 7480])
 
+    def test_only_nodes_reach_the_enrolment_port(self):
+        for options in (["--set=networkPolicy.enabled=false"], ["--set=networkPolicy.controller=false"]):
+            with self.subTest(options):
+                objects = render(ALL_OPTIONS, *options)
+                policies = [item["spec"] for (kind, _), item in objects.items() if kind == "NetworkPolicy"]
+                controller = self.pods["books-controller"]["metadata"]["labels"]
+                (policy,) = (policy for policy in policies if selects(policy["podSelector"], controller))
+                enrolment, metrics = policy["ingress"]
+                self.assertEqual((enrolment["ports"], metrics["ports"]), ([{"port": 7410}], [{"port": 7402}]))
+                (peer,) = enrolment["from"]
+                self.assertEqual(selected_pods(peer["podSelector"], self.pods), {"books", "books-replica"})
+
+    def test_the_default_policy_leaves_the_metrics_of_the_controller_open(self):
+        self.assertIn({"ports": [{"port": 7402}]}, render()["NetworkPolicy", "books-controller"]["spec"]["ingress"])
+        self.assertNotIn(("NetworkPolicy", "books-controller"), render("--set=networkPolicy.controller=false"))
+
     def test_rules_and_dashboards_are_those_of_other_deployments(self):
         rules = yaml.safe_load((ROOT / "ops/deploy/prometheus/alerts.yaml").read_text())
-        self.assertEqual(self.objects["PrometheusRule", "books-monitoring"]["spec"], rules)
+        rendered = self.objects["PrometheusRule", "books-monitoring"]["spec"]
+        for group, rendered_group in zip(rules["groups"], rendered["groups"], strict=True):
+            for rule, rendered_rule in zip(group["rules"], rendered_group["rules"], strict=True):
+                if rule.get("alert") == "JangbuBackupOld":
+                    rule |= {"expr": rendered_rule["expr"], "for": rendered_rule["for"]}
+        self.assertEqual(rendered, rules)
         dashboards = self.objects["ConfigMap", "books-dashboards"]["data"]
         for name in ("cluster.json", "node.json"):
             expected = json.loads((ROOT / "ops/deploy/grafana" / name).read_text())
             self.assertEqual(json.loads(dashboards[f"jangbu-{name}"]), expected)
+
+
+class Platform(unittest.TestCase):
+    @classmethod
+    def setUpClass(cls):
+        cls.objects = render(ALL_OPTIONS)
+        cls.pods = pod_templates(cls.objects)
+
+    def test_every_pod_takes_the_settings(self):
+        for name, pod in self.pods.items():
+            with self.subTest(name):
+                labels, spec = pod["metadata"]["labels"], pod["spec"]
+                self.assertEqual((labels["tier"], labels["cost-center"]), ("ledger", "42"))
+                self.assertEqual(pod["metadata"]["annotations"]["example.com/scrape"], "false")
+                self.assertEqual(spec["priorityClassName"], "payments")
+                self.assertEqual(spec["nodeSelector"], {"pool": "ledger"})
+                self.assertEqual(spec["tolerations"], [{"key": "ledger", "operator": "Exists"}])
+                term = spec["affinity"]["podAntiAffinity"][REQUIRED][-1]
+                self.assertEqual(term["labelSelector"], {"matchLabels": {"noisy": "true"}})
+                constraint = spec["topologySpreadConstraints"][-1]
+                self.assertEqual(constraint["topologyKey"], "rack")
+                self.assertEqual(selected_pods(constraint["labelSelector"], self.pods), {name})
+                for container in containers(pod):
+                    self.assertIn({"name": "HTTPS_PROXY", "value": "http://proxy:3128"}, container["env"])
+
+    def test_a_setting_reaches_only_its_component(self):
+        pods = pod_templates(render(ALL_OPTIONS, "--set=replicas.priorityClassName=low"))
+        self.assertEqual([name for name in pods if pods[name] != self.pods[name]], ["books-replica"])
+
+    def test_common_metadata_reaches_every_object_and_no_immutable_field(self):
+        for key, item in self.objects.items():
+            with self.subTest(key):
+                self.assertEqual(item["metadata"]["labels"]["cost-center"], "42")
+                self.assertEqual(item["metadata"]["annotations"]["example.com/owner"], "payments")
+                self.assertNotRegex(json.dumps(item.get("spec", {}).get("selector")), "cost-center|tier")
+        (claim,) = self.objects["StatefulSet", "books"]["spec"]["volumeClaimTemplates"]
+        self.assertEqual((claim["apiVersion"], claim["kind"]), ("v1", "PersistentVolumeClaim"))
+        self.assertEqual(claim["metadata"], {"name": "data"})
+
+    def test_the_voters_keep_their_own_spread(self):
+        own, spec = pod_templates(render())["books"]["spec"], self.pods["books"]["spec"]
+        self.assertEqual(spec["topologySpreadConstraints"][:-1], own["topologySpreadConstraints"])
+        terms, own_terms = (each["affinity"]["podAntiAffinity"][REQUIRED] for each in (spec, own))
+        self.assertEqual(terms[:-1], own_terms)
+
+    def test_a_conflict_with_the_chart_fails_with_its_name(self):
+        zones = {"topologyKey": "topology.kubernetes.io/zone", "maxSkew": 3, "whenUnsatisfiable": "DoNotSchedule"}
+        cases = [
+            ("commonLabels", {"app.kubernetes.io/instance": "other"}),
+            ("commonAnnotations", {"helm.sh/resource-policy": "delete"}),
+            ("monitoring.labels", {"app.kubernetes.io/name": "other"}),
+            ("toolbox.podLabels", {"app.kubernetes.io/component": "voter"}),
+            ("voters.podLabels", {"controller-revision-hash": "1"}),
+            ("voters.podLabels", {"statefulset.kubernetes.io/pod-name": "books-1"}),
+            ("replicas.podAnnotations", {"jangbu/settings": ""}),
+            ("controller.podAnnotations", {"checksum/config": "1"}),
+            ("backup.extraEnv", [{"name": "JANGBU_BACKUP_KEY_FILE", "value": ""}]),
+            ("voters.topologySpreadConstraints", [zones]),
+        ]
+        for field, value in cases:
+            with self.subTest(field=field, value=value):
+                result = helm_template(ALL_OPTIONS, set_json(field, value))
+                self.assertNotEqual(result.returncode, 0)
+                self.assertIn(f"{field} ", result.stderr)
+
+    def test_the_schema_accepts_exactly_the_names_that_it_describes(self):
+        schema = json.loads((CHART / "values.schema.json").read_text())
+        definitions = schema["definitions"]
+        self.assertCountEqual(definitions["podSettingNames"]["enum"], definitions["podSettings"]["properties"])
+        for part in schema["properties"].values():
+            if "propertyNames" in part:
+                self.assertCountEqual(part["propertyNames"]["anyOf"][0]["enum"], part["properties"])
+
+    def test_a_service_type_exposes_only_ports_for_clients(self):
+        exposed = {}
+        for (kind, name), item in self.objects.items():
+            if kind == "Service" and item["spec"].get("type", "ClusterIP") != "ClusterIP":
+                exposed[name] = [port["port"] for port in item["spec"]["ports"]]
+                self.assertEqual(item["metadata"]["annotations"]["example.com/internal"], "true")
+                self.assertEqual(item["spec"]["loadBalancerSourceRanges"], ["10.0.0.0/8"])
+        self.assertEqual(exposed, {"books": [7400, 7403], "books-read": [7400, 7403], "books-console": [443]})
+
+    def test_every_listener_can_use_ipv6(self):
+        self.assertNotIn("0.0.0.0:", json.dumps(self.pods))
+        self.assertEqual(node_settings(self.pods["books"])["listen"]["peer"], "[::]:7401")
+        self.assertEqual(node_settings(pod_templates(render())["books"])["listen"]["peer"], "0.0.0.0:7401")
+
+
+class Subchart(unittest.TestCase):
+    """The parent is what `helm create jangbu` generates, so its template names and labels are closest to ours."""
+
+    @classmethod
+    def setUpClass(cls):
+        cls.parent = Path(cls.enterClassContext(tempfile.TemporaryDirectory())) / "jangbu"
+        subprocess.run(["helm", "create", cls.parent], capture_output=True, check=True)
+        shutil.copytree(CHART, cls.parent / "charts/jangbu")
+        dependency = {"name": "jangbu", "version": "*", "alias": "ledger", "condition": "ledger.enabled"}
+        with (cls.parent / "Chart.yaml").open("a") as file:
+            yaml.safe_dump({"dependencies": [dependency]}, file)
+        values = yaml.safe_load(Path(__file__).with_name("all-options.yaml").read_text())
+        cls.values = cls.parent.with_name("umbrella.yaml")
+        cls.values.write_text(json.dumps({"ledger": values, "global": {"region": "seoul"}}))
+        cls.objects = render(f"--values={cls.values}", chart=cls.parent)
+
+    def test_a_subchart_renders_the_same_objects(self):
+        for key, item in render(ALL_OPTIONS).items():
+            self.assertEqual(self.objects[key], item)
+
+    def test_the_condition_removes_the_subchart(self):
+        objects = render(f"--values={self.values}", "--set=ledger.enabled=false", chart=self.parent)
+        self.assertEqual(set(pod_templates(objects)), {"books-jangbu"})
+
+    def test_no_selector_matches_a_pod_of_the_parent(self):
+        labels = pod_templates(self.objects)["books-jangbu"]["metadata"]["labels"]
+        self.assertEqual(labels["app.kubernetes.io/name"], "jangbu")
+        for key, item in render(ALL_OPTIONS).items():
+            spec = item.get("spec", {})
+            peers = [peer for rule in spec.get("ingress", []) for peer in rule.get("from", [])]
+            selectors = [spec.get("selector")] + [each.get("podSelector") for each in (spec, *peers)]
+            for selector in filter(None, selectors):
+                if item["kind"] == "Service":
+                    selector = {"matchLabels": selector}
+                self.assertFalse(selects(selector, labels), key)
+
+
+class Backup(unittest.TestCase):
+    ON_A_CLAIM = "--set=backup.enabled=true,backup.existingClaim=backups"
+
+    @classmethod
+    def setUpClass(cls):
+        cls.objects = render(ALL_OPTIONS)
+        cls.pods = pod_templates(cls.objects)
+
+    def test_only_the_backup_has_its_service_account(self):
+        users = {name for name, pod in self.pods.items() if pod["spec"].get("serviceAccountName") == "books-backup"}
+        self.assertEqual(users, {"books-backup", "books-full-backup"})
+        annotations = self.objects["ServiceAccount", "books-backup"]["metadata"]["annotations"]
+        self.assertEqual(annotations["example.com/role"], "write-backups")
+
+    def test_the_voters_have_the_identity_of_the_restore_only_during_it(self):
+        annotations = self.objects["ServiceAccount", "books-voter"]["metadata"]["annotations"]
+        self.assertEqual(annotations["example.com/role"], "read-backups")
+        afterwards = render("--set=restore.serviceAccount.annotations.role=read-backups")
+        self.assertNotIn("annotations", afterwards["ServiceAccount", "books-voter"]["metadata"])
+
+    def test_jobs_never_overlap_and_have_a_deadline(self):
+        cron_job = self.objects["CronJob", "books-full-backup"]["spec"]
+        self.assertEqual((cron_job["schedule"], cron_job["timeZone"]), ("30 3 * * *", "Asia/Seoul"))
+        self.assertEqual(cron_job["concurrencyPolicy"], "Forbid")
+        self.assertEqual(cron_job["jobTemplate"]["spec"]["activeDeadlineSeconds"], 7200)
+        self.assertNotIn(("CronJob", "books-full-backup"), render(self.ON_A_CLAIM, "--set=backup.schedule="))
+
+    def test_a_job_prunes_only_after_a_backup_and_with_a_retention(self):
+        job = self.pods["books-full-backup"]["spec"]
+        (backup,), (prune,) = job["initContainers"], job["containers"]
+        self.assertEqual(backup["command"], ["jangbu", "backup", "run", "s3://bank/new"])
+        self.assertEqual(prune["command"][2:], ["prune", "s3://bank/new", "--keep=3", "--keep-days=30"])
+
+        (only,) = containers(pod_templates(render(self.ON_A_CLAIM))["books-full-backup"])
+        self.assertEqual(only["command"], ["jangbu", "backup", "run", "/backup/jangbu"])
+
+    def test_a_job_runs_where_the_claim_is_attached(self):
+        pods = pod_templates(render(self.ON_A_CLAIM))
+        (term,) = pods["books-full-backup"]["spec"]["affinity"]["podAffinity"][REQUIRED]
+        self.assertEqual(term["topologyKey"], "kubernetes.io/hostname")
+        self.assertEqual(selected_pods(term["labelSelector"], pods), {"books-backup"})
+        self.assertNotIn("podAffinity", self.pods["books-full-backup"]["spec"]["affinity"])
+
+    def test_the_alert_fires_within_15_minutes_and_tolerates_one_lost_report(self):
+        lags_by_job = {
+            # The worst case: the backup stops just after a report.
+            "stopped": "0+60x30",
+            "healthy": "0+60x5 60+60x4 60+60x4 60+60x4 60+60x4 60+60x4",
+            "one-lost-report": "0+60x10 60+60x4 60+60x4 60+60x4 60+60x4",
+        }
+        series = []
+        for job, lags in lags_by_job.items():
+            metrics = {"backup_lag_seconds": lags, "backup_newest_timestamp_seconds": "1x30", "ready": "1x30"}
+            series += [{"series": f'jangbu_{name}{{job="{job}"}}', "values": text} for name, text in metrics.items()]
+        firing = 'group by (job) (last_over_time(ALERTS{alertname="JangbuBackupOld", alertstate="firing"}[1h]))'
+        only_stopped = [{"labels": '{job="stopped"}', "value": 1}]
+        # The fifteenth minute is left for the delay of a scrape.
+        checks = [{"expr": firing, "eval_time": time, "exp_samples": only_stopped} for time in ("14m", "30m")]
+        test = {"interval": "1m", "input_series": series, "promql_expr_test": checks}
+
+        directory = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (directory / "rules.yaml").write_text(json.dumps(self.objects["PrometheusRule", "books-monitoring"]["spec"]))
+        (directory / "test.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": [test]}))
+        subprocess.run(["promtool", "test", "rules", "test.yaml"], cwd=directory, check=True)
 
 
 class Oidc(unittest.TestCase):
