@@ -71,7 +71,11 @@ fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
 async fn accept(listener: &TcpListener) -> Incoming {
     loop {
         match listener.accept().await {
-            Ok((stream, from)) => return Incoming { io: without_delay(stream), info: ConnectionInfo::from(from.ip()) },
+            Ok((stream, from)) => {
+                // An IPv6 socket shows an IPv4 caller as ::ffff:10.0.0.1, by which nobody would search a log.
+                let info = ConnectionInfo::from(from.ip().to_canonical());
+                return Incoming { io: without_delay(stream), info };
+            }
             Err(error) if concerns_one_connection(&error) => {}
             Err(error) => {
                 tracing::warn!(%error, "can't accept connections; trying again");
