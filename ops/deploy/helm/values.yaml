@@ -9,6 +9,10 @@ image:
   # The names of Secrets with the registry's credentials.
   pullSecrets: []
 
+# The name with which all objects begin, here called RELEASE. The default is the release's name.
+# Never change it later: the claims and the Secrets have it too, so a new and empty cluster would start.
+fullnameOverride: ""
+
 # The DNS domain of the Kubernetes cluster. Certificates are valid with and without it.
 clusterDomain: cluster.local
 

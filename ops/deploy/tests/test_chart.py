@@ -144,6 +144,13 @@ class Chart(unittest.TestCase):
             self.assertNotIn(pod_templates(objects)["books-controller"], controllers)
             controllers.append(pod_templates(objects)["books-controller"])
 
+    def test_another_name_replaces_that_of_the_release_everywhere(self):
+        values = ["--set=fullnameOverride=ledger,maintenance.voters={1},backup.enabled=true,backup.existingClaim=c"]
+        values += ["--set=replicas.enabled=true,console.enabled=true,publisher.enabled=true,publisher.args={exec}"]
+        rendered = json.dumps(list(render(*values).values()))
+        self.assertIn("data-ledger-1", rendered)
+        self.assertNotIn("books", rendered)
+
     def test_maintenance_stops_all_voters_and_no_service_leads_to_its_pods(self):
         objects = render("--set=maintenance.voters={1,3}")
         self.assertEqual(objects["StatefulSet", "books"]["spec"]["replicas"], 0)

@@ -1,12 +1,17 @@
 {{/* What all pods have in common. A template with several arguments takes a list, which begins with the root context. */}}
 
+{{/* Returns the name with which all objects begin. The comments in this chart call it RELEASE. */}}
+{{- define "jangbu.baseName" -}}
+{{ .Values.fullnameOverride | default .Release.Name }}
+{{- end }}
+
 {{/*
 Returns the labels that select the pods of a component. Arguments: the component.
 A parent chart shares the names of templates with this chart, so no template has a name that `helm create` generates.
 */}}
 {{- define "jangbu.selector" -}}
 app.kubernetes.io/name: jangbu
-app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+app.kubernetes.io/instance: {{ include "jangbu.baseName" (first .) | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
@@ -17,7 +22,7 @@ The list is needed because the pods of a parent chart can have the same name and
 {{- define "jangbu.componentsSelector" -}}
 matchLabels:
   app.kubernetes.io/name: jangbu
-  app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
+  app.kubernetes.io/instance: {{ include "jangbu.baseName" (first .) | quote }}
 matchExpressions:
   - { key: app.kubernetes.io/component, operator: In, values: {{ toJson (last .) }} }
 {{- end }}
@@ -35,14 +40,14 @@ optionally a dictionary of further arguments for "jangbu.labelsAndAnnotations". 
 {{- if eq (len .) 4 }}{{ $arguments = last . }}{{ end -}}
 {{- $_ := set $arguments "root" $ -}}
 {{- $_ := set $arguments "component" $component -}}
-name: {{ $name | default (printf "%s-%s" $.Release.Name $component) | quote }}
+name: {{ $name | default (printf "%s-%s" (include "jangbu.baseName" $) $component) | quote }}
 namespace: {{ $.Release.Namespace | quote }}
 {{ include "jangbu.labelsAndAnnotations" $arguments }}
 {{- end }}
 
 {{/* Returns the host name of the Service RELEASE-SUFFIX. Arguments: the suffix. */}}
 {{- define "jangbu.host" -}}
-{{ (first .).Release.Name }}-{{ last . }}.{{ (first .).Release.Namespace }}.svc
+{{ include "jangbu.baseName" (first .) }}-{{ last . }}.{{ (first .).Release.Namespace }}.svc
 {{- end }}
 
 {{/* Returns the addresses of all voters, separated by commas. Arguments: the port. */}}
@@ -123,7 +128,7 @@ resources:
 {{/* Returns the volumes of a client. Arguments: the client's name. */}}
 {{- define "jangbu.client.volumes" -}}
 - name: client
-  secret: { secretName: {{ (first .).Release.Name }}-client-{{ last . }}, defaultMode: 0440 }
+  secret: { secretName: {{ include "jangbu.baseName" (first .) }}-client-{{ last . }}, defaultMode: 0440 }
 - name: tmp
   emptyDir: {}
 {{- end }}

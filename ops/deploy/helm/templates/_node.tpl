@@ -49,7 +49,7 @@ metadata:
 spec:
   {{- include "jangbu.pod" $ | nindent 2 }}
   # The service account decides whether the controller enrols a voter or a replica.
-  serviceAccountName: {{ $.Release.Name }}-{{ $component }}
+  serviceAccountName: {{ include "jangbu.baseName" $ }}-{{ $component }}
   automountServiceAccountToken: false
   terminationGracePeriodSeconds: {{ add $drainSeconds 20 }}
   initContainers:
@@ -124,7 +124,7 @@ spec:
           - path: node.toml
             fieldRef: { fieldPath: "metadata.annotations['jangbu/settings']" }
     - name: ca
-      configMap: { name: {{ $.Release.Name }}-ca }
+      configMap: { name: {{ include "jangbu.baseName" $ }}-ca }
     - name: token
       projected:
         sources:

@@ -3,7 +3,7 @@
 {{/* Returns the fields that the pods of the continuous backup and of the CronJob share. */}}
 {{- define "jangbu.backup.pod" -}}
 {{ include "jangbu.pod" . }}
-serviceAccountName: {{ .Release.Name }}-backup
+serviceAccountName: {{ include "jangbu.baseName" . }}-backup
 # A cloud's workload identity mounts a token of its own.
 automountServiceAccountToken: false
 volumes:

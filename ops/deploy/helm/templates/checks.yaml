@@ -1,7 +1,7 @@
 {{/* Refuses the combinations of values for which the schema can't give a clear message. It renders nothing. */}}
 
-{{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" .Release.Name) }}
-{{- fail "the release's name must begin with a letter, and have at most 40 lower-case letters, digits and hyphens" }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,39}$" (include "jangbu.baseName" .)) }}
+{{- fail "fullnameOverride, or else the release's name, must begin with a letter, and have at most 40 lower-case letters, digits and hyphens" }}
 {{- end }}
 
 {{- if gt (int .Values.replicas.min) (int .Values.replicas.max) }}

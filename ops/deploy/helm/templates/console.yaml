@@ -78,9 +78,9 @@ spec:
             {{- end }}
       volumes:
         - name: names
-          configMap: { name: {{ .Release.Name }}-console }
+          configMap: { name: {{ include "jangbu.baseName" . }}-console }
         - name: ca
-          configMap: { name: {{ .Release.Name }}-ca }
+          configMap: { name: {{ include "jangbu.baseName" . }}-ca }
         {{- if $tlsSecret }}
         - name: tls
           secret: { secretName: {{ quote $tlsSecret }}, defaultMode: 0440 }

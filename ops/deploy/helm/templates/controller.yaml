@@ -1,6 +1,6 @@
 {{/* Returns controller.toml, which ops/controller/src/config.rs describes. */}}
 {{- define "jangbu.controller.config" -}}
-name = {{ quote .Release.Name }}
+name = {{ quote (include "jangbu.baseName" .) }}
 namespace = {{ quote .Release.Namespace }}
 cluster_domain = {{ quote .Values.clusterDomain }}
 certificate_lifetime = {{ quote .Values.certificates.lifetime }}
@@ -32,7 +32,7 @@ clients.publisher = { roles = ["reader"], ledgers = "all" }
 {{- end }}
 {{- end }}
 
-{{- $name := printf "%s-controller" .Release.Name }}
+{{- $name := printf "%s-controller" (include "jangbu.baseName" .) }}
 {{- $metadata := include "jangbu.metadata" (list . "controller") -}}
 apiVersion: v1
 kind: ServiceAccount

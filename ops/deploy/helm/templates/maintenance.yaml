@@ -9,7 +9,7 @@ has no pods meanwhile. No Service selects these pods, so a node that is started 
 apiVersion: v1
 kind: Pod
 metadata:
-  {{- include "jangbu.metadata" (list $ "maintenance" (printf "%s-maintenance-%d" $.Release.Name (int $ordinal))) | nindent 2 }}
+  {{- include "jangbu.metadata" (list $ "maintenance" (printf "%s-maintenance-%d" (include "jangbu.baseName" $) (int $ordinal))) | nindent 2 }}
 spec:
   {{- include "jangbu.pod" $ | nindent 2 }}
   {{- include "jangbu.placement" (list $ "voter") | indent 2 }}
@@ -29,5 +29,5 @@ spec:
   volumes:
     {{- include "jangbu.client.volumes" (list $ "admin") | nindent 4 }}
     - name: data
-      persistentVolumeClaim: { claimName: data-{{ $.Release.Name }}-{{ $ordinal }} }
+      persistentVolumeClaim: { claimName: data-{{ include "jangbu.baseName" $ }}-{{ $ordinal }} }
 {{- end }}

@@ -19,7 +19,7 @@ Such a backup reports every five minutes, so a lag of ten minutes tolerates one 
 
 {{- $labels := dict "monitoring.labels" .Values.monitoring.labels }}
 {{- if .Values.monitoring.podMonitor }}
-{{- $job := printf "jangbu/%s/%s" .Release.Namespace .Release.Name }}
+{{- $job := printf "jangbu/%s/%s" .Release.Namespace (include "jangbu.baseName" .) }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

@@ -45,7 +45,7 @@ spec:
       volumes:
         {{- include "jangbu.client.volumes" (list . "publisher") | nindent 8 }}
         - name: state
-          persistentVolumeClaim: { claimName: {{ .Release.Name }}-publisher }
+          persistentVolumeClaim: { claimName: {{ include "jangbu.baseName" . }}-publisher }
         {{- with .Values.publisher.secret }}
         - name: sink
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }

@@ -5,7 +5,7 @@ kind: ServiceAccount
 metadata:
   {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
 ---
-{{ include "jangbu.clientService" (list . "replica" (printf "%s-read" .Release.Name)) }}
+{{ include "jangbu.clientService" (list . "replica" (printf "%s-read" (include "jangbu.baseName" .))) }}
   ports:
     {{- include "jangbu.node.clientPorts" . | nindent 4 }}
 ---
@@ -32,7 +32,7 @@ kind: HorizontalPodAutoscaler
 metadata:
   {{- include "jangbu.metadata" (list . "replica") | nindent 2 }}
 spec:
-  scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: {{ .Release.Name }}-replica }
+  scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: {{ include "jangbu.baseName" . }}-replica }
   minReplicas: {{ .Values.replicas.min }}
   maxReplicas: {{ .Values.replicas.max }}
   metrics:

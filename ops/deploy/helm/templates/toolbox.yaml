@@ -34,7 +34,7 @@ spec:
                 - sh
                 - -c
                 - >-
-                  jangbu cluster health --timeout 3s --endpoints {{ .Release.Name }}.{{ .Release.Namespace }}.svc:7400
+                  jangbu cluster health --timeout 3s --endpoints {{ include "jangbu.baseName" . }}.{{ .Release.Namespace }}.svc:7400
                   | grep -E 'voters serving +{{ .Values.voters.count }} of {{ .Values.voters.count }}'
             periodSeconds: 2
             timeoutSeconds: 15

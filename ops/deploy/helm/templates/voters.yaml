@@ -60,11 +60,11 @@ metadata:
   {{- include "jangbu.metadata" (list . "voter" "" (dict "annotations" $identity)) | nindent 2 }}
 ---
 # This Service leads to any voter that is ready.
-{{ include "jangbu.clientService" (list . "voter" .Release.Name) }}
+{{ include "jangbu.clientService" (list . "voter" (include "jangbu.baseName" .)) }}
   ports:
     {{- include "jangbu.node.clientPorts" . | nindent 4 }}
 {{- range $index := until (int .Values.voters.count) }}
-{{- $pod := printf "%s-%d" $.Release.Name (add1 $index) }}
+{{- $pod := printf "%s-%d" (include "jangbu.baseName" $) (add1 $index) }}
 ---
 # A voter's own Service keeps its IP address across restarts, so no DNS cache has to expire.
 apiVersion: v1
@@ -86,7 +86,7 @@ spec:
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  {{- include "jangbu.metadata" (list . "voter" .Release.Name) | nindent 2 }}
+  {{- include "jangbu.metadata" (list . "voter" (include "jangbu.baseName" .)) | nindent 2 }}
 spec:
   maxUnavailable: 1
   selector:
@@ -97,9 +97,9 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   {{- $checksum := dict "jangbu/checksum" (include "jangbu.voters.checksum" .) }}
-  {{- include "jangbu.metadata" (list . "voter" .Release.Name (dict "ownAnnotations" $checksum)) | nindent 2 }}
+  {{- include "jangbu.metadata" (list . "voter" (include "jangbu.baseName" .) (dict "ownAnnotations" $checksum)) | nindent 2 }}
 spec:
-  serviceName: {{ quote .Release.Name }}
+  serviceName: {{ quote (include "jangbu.baseName" .) }}
   replicas: {{ include "jangbu.voters.podsCount" . }}
   ordinals: { start: 1 }
   # No voter can become ready alone, so none may wait for another.
