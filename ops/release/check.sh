@@ -3,8 +3,8 @@
 #
 #   ops/release/check.sh OUT
 #
-# Also checks that purging the package keeps data and keys, and builds and runs the container image. The roots are of
-# this machine's Debian release and from its mirror; ~/.cache/jangbu/roots keeps them for the next run.
+# Also checks that purging the package keeps data and keys, and builds the image's runtime stage from the archive, and
+# runs it. The roots are of this machine's Debian release and from its mirror; ~/.cache/jangbu/roots keeps them.
 # The Helm chart is only linted and rendered: `ops/test.sh kubernetes` installs it from its sources.
 set -euo pipefail
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
@@ -14,33 +14,26 @@ out=$(realpath -e "$1")
 here=$(dirname "$(realpath "$0")")
 # shellcheck source=tests/prepare.sh
 . "$here/../../tests/prepare.sh"
+# shellcheck source=ops/release/debian-root.sh
+. "$here/debian-root.sh"
 [ "$(id -u)" -eq 0 ] || fail "this needs root" "run it with sudo"
-need debootstrap buildah ip:iproute2 javac:default-jdk-headless
+need ip:iproute2 javac:default-jdk-headless
 use_helm
 install_go
-roots=$cache/roots
 work=$(mktemp -d)
 trap 'rm -rf --one-file-system "$work"' EXIT
 
-# `base` is a minimal Debian; `runtimes` also has Python, Node.js and Java.
-create_roots() {
-    local suite mirror
-    suite=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-    # shellcheck disable=SC2016 # apt's variable
-    mirror=$(apt-get indextargets --no-release-info --format '$(REPO_URI)' "Release: $suite" | sed -n 1p)
-    [ -n "$mirror" ] || fail "apt has no mirror of $suite" "run this on Debian"
-    say "creating the roots of $suite"
-    rm -rf --one-file-system "$roots.new"
-    mkdir -p "$roots.new"
-    debootstrap --variant=minbase "$suite" "$roots.new/base" "$mirror"
-    cp -a "$roots.new/base" "$roots.new/runtimes"
+# Creates $roots/runtimes unless it exists: the base root with Python, Node.js and Java.
+create_runtimes_root() {
+    [ ! -d "$roots/runtimes" ] || return 0
+    rm -rf --one-file-system "$roots/runtimes.new"
+    cp -a "$roots/base" "$roots/runtimes.new"
     # shellcheck disable=SC2016 # for the inner shell
-    DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --root "$roots.new/runtimes" --mount-proc sh -ec '
+    DEBIAN_FRONTEND=noninteractive unshare --mount --pid --fork --root "$roots/runtimes.new" --mount-proc sh -ec '
         apt-get update -q
         apt-get install -q -y --no-install-recommends -o Dpkg::Options::=--force-unsafe-io python3-venv npm default-jre-headless
         apt-get clean'
-    rm -r "$roots.new"/base/var/cache/apt/archives/*.deb
-    mv "$roots.new" "$roots"
+    mv "$roots/runtimes.new" "$roots/runtimes"
 }
 
 # Runs a command with only a loopback network. Its mounts and all its processes end with it.
@@ -60,14 +53,11 @@ check() { # ROOT CHECK
 
 check_image() {
     say "image"
-    local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs) tree
-    export BUILDAH_ISOLATION=chroot
+    local tree
     tree=$(echo "$work"/jangbu-*/)
-    "${buildah[@]}" from --name base scratch
-    "${buildah[@]}" add --quiet base "$roots/base" /
-    "${buildah[@]}" commit --quiet --rm base localhost/base
-    "${buildah[@]}" build --quiet --pull-never --build-arg BASE=localhost/base --tag localhost/jangbu \
-        --file "$tree/share/doc/jangbu/ops/deploy/container/Containerfile" "$tree"
+    use_buildah "$work/images"
+    create_base_image
+    build_runtime_image "$tree/share/doc/jangbu/ops/deploy/container/Containerfile" "$tree" localhost/debian localhost/jangbu
     "${buildah[@]}" from --pull-never --name node localhost/jangbu
     # `buildah run` ignores the image's entry point and command, so they are passed on.
     # shellcheck disable=SC2046 # a word for each argument
@@ -94,7 +84,8 @@ build_go_example() (
     CGO_ENABLED=0 go build -o "$work/check/pay-go" .
 )
 
-[ -d "$roots" ] || create_roots
+create_base_root
+create_runtimes_root
 (cd "$out" && sha256sum --check SHA256SUMS)
 
 cp -r "$out" "$work/check"

@@ -111,6 +111,8 @@ check_libraries() {
 
 check_image() { # COMMAND…
     test "$(id -u)" -ne 0
+    test -s /usr/local/share/doc/jangbu/LICENSE
+    test -s /usr/local/share/doc/jangbu/THIRD-PARTY-LICENSES.txt
     start_node "$@"
     jangbu cluster init 127.0.0.1:7401 --timeout 60s
     pay
