@@ -6,6 +6,8 @@ metadata:
   annotations: { storageclass.kubernetes.io/is-default-class: "true" }
 provisioner: test/local
 volumeBindingMode: WaitForFirstConsumer
+# Kubernetes then accepts a larger request. The volumes are directories, so nothing has to grow.
+allowVolumeExpansion: true
 ---
 apiVersion: v1
 kind: Service
