@@ -1,6 +1,7 @@
 """Helpers for tests on the Kubernetes of run.sh: namespaces, releases of the chart, and a load.
 
-The tests run in the control plane's network. They resolve the names of Services, and reach Services and pods directly.
+The tests resolve the names of Services, and reach Services and pods directly. They run on the Kubernetes that run.sh
+starts, or on an existing cluster. Mark a test that works only on the former with `needs_own_cluster`.
 
     with Release("example", {"replicas": {"enabled": True}}) as release:
         release.install()
@@ -16,23 +17,32 @@ import os
 import re
 import secrets
 import shutil
+import socket
 import subprocess
 import tempfile
 import time
+import unittest
 import urllib.request
 from pathlib import Path
 
 from harness import ROOT, Process, run
 
 CHART = ROOT / "ops/deploy/helm"
-IMAGE = "localhost/jangbu:test"
+#: Whether this is the Kubernetes that run.sh starts, whose processes and files the tests can see.
+IS_OWN_CLUSTER = "STATE" in os.environ
+LOCAL_REPOSITORY = "localhost/jangbu"
+REPOSITORY = os.environ.get("REPOSITORY", LOCAL_REPOSITORY)
+IMAGE = f"{REPOSITORY}:test"
+#: The same image under another tag, to which a test can upgrade.
+NEXT_IMAGE = f"{REPOSITORY}:next"
+PULL_POLICY = "Never" if REPOSITORY == LOCAL_REPOSITORY else "IfNotPresent"
 #: The image has curl outside of the PATH, because the chart must work without it.
 CURL = "/opt/test/curl"
 PATIENCE_S = 240
 
 #: The values of every release, over those of values-small.yaml.
 VALUES = {
-    "image": {"repository": "localhost/jangbu", "tag": "test", "pullPolicy": "Never"},
+    "image": {"repository": REPOSITORY, "tag": "test", "pullPolicy": PULL_POLICY},
     "voters": {"spread": "zones"},
 }
 
@@ -43,6 +53,31 @@ RESTRICTED = {
     "capabilities": {"drop": ["ALL"]},
     "seccompProfile": {"type": "RuntimeDefault"},
 }
+
+#: A shell script that kills the first process of the container whose id is $0. It must see the node's processes.
+KILL_SCRIPT = r"""
+for cgroup in $(grep -ls "$0" /proc/[0-9]*/cgroup); do
+    process=${cgroup%/cgroup}
+    if grep -qsE '^NSpid:.*\s1$' "$process/status"; then
+        kill -KILL "${process#/proc/}"
+        exit
+    fi
+done
+echo "the container $0 has no process" >&2
+exit 1
+"""
+
+
+def needs_own_cluster(reason):
+    """Returns a decorator that skips a test or a class on an existing cluster."""
+    return unittest.skipUnless(IS_OWN_CLUSTER, f"needs the Kubernetes of run.sh: {reason}")
+
+
+def own_address():
+    """Returns the address at which pods reach a server that a test has started."""
+    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
+        probe.connect(("kubernetes.default.svc", 443))  # selects a route, and sends nothing
+        return probe.getsockname()[0]
 
 
 def wait_for(what, condition, patience_s=PATIENCE_S):
@@ -69,8 +104,15 @@ def is_ready(pod):
 def metrics(pod, port=7402):
     """Returns the samples of a pod's metrics port, by name and labels."""
     assert "podIP" in pod["status"], f"{pod['metadata']['name']} has no address yet"
-    with urllib.request.urlopen(f"http://{pod['status']['podIP']}:{port}/metrics", timeout=10) as response:
-        samples = re.findall(r"^(\w.*) (\S+)$", response.read().decode(), re.M)
+    url = f"http://{pod['status']['podIP']}:{port}/metrics"
+    if IS_OWN_CLUSTER:
+        with urllib.request.urlopen(url, timeout=10) as response:
+            text = response.read().decode()
+    else:
+        # The cluster may enforce the chart's NetworkPolicy, so the pod itself asks.
+        in_pod = ["kubectl", "--namespace", pod["metadata"]["namespace"], "exec", pod["metadata"]["name"], "--"]
+        text = run(*in_pod, CURL, "--fail", "--silent", "--max-time=10", url).stdout
+    samples = re.findall(r"^(\w.*) (\S+)$", text, re.M)
     return {name: float(value) for name, value in samples}
 
 
@@ -148,6 +190,40 @@ class Namespace(contextlib.ExitStack):
             "serviceAccountName": service_account,
             "terminationGracePeriodSeconds": 1,
         }
+        self.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
+        wait_for(f"the pod {name}", lambda: is_ready(self.get("pod", name)))
+
+    def kill_container(self, pod, container):
+        """Sends SIGKILL to the main process of a running container, as the OOM killer would. The arguments are names.
+
+        The pod stays, and the kubelet restarts the container. This function doesn't wait for the restart. On an
+        existing cluster the signal comes some seconds late, because a pod has to start on the node first.
+        """
+
+        def running_container_id():
+            status = self.get("pod", pod)["status"]
+            for each in status.get("containerStatuses", []) + status.get("initContainerStatuses", []):
+                if each["name"] == container and "running" in each["state"]:
+                    return each["containerID"].partition("://")[2]
+            raise AssertionError(f"the container {container} of the pod {pod} isn't running")
+
+        if IS_OWN_CLUSTER:
+            run("sh", "-c", KILL_SCRIPT, running_container_id())
+            return
+        with Namespace("node-access") as helper:
+            helper.start_pod_on_node("shell", self.get("pod", pod)["spec"]["nodeName"])
+            helper.kubectl("exec", "shell", "--", "sh", "-c", KILL_SCRIPT, running_container_id())
+
+    def start_pod_on_node(self, name, node):
+        """Starts an idle pod of root that sees a node's processes. This namespace is then no longer restricted."""
+        self.kubectl("label", "namespace", self.name, "--overwrite", "pod-security.kubernetes.io/enforce=privileged")
+        container = {
+            "name": name,
+            "image": IMAGE,
+            "command": ["sleep", "infinity"],
+            "securityContext": {"runAsUser": 0, "capabilities": {"drop": ["ALL"], "add": ["KILL"]}},
+        }
+        spec = {"containers": [container], "nodeName": node, "hostPID": True, "terminationGracePeriodSeconds": 1}
         self.apply({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec})
         wait_for(f"the pod {name}", lambda: is_ready(self.get("pod", name)))
 

@@ -8,6 +8,12 @@
 #   run.sh down            removes it, and checks that the host is unchanged
 #
 # The tests use the Kubernetes of `up` if it is running. Otherwise they start their own, and remove it afterwards.
+# They use another cluster only if these options name it, and never the current context or $KUBECONFIG:
+#
+#   run.sh archive FILE                                  writes the image, which you load into that cluster
+#   run.sh --kubeconfig FILE --context NAME [-k WORD]…   runs the tests there
+#
+# The image is localhost/jangbu, unless TEST_IMAGE_REPOSITORY names another repository.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
 # shellcheck source=tests/prepare.sh
@@ -24,6 +30,8 @@ DEBIAN_PACKAGES=("containerd=1.6.20*" "runc=1.1.5*" "containernetworking-plugins
 export TOOLS=$cache/kubernetes/tools STATE=$cache/kubernetes/state
 export PATH=$TOOLS/conda/bin:$TOOLS/debian/usr/bin:$TOOLS/debian/usr/sbin:$PATH:/usr/sbin:/sbin
 export KUBECONFIG=$STATE/admin.conf KUBECACHEDIR=$STATE/cache HELM_CACHE_HOME=$STATE/cache
+export REPOSITORY=${TEST_IMAGE_REPOSITORY:-localhost/jangbu}
+unset "${!HELM_KUBE@}" # these variables would send Helm to another cluster
 
 # The cluster has no route to a proxy.
 WITHOUT_PROXY=(env -u http_proxy -u https_proxy -u all_proxy -u HTTP_PROXY -u HTTPS_PROXY -u ALL_PROXY)
@@ -168,6 +176,40 @@ run_tests() {
     fi
 }
 
+# Runs the tests on an existing cluster. This machine must have routes to the cluster's Services and pods.
+run_tests_on() { # KUBECONFIG CONTEXT [-k WORD]…
+    local resolver
+    [ "$(id -u)" -eq 0 ] || fail "the tests need root, to get a resolver of their own" "run this as root"
+    use_binaries jangbu
+    install_promtool
+    command -v kubectl >/dev/null || use_conda_program kubectl kubernetes-client 1.34.3
+    command -v rclone >/dev/null || use_conda_program rclone rclone 1.73.3
+    use_helm
+    unset STATE # kube.py then skips the tests that need the Kubernetes of `up`
+
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
+    export KUBECONFIG=$work/kubeconfig KUBECACHEDIR=$work/cache HELM_CACHE_HOME=$work/cache
+    # The copy has only the named context, so no command of a test can reach another cluster.
+    kubectl --kubeconfig "$1" --context "$2" config view --minify --flatten >"$KUBECONFIG"
+    kubectl get --raw /readyz >/dev/null || fail "the cluster of the context $2 doesn't respond"
+
+    # A cluster without this Service must be known to this machine's resolver.
+    resolver=$(kubectl --namespace kube-system get service kube-dns --ignore-not-found -o 'jsonpath={.spec.clusterIP}')
+    if [ -n "$resolver" ]; then
+        printf '%s\n' "nameserver $resolver" "search cluster.local" "options ndots:5" >"$work/resolv.conf"
+    else
+        cp /etc/resolv.conf "$work/resolv.conf"
+    fi
+    # shellcheck disable=SC2016 # for the inner shell
+    local with_resolver=(unshare --mount sh -ec 'mount --bind "$0" /etc/resolv.conf; exec "$@"' "$work/resolv.conf")
+    "${with_resolver[@]}" getent hosts kubernetes.default.svc >/dev/null ||
+        fail "this machine can't resolve the names of the cluster's Services" "add the routes that README.md describes"
+
+    cd "$here"
+    "${WITHOUT_PROXY[@]}" "${with_resolver[@]}" python3 -m unittest discover --verbose "${@:3}"
+}
+
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; }
 
 main() {
@@ -176,6 +218,16 @@ main() {
     trap 'exit 143' TERM
     case ${1:-} in
     "" | -k) run_tests "$@" ;;
+    --kubeconfig)
+        [[ -n ${2:-} && ${3:-} == --context && -n ${4:-} ]] ||
+            fail "the cluster isn't named completely" "$0 --kubeconfig FILE --context NAME"
+        run_tests_on "$2" "$4" "${@:5}"
+        ;;
+    archive)
+        [ $# -eq 2 ] || fail "the archive has no name" "$0 archive FILE"
+        use_binaries jangbu jangbud jangbu-controller jangbu-publish jangbu-vouchers
+        "$here/cluster/image.sh" jangbu "$2"
+        ;;
     up)
         up
         trap - EXIT

@@ -8,7 +8,7 @@ import time
 import unittest
 from pathlib import Path
 
-from kube import PATIENCE_S, Release, pay_from_another_namespace, wait_for
+from kube import PATIENCE_S, Release, needs_own_cluster, pay_from_another_namespace, wait_for
 
 #: What the controller logs after a step. It pauses for a second between two actions.
 STEP = re.compile(r"enrolled a node|done: .*")
@@ -59,6 +59,7 @@ def first_step(log):
         return STEP.search(log.read_text())
 
 
+@needs_own_cluster("it follows the log files on the nodes, to catch each step")
 class ControllerCrashes(unittest.TestCase):
     """The tests share one release, whose controller was killed after each step of the founding."""
 

@@ -5,10 +5,8 @@ import secrets
 import unittest
 
 from harness import ROOT, free_port, is_listening, run
-from kube import Release, is_ready, wait_for
+from kube import Release, is_ready, own_address, wait_for
 
-#: The address at which pods reach a server of the tests.
-CONTROL_PLANE = "10.200.0.1"
 LOCATION = {"enabled": True, "s3": "s3://bank-backup/main", "s3Secret": "s3", "keySecret": "backup-key"}
 UNAVAILABLE = 4
 
@@ -24,7 +22,7 @@ def start_s3(namespace):
         "AWS_SECRET_ACCESS_KEY": key,
         "AWS_REGION": "us-east-1",
         "AWS_ALLOW_HTTP": "true",
-        "AWS_ENDPOINT": f"http://{CONTROL_PLANE}:{port}",
+        "AWS_ENDPOINT": f"http://{own_address()}:{port}",
     }
 
 

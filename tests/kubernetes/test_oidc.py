@@ -11,7 +11,7 @@ import unittest
 from pathlib import Path
 
 from harness import run
-from kube import PATIENCE_S, Namespace, Release, is_ready, wait_for
+from kube import PATIENCE_S, Namespace, Release, is_ready, needs_own_cluster, wait_for
 
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 #: Nothing listens at this issuer's address.
@@ -107,6 +107,7 @@ class ServiceAccounts(unittest.TestCase):
             with self.subTest(audience):
                 self.assertIn("audience", self.call(self.token(audience=audience), self.payment(), code=REFUSED).stderr)
 
+    @needs_own_cluster("it signs a token with the API server's key")
     def test_payments_go_on_when_the_kubelet_replaces_the_token(self):
         # Kubernetes rotates a projected token after eight minutes at the earliest. So this pod begins with a shorter
         # token from a Secret, whose files the kubelet replaces in the same way.
@@ -137,6 +138,7 @@ class ServiceAccounts(unittest.TestCase):
         # On a busy machine, the load skips the payments for which it wakes up too late. No client or node sees those.
         self.assertEqual(set(report["failures"]) - {"not_sent"}, set())
 
+    @needs_own_cluster("it signs a token with the API server's key")
     def test_a_voter_restarts_with_its_keys_while_the_provider_is_down(self):
         settings = tomllib.loads(self.release.get("pod", "jangbu-1")["metadata"]["annotations"]["jangbu/settings"])
         files = {provider["name"]: provider["keys_file"] for provider in settings["oidc"]}

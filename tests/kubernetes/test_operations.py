@@ -5,7 +5,7 @@ import time
 import unittest
 
 from harness import run
-from kube import Namespace, Release, is_ready, metrics, pay_from_another_namespace, wait_for
+from kube import NEXT_IMAGE, Namespace, Release, is_ready, metrics, pay_from_another_namespace, wait_for
 
 CERTIFICATE_LIFETIME_S = 180
 UPGRADE_PAUSE_S_MAX = 2
@@ -32,7 +32,7 @@ class Operations(unittest.TestCase):
     def test_an_upgrade_pauses_payments_only_briefly(self):
         def is_upgraded():
             images = [pod["spec"]["containers"][0]["image"] for pod in self.ready_voters()]
-            return images == ["localhost/jangbu:next"] * 3
+            return images == [NEXT_IMAGE] * 3
 
         with self.release.under_load("an upgrade") as load:
             members = self.release.members()

@@ -7,7 +7,7 @@ import json
 import time
 import unittest
 
-from kube import Release, is_ready, metrics, wait_for
+from kube import Release, is_ready, metrics, needs_own_cluster, wait_for
 from vouchers import Vouchers
 
 REPLICA_CPU_MILLIS = 100
@@ -97,6 +97,7 @@ class Scaling(unittest.TestCase):
             self.set_replicas(1)
         self.assertEqual(gateway.failures(), {})
 
+    @needs_own_cluster("its timing depends on the stand-in for metrics-server")
     def test_a_tenfold_load_is_served_by_scaling_out_and_scaling_in_fails_no_call(self):
         # Every replica applies every payment. With few payments, a replica's CPU usage follows its reads.
         with self.release.under_load("two rushes", rate=2):

@@ -6,7 +6,7 @@ import urllib.request
 
 from gateway import DEADLINE_S, WALLETS, Gateway
 from harness import ROOT, run
-from kube import Namespace, is_ready, wait_for
+from kube import REPOSITORY, Namespace, is_ready, wait_for
 
 #: A pod has so little CPU that a machine with two cores can overload one pod, and run several.
 CPU = "100m"
@@ -48,6 +48,7 @@ class Vouchers(Namespace):
         for name, old, new in [
             ("kustomization.yaml", ".jangbu.svc", f".{self.release.name}.svc"),
             ("kustomization.yaml", "# - JANGBU_READ", "- JANGBU_READ"),
+            ("kustomization.yaml", "newName: localhost/jangbu", f"newName: {REPOSITORY}"),
             ("kustomization.yaml", "newTag: 0.1.0", "newTag: test"),
             # A payment may take as long as the gateway waits, because the voters share their CPUs and their disk.
             ("service.yaml", "- serve\n", f"- serve\n            - --timeout={DEADLINE_S}s\n"),
