@@ -1,15 +1,31 @@
-# Builds and checks the artifacts of a tag, and attaches them to a draft release. A maintainer publishes the draft.
+# Builds and checks the artifacts of a tag, and attaches them to a draft release. When a maintainer publishes the
+# draft, this workflow pushes its image to REGISTRY/OWNER/NAME, and its chart to REGISTRY/OWNER/NAME/charts.
 name: Release
 
 on:
   push:
     tags: ["v[0-9]*"]
+  release:
+    types: [published]
 
 permissions: {}
 
+env:
+  REGISTRY: ghcr.io
+
+defaults:
+  run:
+    shell: bash
+
 jobs:
   build:
-    runs-on: ubuntu-24.04
+    if: github.event_name == 'push'
+    strategy:
+      matrix:
+        include:
+          - { architecture: amd64, runner: ubuntu-24.04 }
+          - { architecture: arm64, runner: ubuntu-24.04-arm }
+    runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     permissions:
       contents: read
@@ -33,14 +49,15 @@ jobs:
         with:
           go-version: "1.26.3"
           cache: false
-      - run: ops/release/build.sh dist
+      # An image's name must be in lower case.
+      - run: IMAGE_REPOSITORY="$REGISTRY/${GITHUB_REPOSITORY,,}" ops/release/build.sh dist
       - run: ops/release/check.sh dist
       - uses: actions/upload-artifact@v4
         with:
-          name: dist
+          name: ${{ matrix.architecture }}
           path: dist
 
-  # The only job that may write. It runs no code of the repository or its dependencies.
+  # The only job that may write to the repository. It runs no code of the repository or its dependencies.
   draft:
     needs: build
     runs-on: ubuntu-24.04
@@ -48,10 +65,58 @@ jobs:
       contents: write
     steps:
       - uses: actions/download-artifact@v4
-        with:
-          name: dist
-          path: dist
+      - name: Join the artifacts of both architectures
+        run: |
+          mv amd64 dist
+          mv arm64/*.deb arm64/jangbu-*-linux-*.tar.gz dist/
+          cd dist
+          rm SHA256SUMS
+          sha256sum -- * >../SHA256SUMS
+          mv ../SHA256SUMS .
       - run: gh release create "$GITHUB_REF_NAME" dist/* --draft --verify-tag --title "Jangbu ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md."
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
+
+  # The only job that may write packages. It compiles nothing: the images get the programs that check.sh has tested.
+  publish:
+    if: github.event_name == 'release'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    permissions:
+      contents: read
+      packages: write
+    steps:
+      - uses: azure/setup-helm@v4
+        with:
+          version: v4.2.0
+      # The runtime stage runs apt, which needs an emulator for arm64.
+      - run: sudo apt-get update -q && sudo apt-get install -q -y buildah qemu-user-static
+      - name: Download the release
+        run: |
+          gh release download "$GITHUB_REF_NAME"
+          sha256sum --check SHA256SUMS
+          echo "IMAGE=$REGISTRY/${GITHUB_REPOSITORY,,}" >>"$GITHUB_ENV"
+          echo "VERSION=${GITHUB_REF_NAME#v}" >>"$GITHUB_ENV"
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}
+      - name: The chart's default image is the one that this job pushes
+        run: helm template "jangbu-chart-$VERSION.tgz" --kube-version 1.34.0 | grep -F "$IMAGE:$VERSION"
+      - name: Build the images
+        run: |
+          for pair in amd64:x86_64 arm64:aarch64; do
+            tree=jangbu-$VERSION-linux-${pair#*:}
+            tar -xf "$tree.tar.gz"
+            buildah build --platform "linux/${pair%:*}" --manifest "$IMAGE:$VERSION" --build-context "programs=$tree" \
+              --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" \
+              --file "$tree/share/doc/jangbu/ops/deploy/container/Containerfile" "$tree"
+          done
+      - name: Push the image, and then the chart
+        run: |
+          buildah login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
+          buildah manifest push --all "$IMAGE:$VERSION" "docker://$IMAGE:$VERSION"
+          helm registry login --username "$GITHUB_ACTOR" --password-stdin "$REGISTRY" <<<"$TOKEN"
+          helm push "jangbu-chart-$VERSION.tgz" "oci://$IMAGE/charts"
+        env:
+          TOKEN: ${{ github.token }}

@@ -4,6 +4,7 @@
 #   ops/release/build.sh OUT                  builds the programs, and packages them
 #   ops/release/build.sh --binaries DIR OUT   packages the programs in DIR, which must be built from these sources
 #
+# IMAGE_REPOSITORY, such as registry.example.org/team/jangbu, becomes the packaged chart's default image.
 # docs/operating/install.md lists the artifacts; check.sh tests them.
 set -euo pipefail
 usage() { sed -n '2,/^set /s/^# \?//p' "$0"; exit "$1"; }
@@ -127,6 +128,11 @@ write_libraries() {
 write_chart() {
     copy_sources "$work" ops/deploy/helm
     cp LICENSE "$work/ops/deploy/helm/"
+    if [ -n "${IMAGE_REPOSITORY:-}" ]; then
+        sed -i "s|^  repository: localhost/jangbu\$|  repository: $IMAGE_REPOSITORY|" "$work/ops/deploy/helm/values.yaml"
+        grep -qxF "  repository: $IMAGE_REPOSITORY" "$work/ops/deploy/helm/values.yaml" ||
+            fail "the chart's default image isn't localhost/jangbu" "adapt write_chart in $0"
+    fi
     helm package "$work/ops/deploy/helm" --destination "$work"
     # Helm gives the file the name that the npm package has.
     mv "$work/jangbu-$version.tgz" "$out/jangbu-chart-$version.tgz"
