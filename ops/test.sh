@@ -15,8 +15,10 @@
 #       budget     instructions, allocations and bytes written for each transfer
 #       sim        every scenario of the simulation, and four minutes of seeds
 #       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
-#   ops/test.sh all        what CI runs: the default and all of these but vouchers, budget and kubernetes
-#   ops/test.sh nightly    vouchers, budget, kubernetes, advisories, all faults, fuzzing, planted bugs, fresh seeds with
+#       compose    the commands of compose.yaml in the image, without a Docker engine; as root
+#   ops/test.sh all        what CI runs: the default and all of these but vouchers, budget, kubernetes and compose
+#   ops/test.sh nightly    kubernetes, compose and long; hours, as root
+#   ops/test.sh long       vouchers, budget, advisories, all faults, fuzzing, planted bugs, and fresh seeds with
 #                          openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
@@ -118,16 +120,27 @@ suite_kubernetes() {
     stage "Kubernetes" tests/kubernetes/run.sh
 }
 
+suite_compose() {
+    build_for "all programs" --bins
+    stage "compose.yaml" tests/compose/run.sh
+}
+
 suite_all() {
     local suite
     for suite in default lint docs cluster clients events migration console sim; do "suite_$suite"; done
 }
 
 suite_nightly() {
+    suite_kubernetes
+    suite_compose
+    suite_long
+}
+
+# The public workflow runs this suite in a container, and tests Kubernetes and Compose in a job of their own.
+suite_long() {
     local first=$((RANDOM * 100000))
     suite_vouchers
     suite_budget
-    suite_kubernetes
     stage "security advisories" deny advisories
     stage "all faults" tests/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
