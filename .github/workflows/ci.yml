@@ -1,4 +1,5 @@
-# Runs the suites of ops/test.sh as parallel jobs. Each night it runs the nightly suite instead.
+# Runs the suites of ops/test.sh as parallel jobs. Each night it runs the long suite instead, and tests the image
+# with Docker Compose and on kind.
 name: CI
 
 on:
@@ -7,6 +8,7 @@ on:
   pull_request:
   schedule:
     - cron: "17 18 * * *"
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -40,13 +42,13 @@ jobs:
   suite:
     needs: dependencies
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.suite == 'nightly' && 360 || 90 }}
+    timeout-minutes: ${{ matrix.suite == 'long' && 360 || 90 }}
     strategy:
       fail-fast: false
       matrix:
         suite: >-
           ${{ fromJSON(github.event_name == 'schedule'
-            && '["nightly"]'
+            && '["long"]'
             || '["default", "lint", "docs", "cluster", "clients", "events", "migration", "console", "vouchers", "budget", "sim"]') }}
     container:
       image: rust:1.95.0-bookworm
@@ -80,3 +82,54 @@ jobs:
         with:
           tool: cargo-nextest
       - run: CARGO_TARGET_DIR="$PWD/target" ops/test.sh ${{ matrix.suite }}
+
+  # Builds the whole Containerfile, and tests its programs with Docker Compose and on kind.
+  kubernetes:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    env:
+      CARGO_TARGET_DIR: ${{ github.workspace }}/target
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      # run.sh installs its versions of Helm and rclone with it.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: ${{ runner.temp }}/bin/micromamba
+          init-shell: none
+      - name: Build the image, and pay through compose.yaml
+        run: |
+          docker compose up --wait
+          PYTHONPATH=clients/python/src python3 clients/python/examples/pay.py http://127.0.0.1:74{0,1,2}3
+          docker compose down
+          docker compose up --wait
+          docker compose exec -T node1 jangbu account show 2
+          curl --fail --silent --show-error --output /dev/null http://127.0.0.1:7480/
+          mkdir -p target
+          docker compose cp node1:/usr/local/bin target/release
+          docker compose down --volumes
+      - uses: helm/kind-action@v1
+        with:
+          version: v0.31.0
+          node_image: kindest/node:v1.34.3
+          cluster_name: jangbu
+          config: tests/kubernetes/kind.yaml
+          kubeconfig: ${{ runner.temp }}/kubeconfig
+      - name: Load the image, and add routes to the Services and pods
+        run: |
+          sudo --preserve-env=CARGO_TARGET_DIR BASE_IMAGE=docker.io/library/debian:12-slim \
+            tests/kubernetes/run.sh archive "$RUNNER_TEMP/image.tar"
+          sudo chmod a+r "$RUNNER_TEMP/image.tar"
+          kind load image-archive --name jangbu "$RUNNER_TEMP/image.tar"
+          kubectl --kubeconfig "$RUNNER_TEMP/kubeconfig" get nodes --no-headers \
+            --output 'custom-columns=PODS:.spec.podCIDR,ADDRESS:.status.addresses[0].address' |
+            while read -r pods address; do
+              sudo ip route replace "$pods" via "$address"
+              sudo ip route replace 10.96.0.0/16 via "$address"
+            done
+      - name: Run the Kubernetes suite
+        run: |
+          sudo --preserve-env=CARGO_TARGET_DIR env PATH="$RUNNER_TEMP/bin:$PATH" \
+            tests/kubernetes/run.sh --kubeconfig "$RUNNER_TEMP/kubeconfig" --context kind-jangbu
