@@ -119,7 +119,7 @@ jobs:
           kubeconfig: ${{ runner.temp }}/kubeconfig
       - name: Load the image, and add routes to the Services and pods
         run: |
-          sudo --preserve-env=CARGO_TARGET_DIR BASE_IMAGE=docker.io/library/debian:12-slim \
+          sudo --preserve-env=CARGO_TARGET_DIR BASE_IMAGE=debian:12-slim \
             tests/kubernetes/run.sh archive "$RUNNER_TEMP/image.tar"
           sudo chmod a+r "$RUNNER_TEMP/image.tar"
           kind load image-archive --name jangbu "$RUNNER_TEMP/image.tar"

@@ -11,7 +11,8 @@ on:
 permissions: {}
 
 env:
-  REGISTRY: ghcr.io
+  # The host of the container registry that accepts this repository's token, from the repository's variables.
+  REGISTRY: ${{ vars.REGISTRY }}
 
 defaults:
   run:
@@ -39,6 +40,8 @@ jobs:
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: The repository has the variable REGISTRY
+        run: test -n "$REGISTRY"
       - name: The tag has the version of Cargo.toml
         run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       # The image has no micromamba to install these.
