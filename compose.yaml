@@ -93,37 +93,21 @@ services:
         done
         jangbu cluster health || { cat /tmp/init.log; exit 1; }
 
-  # A console without sign-in listens only on its container's loopback address, which a published port can't reach. So
-  # a relay forwards port 7481 to it. The relay is in Perl, because every Debian image has Perl.
   console:
     <<: *jangbu
     depends_on:
       bootstrap: { condition: service_completed_successfully }
-    environment:
-      <<: *endpoints
-      RELAY: |
-        use IO::Socket::INET;
-        $$SIG{CHLD} = "IGNORE";
-        my $$listener = IO::Socket::INET->new(LocalPort => 7481, Listen => 64, ReuseAddr => 1) or die $$@;
-        while (1) {
-            my $$browser = $$listener->accept or next;
-            next if fork;
-            my $$console = IO::Socket::INET->new("127.0.0.1:7480") or exit;
-            my ($$from, $$to) = fork() ? ($$browser, $$console) : ($$console, $$browser);
-            while (sysread $$from, my $$bytes, 65536) { print $$to $$bytes }
-            shutdown $$to, 1;
-            exit;
-        }
-    entrypoint: [bash, -c, 'perl -e "$$RELAY" & exec jangbu console']
+    environment: *endpoints
+    entrypoint: [jangbu, console, --bind=0.0.0.0]
     healthcheck:
       test:
         - CMD
         - bash
         - -c
-        - exec 3<>/dev/tcp/127.0.0.1/7481 && printf 'GET / HTTP/1.0\r\nHost:localhost\r\n\r\n' >&3 && grep -qa ' 200 OK' <&3
+        - exec 3<>/dev/tcp/127.0.0.1/7480 && printf 'GET / HTTP/1.0\r\nHost:localhost\r\n\r\n' >&3 && grep -qa ' 200 OK' <&3
       interval: 2s
       retries: 15
-    ports: ["127.0.0.1:7480:7481"]
+    ports: ["127.0.0.1:7480:7480"]
 
 volumes:
   node1:

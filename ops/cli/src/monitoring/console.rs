@@ -32,7 +32,12 @@ pub mod sign_in;
 mod transaction;
 pub mod viewers;
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    sync::Arc,
+    time::Duration,
+};
 
 use clap::Args;
 use jangbu_shared::{
@@ -79,6 +84,10 @@ pub struct Arguments {
     /// The port on 127.0.0.1; 0: any free one.
     #[arg(long, value_name = "PORT", default_value_t = 7480, conflicts_with = "listen")]
     pub port: u16,
+    /// Bind to this IP address instead, inside a container whose port is published on 127.0.0.1. Only for nodes without
+    /// TLS, which authenticate no one anyway.
+    #[arg(long, value_name = "IP", conflicts_with = "listen")]
+    pub bind: Option<IpAddr>,
     /// Accept remote browsers at this address (host:port). Each browser has to sign in.
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
@@ -104,7 +113,7 @@ impl Arguments {
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let names = self.names.as_deref().map(Names::read).transpose()?.unwrap_or_default();
         let (address, viewers) = match &self.listen {
-            None => (format!("127.0.0.1:{}", self.port), Viewers::with_own_credentials(global)?),
+            None => (self.own_address(global)?.to_string(), Viewers::with_own_credentials(global)?),
             Some(address) => (address.clone(), Viewers::with_tokens(global)?),
         };
         let sign_in = SignIn::new(&self.sign_in, global.timeout)?;
@@ -123,6 +132,16 @@ impl Arguments {
         };
         serve_http(console, listener, &settings, shutdown.requested(), GRACE).await;
         Ok(())
+    }
+
+    /// Returns the address of a console that shows everyone what the command's own credentials allow.
+    fn own_address(&self, global: &Global) -> Result<SocketAddr, Failure> {
+        let ip = self.bind.unwrap_or(Ipv4Addr::LOCALHOST.into());
+        if !ip.is_loopback() && !global.credentials()?.are_none() {
+            return Err(Failure::usage(format!("--bind {ip} would lend your credentials to other machines"))
+                .advise("use --listen, with which each browser signs in"));
+        }
+        Ok(SocketAddr::new(ip, self.port))
     }
 
     /// Returns the transport for browsers: TLS if a certificate is given, otherwise plain text. Plain text is allowed

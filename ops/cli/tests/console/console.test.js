@@ -689,6 +689,10 @@ test("idle connections do not use up the file descriptors", async () => {
   assert.ok(count < sockets.length, `${count} are open`);
 });
 
+test("a console with credentials of its own binds to no address that other machines reach", () => {
+  assert.throws(() => jangbu("console", "--bind", "0.0.0.0", "--port", "0"), /would lend your credentials/);
+});
+
 test("invented tokens do not use up the file descriptors", async () => {
   const address = await serve("--listen", "127.0.0.1:0");
   const opened = () => readdirSync(`/proc/${running.at(-1).pid}/fd`).length;

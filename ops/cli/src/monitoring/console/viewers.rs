@@ -5,7 +5,7 @@
 //! * Samples and connections belong to one credential, so that no browser sees what another one was allowed to read.
 //! * A token that no node has accepted gets no data, not even the nodes' addresses in an error.
 //! * Such a token keeps no connection, and only a few are checked at once: anyone can invent tokens.
-//! * A cluster that authenticates no one isn't served to others.
+//! * A cluster that authenticates no one isn't served to others, unless `--bind` asks for that.
 
 use std::{
     collections::HashMap,
