@@ -111,7 +111,8 @@ fn new_voter_id(state: &State, seen: &Observation, voter: &Voter) -> Result<u64,
     if voter.node.is_some() || leader.members_at(voter).any(|member| member.answers) {
         return Err(Refusal::Wait("the node that this pod would replace still answers"));
     }
-    if seen.voters.iter().any(|other| other.name != voter.name && is_joining(state, leader, other)) {
+    // A voter that loses its volume while it joins keeps its turn. Otherwise two such voters would wait for each other.
+    if !is_joining(state, leader, voter) && seen.voters.iter().any(|other| is_joining(state, leader, other)) {
         return Err(Refusal::Wait("another voter is joining"));
     }
     Ok(next_id(state, leader))

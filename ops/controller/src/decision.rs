@@ -8,7 +8,7 @@
 //!   at least three voters that are all healthy. Silence removes no voter.
 //! * A healthy voter is stopped only while all other voters serve, and an unhealthy one only while a quorum does.
 //! * A voter's pod is deleted only if `rollout.rs` allows the revision of its successor.
-//! * No replica is added while an enrolled voter has yet to be added, because a higher id would lock that voter out.
+//! * No node is added before an enrolled voter with a lower id, which it would lock out.
 
 use std::fmt;
 
@@ -50,8 +50,8 @@ pub(crate) enum Action {
 /// succeeds, so an action that keeps failing holds up no other. At most one of them concerns the voters.
 pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     let Some(leader) = &seen.leader else {
-        let action = found(state, seen)
-            .or_else(|| recreate_down_voter(state, seen))
+        let action = recreate_down_voter(state, seen)
+            .or_else(|| found(state, seen))
             .or_else(|| withdraw_from_unhealthy_voter(state, seen));
         return Vec::from_iter(action);
     };
@@ -59,7 +59,7 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
         return vec![Action::EnterPhase(Phase::Running { cluster_id: leader.cluster_id.clone() })];
     }
     let for_voters = recreate_down_voter(state, seen)
-        .or_else(|| seen.voters.iter().find_map(|voter| join_voter(state, leader, voter)))
+        .or_else(|| seen.voters.iter().find_map(|voter| join_voter(state, seen, leader, voter)))
         .or_else(|| remove_surplus_member(state, seen, leader))
         .or_else(|| restart_retired_voter(state, seen, leader))
         .or_else(|| evict_voter(state, seen, leader))
@@ -72,10 +72,13 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     actions
 }
 
-/// Returns the next step of the founding, if all voters are enrolled, answer, and are in no cluster.
+/// Returns the next step of the founding, if all founders are enrolled, answer, and are in no cluster.
 fn found(state: &State, seen: &Observation) -> Option<Action> {
-    let first = seen.voters.first()?;
-    for voter in &seen.voters {
+    // A voter that a scale-up has added since the founders were recorded joins later.
+    let is_founder = |voter: &&Voter| state.phase == Phase::New || state.voters.contains_key(&voter.name);
+    let founders: Vec<&Voter> = seen.voters.iter().filter(is_founder).collect();
+    let first = founders.first()?;
+    for voter in &founders {
         let node = voter.node.as_ref()?;
         if !node.voter_ids.is_empty() || node.id != state.voters.get(&voter.name)?.node_id {
             return None;
@@ -86,14 +89,14 @@ fn found(state: &State, seen: &Observation) -> Option<Action> {
         // Every attempt goes to the same node, which founds at most once.
         Phase::Founding => Some(Action::Found {
             client_address: first.client_address(),
-            peer_addresses: seen.voters.iter().map(Voter::peer_address).collect(),
+            peer_addresses: founders.iter().map(|voter| voter.peer_address()).collect(),
         }),
         Phase::Restoring | Phase::Restored | Phase::Running { .. } => None,
     }
 }
 
 /// Returns the next step that makes a voter's enrolled node vote, in place of the earlier nodes at its address.
-fn join_voter(state: &State, leader: &Leader, voter: &Voter) -> Option<Action> {
+fn join_voter(state: &State, seen: &Observation, leader: &Leader, voter: &Voter) -> Option<Action> {
     let id = state.voters.get(&voter.name)?.node_id;
     if !voter.answers_as(id) {
         return None;
@@ -104,11 +107,19 @@ fn join_voter(state: &State, leader: &Leader, voter: &Voter) -> Option<Action> {
     };
     // An earlier learner has lost its volume while it was joining.
     remove_earlier(Role::Learner).or_else(|| match leader.member(id) {
-        None if leader.can_add(id) => Some(Action::Add { id, peer_address: voter.peer_address() }),
+        None if next_voter_to_add(state, seen, leader) == Some(id) => {
+            Some(Action::Add { id, peer_address: voter.peer_address() })
+        }
         Some(member) if member.role == Role::Learner && member.has_caught_up => Some(Action::Promote { id }),
         Some(member) if member.role == Role::Voter => remove_earlier(Role::Voter),
         _ => None,
     })
+}
+
+/// Returns the lowest id of the enrolled voters that have yet to be added.
+fn next_voter_to_add(state: &State, seen: &Observation, leader: &Leader) -> Option<u64> {
+    let enrolled = seen.voters.iter().filter_map(|voter| state.voters.get(&voter.name));
+    enrolled.map(|voter| voter.node_id).filter(|id| leader.can_add(*id)).min()
 }
 
 /// Removes a member whose ordinal the StatefulSet no longer has.
@@ -153,9 +164,12 @@ fn recreate_down_voter(state: &State, seen: &Observation) -> Option<Action> {
             let is_scheduled = pod.data_center.is_some();
             return (is_scheduled && is_spare).then(|| delete(pod, "its claim was deleted"));
         }
-        // A node that runs without being ready may still be needed for a quorum.
+        // A node that runs without being ready may still be needed for a quorum. But if there is no quorum, an unproven
+        // revision may be the cause.
         let is_stopped = !pod.is_running() && voter.node.is_none();
-        (seen.is_outdated(voter) && (is_stopped || is_spare)).then(|| delete(pod, "it is outdated and down"))
+        let is_suspect = seen.leader.is_none() && !state.is_proven(pod);
+        let is_dispensable = is_stopped || is_spare || is_suspect;
+        (seen.is_outdated(voter) && is_dispensable).then(|| delete(pod, "it is outdated and down"))
     })
 }
 
@@ -217,8 +231,7 @@ fn give_up_replica(state: &State, leader: &Leader, pod: &Pod) -> Option<Action> 
 
 /// Adds enrolled replicas in the order of their ids.
 fn add_replicas(state: &State, seen: &Observation, leader: &Leader) -> Vec<Action> {
-    let mut voters = seen.voters.iter().filter_map(|voter| state.voters.get(&voter.name));
-    let is_voter_waiting = voters.any(|voter| leader.can_add(voter.node_id));
+    let is_voter_waiting = next_voter_to_add(state, seen, leader).is_some();
     if is_voter_waiting || leader.members_with(Role::Replica).count() >= REPLICAS_MAX {
         return Vec::new();
     }

@@ -93,13 +93,13 @@ impl fmt::Display for Problem {
             ),
             Reason::QuorumLost => write!(
                 f,
-                "no leader with a quorum answers for {subject}: bring the voters back with their volumes, or restore a \
-                 backup into a new namespace; delete no claim"
+                "no leader with a quorum answers for {subject}: undo a stalled upgrade or scale-down, or bring the \
+                 voters back with their volumes; delete no claim before you have read the runbook JangbuClusterLost"
             ),
             Reason::EmptyVolume => write!(
                 f,
                 "{subject} has an empty volume, and there is no quorum: it isn't enrolled, and no second cluster is \
-                 founded; bring the other volumes back, or restore a backup into a new namespace"
+                 founded; bring the other volumes back, or recover by the runbook JangbuClusterLost"
             ),
             Reason::UnknownVolume => write!(
                 f,

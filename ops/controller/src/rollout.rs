@@ -63,10 +63,12 @@ pub(crate) fn change_for(state: &State, seen: &Observation, voter: &Voter) -> Op
 pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> bool {
     // Until Kubernetes has named the present revision, a new pod's revision is unknown.
     let (Some(pod), Some(_)) = (&voter.pod, &seen.revision) else { return false };
-    let has_never_served = state.proven_revisions.is_empty();
+    // A voter that is down with a revision that has never served has no better way back than the present revision.
+    let serves = seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter));
+    let has_nothing_to_lose = !serves && !state.is_proven(pod);
     match change_for(state, seen, voter) {
         None | Some(Change::Withdrawal) => true,
-        Some(_) if has_never_served => true,
+        Some(_) if has_nothing_to_lose => true,
         Some(_) if upgraded(seen).next().is_none() => may_be_canary(state, seen, voter, pod),
         // Even a proven revision can fail to start, as an old binary does after `jangbu upgrade finalize`.
         Some(Change::Rollback) => upgraded(seen).any(|other| has_started(seen, other)),
@@ -75,9 +77,8 @@ pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> 
 }
 
 fn may_be_canary(state: &State, seen: &Observation, voter: &Voter, pod: &Pod) -> bool {
-    let is_unproven = |pod: &Pod| !state.proven_revisions.contains(&pod.revision);
-    if seen.voters.iter().filter_map(|other| other.pod.as_ref()).any(is_unproven) {
-        return is_unproven(pod);
+    if seen.voters.iter().filter_map(|other| other.pod.as_ref()).any(|other| !state.is_proven(other)) {
+        return !state.is_proven(pod);
     }
     // A container that merely restarts may be about to restore the quorum.
     seen.others_have_quorum(voter) || pod.cannot_start

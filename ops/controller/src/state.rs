@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     config::VOTERS_MIN,
-    observation::{Leader, Observation, Voter},
+    observation::{Leader, Observation, Pod, Voter},
     problems::{Problem, Reason},
     rollout,
 };
@@ -62,6 +62,10 @@ impl State {
                 _ => {}
             }
         }
+    }
+
+    pub(crate) fn is_proven(&self, pod: &Pod) -> bool {
+        self.proven_revisions.contains(&pod.revision)
     }
 
     /// Returns whether a voter's enrolled node has left the cluster for good, because of a scale-down.

@@ -6,11 +6,11 @@
 //! * The controller gives a bad revision to no second voter.
 //! * Once the faults end, the cluster converges to the StatefulSet, unless a majority of its volumes is lost.
 //!
-//! `PROPTEST_CASES=100000` runs it for longer.
+//! The cases are the same in each run. `PROPTEST_CASES=100000 PROPTEST_RNG_SEED=2` tries more, and others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proptest::{collection::vec, prelude::*, sample::select};
+use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed};
 
 use super::simulated_kubernetes::{CANARY_S, Container, Kubernetes, ORDINALS, Quality, REPORT_LAG_MAX, TICK_S};
 use crate::{
@@ -77,8 +77,12 @@ fn step() -> impl Strategy<Value = Step> {
     )
 }
 
+fn config() -> ProptestConfig {
+    ProptestConfig { cases: 1_000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() }
+}
+
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(config())]
 
     #[test]
     fn the_controller_never_makes_things_worse_and_converges(
@@ -246,9 +250,12 @@ impl Run {
         if !has_served || is_good(kubernetes.revision) || !is_good(kubernetes.pods[&ordinal].revision) {
             return;
         }
-        // Without a quorum, a pod that can't start is the symptom of a bad revision, for all that anyone can see.
-        let cannot_start = seen.voters[ordinal as usize - 1].pod.as_ref().is_some_and(|pod| pod.cannot_start);
-        if cannot_start && seen.leader.is_none() {
+        // In two cases the good revision looks like the cause of a fault: its pod can't start and there is no quorum, or
+        // someone else has given it to the voter, and it has never proved itself.
+        let voter = &seen.voters[ordinal as usize - 1];
+        let pod = voter.pod.as_ref().expect("the pod was observed");
+        let serves = seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter));
+        if (seen.leader.is_none() && pod.cannot_start) || (!serves && !self.state.is_proven(pod)) {
             return;
         }
         for other in (1..=kubernetes.voters_count).filter(|other| *other != ordinal) {
