@@ -5,7 +5,7 @@ import time
 import unittest
 
 from harness import run
-from kube import NEXT_IMAGE, Namespace, Release, is_ready, metrics, pay_from_another_namespace, wait_for
+from kube import NEXT_IMAGE, Namespace, Release, is_ready, metrics, needs_own_cluster, pay_from_another_namespace, wait_for
 
 CERTIFICATE_LIFETIME_S = 180
 UPGRADE_PAUSE_S_MAX = 2
@@ -51,6 +51,7 @@ class Operations(unittest.TestCase):
             expected = {node_id: True for node_id in [*pods, state["highest_node_id"] + 1]}
             wait_for("the replacement", lambda: release.members() == expected)
 
+    @needs_own_cluster("another cluster may enforce the NetworkPolicy of the enrolment port")
     def test_only_a_nodes_token_enrols(self):
         release = self.release
         audience = f"--audience=jangbu-controller.{release.name}.svc"

@@ -15,7 +15,7 @@ class Rollout(unittest.TestCase):
         cls.release.install()
 
     def test_a_crashing_setting_stays_on_one_voter_while_another_restarts(self):
-        with self.release.under_load("a crashing setting, a killed container, and the rollback"):
+        with self.release.under_load("a crashing setting, a killed container, and the rollback", is_outage=True):
             self.try_bad_upgrade(CRASHING, "doesn't serve steadily")
 
     def test_a_harmful_setting_stays_on_one_voter_while_another_restarts(self):

@@ -131,7 +131,7 @@ class Chart(unittest.TestCase):
         (toolbox,) = containers(self.pods["books-toolbox"])
         self.assertIn("5 of 5", toolbox["startupProbe"]["exec"]["command"][-1])
         (controller,) = containers(self.pods["books-controller"])
-        self.assertEqual(controller["readinessProbe"]["exec"]["command"], ["test", "-e", "/tmp/ready"])
+        self.assertIn("test -e /tmp/ready", controller["readinessProbe"]["exec"]["command"][-1])
         self.assertTrue(self.objects["Service", "books-controller"]["spec"]["publishNotReadyAddresses"])
 
     def test_each_change_of_the_voters_starts_a_controller_that_waits_for_it(self):

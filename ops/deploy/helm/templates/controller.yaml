@@ -110,7 +110,7 @@ spec:
           # voters starts a new controller, which writes the file once the cluster is as the values describe it.
           readinessProbe:
             exec:
-              command: [test, -e, /tmp/ready]
+              command: [sh, -c, "test -e /tmp/ready || { echo 'the cluster is not yet as the values describe it'; exit 1; }"]
             periodSeconds: 3
             timeoutSeconds: 5
           volumeMounts:
