@@ -143,10 +143,14 @@ class Platform(unittest.TestCase):
         release = self.release
         voter = next(filter(is_ready, release.pods("voter")))
         lag = "jangbu_backup_lag_seconds"
-        first_lag = wait_for("a lag", lambda: metrics(voter)[lag])
-        wait_for("a growing lag", lambda: metrics(voter)[lag] > first_lag + 5)
 
-        samples = metrics(voter)
+        def unlabelled_metrics():
+            return {series.partition("{")[0]: value for series, value in metrics(voter).items()}
+
+        first_lag = wait_for("a lag", lambda: unlabelled_metrics()[lag])
+        wait_for("a growing lag", lambda: unlabelled_metrics()[lag] > first_lag + 5)
+
+        samples = unlabelled_metrics()
         steps = {lag: 60, "jangbu_ready": 0, "jangbu_backup_newest_timestamp_seconds": 0}
         series = [{"series": name, "values": f"{samples[name]}+{step}x15"} for name, step in steps.items()]
         firing = 'group(ALERTS{alertname="JangbuBackupOld", alertstate="firing"})'
