@@ -5,7 +5,16 @@ import time
 import unittest
 
 from harness import run
-from kube import NEXT_IMAGE, Namespace, Release, is_ready, metrics, needs_own_cluster, pay_from_another_namespace, wait_for
+from kube import (
+    NEXT_IMAGE,
+    Namespace,
+    Release,
+    is_ready,
+    metrics,
+    needs_own_cluster,
+    pay_from_another_namespace,
+    wait_for,
+)
 
 CERTIFICATE_LIFETIME_S = 180
 UPGRADE_PAUSE_S_MAX = 2
