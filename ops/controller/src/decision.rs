@@ -52,7 +52,7 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     let Some(leader) = &seen.leader else {
         let action = recreate_down_voter(state, seen)
             .or_else(|| found(state, seen))
-            .or_else(|| withdraw_from_unhealthy_voter(state, seen));
+            .or_else(|| replace_unhealthy_voter(state, seen));
         return Vec::from_iter(action);
     };
     if !matches!(state.phase, Phase::Running { .. }) {
@@ -63,7 +63,7 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
         .or_else(|| remove_surplus_member(state, seen, leader))
         .or_else(|| restart_retired_voter(state, seen, leader))
         .or_else(|| evict_voter(state, seen, leader))
-        .or_else(|| withdraw_from_unhealthy_voter(state, seen));
+        .or_else(|| replace_unhealthy_voter(state, seen));
 
     let mut actions = Vec::from_iter(for_voters);
     actions.extend(remove_replica(state, seen, leader));
@@ -193,14 +193,16 @@ fn evict_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Act
     Some(Action::EvictPod { name: pod.name.clone(), uid: pod.uid.clone() })
 }
 
-/// Rolls back a voter that is ready but unhealthy, when it can't be evicted: another of five voters is down, or the
-/// voter leads without answering the controller.
-fn withdraw_from_unhealthy_voter(state: &State, seen: &Observation) -> Option<Action> {
+/// Takes a bad revision from a voter whose node is ready, when it can't be evicted: other voters have the same fault,
+/// another of five voters is down, or the voter leads without answering the controller.
+fn replace_unhealthy_voter(state: &State, seen: &Observation) -> Option<Action> {
     replaceable(state, seen).find_map(|(voter, pod)| {
-        let is_withdrawn = rollout::change_for(state, seen, voter) == Some(Change::Withdrawal);
-        let is_unhealthy = voter.node.as_ref().is_none_or(|node| !node.warnings.is_empty());
-        (is_withdrawn && is_unhealthy && seen.others_have_quorum(voter))
-            .then(|| delete(pod, "it is unhealthy, and its revision was rolled back"))
+        let is_suspect = match rollout::change_for(state, seen, voter)? {
+            Change::Upgrade => !state.is_proven(pod) && !voter.has_ready_pod(),
+            Change::Rollback => !voter.has_ready_pod(),
+            Change::Withdrawal => !rollout::serves(seen, voter) || !voter.warning_kinds().is_empty(),
+        };
+        (is_suspect && seen.others_have_quorum(voter)).then(|| delete(pod, "it is outdated and unhealthy"))
     })
 }
 

@@ -171,6 +171,11 @@ impl Voter {
         warnings.map(|warning| warning.replace(|character: char| character.is_ascii_digit(), "")).collect()
     }
 
+    /// Returns whether the voter's pod is ready. That needs all its containers, and the clients' Service needs that.
+    pub(crate) fn has_ready_pod(&self) -> bool {
+        self.pod.as_ref().is_some_and(|pod| pod.ready_since_s.is_some())
+    }
+
     pub(crate) fn peer_address(&self) -> String {
         https::address(&self.host, PEER_PORT)
     }

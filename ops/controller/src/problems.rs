@@ -164,7 +164,7 @@ pub(crate) fn diagnose(state: &State, seen: &Observation) -> Vec<Problem> {
         let is_catching_up = leader.members_at(voter).any(|member| member.role == Role::Learner && member.answers);
         // The remedy for a failed upgrade is a rollback, and not the voter's replacement.
         let stalls_upgrade = faults.iter().any(|(faulty, _)| faulty.name == voter.name);
-        if !leader.is_served_by(voter) && !is_catching_up && !stalls_upgrade {
+        if !rollout::serves(seen, voter) && !is_catching_up && !stalls_upgrade {
             problems.push(Problem::new(Reason::VoterDown, &voter.name));
         }
     }

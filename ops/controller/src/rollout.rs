@@ -64,8 +64,7 @@ pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> 
     // Until Kubernetes has named the present revision, a new pod's revision is unknown.
     let (Some(pod), Some(_)) = (&voter.pod, &seen.revision) else { return false };
     // A voter that is down with a revision that has never served has no better way back than the present revision.
-    let serves = seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter));
-    let has_nothing_to_lose = !serves && !state.is_proven(pod);
+    let has_nothing_to_lose = !serves(seen, voter) && !state.is_proven(pod);
     match change_for(state, seen, voter) {
         None | Some(Change::Withdrawal) => true,
         Some(_) if has_nothing_to_lose => true,
@@ -112,8 +111,13 @@ fn has_started(seen: &Observation, voter: &Voter) -> bool {
     has_run && !pod.is_terminating && voter.node.is_some()
 }
 
+/// Returns whether a voter counts for the quorum, and clients reach it through the Service.
+pub(crate) fn serves(seen: &Observation, voter: &Voter) -> bool {
+    voter.has_ready_pod() && seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter))
+}
+
 fn present_fault(seen: &Observation, voter: &Voter) -> Option<Fault> {
-    if !seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter)) {
+    if !serves(seen, voter) {
         return Some(Fault::NotServing);
     }
     has_new_warning(seen, voter).then_some(Fault::NewWarning)
@@ -143,16 +147,16 @@ pub(crate) fn faults<'a>(state: &State, seen: &'a Observation) -> Vec<(&'a Voter
 
 /// Returns whether all voters serve with the present revision.
 pub(crate) fn is_complete(seen: &Observation) -> bool {
-    let (Some(leader), Some(_)) = (&seen.leader, &seen.revision) else { return false };
-    seen.voters.iter().all(|voter| !seen.is_outdated(voter) && leader.is_served_by(voter))
+    let is_upgraded = |voter: &Voter| !seen.is_outdated(voter) && serves(seen, voter);
+    seen.leader.is_some() && seen.revision.is_some() && seen.voters.iter().all(is_upgraded)
 }
 
 /// Adds the present revision to the proven revisions if it has earned that. After a rollback, it forgets the revisions
 /// that were rolled back.
 pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
-    let (Some(leader), Some(present)) = (&seen.leader, &seen.revision) else { return };
+    let (Some(_), Some(present)) = (&seen.leader, &seen.revision) else { return };
     if proven.is_empty() {
-        let serving = seen.voters.iter().filter(|voter| leader.is_served_by(voter));
+        let serving = seen.voters.iter().filter(|voter| serves(seen, voter));
         // If an upgrade has overlapped the founding, the cluster begins with the earlier revision.
         let first = serving.max_by_key(|voter| seen.is_outdated(voter)).and_then(|voter| voter.pod.as_ref());
         proven.extend(first.map(|pod| pod.revision.clone()));
@@ -170,8 +174,9 @@ pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
 /// Remembers since when each voter has been healthy. It isn't stored, so a new controller watches the canary anew.
 #[derive(Default)]
 pub(crate) struct HealthHistory {
-    /// The times by the pod's UID and its count of restarts, which reveals a crash between two rounds.
-    healthy_since_s: BTreeMap<(String, u64), i64>,
+    /// The times by the pod's UID, its count of restarts and the start of its readiness. These two reveal a crash between
+    /// two rounds, of the node or of a sidecar.
+    healthy_since_s: BTreeMap<(String, u64, Option<i64>), i64>,
 }
 
 impl HealthHistory {
@@ -182,7 +187,7 @@ impl HealthHistory {
             let voter = &seen.voters[index];
             let mut healthy_for_s = None;
             if let (Some(pod), None) = (&voter.pod, present_fault(seen, voter)) {
-                let key = (pod.uid.clone(), pod.restarts_count);
+                let key = (pod.uid.clone(), pod.restarts_count, pod.ready_since_s);
                 let since_s = earlier.get(&key).copied().unwrap_or(seen.now_s);
                 self.healthy_since_s.insert(key, since_s);
                 healthy_for_s = Some(seen.now_s - since_s);

@@ -416,6 +416,17 @@ fn a_new_warning_stops_an_upgrade_and_no_warning_stops_its_rollback() {
 }
 
 #[test]
+fn a_canary_whose_pod_is_not_ready_stops_an_upgrade() {
+    let mut world = World::running(3);
+    world.start_canary();
+    world.pod(2).ready_since_s = None;
+    world.seen.now_s += CANARY_S;
+    world.stop(3);
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::UpgradeStalled, Reason::VoterDown]);
+}
+
+#[test]
 fn a_warning_of_all_voters_stops_no_upgrade() {
     let mut world = World::running(3);
     world.start_canary();
@@ -433,7 +444,7 @@ fn an_unhealthy_canary_is_rolled_back_while_another_of_five_voters_is_down() {
     world.warn(2, "its disk is almost full");
     world.stop(5);
     world.set_revision("old");
-    assert_eq!(world.settle(), ["delete pod v2, because it is unhealthy, and its revision was rolled back"]);
+    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and unhealthy"]);
 }
 
 #[test]
@@ -447,7 +458,7 @@ fn a_canary_that_leads_without_answering_is_rolled_back() {
         assert_eq!(world.step(), None);
         world.voter(ordinal).node.as_mut().unwrap().voter_ids = vec![1, 2, 3];
     }
-    assert_eq!(world.settle(), ["delete pod v2, because it is unhealthy, and its revision was rolled back"]);
+    assert_eq!(world.settle(), ["delete pod v2, because it is outdated and unhealthy"]);
 }
 
 #[test]

@@ -59,6 +59,7 @@ fn step() -> impl Strategy<Value = Step> {
         1 => Just(Quality::NeverStarts),
         1 => (0..CANARY_S - TICK_S).prop_map(Quality::CrashesAfter),
         1 => Just(Quality::Warns),
+        1 => Just(Quality::SidecarFails),
         1 => Just(Quality::NeverReady),
     ];
     let event = prop_oneof![
@@ -254,7 +255,7 @@ impl Run {
         // someone else has given it to the voter, and it has never proved itself.
         let voter = &seen.voters[ordinal as usize - 1];
         let pod = voter.pod.as_ref().expect("the pod was observed");
-        let serves = seen.leader.as_ref().is_some_and(|leader| leader.is_served_by(voter));
+        let serves = rollout::serves(seen, voter);
         if (seen.leader.is_none() && pod.cannot_start) || (!serves && !self.state.is_proven(pod)) {
             return;
         }

@@ -29,6 +29,8 @@ pub(super) enum Quality {
     CrashesAfter(i64),
     /// The node serves, and reports a full disk.
     Warns,
+    /// The node serves, but a sidecar keeps its pod from becoming ready.
+    SidecarFails,
     /// The node runs, and reaches no peer.
     NeverReady,
 }
@@ -213,7 +215,8 @@ impl Kubernetes {
             volume.voter_ids = self.cluster.voter_ids();
         }
         let Some(pod) = self.pods.get_mut(&ordinal) else { return };
-        pod.ready_since_s = if is_ready { pod.ready_since_s.or(Some(self.now_s)) } else { None };
+        let is_pod_ready = is_ready && self.qualities[pod.revision] != Quality::SidecarFails;
+        pod.ready_since_s = if is_pod_ready { pod.ready_since_s.or(Some(self.now_s)) } else { None };
         let mut status = Pod { restarts_count: pod.restarts_count, ready_since_s: pod.ready_since_s, ..Pod::default() };
         match pod.container {
             Container::Enrolling => status.cannot_start = true,
