@@ -336,5 +336,7 @@ impl Controller<'_> {
 fn has_reached_values(seen: &Observation) -> bool {
     let Some(leader) = &seen.leader else { return false };
     let members_count = leader.members.iter().filter(|member| member.role != Role::Replica).count();
-    seen.has_own_values && rollout::is_complete(seen) && members_count == seen.voters.len()
+    // A warning of all voters, such as a full disk, is probably due to the values, and may stop payments.
+    let do_all_warn = seen.voters.iter().all(|voter| !voter.warning_kinds().is_empty());
+    seen.has_own_values && rollout::is_complete(seen) && members_count == seen.voters.len() && !do_all_warn
 }

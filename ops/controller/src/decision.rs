@@ -173,7 +173,7 @@ fn recreate_down_voter(state: &State, seen: &Observation) -> Option<Action> {
     })
 }
 
-/// Evicts a voter that is outdated or whose claim was deleted: one with a warning first, and the leader last.
+/// Evicts a voter that is outdated or whose claim was deleted, the leader last.
 fn evict_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
     if leader.members_with(Role::Voter).count() != seen.voters.len() {
         return None;
@@ -187,9 +187,14 @@ fn evict_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Act
         others.all(serves_steadily) && seen.others_have_quorum(voter)
     };
     let due = replaceable(state, seen).filter(|(voter, _)| seen.is_outdated(voter) || voter.is_claim_deleted);
-    let (_, pod) = due
-        .filter(|(voter, _)| is_spare(voter))
-        .min_by_key(|(voter, _)| (voter.warning_kinds().is_empty(), voter.answers_as(leader.id)))?;
+    // A voter with a warning is upgraded first, as the upgrade may be its remedy. It is rolled back last, so that its
+    // warning isn't taken for harm that the rollback does.
+    let comes_later = |voter: &Voter| match rollout::change_for(state, seen, voter) {
+        Some(Change::Rollback) => !voter.warning_kinds().is_empty(),
+        _ => voter.warning_kinds().is_empty(),
+    };
+    let spare = due.filter(|(voter, _)| is_spare(voter));
+    let (_, pod) = spare.min_by_key(|(voter, _)| (comes_later(voter), voter.answers_as(leader.id)))?;
     Some(Action::EvictPod { name: pod.name.clone(), uid: pod.uid.clone() })
 }
 

@@ -9,7 +9,7 @@
 //! Invariants (checked in `tests/model.rs`)
 //! * An upgrade goes on only while all upgraded voters are healthy, and one has been for the canary time.
 //! * While a voter has an unproven revision, no other voter becomes a canary.
-//! * A rollback waits for no voter's health.
+//! * A rollback waits for no voter's health. It stops only if the old revision doesn't start, or harms a healthy cluster.
 //!
 //! Not here: whether the cluster can spare a voter now (`decision.rs`).
 
@@ -70,7 +70,9 @@ pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> 
         Some(_) if has_nothing_to_lose => true,
         Some(_) if upgraded(seen).next().is_none() => may_be_canary(state, seen, voter, pod),
         // Even a proven revision can fail to start, as an old binary does after `jangbu upgrade finalize`.
-        Some(Change::Rollback) => upgraded(seen).any(|other| has_started(seen, other)),
+        Some(Change::Rollback) => {
+            upgraded(seen).any(|other| has_started(seen, other)) && !upgraded(seen).any(|other| is_harmed(seen, other))
+        }
         Some(Change::Upgrade) => has_passed(seen) || is_rescue(seen, pod),
     }
 }
@@ -94,6 +96,17 @@ fn has_passed(seen: &Observation) -> bool {
 fn is_rescue(seen: &Observation, pod: &Pod) -> bool {
     let runs_well = |voter: &Voter| has_started(seen, voter) && !has_new_warning(seen, voter);
     seen.leader.is_none() && pod.cannot_start && upgraded(seen).any(runs_well)
+}
+
+/// Returns whether a rollback has given a voter a warning, while all voters that it has yet to reach are healthy. A value
+/// that was once right can have become wrong.
+fn is_harmed(seen: &Observation, voter: &Voter) -> bool {
+    let created_at_s = |voter: &Voter| voter.pod.as_ref().map(|pod| pod.created_at_s);
+    let is_older_and_healthy = |other: &Voter| {
+        created_at_s(other) < created_at_s(voter) && serves(seen, other) && other.warning_kinds().is_empty()
+    };
+    let mut outdated = seen.voters.iter().filter(|other| seen.is_outdated(other));
+    !voter.warning_kinds().is_empty() && outdated.all(is_older_and_healthy)
 }
 
 /// Returns the voters that have the present revision, or whose next pod is about to get it.
@@ -133,8 +146,11 @@ fn has_new_warning(seen: &Observation, voter: &Voter) -> bool {
 /// Returns the upgraded voters that stop an upgrade. A voter that has crashed counts until it has passed the canary time,
 /// so that a loop of crashes is one lasting fault.
 pub(crate) fn faults<'a>(state: &State, seen: &'a Observation) -> Vec<(&'a Voter, Fault)> {
-    let is_upgrading = seen.voters.iter().any(|voter| change_for(state, seen, voter) == Some(Change::Upgrade));
-    if !is_upgrading || state.proven_revisions.is_empty() {
+    let is_under_way = |change| seen.voters.iter().any(|voter| change_for(state, seen, voter) == Some(change));
+    if is_under_way(Change::Rollback) {
+        return upgraded(seen).filter(|voter| is_harmed(seen, voter)).map(|voter| (voter, Fault::NewWarning)).collect();
+    }
+    if !is_under_way(Change::Upgrade) || state.proven_revisions.is_empty() {
         return Vec::new();
     }
     let fault = |voter: &Voter| {

@@ -116,9 +116,11 @@ impl World {
     /// Starts a node in a new pod, which has the present revision.
     fn start(&mut self, ordinal: u64, id: u64) {
         let revision = self.seen.revision.clone().unwrap();
+        let created_at_s = self.seen.now_s;
         let voter = self.voter(ordinal);
         voter.node = Some(Node { id, is_ready: true, ..Node::default() });
-        voter.pod = Some(Pod { revision, running_since_s: Some(0), ready_since_s: Some(0), ..pod(&voter.name) });
+        voter.pod =
+            Some(Pod { revision, created_at_s, running_since_s: Some(0), ready_since_s: Some(0), ..pod(&voter.name) });
         for member in self.seen.leader.iter_mut().flat_map(|leader| &mut leader.members) {
             member.answers |= member.id == id;
         }
@@ -474,6 +476,32 @@ fn a_rollback_stops_if_the_old_revision_no_longer_starts() {
     world.stop(2);
     world.stop(3);
     assert_eq!(world.step(), None);
+}
+
+#[test]
+fn a_rollback_stops_for_a_warning_that_it_causes_and_for_no_other() {
+    let upgraded = || {
+        let mut world = World::running(3);
+        world.set_revision("new");
+        (1..=3).for_each(|ordinal| world.start(ordinal, ordinal));
+        assert_eq!(world.step(), None);
+        world.seen.now_s += 1;
+        world.set_revision("old");
+        world
+    };
+    let mut world = upgraded();
+    assert_eq!(world.settle(), ["evict pod v2"]);
+    world.start(2, 2);
+    world.warn(2, "its disk is almost full");
+    assert_eq!(world.step(), None);
+    assert_eq!(world.reasons(), [Reason::UpgradeStalled]);
+
+    let mut world = upgraded();
+    world.warn(2, "its disk is almost full");
+    for ordinal in [3, 1, 2] {
+        assert_eq!(world.settle(), [format!("evict pod v{ordinal}")]);
+        world.start(ordinal, ordinal);
+    }
 }
 
 #[test]
