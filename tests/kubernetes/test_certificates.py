@@ -89,6 +89,11 @@ class Certificates(unittest.TestCase):
             wait_for("the refusal", lambda: release.has_warning("CertificateRefused", "the members still use"))
             self.assertEqual(self.published("ca.crt"), old["client-authority"])
 
+            company = Certificate(release.directory, "peers/DC=org/DC=example", EC)
+            bundle = old["peer-authority"] + company.pem
+            release.put_secret("ours", {"peer-authority.crt": bundle, "peer-authority.key": company.key})
+            wait_for("the refusal", lambda: release.has_warning("CertificateRefused", "nodes would refuse"))
+
             supply(with_old=True)
             wait_for("the bundle", lambda: new["client-authority"].pem in self.published("ca.crt"))
             # This call also gives the load its new ca.crt.

@@ -5,10 +5,13 @@
 //! * Afterwards, a Secret that is refused changes nothing, and renewals and repairs go on.
 //! * A state from before a rotation, as in an old copy of the controller's Secret, never brings back a dropped CA.
 
-use std::{env, time::Duration};
+use std::{fs, time::Duration};
 
 use jangbu_proto::identity::Identity;
-use jangbu_shared::{Failure, atomic_file, clock};
+use jangbu_shared::{
+    Failure, clock,
+    issuer::{NewKey, Subject},
+};
 use jangbu_transport::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
 
 use crate::{
@@ -19,7 +22,7 @@ use crate::{
     keyrings::{self, CLIENT_AUTHORITY, Keyrings, PEER_AUTHORITY},
     kubernetes::{Document, Kubernetes, Store},
     problems::{Problem, Reason},
-    rotation::Keyring,
+    rotation::{Credential, Keyring},
     state::State,
 };
 
@@ -36,8 +39,9 @@ impl Supply {
         let mut supply = Supply { wanted: in_use.clone(), refusals: Vec::new() };
         if let Some(name) = &config.authorities_secret {
             let secret = kubernetes.read(Store::Secret, name).await?;
-            if let Err(why) = supply.wanted.supply_authorities(&secret, clock::now_s()) {
-                supply.refuse(name, &why);
+            match supplied_authorities(config, &secret, in_use) {
+                Ok(wanted) => supply.wanted = wanted,
+                Err(why) => supply.refuse(name, &why),
             }
         }
         let Some(name) = &config.tls_secret else {
@@ -98,28 +102,102 @@ impl Supply {
     }
 }
 
-/// Parses a TLS Secret, and checks it as a node would: the key, the chain, the validity, and the name of each voter.
+/// Returns the keyrings with the CAs of the operator's Secret. A CA that isn't in use yet must pass a trial.
+fn supplied_authorities(config: &Config, secret: &Document, in_use: &Keyrings) -> Result<Keyrings, String> {
+    let mut wanted = in_use.clone();
+    wanted.supply_authorities(secret, clock::now_s())?;
+    if wanted.clients.credential != in_use.clients.credential {
+        let services = [config.name.clone(), config.name_of("1"), config.name_of("read"), config.name_of("controller")];
+        let mut hosts: Vec<String> = services.iter().flat_map(|service| config.hosts(service)).collect();
+        hosts.extend(config.extra_hosts.iter().cloned().chain(["localhost".into()]));
+        try_authority(CLIENT_AUTHORITY, &wanted.clients, &hosts)?;
+    }
+    if wanted.peers.credential != in_use.peers.credential {
+        try_authority(PEER_AUTHORITY, &wanted.peers, &[])?;
+    }
+    Ok(wanted)
+}
+
+/// Signs a certificate with an identity and these hosts, and verifies it as nodes do, for a server and for a client.
+///
+/// That fails if the CA has name constraints that exclude these names. It also fails if the CA's subject repeats an
+/// attribute, as in `DC=org, DC=example`, because rcgen can't write such an issuer.
+fn try_authority(name: &str, keyring: &Keyring, hosts: &[String]) -> Result<(), String> {
+    let identity = Identity::Node { cluster: "trial".into(), id: 1 };
+    let key = NewKey::generate().map_err(|failure| failure.message)?;
+    let subject = Subject { common_name: "trial", identity: Some(&identity), hosts };
+    let signed = authorities::parse(name, keyring).and_then(|authority| authority.sign(&subject, &key.public, 60));
+    let certificate = signed.map_err(|failure| failure.message)?;
+    let own = Credential { certificate, key: key.private, needs: keyring.needs() };
+    check_as_node(&own, [OwnName::Node(identity)]).map_err(|why| {
+        format!(
+            "{name}.crt: nodes would refuse this CA's certificates; use a CA without name constraints, whose subject \
+             repeats no attribute ({why})"
+        )
+    })
+}
+
+/// Parses a TLS Secret, and checks that its certificate suits each voter.
 fn server_keyring(config: &Config, secret: &Document, voters_count: u64) -> Result<Keyring, String> {
     let keyring = keyrings::supplied_server(secret)?;
-    let directory = env::temp_dir().join("supplied");
-    std::fs::create_dir_all(&directory).map_err(|error| error.to_string())?;
-    let [authority, certificate, key] = ["ca.crt", "tls.crt", "tls.key"].map(|name| {
-        let path = directory.join(name);
-        let written = atomic_file::replace(&path, secret.get(name).unwrap_or_default().as_bytes(), 0o600);
-        written.map(|()| path).map_err(|error| error.to_string())
-    });
-    let files =
-        TlsFiles { authority: authority?, own: Some(CertificateFiles { certificate: certificate?, key: key? }) };
-    // The operator knows the files by their keys in the Secret.
-    let describe = |error: TlsFileError| error.to_string().replace(&format!("{}/", directory.display()), "");
-
     let voters = (1..=voters_count).map(|ordinal| config.name_of(&ordinal.to_string()));
-    for service in voters.chain([config.name.clone()]) {
-        let name = OwnName::Address { address: https::address(&config.host(&service), CLIENT_PORT), authority: None };
+    let addresses =
+        voters.chain([config.name.clone()]).map(|service| https::address(&config.host(&service), CLIENT_PORT));
+    let names = addresses.map(|address| OwnName::Address { address, authority: None });
+    check_as_node(keyring.credential.as_ref().expect("a TLS Secret has a certificate"), names)?;
+    Ok(keyring)
+}
+
+/// Checks a certificate with the node's own code: its key, its chain, its validity, and each of these names.
+fn check_as_node(own: &Credential, names: impl IntoIterator<Item = OwnName>) -> Result<(), String> {
+    let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let write = |name: &str, text: &str| {
+        let path = directory.path().join(name);
+        fs::write(&path, text).map(|()| path).map_err(|error| error.to_string())
+    };
+    let own_files =
+        CertificateFiles { certificate: write("tls.crt", &own.certificate)?, key: write("tls.key", &own.key)? };
+    let files = TlsFiles { authority: write("ca.crt", &own.needs.pem())?, own: Some(own_files) };
+    // The operator knows the files by their keys in the Secret.
+    let describe = |error: TlsFileError| error.to_string().replace(&format!("{}/", directory.path().display()), "");
+
+    for name in names {
         let credentials = TlsCredentials::open(files.clone(), ClientAuth::Optional, Some(name)).map_err(describe)?;
         if let Some(fault) = credentials.faults(Duration::from_nanos(clock::now_ns())).into_iter().next() {
             return Err(describe(fault));
         }
     }
-    Ok(keyring)
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{BasicConstraints, CertificateParams, GeneralSubtree, IsCa, KeyPair, NameConstraints};
+
+    use super::*;
+
+    fn supply(name_constraints: Option<NameConstraints>) -> Result<Keyrings, String> {
+        let config = r#"name = "jangbu"
+            namespace = "pay"
+            cluster_domain = "cluster.local"
+            certificate_lifetime = "1d"
+            canary_seconds = 120
+            checksum = """#;
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.name_constraints = name_constraints;
+        let key = KeyPair::generate().unwrap();
+        let mut secret = Document::unsaved_secret();
+        secret.set("client-authority.crt", &params.self_signed(&key).unwrap().pem());
+        secret.set("client-authority.key", &key.serialize_pem());
+        supplied_authorities(&toml::from_str(config).unwrap(), &secret, &Keyrings::generate("jangbu").unwrap())
+    }
+
+    #[test]
+    fn a_ca_whose_certificates_nodes_would_refuse_is_refused() {
+        assert!(supply(None).is_ok());
+        let permitted_subtrees = vec![GeneralSubtree::DnsName("example.org".into())];
+        let refusal = supply(Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() })).unwrap_err();
+        assert!(refusal.starts_with("client-authority.crt: nodes would refuse"), "{refusal}");
+    }
 }
