@@ -155,6 +155,14 @@ class Certificates(unittest.TestCase):
             release.toolbox("cluster", "health")
             release.evict("jangbu-1")
 
+    def test_a_further_host_is_in_the_certificates_when_helm_returns(self):
+        release = self.start("hosts")
+        release.install()
+        release.upgrade_and_wait({"certificates": {"extraHosts": ["ledger.example.org"]}})
+        for ordinal in (1, 2, 3):
+            shown = shown_certificate(f"jangbu-{ordinal}.{release.name}.svc", 7403, self.published("ca.crt"))
+            self.assertIn("ledger.example.org", run("openssl", "x509", "-text", input=shown).stdout)
+
     def assert_company_identifies_no_client(self, company):
         release = self.release
         forged = Certificate(release.directory, "admin", EC, company, ["unused"])

@@ -60,7 +60,7 @@ impl<'a> Authorities<'a> {
         Ok(Authorities {
             config,
             cluster: cluster.to_owned(),
-            version: keyrings.version(),
+            version: keyrings.version(config),
             clients: parse(CLIENT_AUTHORITY, &keyrings.clients)?,
             peers: parse(PEER_AUTHORITY, &keyrings.peers)?,
             keyrings,

@@ -210,7 +210,7 @@ impl Controller<'_> {
     }
 
     fn note_version(&mut self, keyrings: &Keyrings) {
-        if self.spread.set_version(&keyrings.version()) {
+        if self.spread.set_version(&keyrings.version(self.config)) {
             self.refresh_at = Instant::now();
         }
     }

@@ -23,6 +23,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{
     bundle::Bundle,
+    config::Config,
     kubernetes::Document,
     rotation::{Credential, Keyring},
 };
@@ -82,9 +83,12 @@ impl Keyrings {
         self.clients.trusted.joined_with(&self.server.trusted)
     }
 
-    /// Returns a hash of all certificates, which changes with each step of a rotation and with each renewal.
-    pub(crate) fn version(&self) -> String {
+    /// Returns a hash of all that goes into the nodes' certificates. It changes with each step of a rotation, with each
+    /// renewal of a supplied certificate, and with the configured names and lifetime.
+    pub(crate) fn version(&self, config: &Config) -> String {
         let mut hash = Sha256::new();
+        let lifetime_s = config.certificate_lifetime.as_secs();
+        hash.update(format!("{} {} {lifetime_s}", config.extra_hosts.join(","), config.cluster_domain));
         for keyring in [&self.clients, &self.peers, &self.server] {
             let in_use = keyring.credential.as_ref().map_or("", |credential| &credential.certificate);
             hash.update(format!("trusted {} in use {in_use}", keyring.trusted.pem()));
