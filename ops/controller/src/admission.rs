@@ -67,6 +67,10 @@ pub(crate) fn admit(
     };
 
     let mut known = state.voters.get(&voter.name).filter(|known| known.volume_id == request.volume_id);
+    if let Contents::Node { id } = request.contents {
+        // A volume gets a second node when its data is discarded, which an old copy of the state doesn't know.
+        known = known.filter(|known| known.node_id == id);
+    }
     if known.is_some_and(|known| known.is_scaled_away) {
         let is_retired = seen.leader.as_ref().is_some_and(|leader| state.is_retired(leader, voter));
         match request.contents {

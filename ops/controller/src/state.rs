@@ -71,7 +71,8 @@ impl State {
     /// Returns whether a voter's enrolled node has left the cluster for good, because of a scale-down.
     pub(crate) fn is_retired(&self, leader: &Leader, voter: &Voter) -> bool {
         let Some(enrolled) = self.voters.get(&voter.name) else { return false };
-        enrolled.is_scaled_away && leader.member(enrolled.node_id).is_none() && !leader.can_add(enrolled.node_id)
+        let has_left = leader.member(enrolled.node_id).is_none() && !leader.can_add(enrolled.node_id);
+        enrolled.is_scaled_away && has_left && !leader.is_served_by(voter)
     }
 
     /// Records the configured backup. Fails if it contradicts what is recorded.

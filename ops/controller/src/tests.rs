@@ -312,6 +312,7 @@ fn five_voters_shrink_to_three_and_grow_again_on_their_old_volumes() {
     assert_eq!(world.settle(), ["remove node 5", "remove node 4"]);
     assert_eq!(world.reasons(), []);
 
+    let copy = world.state.clone();
     world.grow_to(5);
     world.pod(4).restarts_count = 1;
     assert_eq!(world.ask("v4", 4, Contents::Node { id: 4 }), Ok(Admission::Discard));
@@ -319,6 +320,9 @@ fn five_voters_shrink_to_three_and_grow_again_on_their_old_volumes() {
     assert_eq!(world.ask("v4", 4, Contents::Data), Ok(Admission::Discard));
     world.enroll_and_start(4, 4);
     assert_eq!(world.settle(), ["add node 6 at v4:7401", "make node 6 a voter"]);
+
+    world.state = copy;
+    assert_eq!(world.enroll("v4", 4, Contents::Node { id: 6 }), Ok(6), "an old copy of the state learns the new id");
 }
 
 #[test]
