@@ -30,6 +30,13 @@ class VotersCount(unittest.TestCase):
             self.shrink_with_a_voter_down(release)
             self.assertEqual(release.members(), members)
 
+        with release.under_load("shrinking while the controller can't start"):
+            release.upgrade(THREE | {"image": {"tag": "typo"}})
+            wait_for("the end of two voters", lambda: len(release.pods("voter")) == 3)
+            wait_for("a closed budget", lambda: self.allowed_disruptions(release) == 0, patience_s=30)
+            release.roll_back()
+            wait_for("an open budget", lambda: self.allowed_disruptions(release) == 1)
+
         with release.under_load("shrinking by rendered manifests"):
             release.change_values(THREE)
             release.apply(release.helm("template"))
@@ -47,6 +54,9 @@ class VotersCount(unittest.TestCase):
         release.upgrade(FIVE)
         release.kubectl("delete", "pod", "jangbu-2")
         release.wait_until_healthy()
+
+    def allowed_disruptions(self, release):
+        return release.get("poddisruptionbudget", "jangbu")["status"]["disruptionsAllowed"]
 
     def claim_uids(self, release):
         return {claim["metadata"]["uid"] for claim in release.get("pvc")["items"]}

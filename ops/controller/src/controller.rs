@@ -31,7 +31,7 @@ use crate::{
     admission::{Admission, Refusal, admit},
     authorities::{self, Authorities},
     config::Config,
-    decision::{Action, decide},
+    decision::{Action, decide, disruption_budget},
     enrollment::{EnrollmentPort, Queued},
     keyrings::Keyrings,
     kubernetes::{Document, EventType, Kubernetes, Store},
@@ -288,6 +288,12 @@ impl Controller<'_> {
 
     /// Tries the actions that are safe now, until one succeeds.
     async fn act(&mut self, secret: &mut Document, state: &State, seen: &Observation) {
+        // The budget rises before a new voter's pod can become ready.
+        if let Some(min_available) = disruption_budget(seen)
+            && let Err(failure) = self.kubernetes.set_disruption_budget(min_available).await
+        {
+            self.note_failure("set the voters' disruption budget", &failure);
+        }
         for action in decide(state, seen) {
             match self.execute(&action, secret, state, seen).await {
                 Ok(()) => {

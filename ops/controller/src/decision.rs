@@ -72,6 +72,16 @@ pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {
     actions
 }
 
+/// Returns how many voters' pods must stay ready for an eviction to be allowed, or `None` if the members aren't known.
+///
+/// That is all voters but one. It counts the members that a scale-down has left without a pod, and so it allows no
+/// eviction until they are removed, even if the controller is down by then.
+pub(crate) fn disruption_budget(seen: &Observation) -> Option<usize> {
+    let leader = seen.leader.as_ref()?;
+    let surplus = seen.surplus_voters.iter().filter(|voter| leader.members_at(voter).next().is_some());
+    Some(seen.voters.len() + surplus.count() - 1)
+}
+
 /// Returns the next step of the founding, if all founders are enrolled, answer, and are in no cluster.
 fn found(state: &State, seen: &Observation) -> Option<Action> {
     // A voter that a scale-up has added since the founders were recorded joins later.

@@ -1,7 +1,7 @@
 //! The calls of Kubernetes' API that the controller makes, all within its namespace.
 //!
 //! Invariants
-//! * Each change but the mark of a claim names the version or the UID of what was observed, so it fails if the object
+//! * Each change but a patch names the version or the UID of what was observed, so it fails if the object
 //!   has changed since.
 
 use std::{collections::BTreeMap, env, path::Path};
@@ -145,6 +145,17 @@ impl Kubernetes {
             false => (Method::POST, collection),
         };
         document.object = self.call(method, &path, Some(&document.object)).await?;
+        Ok(())
+    }
+
+    /// Sets how many voters' pods must stay ready for an eviction to be allowed.
+    pub(crate) async fn set_disruption_budget(&self, min_available: usize) -> Result<(), Failure> {
+        let path = format!("/apis/policy/v1/namespaces/{}/poddisruptionbudgets/{}", self.namespace, self.release);
+        let budget: Value = self.call(Method::GET, &path, None).await?;
+        if budget["spec"]["minAvailable"] != min_available {
+            let patch = json!({"spec": {"minAvailable": min_available}});
+            self.call::<Value>(Method::PATCH, &path, Some(&patch)).await?;
+        }
         Ok(())
     }
 

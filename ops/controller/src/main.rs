@@ -22,6 +22,7 @@
 //! | pods/eviction, events (core group) | create |
 //! | persistentvolumeclaims | list, patch |
 //! | statefulsets | get |
+//! | poddisruptionbudgets | get, patch |
 //! | secrets, configmaps | get, create, update |
 //!
 //! What it provides for `enroll` and `renew`, in voters and replicas alike: the files that their options name, and no

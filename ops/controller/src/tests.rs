@@ -5,7 +5,7 @@ mod simulated_kubernetes;
 
 use crate::{
     admission::{Admission, Refusal, admit},
-    decision::{Action, decide},
+    decision::{Action, decide, disruption_budget},
     enrollment::{Contents, EnrollRequest},
     observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
     problems::{Problem, Reason, diagnose},
@@ -309,7 +309,9 @@ fn voters_are_added_one_at_a_time() {
 fn five_voters_shrink_to_three_and_grow_again_on_their_old_volumes() {
     let mut world = World::running(5);
     world.shrink_to(3);
+    assert_eq!(disruption_budget(&world.seen), Some(4));
     assert_eq!(world.settle(), ["remove node 5", "remove node 4"]);
+    assert_eq!(disruption_budget(&world.seen), Some(2));
     assert_eq!(world.reasons(), []);
 
     let copy = world.state.clone();

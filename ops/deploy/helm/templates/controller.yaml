@@ -49,6 +49,7 @@ rules:
   - { apiGroups: [""], resources: [persistentvolumeclaims], verbs: [list, patch] }
   - { apiGroups: [""], resources: [secrets, configmaps], verbs: [get, create, update] }
   - { apiGroups: [apps], resources: [statefulsets], verbs: [get] }
+  - { apiGroups: [policy], resources: [poddisruptionbudgets], verbs: [get, patch] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
