@@ -7,7 +7,7 @@
 //! * A voter is removed only when its successor at the same address votes, or when the StatefulSet was scaled down to
 //!   at least three voters that are all healthy. Silence removes no voter.
 //! * A healthy voter is stopped only while all other voters serve, and an unhealthy one only while a quorum does.
-//! * A voter's pod is deleted only if `rollout.rs` allows the revision of its successor.
+//! * A member's pod is deleted only if `rollout.rs` allows the revision of its successor.
 //! * No node is added before an enrolled voter with a lower id, which it would lock out.
 
 use std::fmt;
@@ -148,8 +148,11 @@ fn remove_surplus_member(state: &State, seen: &Observation, leader: &Leader) -> 
 }
 
 /// Deletes a pod that a scale-up has started on the volume of a removed node. The next pod enrols a new node.
+///
+/// The pod is no member, so the cluster risks nothing by its next revision.
 fn restart_retired_voter(state: &State, seen: &Observation, leader: &Leader) -> Option<Action> {
-    replaceable(state, seen).find_map(|(voter, pod)| {
+    seen.voters.iter().find_map(|voter| {
+        let pod = voter.pod.as_ref().filter(|pod| !pod.is_terminating)?;
         let is_due = pod.has_started_node() && seen.now_s - pod.created_at_s >= RETIRED_POD_S_MAX;
         (is_due && state.is_retired(leader, voter)).then(|| delete(pod, "its node was removed by a scale-down"))
     })

@@ -8,7 +8,7 @@
 //!
 //! Invariants (checked in `tests/model.rs`)
 //! * An upgrade goes on only while all upgraded voters are healthy, and one has been for the canary time.
-//! * While a voter has an unproven revision, no other voter becomes a canary.
+//! * While a voter has an unproven revision, no other voter that can start becomes a canary.
 //! * A rollback waits for no voter's health. It stops only if the old revision doesn't start, or harms a healthy cluster.
 //!
 //! Not here: whether the cluster can spare a voter now (`decision.rs`).
@@ -78,11 +78,14 @@ pub(crate) fn may_recreate(state: &State, seen: &Observation, voter: &Voter) -> 
 }
 
 fn may_be_canary(state: &State, seen: &Observation, voter: &Voter, pod: &Pod) -> bool {
+    if pod.cannot_start {
+        return true;
+    }
     if seen.voters.iter().filter_map(|other| other.pod.as_ref()).any(|other| !state.is_proven(other)) {
         return !state.is_proven(pod);
     }
     // A container that merely restarts may be about to restore the quorum.
-    seen.others_have_quorum(voter) || pod.cannot_start
+    seen.others_have_quorum(voter)
 }
 
 /// Returns whether all upgraded voters are healthy, and one of them has been for the canary time.
@@ -172,10 +175,10 @@ pub(crate) fn is_complete(seen: &Observation) -> bool {
 pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
     let (Some(_), Some(present)) = (&seen.leader, &seen.revision) else { return };
     if proven.is_empty() {
-        let serving = seen.voters.iter().filter(|voter| serves(seen, voter));
         // If an upgrade has overlapped the founding, the cluster begins with the earlier revision.
-        let first = serving.max_by_key(|voter| seen.is_outdated(voter)).and_then(|voter| voter.pod.as_ref());
-        proven.extend(first.map(|pod| pod.revision.clone()));
+        let is_upgrading = seen.voters.iter().any(|voter| seen.is_outdated(voter));
+        let first = seen.voters.iter().find(|voter| serves(seen, voter) && seen.is_outdated(voter) == is_upgrading);
+        proven.extend(first.and_then(|voter| voter.pod.as_ref()).map(|pod| pod.revision.clone()));
     }
     match proven.iter().position(|revision| revision == present) {
         Some(position) if is_complete(seen) => proven.truncate(position + 1),

@@ -186,6 +186,7 @@ impl Run {
         }
         if let Some(action) = action {
             self.execute(action);
+            self.kubernetes.replicate_membership();
         }
         seen
     }
@@ -249,6 +250,10 @@ impl Run {
         let is_good = |revision: usize| kubernetes.qualities[revision] == Quality::Good;
         let has_served = matches!(self.state.phase, Phase::Running { .. });
         if !has_served || is_good(kubernetes.revision) || !is_good(kubernetes.pods[&ordinal].revision) {
+            return;
+        }
+        let node_id = kubernetes.volumes[&ordinal].node_id;
+        if !node_id.is_some_and(|id| kubernetes.cluster.members.contains_key(&id)) {
             return;
         }
         // In two cases the good revision looks like the cause of a fault: its pod can't start and there is no quorum, or

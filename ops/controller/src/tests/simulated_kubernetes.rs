@@ -149,8 +149,20 @@ impl Kubernetes {
             self.cluster.leader_id = candidates.first().copied();
         }
         self.cluster.recently_up = up;
+        self.replicate_membership();
         for ordinal in ORDINALS {
             self.report(ordinal);
+        }
+    }
+
+    /// Lets the ready nodes learn the present voters.
+    pub(super) fn replicate_membership(&mut self) {
+        for ordinal in ORDINALS {
+            if self.is_ready(ordinal)
+                && let Some(volume) = self.volumes.get_mut(&ordinal)
+            {
+                volume.voter_ids = self.cluster.voter_ids();
+            }
         }
     }
 
@@ -211,9 +223,6 @@ impl Kubernetes {
     /// Lets a kubelet probe its pod, and report the pod's status.
     fn report(&mut self, ordinal: u64) {
         let is_ready = self.is_ready(ordinal);
-        if is_ready && let Some(volume) = self.volumes.get_mut(&ordinal) {
-            volume.voter_ids = self.cluster.voter_ids();
-        }
         let Some(pod) = self.pods.get_mut(&ordinal) else { return };
         let is_pod_ready = is_ready && self.qualities[pod.revision] != Quality::SidecarFails;
         pod.ready_since_s = if is_pod_ready { pod.ready_since_s.or(Some(self.now_s)) } else { None };
