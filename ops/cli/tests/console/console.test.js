@@ -690,7 +690,8 @@ test("idle connections do not use up the file descriptors", async () => {
 });
 
 test("a console with credentials of its own binds to no address that other machines reach", () => {
-  assert.throws(() => jangbu("console", "--bind", "0.0.0.0", "--port", "0"), /would lend your credentials/);
+  const access = ["--endpoints", cluster.endpoints.join(","), "--ca", credentialsOf("auditor").JANGBU_CA];
+  assert.throws(() => jangbu("console", "--bind", "0.0.0.0", "--port", "0", ...access), /would lend your credentials/);
 });
 
 test("invented tokens do not use up the file descriptors", async () => {
