@@ -37,7 +37,8 @@ class Engine:
         self.publish_ports()
         hosts = [f"--add-host={name}:{address}" for name, address in self.addresses.items()]
         for name in self.addresses:
-            run(*BUILDAH, "from", "--pull-never", *hosts, "--name", name, IMAGE)
+            for container in (name, f"{name}-exec"):
+                run(*BUILDAH, "from", "--pull-never", *hosts, "--name", container, IMAGE)
 
     def create_network(self):
         commands = ["link set lo up", "link add bridge0 up type bridge", f"address add {SUBNET}.1/24 dev bridge0"]
@@ -65,14 +66,18 @@ class Engine:
         run("nft", "--file=-", input=table)
         Path("/proc/sys/net/ipv4/conf/bridge0/route_localnet").write_text("1")
 
-    def in_container(self, name):
-        """Returns the start of a command that runs in a service's container."""
+    def in_container(self, name, is_main=False):
+        """Returns the start of a command that runs in a service's network, with its volumes and its environment.
+
+        Other commands than the main one get a second root, because two runs of Buildah in one root race for its mounts.
+        """
+        container = name if is_main else f"{name}-exec"
         service = self.services.get(name, {})
         options = [f"--cap-drop={capability}" for capability in service.get("cap_drop", [])]
         for volume in service.get("volumes", []):
             options.append(f"--volume={self.volume(volume['source'])}:{volume['target']}")
         environment = [f"{key}={value}" for key, value in service.get("environment", {}).items()]
-        return ["nsenter", f"--net=/run/netns/{name}", *BUILDAH, "run", *options, name, "env", *environment]
+        return ["nsenter", f"--net=/run/netns/{name}", *BUILDAH, "run", *options, container, "env", *environment]
 
     def volume(self, name):
         """Returns a volume's directory. Docker gives a new volume the owner of the image's directory."""
@@ -107,7 +112,7 @@ class Engine:
             command = service["entrypoint"] + (service["command"] or [])
         else:
             command = self.image["Entrypoint"] + (service["command"] or self.image["Cmd"])
-        self.processes[name] = Process(self.directory, self.in_container(name) + command, os.environ)
+        self.processes[name] = Process(self.directory, self.in_container(name, is_main=True) + command, os.environ)
 
     def kill(self, name):
         """Kills all processes of a service, and keeps its volumes."""
