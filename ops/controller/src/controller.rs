@@ -41,7 +41,7 @@ use crate::{
     rollout::{self, HealthHistory},
     rotation::Spread,
     state::State,
-    supply::Supply,
+    supply::{self, Supply},
 };
 
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
@@ -166,6 +166,10 @@ impl Controller<'_> {
     async fn update_keyrings(&mut self, secret: &mut Document, state: &mut State) -> Result<Option<Keyrings>, Failure> {
         let mut keyrings =
             Keyrings::read(secret).map_err(|why| Failure::general(format!("the controller's Secret: {why}")))?;
+        if let Err(problem) = supply::check_names(self.config, &keyrings) {
+            self.problems.note(problem);
+            return Ok(None);
+        }
         // The last round may have stored a step without learning that it has.
         self.note_version(&keyrings);
         let mut supply = Supply::read(self.config, &self.kubernetes, &keyrings).await?;

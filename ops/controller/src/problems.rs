@@ -39,6 +39,7 @@ pub(crate) enum Reason {
     StateOutdated,
     AuthorityExpiring,
     CertificateRefused,
+    NamesRefused,
     RotationStalled,
     RestoreRefused,
     RestoreUnfinished,
@@ -46,7 +47,7 @@ pub(crate) enum Reason {
 }
 
 impl Reason {
-    const ALL: [Reason; 14] = [
+    const ALL: [Reason; 15] = [
         Reason::VoterDown,
         Reason::UpgradeStalled,
         Reason::QuorumLost,
@@ -57,6 +58,7 @@ impl Reason {
         Reason::StateOutdated,
         Reason::AuthorityExpiring,
         Reason::CertificateRefused,
+        Reason::NamesRefused,
         Reason::RotationStalled,
         Reason::RestoreRefused,
         Reason::RestoreUnfinished,
@@ -127,6 +129,11 @@ impl fmt::Display for Problem {
                 write!(f, "the CA {subject} expires soon: reissue its certificate, or rotate the CA")
             }
             Reason::CertificateRefused => write!(f, "nothing is taken from the Secret {subject}"),
+            Reason::NamesRefused => write!(
+                f,
+                "the controller does nothing until certificates.extraHosts and clusterDomain have only names that the \
+                 CA may sign: {subject}"
+            ),
             Reason::RotationStalled => write!(
                 f,
                 "the next step of a CA's rotation waits, because node {subject} hasn't fetched the last one: see the \

@@ -107,15 +107,27 @@ fn supplied_authorities(config: &Config, secret: &Document, in_use: &Keyrings) -
     let mut wanted = in_use.clone();
     wanted.supply_authorities(secret, clock::now_s())?;
     if wanted.clients.credential != in_use.clients.credential {
-        let services = [config.name.clone(), config.name_of("1"), config.name_of("read"), config.name_of("controller")];
-        let mut hosts: Vec<String> = services.iter().flat_map(|service| config.hosts(service)).collect();
-        hosts.extend(config.extra_hosts.iter().cloned().chain(["localhost".into()]));
-        try_authority(CLIENT_AUTHORITY, &wanted.clients, &hosts)?;
+        try_authority(CLIENT_AUTHORITY, &wanted.clients, &trial_hosts(config))?;
     }
     if wanted.peers.credential != in_use.peers.credential {
         try_authority(PEER_AUTHORITY, &wanted.peers, &[])?;
     }
     Ok(wanted)
+}
+
+/// Fails if the clients' CA in use can't sign the configured names, as after a change of `extra_hosts`.
+pub(crate) fn check_names(config: &Config, in_use: &Keyrings) -> Result<(), Problem> {
+    try_authority(CLIENT_AUTHORITY, &in_use.clients, &trial_hosts(config))
+        .map_err(|why| Problem::new(Reason::NamesRefused, why))
+}
+
+/// Returns a name of each kind that the clients' CA signs.
+fn trial_hosts(config: &Config) -> Vec<String> {
+    let services = [config.name.clone(), config.name_of("1"), config.name_of("read"), config.name_of("controller")];
+    let mut hosts: Vec<String> = services.iter().flat_map(|service| config.hosts(service)).collect();
+    hosts.extend(config.extra_hosts.iter().cloned());
+    hosts.push("localhost".into());
+    hosts
 }
 
 /// Signs a certificate with an identity and these hosts, and verifies it as nodes do, for a server and for a client.
@@ -176,13 +188,17 @@ mod tests {
 
     use super::*;
 
-    fn supply(name_constraints: Option<NameConstraints>) -> Result<Keyrings, String> {
-        let config = r#"name = "jangbu"
+    fn config() -> Config {
+        let text = r#"name = "jangbu"
             namespace = "pay"
             cluster_domain = "cluster.local"
             certificate_lifetime = "1d"
             canary_seconds = 120
             checksum = """#;
+        toml::from_str(text).unwrap()
+    }
+
+    fn supply(name_constraints: Option<NameConstraints>) -> Result<Keyrings, String> {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.name_constraints = name_constraints;
@@ -190,7 +206,7 @@ mod tests {
         let mut secret = Document::unsaved_secret();
         secret.set("client-authority.crt", &params.self_signed(&key).unwrap().pem());
         secret.set("client-authority.key", &key.serialize_pem());
-        supplied_authorities(&toml::from_str(config).unwrap(), &secret, &Keyrings::generate("jangbu").unwrap())
+        supplied_authorities(&config(), &secret, &Keyrings::generate("jangbu").unwrap())
     }
 
     #[test]
@@ -199,5 +215,14 @@ mod tests {
         let permitted_subtrees = vec![GeneralSubtree::DnsName("example.org".into())];
         let refusal = supply(Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() })).unwrap_err();
         assert!(refusal.starts_with("client-authority.crt: nodes would refuse"), "{refusal}");
+    }
+
+    #[test]
+    fn a_name_that_the_ca_in_use_excludes_is_refused() {
+        let excluded_subtrees = vec![GeneralSubtree::DnsName("example.org".into())];
+        let in_use = supply(Some(NameConstraints { permitted_subtrees: Vec::new(), excluded_subtrees })).unwrap();
+        assert_eq!(check_names(&config(), &in_use), Ok(()));
+        let changed = Config { extra_hosts: vec!["ledger.example.org".into()], ..config() };
+        assert_eq!(check_names(&changed, &in_use).unwrap_err().reason, Reason::NamesRefused);
     }
 }
