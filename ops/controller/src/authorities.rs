@@ -149,8 +149,8 @@ impl<'a> Authorities<'a> {
         Ok(())
     }
 
-    /// Returns whether a client's certificate is from these keyrings, has this identity, and has two thirds of a lifetime
-    /// left.
+    /// Returns whether a client's certificate is from these keyrings, has this identity, and has two thirds of a
+    /// lifetime left.
     fn is_fresh(&self, secret: &Document, identity: &Identity) -> bool {
         let Ok(certificate) = issuer::read(secret.get("tls.crt").unwrap_or_default().as_bytes()) else { return false };
         let left_s = certificate.expires_at_s - clock::now_s();

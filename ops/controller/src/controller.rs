@@ -4,7 +4,8 @@
 //! * The state is stored by compare-and-set before a certificate is issued or a cluster is founded. So neither a crash
 //!   nor a second controller gives one id to two volumes.
 //! * A request is decided on an observation that began after the request arrived.
-//! * No new state and no new authorities are made while a marked claim, or the ConfigMap of earlier authorities, exists.
+//! * No new state and no new authorities are made while a marked claim, or the ConfigMap of earlier authorities,
+//!   exists.
 //! * While the configuration contradicts the state, nothing is issued, published or done. A controller that starts so
 //!   doesn't open the enrolment port.
 //! * The controller becomes ready only when the cluster is as the chart's values describe it.

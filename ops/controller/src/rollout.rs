@@ -1,7 +1,7 @@
 //! Decides which voters may get the StatefulSet's present revision, so that a bad image or setting reaches only one.
 //!
-//! Kubernetes gives the present revision to every new pod. So each deletion of a pod is an upgrade, whatever its reason,
-//! and `decision.rs` asks [`may_recreate`] before each.
+//! Kubernetes gives the present revision to every new pod. So each deletion of a pod is an upgrade, whatever its
+//! reason, and `decision.rs` asks [`may_recreate`] before each.
 //!
 //! The first voter with a revision is its *canary*. A revision is *proven* once its canary has been healthy for the
 //! canary time, or once all voters serve with it. A return to an earlier proven revision is a rollback.
@@ -9,7 +9,8 @@
 //! Invariants (checked in `tests/model.rs`)
 //! * An upgrade goes on only while all upgraded voters are healthy, and one has been for the canary time.
 //! * While a voter has an unproven revision, no other voter that can start becomes a canary.
-//! * A rollback waits for no voter's health. It stops only if the old revision doesn't start, or harms a healthy cluster.
+//! * A rollback waits for no voter's health. It stops only if the old revision doesn't start, or harms a healthy
+//!   cluster.
 //!
 //! Not here: whether the cluster can spare a voter now (`decision.rs`).
 
@@ -101,8 +102,8 @@ fn is_rescue(seen: &Observation, pod: &Pod) -> bool {
     seen.leader.is_none() && pod.cannot_start && upgraded(seen).any(runs_well)
 }
 
-/// Returns whether a rollback has given a voter a warning, while all voters that it has yet to reach are healthy. A value
-/// that was once right can have become wrong.
+/// Returns whether a rollback has given a voter a warning, while all voters that it has yet to reach are healthy. A
+/// value that was once right can have become wrong.
 fn is_harmed(seen: &Observation, voter: &Voter) -> bool {
     let created_at_s = |voter: &Voter| voter.pod.as_ref().map(|pod| pod.created_at_s);
     let is_older_and_healthy = |other: &Voter| {
@@ -146,8 +147,8 @@ fn has_new_warning(seen: &Observation, voter: &Voter) -> bool {
     outdated.any(|other| !voter.warning_kinds().is_subset(&other.warning_kinds()))
 }
 
-/// Returns the upgraded voters that stop an upgrade. A voter that has crashed counts until it has passed the canary time,
-/// so that a loop of crashes is one lasting fault.
+/// Returns the upgraded voters that stop an upgrade. A voter that has crashed counts until it has passed the canary
+/// time, so that a loop of crashes is one lasting fault.
 pub(crate) fn faults<'a>(state: &State, seen: &'a Observation) -> Vec<(&'a Voter, Fault)> {
     let is_under_way = |change| seen.voters.iter().any(|voter| change_for(state, seen, voter) == Some(change));
     if is_under_way(Change::Rollback) {
@@ -193,8 +194,8 @@ pub(crate) fn record_proven(proven: &mut Vec<String>, seen: &Observation) {
 /// Remembers since when each voter has been healthy. It isn't stored, so a new controller watches the canary anew.
 #[derive(Default)]
 pub(crate) struct HealthHistory {
-    /// The times by the pod's UID, its count of restarts and the start of its readiness. These two reveal a crash between
-    /// two rounds, of the node or of a sidecar.
+    /// The times by the pod's UID, its count of restarts and the start of its readiness. These two reveal a crash
+    /// between two rounds, of the node or of a sidecar.
     healthy_since_s: BTreeMap<(String, u64, Option<i64>), i64>,
 }
 

@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 
 use crate::{bundle::Bundle, observation::Observation};
 
-/// How long a step gets to reach the clients, which report nothing. A kubelet updates a mounted Secret within this time.
+/// How long a step gets to reach the clients, which report nothing. A kubelet updates a mounted Secret within this
+/// time.
 const PROPAGATION_S: i64 = 90;
 
 /// What is trusted and what is used for one purpose.

@@ -71,8 +71,8 @@ impl Supply {
         Ok(())
     }
 
-    /// Takes the safe steps towards the wanted keyrings, and returns their descriptions. Fails if the keyrings in use are
-    /// older than those in the ConfigMap, and the supplied Secrets don't have the newer keys.
+    /// Takes the safe steps towards the wanted keyrings, and returns their descriptions. Fails if the keyrings in use
+    /// are older than those in the ConfigMap, and the supplied Secrets don't have the newer keys.
     pub(crate) fn advance(
         &mut self,
         config: &Config,

@@ -256,8 +256,8 @@ impl Run {
         if !node_id.is_some_and(|id| kubernetes.cluster.members.contains_key(&id)) {
             return;
         }
-        // In two cases the good revision looks like the cause of a fault: its pod can't start and there is no quorum, or
-        // someone else has given it to the voter, and it has never proved itself.
+        // In two cases the good revision looks like the cause of a fault: its pod can't start and there is no quorum,
+        // or someone else has given it to the voter, and it has never proved itself.
         let voter = &seen.voters[ordinal as usize - 1];
         let pod = voter.pod.as_ref().expect("the pod was observed");
         let serves = rollout::serves(seen, voter);

@@ -2,7 +2,8 @@
 //!
 //! It has the StatefulSet's controller, the kubelets and Raft's membership. It knows nothing of the controller's rules.
 //!
-//! Not here: read replicas, restores, certificates, and the disruption budget, without which the controller must be safe.
+//! Not here: read replicas, restores, certificates, and the disruption budget, without which the controller must be
+//! safe.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
