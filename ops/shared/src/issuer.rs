@@ -24,7 +24,7 @@ use crate::{
 };
 
 /// How long before its creation a certificate becomes valid, so that a machine whose clock is late accepts it. A
-/// shorter certificate is backdated only by its lifetime, because nodes judge it by the share of its validity that is left.
+/// shorter certificate is backdated only by its lifetime, because nodes warn by the share of its validity that is left.
 const BACKDATED: Duration = Duration::minutes(10);
 
 /// The algorithm of all keys. It isn't rcgen's default, P-384, whose handshakes take several times the CPU, and all

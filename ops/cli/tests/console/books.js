@@ -234,7 +234,7 @@ export async function fill(cluster) {
     { id: "75", pending_id: "72", amount: "6500", flags: ["post_pending_transfer"] },
     { id: "76", pending_id: "73", flags: ["void_pending_transfer"] },
     now(77, { amount: "4300", code: 3 }),
-    // The imported purchases end half a day ago, which may be in the last month. This one is always in the present month.
+    // The imported purchases end half a day ago, which may be in the last month. This purchase is in the present month.
     now(70, { debit_account_id: CASH, credit_account_id: wallet(1), amount: "45000", code: 1 }),
     { id: "78", debit_account_id: POINTS, credit_account_id: "502", amount: "123456", ledger: 900, code: 3 },
   ]);
