@@ -31,12 +31,13 @@ use opentelemetry::{
         TracerProvider,
     },
 };
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::{
     Resource,
     propagation::TraceContextPropagator,
     trace::{BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracer, SdkTracerProvider, Span},
 };
+use tonic::transport::Endpoint;
 
 use crate::config::Tracing;
 
@@ -181,8 +182,12 @@ impl Exporter {
     /// connects only when there are spans.
     pub fn start(config: &Tracing, node_id: u64) -> Result<Option<Self>, String> {
         let Some(endpoint) = &config.endpoint else { return Ok(None) };
-        let sender = SpanExporter::builder().with_tonic().with_endpoint(endpoint).with_timeout(EXPORT_MAX);
-        let sender = sender.build().map_err(|error| format!("tracing.endpoint = \"{endpoint}\": {error}"))?;
+        let invalid = |why: String| format!("tracing.endpoint = \"{endpoint}\": {why}");
+        let collector = Endpoint::from_shared(endpoint.clone()).map_err(|error| invalid(error.to_string()))?;
+        // The time to connect is divided among the addresses of the collector's name, so a silent address is left.
+        let channel = collector.connect_timeout(EXPORT_MAX).timeout(EXPORT_MAX).connect_lazy();
+        let sender = SpanExporter::builder().with_tonic().with_channel(channel).with_timeout(EXPORT_MAX);
+        let sender = sender.build().map_err(|error| invalid(error.to_string()))?;
         let queue = BatchConfigBuilder::default().with_max_queue_size(config.queue_max).build();
         let share = f64::from(config.calls_per_million) / 1e6;
         let attributes = [

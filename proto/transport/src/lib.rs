@@ -61,7 +61,7 @@ pub use handshake_error::HandshakeRefused;
 pub use http_server::{BodyError, Handler, RequestBody, serve_http};
 pub use rate_limiter::RateLimiter;
 pub use request_memory::{CallKind, Messages};
-pub use tcp::{TcpTransport, is_loopback};
+pub use tcp::{TcpTransport, connect_tcp, is_loopback};
 pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
 pub use token_source::TokenSource;
 

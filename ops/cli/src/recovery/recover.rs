@@ -24,8 +24,9 @@ use jangbu_shared::{
     failure::{Failure, Kind},
     interruption, output, text,
 };
+use jangbu_transport::{TcpTransport, Transport as _};
 use serde::Serialize;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 
 use crate::{
     common::connection::Global,
@@ -207,7 +208,8 @@ impl Arguments {
 
 /// Returns whether a process accepts connections at a member's peer address.
 pub async fn is_running(peer_address: &str) -> bool {
-    timeout(CONNECT_TIMEOUT, TcpStream::connect(peer_address)).await.is_ok_and(|connected| connected.is_ok())
+    let connecting = TcpTransport.connect(peer_address.to_owned());
+    timeout(CONNECT_TIMEOUT, connecting).await.is_ok_and(|connected| connected.is_ok())
 }
 
 impl Survivor {

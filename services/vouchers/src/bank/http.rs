@@ -148,7 +148,10 @@ pub struct HttpBank {
 
 impl HttpBank {
     pub fn new(address: String) -> Self {
-        Self { address, client: Client::builder(TokioExecutor::new()).build_http() }
+        let mut connector = HttpConnector::new();
+        // The time to connect is divided among the addresses of the bank's name, so a silent address is left.
+        connector.set_connect_timeout(Some(RESPONSE_TIMEOUT));
+        Self { address, client: Client::builder(TokioExecutor::new()).build(connector) }
     }
 
     /// Orders a movement, and returns whether the bank has made it.
