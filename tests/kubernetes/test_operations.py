@@ -126,4 +126,4 @@ class Operations(unittest.TestCase):
         body = json.dumps({"volume_id": volume_id, "contents": "empty", "public_key": public_key} | first_request)
         url = f"https://jangbu-controller.{self.release.name}.svc:7410/v1/enroll"
         request = ["--cacert", self.release.directory / "ca.crt", "--oauth2-bearer", token, "--json", body, url]
-        return int(run("curl", "--http1.1", "--output", "/dev/null", "--write-out", "%{http_code}", *request).stdout)
+        return int(run("curl", "--output", "/dev/null", "--write-out", "%{http_code}", *request).stdout)

@@ -175,6 +175,7 @@ impl EnrollmentPort {
 
     async fn respond(self: Arc<Self>, request: Request<RequestBody>) -> Response<Bytes> {
         if request.method() != Method::POST || request.uri().path() != PATH {
+            request.into_body().discard().await;
             return refusal(StatusCode::NOT_FOUND, &format!("only POST {PATH} is served"));
         }
         let pod_uid = match self.authenticate(&request) {

@@ -43,6 +43,10 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 /// client which exceeds that limit still gets its status 413.
 pub const DISCARD_BYTES_MAX: u64 = 8 * 1024 * 1024;
 
+/// The most bytes of a refused body that are read and dropped over HTTP/2. A client can send this much without being
+/// asked, so dropping it costs no further traffic.
+const HTTP2_DISCARD_BYTES_MAX: u64 = STREAM_WINDOW_BYTES as u64;
+
 /// How long a refusal waits while its request's body is discarded. The libraries give up an attempt after this time.
 pub const DISCARD_TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -62,8 +66,9 @@ pub struct RequestBody {
     incoming: Incoming,
     client: ConnectionInfo,
     timeout: Duration,
-    /// Whether the client sends the whole body whatever the response is, as in HTTP/1.1 without `expect: 100-continue`.
-    is_unstoppable: bool,
+    /// How much of the body is read if the request is refused. It is `None` if the client sends no body until the server
+    /// asks for it (`expect: 100-continue`).
+    discard_bytes_max: Option<u64>,
 }
 
 /// Why a body could not be read.
@@ -98,16 +103,19 @@ impl RequestBody {
         timeout(limit, reading).await.unwrap_or(Err(BodyError::TimedOut(limit)))
     }
 
-    /// Reads and drops the body of a refused request, within limits of bytes and time. A connection that is closed with
-    /// unread bytes is reset, and its client sees a failed write instead of the refusal.
+    /// Reads and drops the body of a refused request, within limits of bytes and time.
+    ///
+    /// A connection or an HTTP/2 stream that is closed with unread bytes is reset. Many clients, such as curl 7.88, then
+    /// report the reset instead of the refusal.
     pub async fn discard(self) {
-        let Self { mut incoming, is_unstoppable, .. } = self;
-        if !is_unstoppable || incoming.size_hint().lower() > DISCARD_BYTES_MAX {
+        let Self { mut incoming, discard_bytes_max, .. } = self;
+        let Some(bytes_max) = discard_bytes_max else { return };
+        if incoming.size_hint().lower() > bytes_max {
             return;
         }
         let reading = async {
             let mut discarded_bytes = 0;
-            while discarded_bytes <= DISCARD_BYTES_MAX {
+            while discarded_bytes <= bytes_max {
                 let Some(Ok(frame)) = incoming.frame().await else { break };
                 discarded_bytes += frame.data_ref().map_or(0, Bytes::len) as u64;
             }
@@ -175,11 +183,15 @@ impl Protocol for Http {
     /// Passes a request to the handler, with its body still unread. The response to HEAD keeps only its body's length.
     fn call(&self, request: Request<Incoming>, client: &ConnectionInfo) -> BoxFuture<'static, Response<Body>> {
         let is_head = request.method() == Method::HEAD;
-        let is_unstoppable = request.version() < Version::HTTP_2 && !request.headers().contains_key(EXPECT);
+        let discard_bytes_max = match request.version() {
+            _ if request.headers().contains_key(EXPECT) => None,
+            Version::HTTP_2 => Some(HTTP2_DISCARD_BYTES_MAX),
+            _ => Some(DISCARD_BYTES_MAX),
+        };
         let handler = self.handler.clone();
         let client = client.clone();
         let timeout = self.stall_timeout;
-        let request = request.map(|incoming| RequestBody { incoming, client, timeout, is_unstoppable });
+        let request = request.map(|incoming| RequestBody { incoming, client, timeout, discard_bytes_max });
         Box::pin(async move {
             let mut response = handler.answer(request).await;
             // hyper leaves the body out only over HTTP/1.1.
