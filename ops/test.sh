@@ -193,11 +193,11 @@ check_client() {
     cargo check --release --locked -p jangbu-client
 }
 
-# Features are united over the workspace, so a dependency of any program can change the node.
+# A dependency of any program can reach the node through workspace-hack.
 check_node() {
     local found
-    found=$(cargo tree --locked --workspace --prefix none --format '{p} {f}' | grep -E '^(tokio-)?rustls v.*tls12' || true)
-    found+=$(cargo tree --locked -p jangbu-node --edges normal --prefix none | grep -E '^(async-nats|object_store|regex|jangbu-shared)' || true)
+    found=$(cargo tree --locked -p jangbu-node --edges normal --prefix none |
+        grep -E '^(async-nats|object_store|reqwest|hyper-rustls|regex|jangbu-shared)' || true)
     [ -z "$found" ] || fail "jangbud would be built with $found"
 }
 

@@ -479,7 +479,7 @@ async fn a_backup_to_a_faulty_bucket_completes_or_reports_an_error() {
     assert!(told.contains("403 Forbidden") && told.contains("check the permissions"), "{told}");
     let (_, told) = ask(GENERAL, &[], &["backup", "run", "s3://elsewhere/bank"]);
     assert!(told.contains("s3://elsewhere/bank") && told.contains("->"), "{told}");
-    let (_, told) = ask(GENERAL, &[("AWS_ALLOW_HTTP", "false")], &run);
+    let (_, told) = ask(USAGE, &[("AWS_ALLOW_HTTP", "false")], &run);
     assert!(told.contains("set AWS_ALLOW_HTTP=true"), "{told}");
     assert_eq!(storage.objects_count(), 0, "nothing was put");
 

@@ -1,7 +1,6 @@
-//! A client for JSON over HTTPS that authenticates with a service account token.
+//! A client for JSON over HTTPS that authenticates with a service account token. It uses no proxy.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -11,13 +10,12 @@ use http::{
     Method, Request, Response,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use http_body_util::Full;
-use hyper_util::client::legacy::Client;
 use jangbu_shared::{
     Failure,
-    dialer::{self, Dialer},
-    failure::{During as _, Kind},
+    failure::Kind,
+    http_client::{self, Client},
     small_file,
+    tls::Trust,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -28,7 +26,7 @@ const CALL_LIMIT: Duration = Duration::from_secs(20);
 const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct Https {
-    client: Client<Dialer, Full<Bytes>>,
+    client: Client,
     address: String,
     /// The token is read for each call, because the kubelet replaces it.
     token_file: PathBuf,
@@ -36,9 +34,8 @@ pub(crate) struct Https {
 
 impl Https {
     pub(crate) fn new(address: &str, authority_file: &Path, token_file: &Path) -> Result<Https, Failure> {
-        let dialer = fs::read(authority_file).and_then(|authorities| Dialer::trusting(&authorities));
-        let dialer = dialer.during(|| authority_file.display().to_string())?;
-        Ok(Https { client: dialer.client(), address: address.to_owned(), token_file: token_file.to_owned() })
+        let client = http_client::direct(Trust::File(authority_file), CALL_LIMIT)?;
+        Ok(Https { client, address: address.to_owned(), token_file: token_file.to_owned() })
     }
 
     /// Makes a call, and returns its response whatever the status is.
@@ -57,9 +54,9 @@ impl Https {
             .uri(&url)
             .header(AUTHORIZATION, format!("Bearer {}", token.trim()))
             .header(CONTENT_TYPE, content_type)
-            .body(Full::from(body.map(Value::to_string).unwrap_or_default()))
+            .body(body.map(Value::to_string).unwrap_or_default())
             .map_err(|error| failed(error.to_string()))?;
-        dialer::exchange(&self.client, request, RESPONSE_BYTES_MAX, CALL_LIMIT).await
+        http_client::exchange(&self.client, request, RESPONSE_BYTES_MAX).await
     }
 }
 

@@ -110,6 +110,15 @@ impl From<std::io::Error> for Failure {
     }
 }
 
+/// Returns the message of an error's innermost source. A library's outermost error often says only "client error".
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    let mut root = error;
+    while let Some(source) = root.source() {
+        root = source;
+    }
+    root.to_string()
+}
+
 /// Adds context to an I/O error, which doesn't name its file.
 pub trait During<T> {
     fn during(self, what: impl FnOnce() -> String) -> Result<T, Failure>;

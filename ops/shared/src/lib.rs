@@ -12,7 +12,8 @@
 //! | [`storage`] | objects in a directory or a bucket |
 //! | [`atomic_file`] | files that are either complete or absent |
 //! | [`small_file`] | the reading of secrets and keys |
-//! | [`dialer`] | connections to other systems, by TCP and TLS 1.3 |
+//! | [`tls`] | the TLS settings of connections to other systems |
+//! | [`http_client`] | HTTP clients, with or without a proxy |
 //! | [`postgres`] | sessions with PostgreSQL |
 //! | [`backoff`] | pauses between retries |
 //! | [`metrics`] | the listener for Prometheus |
@@ -29,8 +30,8 @@ pub mod backoff;
 pub mod clock;
 pub mod connection;
 pub mod credentials;
-pub mod dialer;
 pub mod failure;
+pub mod http_client;
 pub mod interruption;
 pub mod issuer;
 pub mod metrics;
@@ -45,6 +46,7 @@ pub mod small_file;
 pub mod storage;
 pub mod temporary_directory;
 pub mod text;
+pub mod tls;
 
 pub use failure::Failure;
 pub use output::Output;

@@ -6,10 +6,7 @@ mod servers;
 use std::{error::Error as _, io};
 
 pub use self::servers::{Role, Servers};
-use crate::{
-    dialer,
-    failure::{Failure, Kind},
-};
+use crate::failure::{Failure, Kind};
 
 const TLS_ADVICE: &str = "the server needs TLS 1.3, and a current certificate for the host in its address. \
     PGSSLROOTCERT names a file with that certificate itself, or with its authority. To be trusted by its authority, a \
@@ -19,7 +16,7 @@ const TLS_ADVICE: &str = "the server needs TLS 1.3, and a current certificate fo
 pub fn failure(error: tokio_postgres::Error) -> Failure {
     let Some(reply) = error.as_db_error() else {
         let what = error.to_string();
-        let cause = dialer::root_cause(&error);
+        let cause = crate::failure::root_cause(&error);
         let message =
             if what == cause { format!("PostgreSQL: {what}") } else { format!("PostgreSQL: {what}: {cause}") };
         return match what.as_str() {

@@ -7,7 +7,7 @@
 //!   hard link or a lock, and a bucket with S3's conditional writes.
 //! * In a directory, no name leads out of it, whatever links it has (`storage/directory.rs`).
 //!
-//! Not here: what the objects contain, the HTTP client of a bucket (`storage/s3.rs`).
+//! Not here: what the objects contain, the settings of a bucket (`storage/s3.rs`).
 
 mod directory;
 mod s3;
@@ -70,7 +70,7 @@ impl Storage {
         match place.split_once("://") {
             None if Path::new(place).is_file() => Err(unusable(place, "it is a file")),
             None => Ok(Storage::Directory(place.into())),
-            Some(("s3", rest)) => s3::bucket(rest).map_err(|error| unusable(place, error)),
+            Some(("s3", rest)) => s3::bucket(rest),
             Some((scheme, _)) => Err(unusable(place, format!("unknown storage `{scheme}`"))),
         }
     }

@@ -14,11 +14,9 @@ mod metrics;
 mod nats;
 mod position;
 mod postgres;
-mod proxy;
 mod publisher;
 mod sink;
 mod source;
-mod url;
 mod webhook;
 
 use std::{ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
@@ -61,7 +59,7 @@ struct Cli {
 enum Command {
     /// POST up to 100 events and 100 KB at a time, signed as Standard Webhooks specifies. Status 2xx acknowledges them.
     Webhook {
-        /// The https URL of the receiver (TLS 1.3). Redirects are not followed. HTTPS_PROXY and NO_PROXY apply.
+        /// The https URL of the receiver. Redirects are not followed. HTTPS_PROXY and NO_PROXY apply.
         url: String,
         /// A file with the signing secret: whsec_ and the base64 of at least 24 bytes. Give two while the secret is
         /// rotated.
@@ -77,7 +75,7 @@ enum Command {
     },
     /// Store each event once, as one message of a NATS JetStream stream, even if several publishers run.
     Nats {
-        /// The servers, tls://HOST:PORT (TLS 1.3), separated by commas.
+        /// The servers, tls://HOST:PORT, separated by commas.
         servers: String,
         /// Allow nats://HOST:PORT. The credentials and the events, with both accounts' balances, may then travel in
         /// plain text.

@@ -26,7 +26,12 @@ use async_nats::{
     rustls::ClientConfig,
 };
 use jangbu_client::Cursor;
-use jangbu_shared::{Failure, dialer, failure::Kind, small_file};
+use jangbu_shared::{
+    Failure,
+    failure::Kind,
+    small_file,
+    tls::{self, Trust},
+};
 use tokio::sync::watch;
 
 use crate::{
@@ -82,7 +87,7 @@ impl Nats {
         Ok(Nats {
             servers,
             secret,
-            tls: dialer::tls()?,
+            tls: tls::client_config(Trust::System)?,
             stream,
             subject,
             ledger,

@@ -11,21 +11,17 @@ use std::{
 
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use bytes::Bytes;
-use http::{HeaderMap, Request, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::client::legacy::Client;
+use http::HeaderMap;
 use jangbu_shared::{
     Failure,
-    dialer::{Dialer, root_cause},
+    http_client::{self, Client, RequestBuilder, Url},
     small_file,
+    tls::Trust,
 };
 use tokio::time::timeout;
-use tracing::info;
 
 use crate::{
     position::{CursorFile, Position, Stored},
-    proxy,
     sink::{Message, Sent, Sink, SinkError},
 };
 
@@ -50,8 +46,8 @@ const RESPONSE_BODY_LIMIT: Duration = Duration::from_millis(100);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(5 * 60);
 
 pub(crate) struct Webhook {
-    client: Client<Dialer, Full<Bytes>>,
-    url: Uri,
+    client: Client,
+    url: Url,
     keys: Vec<hmac::Key>,
     time_limit: Duration,
     file: CursorFile,
@@ -68,18 +64,14 @@ impl Webhook {
     ) -> Result<Webhook, Failure> {
         let url = parse_url(url, allow_plain_text)?;
         let keys = secret_files.iter().map(|path| read_key(path)).collect::<Result<Vec<_>, _>>()?;
-        let proxy = proxy::from_environment(&url)?;
-        if let Some(proxy) = &proxy {
-            info!(proxy = %proxy.url, "using a proxy");
-        }
-        let client = Dialer::new(None)?.with_proxy(proxy).client();
+        let client = http_client::external(Trust::System, time_limit)?;
         Ok(Webhook { client, url, keys, time_limit, file })
     }
 
     /// Builds the request for a batch, with one signature for each secret.
     ///
     /// Each attempt needs a new request, because receivers refuse a timestamp that is more than a few minutes old.
-    fn request(&self, batch: &[Message]) -> Request<Full<Bytes>> {
+    fn request(&self, batch: &[Message]) -> RequestBuilder {
         let messages: Vec<&[u8]> = batch.iter().map(|message| &message.json[..]).collect();
         let mut body = BODY_START.to_vec();
         body.extend(messages.join(&b','));
@@ -89,14 +81,14 @@ impl Webhook {
         let id = format!("msg_{}_{}_{}", batch[0].cursor, batch[batch.len() - 1].cursor, batch.len());
         let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let signatures: Vec<String> = self.keys.iter().map(|key| signature(key, &id, timestamp, &body)).collect();
-        Request::post(self.url.clone())
+        self.client
+            .post(self.url.clone())
             .header("content-type", "application/json")
             .header("user-agent", concat!("jangbu-publish/", env!("CARGO_PKG_VERSION")))
             .header("webhook-id", id)
             .header("webhook-timestamp", timestamp)
             .header("webhook-signature", signatures.join(" "))
-            .body(Full::new(Bytes::from(body)))
-            .expect("the headers are printable ASCII")
+            .body(body)
     }
 }
 
@@ -120,16 +112,20 @@ impl Sink for Webhook {
 
     /// Posts a batch once. Anything but status 2xx is an error after which the publisher retries.
     async fn send(&mut self, batch: &[Message]) -> Result<Sent, SinkError> {
-        let host = self.url.host().unwrap_or_default();
+        let host = self.url.host_str().unwrap_or_default();
         let failed = |cause: String| SinkError::Transient(format!("{host}: {cause}"));
-        let response = timeout(self.time_limit, self.client.request(self.request(batch))).await;
-        let response = response.map_err(|_| failed(format!("no response within {:?}", self.time_limit)))?;
-        let response = response.map_err(|error| failed(root_cause(&error)))?;
+        let response = match self.request(batch).send().await {
+            Ok(response) => response,
+            Err(error) if error.is_timeout() && !error.is_connect() => {
+                return Err(failed(format!("no response within {:?}", self.time_limit)));
+            }
+            Err(error) => return Err(failed(http_client::cause(&error.without_url()))),
+        };
 
         let status = response.status();
         let pause = retry_after(response.headers());
         // The body is read only so that the connection can be used again.
-        let _ = timeout(RESPONSE_BODY_LIMIT, Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect()).await;
+        let _ = timeout(RESPONSE_BODY_LIMIT, http_client::read_whole(response, RESPONSE_BYTES_MAX)).await;
         if status.is_success() {
             return Ok(Sent::Acknowledged);
         }
@@ -165,11 +161,11 @@ fn date_header(headers: &HeaderMap, name: &str) -> Option<SystemTime> {
 }
 
 /// Parses the webhook's URL. This isn't left to clap, whose errors would repeat a URL that may hold a secret.
-fn parse_url(url: &str, allow_plain_text: bool) -> Result<Uri, Failure> {
+fn parse_url(url: &str, allow_plain_text: bool) -> Result<Url, Failure> {
     let invalid =
         || Failure::usage("the URL is invalid").advise("write https://HOST[:PORT]/PATH, without a user or password");
-    let url = crate::url::parse(url).ok_or_else(invalid)?;
-    if url.scheme_str() == Some("http") && !allow_plain_text {
+    let url = http_client::parse_url(url).ok_or_else(invalid)?;
+    if url.scheme() == "http" && !allow_plain_text {
         return Err(Failure::usage("the events would be sent in plain text (http)")
             .advise("use https, or allow it with --allow-plain-text"));
     }

@@ -153,7 +153,7 @@ class Sinks(Case):
         self.assertLessEqual(max(map(len, bodies)), 100_000)
         self.assert_chain([message for body in bodies for message in json.loads(body)["data"]], world.events())
 
-    def test_https_needs_a_trusted_certificate_and_tls_1_3(self):
+    def test_https_needs_a_trusted_certificate_and_allows_tls_1_2(self):
         world, bodies = self.world, []
         world.pay(3)
         certs = world.directory / "jangbu-dev/certs"
@@ -167,10 +167,9 @@ class Sinks(Case):
             return world.publisher(*sink, SSL_CERT_FILE=str(certs / f"{authority}-authority.crt"))
 
         untrusted = publish("untrusted", "peer", ssl.TLSVersion.TLSv1_3)
-        outdated = publish("outdated", "client", ssl.TLSVersion.TLSv1_2)
-        wait_for("both failures", lambda: "sink failed" in untrusted.output() and "sink failed" in outdated.output())
+        wait_for("the failure", lambda: "SSL_CERT_FILE" in untrusted.output())
         self.assertEqual(bodies, [])
-        publish("trusted", "client", ssl.TLSVersion.TLSv1_3).finish()
+        publish("trusted", "client", ssl.TLSVersion.TLSv1_2).finish()
         self.assert_chain(json.loads(bodies[0])["data"], world.events())
 
     def test_a_ledger_filter_needs_only_that_grant_and_cannot_change(self):

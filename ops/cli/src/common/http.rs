@@ -2,11 +2,8 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::{Request, StatusCode, header::HOST};
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper_util::rt::TokioIo;
-use tokio::{net::TcpStream, time::timeout};
+use http::{Request, StatusCode};
+use jangbu_shared::{http_client, tls::Trust};
 
 use crate::common::nodes::Node;
 
@@ -22,15 +19,8 @@ pub fn address(node: &Node) -> Option<String> {
 
 /// Returns status and body of the response; `None` on any error or timeout.
 pub async fn get(address: &str, path: &str, limit: Duration) -> Option<(StatusCode, String)> {
-    let exchange = async {
-        let io = TokioIo::new(TcpStream::connect(address).await.ok()?);
-        let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Empty<Bytes>>(io).await.ok()?;
-        // Ends when the sender and the response are dropped.
-        tokio::spawn(connection);
-        let request = Request::get(path).header(HOST, address).body(Empty::new()).ok()?;
-        let (head, body) = sender.send_request(request).await.ok()?.into_parts();
-        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.ok()?.to_bytes();
-        Some((head.status, String::from_utf8_lossy(&body).into_owned()))
-    };
-    timeout(limit, exchange).await.ok()?
+    let client = http_client::direct(Trust::Nothing, limit).ok()?;
+    let request = Request::get(format!("http://{address}{path}")).body(String::new()).ok()?;
+    let response = http_client::exchange(&client, request, RESPONSE_BYTES_MAX).await.ok()?;
+    Some((response.status(), String::from_utf8_lossy(response.body()).into_owned()))
 }

@@ -6,24 +6,19 @@
 //! Not here: the provider's keys (`security/oidc.rs`), signing in (`monitoring/console/sign_in.rs`).
 
 use std::{
-    fmt, fs,
+    fmt,
     path::{Path, PathBuf},
     str::FromStr,
     time::Duration,
 };
 
 use bytes::Bytes;
-use http::{
-    Request, Response, Uri,
-    header::{AUTHORIZATION, USER_AGENT},
-    request::Builder,
-};
-use http_body_util::Full;
-use hyper_util::client::legacy::Client;
+use http::{Request, Response, Uri, header::AUTHORIZATION, request::Builder};
 use jangbu_shared::{
-    dialer::{self, Dialer},
     failure::{Failure, Kind},
+    http_client::{self, Client},
     small_file,
+    tls::Trust,
 };
 use jangbu_transport::is_loopback;
 use serde::Deserialize;
@@ -55,14 +50,15 @@ impl FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Url, String> {
-        let uri: Uri = text.parse().map_err(|_| format!("{text:?} is no URL"))?;
+        let url =
+            http_client::parse_url(text).ok_or_else(|| format!("{text:?} is not a URL like https://HOST/PATH"))?;
         if text.contains('#') {
             return Err(format!("{text:?} must have no fragment"));
         }
-        let is_local = uri.host().is_some_and(|host| is_loopback(&format!("{host}:0")));
-        match uri.scheme_str() {
-            Some("https") => Ok(Url(text.to_owned())),
-            Some("http") if is_local => Ok(Url(text.to_owned())),
+        let is_local = url.host_str().is_some_and(|host| is_loopback(&format!("{host}:0")));
+        match url.scheme() {
+            "https" => Ok(Url(text.to_owned())),
+            "http" if is_local => Ok(Url(text.to_owned())),
             _ => Err(format!("{text:?} must begin with https://; http:// is allowed only on loopback")),
         }
     }
@@ -99,21 +95,15 @@ pub struct Metadata {
 
 pub struct Provider {
     pub issuer: Url,
-    client: Client<Dialer, Full<Bytes>>,
-    timeout: Duration,
+    client: Client,
     token_file: Option<PathBuf>,
 }
 
 impl Provider {
     /// Returns a client that trusts the certificate authorities in the file `ca`, or else those of the system.
     pub fn new(issuer: Url, ca: Option<&Path>, timeout: Duration) -> Result<Provider, Failure> {
-        let dialer = match ca {
-            Some(path) => fs::read(path)
-                .and_then(|authorities| Dialer::trusting(&authorities))
-                .map_err(|error| Failure::unreadable(path, &error))?,
-            None => Dialer::new(None)?,
-        };
-        Ok(Provider { issuer, client: dialer.client(), timeout, token_file: None })
+        let client = http_client::external(ca.map_or(Trust::System, Trust::File), timeout)?;
+        Ok(Provider { issuer, client, token_file: None })
     }
 
     /// Sets the file with the bearer token for [`Provider::get`]. The file is read for each request.
@@ -152,10 +142,9 @@ impl Provider {
 
     /// Sends a request, and returns its response whatever the status is.
     pub async fn send(&self, url: &Url, request: Builder, body: String) -> Result<Response<Bytes>, Failure> {
-        // Firewalls in front of providers often refuse a request without a user agent.
-        let request = request.uri(url.as_str()).header(USER_AGENT, "jangbu").body(Full::from(body));
+        let request = request.uri(url.as_str()).body(body);
         let request = request.map_err(|error| Failure::general(format!("{url}: {error}")))?;
-        dialer::exchange(&self.client, request, RESPONSE_BYTES_MAX, self.timeout).await
+        http_client::exchange(&self.client, request, RESPONSE_BYTES_MAX).await
     }
 }
 

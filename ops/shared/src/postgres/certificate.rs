@@ -21,7 +21,7 @@ use tokio_rustls::rustls::{
 };
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
-use crate::dialer;
+use crate::tls::{self, Trust};
 
 /// Returns a configuration for TLS 1.3 that trusts only the authorities and the servers in a PEM file.
 pub(super) fn tls_trusting(path: &Path) -> io::Result<ClientConfig> {
@@ -33,7 +33,7 @@ pub(super) fn tls_trusting(path: &Path) -> io::Result<ClientConfig> {
     let mut authorities = RootCertStore::empty();
     authorities.add_parsable_certificates(trusted.iter().filter(|certificate| is_authority(certificate)).cloned());
 
-    let mut config = dialer::tls()?;
+    let mut config = tls::client_config(Trust::Nothing).map_err(std::io::Error::other)?;
     let algorithms = config.crypto_provider().signature_verification_algorithms;
     config.dangerous().set_certificate_verifier(Arc::new(Verifier { trusted, authorities, algorithms }));
     Ok(config)

@@ -17,10 +17,7 @@ use tokio_postgres::{
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{certificate, failure};
-use crate::{
-    dialer,
-    failure::{During as _, Failure, Kind},
-};
+use crate::failure::{During as _, Failure, Kind};
 
 /// How long one server may take to open a session, unless the address has a `connect_timeout`.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
@@ -216,7 +213,7 @@ impl Servers {
 async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
     let tls = match env::var_os("PGSSLROOTCERT").filter(|path| path != "system") {
         Some(path) => certificate::tls_trusting(Path::new(&path)).during(|| "PGSSLROOTCERT".into())?,
-        None => dialer::tls()?,
+        None => crate::tls::client_config(crate::tls::Trust::System)?,
     };
     let (client, connection) = config.connect(MakeRustlsConnect::new(tls)).await.map_err(startup_failure)?;
     // The connection's error is also that of the next call. The task ends when the client is dropped.

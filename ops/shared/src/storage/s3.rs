@@ -1,33 +1,35 @@
-//! HTTP client for S3-compatible services, on hyper and rustls.
+//! Opens a bucket of an S3-compatible service.
 //!
-//! `object_store` signs requests, parses responses and retries. Its own HTTP client would link TLS 1.2 into every
-//! binary of the workspace, so it is given this one.
-//!
-//! The client is configured by the usual variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_SESSION_TOKEN,
-//! AWS_REGION, AWS_ENDPOINT, or by the machine's role.
+//! `object_store` signs the requests, sends them by reqwest, and retries them. It is handed the reqwest clients of
+//! `http_client.rs`, because the client that it would configure follows redirects, reads responses of any size, and
+//! sends the requests for a machine's credentials through a proxy.
 //!
 //! Invariants
-//! * Connections use TLS 1.3 with the system's certificate authorities. Plain text is allowed only if
-//!   AWS_ALLOW_HTTP=true.
+//! * Each upload has a checksum, unless a variable switches that off. A bucket with Object Lock demands the checksum.
 //!
-//! Not here: the connections (`dialer.rs`).
+//! Not here: the checks of the environment variables (`s3/variables.rs`).
+
+mod variables;
 
 use std::{io, sync::Arc, time::Duration};
 
-use http_body_util::{BodyExt as _, Limited};
-use hyper_util::client::legacy::Client;
+use bytes::Bytes;
+use http::Uri;
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use object_store::{
-    ClientConfigKey, ClientOptions,
-    aws::AmazonS3Builder,
-    client::{
-        HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
-    },
+    ClientOptions,
+    aws::{AmazonS3, AmazonS3Builder, Checksum},
+    client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
     path,
 };
-use tokio::time::timeout;
 
-use super::Storage;
-use crate::dialer::{Dialer, root_cause};
+use self::variables::Variable;
+use super::{Storage, unusable};
+use crate::{
+    failure::Failure,
+    http_client::{self, Client},
+    tls::Trust,
+};
 
 /// The timeout of a call with its whole response. It allows for 8 MiB at 140 KB/s.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
@@ -36,50 +38,99 @@ const CALL_LIMIT: Duration = Duration::from_secs(60);
 /// response is held in memory, and the service may be another party's.
 const RESPONSE_BYTES_MAX: usize = 65 << 20;
 
-/// Returns the storage at `location`, which is BUCKET or BUCKET/PREFIX.
-pub(super) fn bucket(location: &str) -> Result<Storage, object_store::Error> {
+/// The most bytes of an error's body that a message quotes.
+const QUOTED_BYTES_MAX: usize = 1_024;
+
+/// Returns the storage at `location`, which is BUCKET or BUCKET/PREFIX. Doesn't connect yet.
+pub(super) fn bucket(location: &str) -> Result<Storage, Failure> {
+    let place = format!("s3://{location}");
     let (bucket, prefix) = location.split_once('/').unwrap_or((location, ""));
-    let prefix = path::Path::parse(prefix)?;
-    let builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_http_connector(Connector);
-    // Not every service that speaks S3 can delete many objects in one call.
-    let builder = builder.with_disable_bulk_delete(true);
-    Ok(Storage::Bucket { store: Arc::new(builder.build()?), prefix })
-}
-
-#[derive(Debug)]
-struct Connector;
-
-impl HttpConnector for Connector {
-    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        let plain_allowed = options.get_config_value(&ClientConfigKey::AllowHttp).as_deref() == Some("true");
-        let plain_text_advice = if plain_allowed { None } else { Some("set AWS_ALLOW_HTTP=true") };
-        let dialer = Dialer::new(plain_text_advice);
-        let dialer = dialer.map_err(|error| object_store::Error::Generic { store: "S3", source: error.into() })?;
-        Ok(HttpClient::new(HttpClientService(dialer.client())))
+    let prefix = path::Path::parse(prefix).map_err(|error| unusable(&place, error))?;
+    if !variables::fits_in_host_name(bucket) {
+        return Err(unusable(&place, "a bucket's name consists of letters, digits, dots, hyphens and underscores"));
     }
+
+    let variables = variables::read()?;
+    let clients = Clients {
+        external: http_client::external(Trust::System, CALL_LIMIT)?,
+        direct: http_client::direct(Trust::System, CALL_LIMIT)?,
+        credential_endpoints: variables.iter().filter_map(Variable::credential_endpoint).collect(),
+    };
+    // Not every service that speaks S3 can delete many objects in one call.
+    let mut builder =
+        AmazonS3Builder::new().with_bucket_name(bucket).with_http_connector(clients).with_disable_bulk_delete(true);
+    if variables::wants_checksums()? {
+        builder = builder.with_checksum_algorithm(Checksum::SHA256);
+    }
+    Ok(Storage::Bucket { store: Arc::new(build(&builder, &variables)?), prefix })
 }
 
-struct HttpClientService(Client<Dialer, HttpRequestBody>);
+/// Applies the variables, and builds the store.
+///
+/// The errors of `object_store` name no variable. So the failure names the variable without which the store can be
+/// built. If there is no such variable, because several are wrong, it names all.
+fn build(builder: &AmazonS3Builder, variables: &[Variable]) -> Result<AmazonS3, Failure> {
+    let build_without = |omitted: Option<&str>| {
+        let mut builder = builder.clone();
+        for variable in variables.iter().filter(|variable| Some(variable.name.as_str()) != omitted) {
+            builder = builder.with_config(variable.key, &variable.value);
+        }
+        builder.build().map_err(|error| error.to_string())
+    };
+    build_without(None).map_err(|error| {
+        let mut names: Vec<&str> = variables.iter().map(|variable| variable.name.as_str()).collect();
+        let at_fault = names.iter().copied().find(|name| build_without(Some(name)).is_ok());
+        if let Some(name) = at_fault {
+            names = vec![name];
+        }
+        variables::invalid(&names.join(" or "), &format!("can't be used: {error}"))
+    })
+}
 
-impl std::fmt::Debug for HttpClientService {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("HttpClientService")
+/// The HTTP clients of one store.
+#[derive(Debug, Clone)]
+struct Clients {
+    external: Client,
+    direct: Client,
+    /// The local endpoints for credentials that variables name. The default endpoints need no entry, because they use
+    /// `http`, which never goes through a proxy.
+    credential_endpoints: Vec<Uri>,
+}
+
+impl HttpConnector for Clients {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait::async_trait]
-impl HttpService for HttpClientService {
+impl HttpService for Clients {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let answered = async {
-            let response = self.0.request(request).await.map_err(|error| {
-                let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
-                HttpError::new(kind, io::Error::other(root_cause(&error)))
-            })?;
-            let (parts, body) = response.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| HttpError::new(HttpErrorKind::Interrupted, io::Error::other(error)))?;
-            Ok(HttpResponse::from_parts(parts, body.to_bytes().into()))
+        let authority = request.uri().authority();
+        let is_local = self.credential_endpoints.iter().any(|endpoint| endpoint.authority() == authority);
+        let client = if is_local { &self.direct } else { &self.external };
+        let response = HttpService::call(client, request).await.map_err(|error| explained(error.kind(), &error))?;
+
+        let (head, body) = response.into_parts();
+        let body = match Limited::new(body, RESPONSE_BYTES_MAX).collect().await {
+            Ok(body) if head.status.is_success() => body.to_bytes(),
+            Ok(body) => quotable_part(&body.to_bytes()),
+            // The kind decides whether `object_store` retries.
+            Err(error) if error.is::<LengthLimitError>() => return Err(explained(HttpErrorKind::Decode, &*error)),
+            Err(error) => return Err(explained(HttpErrorKind::Interrupted, &*error)),
         };
-        timeout(CALL_LIMIT, answered).await.map_err(|late| HttpError::new(HttpErrorKind::Timeout, late))?
+        Ok(HttpResponse::from_parts(head, body.into()))
     }
+}
+
+/// Returns an error whose message is the cause. `object_store` would print only "error sending request".
+fn explained(kind: HttpErrorKind, error: &dyn std::error::Error) -> HttpError {
+    HttpError::new(kind, io::Error::other(http_client::cause(error)))
+}
+
+/// Returns an error's body up to the end of its message. After the message, S3 may repeat the session token.
+fn quotable_part(body: &[u8]) -> Bytes {
+    let start = String::from_utf8_lossy(&body[..body.len().min(QUOTED_BYTES_MAX)]);
+    let through_message = start.split_inclusive("</Message>").next().unwrap_or_default();
+    Bytes::from(through_message.to_owned())
 }

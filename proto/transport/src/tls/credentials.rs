@@ -1,7 +1,7 @@
 //! Certificate, key and authorities of one end, loaded from PEM files and reloaded when these change.
 //!
 //! Invariants
-//! * Nothing older than TLS 1.3 is accepted: rustls is built without it.
+//! * Nothing older than TLS 1.3 is accepted, although rustls is built with TLS 1.2 for connections to other systems.
 //! * Sessions are never resumed: each connection is authenticated by the newest keys and authorities.
 //! * Bad files never replace good ones. Files are bad if they can't be loaded, or if the other ends of connections
 //!   would refuse their certificate for a reason that doesn't apply to the certificate in use.

@@ -1,0 +1,153 @@
+//! Reads and checks the `AWS_` variables that configure a bucket.
+//!
+//! `object_store` puts their values into URLs and headers unchecked, and panics if a value doesn't fit there.
+//!
+//! Invariants
+//! * An error names the variable, and doesn't quote its value, which may be a secret.
+//! * A bucket is reached in plain text only if `AWS_ALLOW_HTTP` allows that.
+
+use std::{env, fs};
+
+use http::{HeaderValue, Uri};
+use object_store::aws::AmazonS3ConfigKey as Key;
+
+use crate::{failure::Failure, http_client::parse_url};
+
+/// The length of the longest value. It is enough for a session token, and keeps a URL below its limit of 64 KiB.
+const VALUE_BYTES_MAX: usize = 8 << 10;
+
+/// A variable that `object_store` knows.
+pub(super) struct Variable {
+    pub(super) name: String,
+    pub(super) key: Key,
+    pub(super) value: String,
+}
+
+/// Returns the variables that are set. Fails if one is malformed.
+pub(super) fn read() -> Result<Vec<Variable>, Failure> {
+    let allows_http = allows_http()?;
+    let mut variables = Vec::new();
+    for (name, value) in env::vars_os() {
+        let name = name.to_string_lossy().into_owned();
+        let Some(key) = key_of(&name) else { continue };
+        // An empty variable counts as unset. But without its endpoint, a backup would go to Amazon instead.
+        if value.is_empty() && !matches!(key, Key::Endpoint | Key::S3Endpoint) {
+            continue;
+        }
+        let value = value.to_string_lossy().into_owned();
+        let variable = Variable { name, key, value };
+        variable.check(allows_http).map_err(|why| invalid(&variable.name, why))?;
+        variables.push(variable);
+    }
+    Ok(variables)
+}
+
+/// Returns the setting that a variable makes, or `None` for a variable of another program.
+fn key_of(name: &str) -> Option<Key> {
+    if !name.starts_with("AWS_") {
+        return None;
+    }
+    match name.to_ascii_lowercase().parse().ok()? {
+        // The command line names the bucket, and `http_client.rs` configures the client.
+        Key::Bucket | Key::Client(_) => None,
+        key => Some(key),
+    }
+}
+
+impl Variable {
+    /// Returns the URL if this variable names the endpoint that gives a machine or a container its credentials.
+    pub(super) fn credential_endpoint(&self) -> Option<Uri> {
+        match self.key {
+            Key::MetadataEndpoint | Key::ContainerCredentialsFullUri => self.value.parse().ok(),
+            _ => None,
+        }
+    }
+
+    fn check(&self, allows_http: bool) -> Result<(), &'static str> {
+        let value = self.value.as_str();
+        if value.len() > VALUE_BYTES_MAX {
+            return Err("is longer than 8 KiB");
+        }
+        if value != value.trim() || value.contains(char::is_control) {
+            return Err("has a line break, a control character, or a space at its start or end");
+        }
+        if value.contains(char::REPLACEMENT_CHARACTER) {
+            return Err("is not valid UTF-8");
+        }
+
+        match self.key {
+            Key::Endpoint | Key::S3Endpoint if is_plain_text(value)? && !allows_http => {
+                Err("would be reached in plain text (http): set AWS_ALLOW_HTTP=true to allow that")
+            }
+            Key::StsEndpoint if is_plain_text(value)? => Err("must begin with https://"),
+            Key::MetadataEndpoint | Key::ContainerCredentialsFullUri if parse_url(value).is_none() => Err(NOT_A_URL),
+            Key::ContainerCredentialsRelativeUri if !is_path(value) => Err("is not the path of a URL"),
+            Key::ContainerAuthorizationTokenFile => check_token_file(value),
+            Key::Region | Key::DefaultRegion if !fits_in_host_name(value) => {
+                Err("is not the name of a region, such as eu-central-1")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+const NOT_A_URL: &str = "is not a URL of the form https://HOST[:PORT][/PATH]";
+
+/// Returns whether an endpoint's URL has the scheme `http`. Fails unless a path can be appended to the URL.
+fn is_plain_text(endpoint: &str) -> Result<bool, &'static str> {
+    match parse_url(endpoint) {
+        Some(url) if url.query().is_none() && url.fragment().is_none() => Ok(url.scheme() == "http"),
+        _ => Err(NOT_A_URL),
+    }
+}
+
+fn is_path(text: &str) -> bool {
+    text.starts_with('/') && parse_url(&format!("http://localhost{text}")).is_some()
+}
+
+/// Checks a file whose whole content is sent as a header.
+fn check_token_file(path: &str) -> Result<(), &'static str> {
+    match fs::read(path) {
+        Ok(token) if HeaderValue::from_bytes(&token).is_err() => {
+            Err("names a file with a line break or a control character")
+        }
+        // If the file is needed and can't be read, `object_store` reports that.
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether a region's or a bucket's name can be a part of a host name.
+pub(super) fn fits_in_host_name(name: &str) -> bool {
+    let is_allowed = |character: char| character.is_ascii_alphanumeric() || matches!(character, '.' | '-' | '_');
+    name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.chars().all(is_allowed)
+        && parse_url(&format!("https://{name}.example")).is_some()
+}
+
+fn allows_http() -> Result<bool, Failure> {
+    const NAME: &str = "AWS_ALLOW_HTTP";
+    match in_lower_case(NAME).as_str() {
+        "true" => Ok(true),
+        "false" | "" => Ok(false),
+        _ => Err(invalid(NAME, "must be true or false")),
+    }
+}
+
+/// Returns whether uploads have a checksum. The variable and its values are those of Amazon's own SDKs.
+pub(super) fn wants_checksums() -> Result<bool, Failure> {
+    const NAME: &str = "AWS_REQUEST_CHECKSUM_CALCULATION";
+    match in_lower_case(NAME).as_str() {
+        "when_supported" | "" => Ok(true),
+        "when_required" => Ok(false),
+        _ => Err(invalid(NAME, "must be when_supported or when_required")),
+    }
+}
+
+fn in_lower_case(name: &str) -> String {
+    env::var_os(name).unwrap_or_default().to_string_lossy().to_lowercase()
+}
+
+pub(super) fn invalid(name: &str, why: &str) -> Failure {
+    Failure::usage(format!("{name} {why}"))
+        .advise("correct or unset the variable: see \"S3\" in docs/operating/backup.md")
+}
