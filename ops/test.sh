@@ -187,9 +187,16 @@ check_features() {
 
 # As its users get it: without the features and packages of the rest of the workspace.
 check_client() {
-    local inherited
-    inherited=$(cargo tree --locked -p jangbu-client --edges normal --prefix none | grep -E '^(workspace-hack|openraft|opentelemetry)' || true)
+    local tree inherited
+    tree=$(cargo tree --locked -p jangbu-client --edges normal --prefix none --format '{p} [{f}]')
+    inherited=$(grep -E '^(workspace-hack|openraft|opentelemetry|axum)|\[.*(test-util|server)' <<<"$tree" || true)
     [ -z "$inherited" ] || fail "jangbu-client depends on $inherited"
+
+    need jq
+    inherited=$(cargo metadata --locked --no-deps --format-version 1 | jq --raw-output --arg tree "$tree" '
+        .packages[] | select(.name + " v" | inside($tree))
+        | .dependencies[] | select(.kind != "dev" and (.req | startswith("="))) | .name')
+    [ -z "$inherited" ] || fail "jangbu-client pins an exact version of $inherited"
     cargo check --release --locked -p jangbu-client
 }
 

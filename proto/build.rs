@@ -19,6 +19,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let all = protox::compile(CLIENT_API.iter().chain(PEER_API), ["."])?;
     tonic_prost_build::configure()
+        .build_server(cfg!(feature = "server"))
         .bytes(".")
         // Decoding copies each transfer, so the fields that few transfers have take only a pointer's space.
         .boxed(".jangbu.v1.Transfer.leg")

@@ -21,7 +21,7 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use jangbu_proto::{Malformed, reason};
-use jangbu_transport::{CallStream, Io, Listener, TokenSource, Transport, channel};
+use jangbu_transport::{CallStream, Io, TokenSource, Transport, channel};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Response, Status};
 
@@ -69,10 +69,6 @@ pub(crate) struct WithToken {
 }
 
 impl Transport for WithToken {
-    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
-        self.inner.listen(address)
-    }
-
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         self.inner.connect(address)
     }

@@ -10,9 +10,9 @@ use std::{
     },
 };
 
-use jangbu_proto::{Malformed, identity::Identity};
-
-use crate::{RateLimiter, request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage};
+use crate::{
+    CertificateInfo, RateLimiter, request_memory::RequestMemory, unread_responses::UnreadResponses, usage::Usage,
+};
 
 /// The client's end of a connection, as far as the transport knows it. Clones describe the same connection.
 #[derive(Debug, Clone, Default)]
@@ -32,16 +32,6 @@ struct Inner {
     /// The client's certificate, if it sent one. The cell is set when the TLS handshake is over, before any byte of a
     /// request is read. On a connection in plain text it is never set.
     certificate: OnceLock<Option<CertificateInfo>>,
-}
-
-/// A certificate that an accepted authority has signed and whose key the other end has proved to hold.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct CertificateInfo {
-    /// The identity that the certificate names. If it names none, the error is reported to each call, not at the
-    /// handshake, so that the client learns the reason.
-    pub identity: Result<Identity, Malformed>,
-    /// When the certificate expires, in seconds since the Unix epoch.
-    pub expires_at_s: i64,
 }
 
 impl ConnectionInfo {

@@ -9,6 +9,8 @@
 //!               CallStream                   its calls as messages of an open stream, while it is busy
 //! ```
 //!
+//! All that listens and serves needs the feature `server`, which the client library leaves out.
+//!
 //! One set of settings holds for both ends. Both send pings, because a connection whose other end was unplugged looks
 //! like an idle one. Windows and frames are sized for batches of a mebibyte.
 //!
@@ -23,49 +25,71 @@
 //!
 //! Not here: messages (`proto`), which node to call (`client`, `node/src/peers`).
 
-mod accept_queue;
-mod allocator;
 mod call_stream;
 mod channel;
-mod connection;
-mod connection_info;
-mod connection_limit;
-mod early_refusal;
-mod grpc_server;
 mod handshake_error;
-mod http_server;
-mod log_rate_limit;
-mod rate_limiter;
-mod request_memory;
-mod server;
 pub mod small_file;
 mod tcp;
 mod tls;
 mod token_source;
+
+#[cfg(feature = "server")]
+mod accept_queue;
+#[cfg(feature = "server")]
+mod allocator;
+#[cfg(feature = "server")]
+mod connection;
+#[cfg(feature = "server")]
+mod connection_info;
+#[cfg(feature = "server")]
+mod connection_limit;
+#[cfg(feature = "server")]
+mod early_refusal;
+#[cfg(feature = "server")]
+mod grpc_server;
+#[cfg(feature = "server")]
+mod http_server;
+#[cfg(feature = "server")]
+mod log_rate_limit;
+#[cfg(feature = "server")]
+mod rate_limiter;
+#[cfg(feature = "server")]
+mod request_memory;
+#[cfg(feature = "server")]
+mod server;
+#[cfg(feature = "server")]
 mod unread_responses;
+#[cfg(feature = "server")]
 mod usage;
 
 use std::{io, time::Duration};
 
-use futures_util::{future::BoxFuture, stream::BoxStream};
+use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use accept_queue::{ConnectionGate, descriptors_max};
-pub use allocator::MeteredAllocator;
 pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};
-pub use connection_info::{CertificateInfo, ConnectionInfo};
-pub use early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict};
-pub use grpc_server::{Authorizer, Server, serve};
 pub use handshake_error::HandshakeRefused;
-pub use http_server::{BodyError, Handler, RequestBody, serve_http};
-pub use rate_limiter::RateLimiter;
-pub use request_memory::{CallKind, Messages};
 pub use tcp::{TcpTransport, connect_tcp, is_loopback};
-pub use tls::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport};
+pub use tls::{
+    CertificateFiles, CertificateInfo, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport,
+};
 pub use token_source::TokenSource;
 
+#[cfg(feature = "server")]
+pub use self::{
+    accept_queue::{ConnectionGate, descriptors_max},
+    allocator::MeteredAllocator,
+    connection_info::ConnectionInfo,
+    early_refusal::{EarlyCall, EarlyRefusal, RETRY_AFTER_MIN, RefusalFrame, Verdict},
+    grpc_server::{Authorizer, Server, serve},
+    http_server::{BodyError, Handler, RequestBody, serve_http},
+    rate_limiter::RateLimiter,
+    request_memory::{CallKind, Messages},
+};
+
 /// The fixed limits of a server's connection, from which the node generates its documentation.
+#[cfg(feature = "server")]
 pub mod limits {
     pub use crate::{
         connection::PREFACE_TIMEOUT,
@@ -80,8 +104,12 @@ pub mod limits {
 
 /// The network, real or simulated.
 pub trait Transport: Send + Sync + 'static {
-    /// Listens on `address` (host:port). Port 0 means any free port.
-    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>>;
+    /// Listens on an address (host:port). Port 0 means any free port. A transport that is only for clients needn't
+    /// implement this method.
+    #[cfg(feature = "server")]
+    fn listen(&self, _address: String) -> BoxFuture<'static, io::Result<Listener>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
 
     /// Makes one connection to `address` (host:port). Neither retries nor times out: both are the caller's task.
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>>;
@@ -101,21 +129,24 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> ByteStream for T {}
 
 /// A listening socket.
+#[cfg(feature = "server")]
 pub struct Listener {
     /// The listener's address (host:port), with the port that was really bound.
     pub address: String,
     /// Accepted connections. The transport itself retries after accept errors; the stream ends only if the address is
     /// lost.
-    pub incoming: BoxStream<'static, Incoming>,
+    pub incoming: futures_util::stream::BoxStream<'static, Incoming>,
 }
 
 /// A connection that has just been accepted.
+#[cfg(feature = "server")]
 pub struct Incoming {
     pub io: Io,
     pub info: ConnectionInfo,
 }
 
 /// Wraps a connection of a transport that knows nothing of its clients, such as a simulated network.
+#[cfg(feature = "server")]
 impl From<Io> for Incoming {
     fn from(io: Io) -> Self {
         Self { io, info: ConnectionInfo::default() }
@@ -149,7 +180,7 @@ pub struct Http2Settings {
     pub connections_max: usize,
     /// The most open connections from one address; those beyond are closed at once.
     pub connections_per_address_max: usize,
-    /// The most open connections without an identity ([`ConnectionInfo::set_identity`]). Beyond it, a new connection
+    /// The most open connections without an identity (`ConnectionInfo::set_identity`). Beyond it, a new connection
     /// replaces an old one. It is `None` for a server that doesn't authenticate its clients.
     pub anonymous_connections_max: Option<usize>,
     /// The most memory that all connections of a server and their calls hold together; beyond it some are closed.

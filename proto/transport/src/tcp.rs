@@ -1,25 +1,21 @@
 //! The operating system's TCP.
 
+#[cfg(feature = "server")]
+mod listener;
+
 use std::{
     io,
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
-use futures_util::{StreamExt, future::BoxFuture, stream, stream::FuturesUnordered};
+use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use tokio::{
-    net::{TcpListener, TcpSocket, TcpStream, lookup_host},
+    net::{TcpStream, lookup_host},
     time::timeout,
 };
 
-use crate::{ConnectionInfo, Incoming, Io, Listener, Transport};
-
-/// The number of connections that may wait to be accepted. Linux reduces it to net.core.somaxconn.
-const BACKLOG: u32 = 1_024;
-
-/// The pause after an accept error for lack of file descriptors or memory: long enough not to spin, short enough to
-/// recover soon.
-const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
+use crate::{Io, Transport};
 
 /// The time within which all addresses of a name are tried. It leaves the last address half of the default
 /// `connect_timeout`. With two addresses, the second follows after the 250 ms that RFC 8305 recommends.
@@ -30,16 +26,9 @@ const ALL_ADDRESSES_WITHIN: Duration = Duration::from_millis(500);
 pub struct TcpTransport;
 
 impl Transport for TcpTransport {
-    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
-        Box::pin(async move {
-            let listener = bind(&address).await?;
-            let address = listener.local_addr()?.to_string();
-            let incoming = stream::unfold(listener, |listener| async move {
-                let incoming = accept(&listener).await;
-                Some((incoming, listener))
-            });
-            Ok(Listener { address, incoming: incoming.boxed() })
-        })
+    #[cfg(feature = "server")]
+    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<crate::Listener>> {
+        Box::pin(listener::listen(address))
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
@@ -83,53 +72,6 @@ pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
-}
-
-/// Resolves `address`, and listens on the first result that can be bound. Returns the last error if none can.
-async fn bind(address: &str) -> io::Result<TcpListener> {
-    let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the address names no host");
-    for address in lookup_host(address).await? {
-        match bind_one(address) {
-            Ok(listener) => return Ok(listener),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
-}
-
-fn bind_one(address: SocketAddr) -> io::Result<TcpListener> {
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-    // A restarted node can bind its port although connections of the former process linger in the kernel.
-    socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
-    socket.listen(BACKLOG)
-}
-
-/// Waits for the next connection. Retries after every error, because none is a reason to stop listening.
-async fn accept(listener: &TcpListener) -> Incoming {
-    loop {
-        match listener.accept().await {
-            Ok((stream, from)) => {
-                // An IPv6 socket shows an IPv4 caller as ::ffff:10.0.0.1, by which nobody would search a log.
-                let info = ConnectionInfo::from(from.ip().to_canonical());
-                return Incoming { io: Box::new(without_delay(stream)), info };
-            }
-            Err(error) if concerns_one_connection(&error) => {}
-            Err(error) => {
-                tracing::warn!(%error, "can't accept connections; trying again");
-                tokio::time::sleep(EXHAUSTED_PAUSE).await;
-            }
-        }
-    }
-}
-
-/// Returns whether an accept error leaves the next attempt unaffected, as when a client disconnects before it is
-/// accepted.
-fn concerns_one_connection(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset | io::ErrorKind::Interrupted
-    )
 }
 
 fn without_delay(stream: TcpStream) -> TcpStream {

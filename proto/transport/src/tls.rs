@@ -11,6 +11,8 @@
 //!
 //! Not here: what the holder of a certificate may do (`node/src/authorization.rs`).
 
+#[cfg(feature = "server")]
+mod acceptor;
 mod certificate;
 mod credentials;
 mod node_verifier;
@@ -22,14 +24,13 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use futures_util::{FutureExt, StreamExt, future::BoxFuture};
-use jangbu_proto::{Malformed, identity::Identity};
+use futures_util::{FutureExt, future::BoxFuture};
+use jangbu_proto::identity::Identity;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_rustls::{Accept, TlsAcceptor, TlsConnector, TlsStream, rustls::pki_types::ServerName};
+use tokio_rustls::{TlsConnector, TlsStream, rustls::pki_types::ServerName};
 
-use crate::{
-    CertificateInfo, ConnectionInfo, Incoming, Io, Listener, TokenSource, Transport, log_rate_limit::LogRateLimit,
-};
+use crate::{Io, TokenSource, Transport};
+pub use certificate::CertificateInfo;
 pub use credentials::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
 use node_verifier::{ExpectedNode, ExpectedServer};
 
@@ -41,6 +42,7 @@ pub struct TlsTransport {
     expected: ExpectedServer,
     token: Option<TokenSource>,
     /// Whether servers also speak HTTP/1.1.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only a server reads it"))]
     accepts_http1: bool,
 }
 
@@ -92,23 +94,12 @@ impl TlsTransport {
 }
 
 impl Transport for TlsTransport {
-    /// Listens on the inner transport, and wraps each accepted connection in TLS. The handshake begins at the
-    /// connection's first use.
-    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
+    #[cfg(feature = "server")]
+    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<crate::Listener>> {
         let listening = self.inner.listen(address);
         let credentials = self.credentials.clone();
         let accepts_http1 = self.accepts_http1;
-        async move {
-            let Listener { address, incoming } = listening.await?;
-            let log_rate_limit = Arc::new(LogRateLimit::default());
-            let incoming = incoming
-                .filter_map(move |incoming| {
-                    std::future::ready(encrypted(&credentials, accepts_http1, incoming, log_rate_limit.clone()))
-                })
-                .boxed();
-            Ok(Listener { address, incoming })
-        }
-        .boxed()
+        async move { Ok(acceptor::encrypt_all(listening.await?, credentials, accepts_http1)) }.boxed()
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
@@ -137,22 +128,6 @@ fn server_name(address: &str) -> io::Result<ServerName<'static>> {
     ServerName::try_from(host).map_err(io::Error::other)
 }
 
-/// Wraps an accepted connection in TLS, without beginning the handshake. Returns `None` if the credentials have no
-/// certificate of their own, and so can only be used by clients.
-fn encrypted(
-    credentials: &Arc<TlsCredentials>,
-    accepts_http1: bool,
-    Incoming { io, info }: Incoming,
-    log_rate_limit: Arc<LogRateLimit>,
-) -> Option<Incoming> {
-    let loaded = credentials.loaded();
-    let config = if accepts_http1 { loaded.http1_server.clone()? } else { loaded.server.clone()? };
-    let accept = Box::new(TlsAcceptor::from(config).accept(io));
-    let state = State::Handshake { accept, info: info.clone(), log_rate_limit };
-    let io = Box::new(EncryptedIo { state, credentials: credentials.clone(), removals_count: 0 });
-    Some(Incoming { io, info })
-}
-
 /// One end of an encrypted connection.
 struct EncryptedIo {
     state: State,
@@ -164,12 +139,8 @@ struct EncryptedIo {
 
 enum State {
     /// The handshake is in progress. Only a server's end has this state.
-    Handshake {
-        accept: Box<Accept<Io>>,
-        info: ConnectionInfo,
-        /// The limit on logging failed handshakes, which all connections of the listener share.
-        log_rate_limit: Arc<LogRateLimit>,
-    },
+    #[cfg(feature = "server")]
+    Handshake(acceptor::Handshake),
     Open(Box<TlsStream<Io>>),
     Failed,
 }
@@ -177,19 +148,13 @@ enum State {
 impl EncryptedIo {
     /// Returns the encrypted stream, after completing the handshake if necessary. Fails if the handshake does, or if
     /// the other end is no longer trusted.
+    #[cfg_attr(not(feature = "server"), expect(unused_variables, reason = "a client's end is open from the start"))]
     fn poll_open(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Pin<&mut TlsStream<Io>>>> {
-        if let State::Handshake { accept, info, log_rate_limit } = &mut self.state {
-            match ready!(accept.poll_unpin(cx)) {
-                Ok(stream) => {
-                    let stream = TlsStream::Server(stream);
-                    info.set_certificate(client_certificate(&stream));
-                    self.state = State::Open(Box::new(stream));
-                }
+        #[cfg(feature = "server")]
+        if let State::Handshake(handshake) = &mut self.state {
+            match ready!(handshake.poll(cx)) {
+                Ok(stream) => self.state = State::Open(Box::new(stream)),
                 Err(error) => {
-                    if let Some(suppressed) = log_rate_limit.acquire() {
-                        let from = info.address();
-                        tracing::info!(?from, %error, suppressed, "connection refused: TLS handshake failed");
-                    }
                     self.state = State::Failed;
                     return Poll::Ready(Err(error));
                 }
@@ -221,15 +186,6 @@ impl EncryptedIo {
             self.state = State::Failed;
         }
     }
-}
-
-/// Describes the certificate that the client has shown, if any. One that can't be parsed has an error as its identity.
-fn client_certificate(stream: &TlsStream<Io>) -> Option<CertificateInfo> {
-    let (_, session) = stream.get_ref();
-    let certificate = session.peer_certificates()?.first()?;
-    let unreadable =
-        |message| CertificateInfo { identity: Err(Malformed::new("certificate", message)), expires_at_s: 0 };
-    Some(certificate::certificate_info(certificate).unwrap_or_else(unreadable))
 }
 
 impl AsyncRead for EncryptedIo {

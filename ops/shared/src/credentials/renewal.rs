@@ -12,7 +12,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_transport::{Io, Listener, TlsCredentials, TlsTransport, TokenSource, Transport};
+use jangbu_transport::{Io, TlsCredentials, TlsTransport, TokenSource, Transport};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::Instant,
@@ -29,10 +29,6 @@ pub(super) struct RenewingTransport {
 }
 
 impl Transport for RenewingTransport {
-    fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
-        self.tls.listen(address)
-    }
-
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
         if let Err(error) = self.credentials.refresh(Duration::from_nanos(clock::now_ns())) {
             tracing::warn!(%error, "new certificate files can't be used; the old ones stay in use");
@@ -98,7 +94,7 @@ impl AsyncWrite for ExpiringIo {
 mod tests {
     use futures_util::StreamExt as _;
     use jangbu_proto::identity::{Grant, Ledgers, Role, Roles};
-    use jangbu_transport::{CertificateFiles, ClientAuth, TlsFiles};
+    use jangbu_transport::{CertificateFiles, ClientAuth, Listener, TlsFiles};
     use tokio::io::AsyncWriteExt as _;
 
     use super::*;

@@ -4,7 +4,15 @@ use jangbu_proto::{Malformed, identity::Identity};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, ParsedExtension, X509Certificate};
 
-use crate::connection_info::CertificateInfo;
+/// A certificate that an accepted authority has signed and whose key the other end has proved to hold.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CertificateInfo {
+    /// The identity that the certificate names. If it names none, the error is reported to each call, not at the
+    /// handshake, so that the client learns the reason.
+    pub identity: Result<Identity, Malformed>,
+    /// When the certificate expires, in seconds since the Unix epoch.
+    pub expires_at_s: i64,
+}
 
 /// Parses a certificate's expiry and identity.
 pub(super) fn certificate_info(certificate: &CertificateDer<'_>) -> Result<CertificateInfo, String> {

@@ -6,6 +6,9 @@
 //! * Bad files never replace good ones. Files are bad if they can't be loaded, or if the other ends of connections
 //!   would refuse their certificate for a reason that doesn't apply to the certificate in use.
 
+#[cfg(feature = "server")]
+mod server_configs;
+
 use std::{
     fmt,
     path::{Path, PathBuf},
@@ -19,11 +22,11 @@ use std::{
 use jangbu_proto::{Malformed, identity::Identity};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::{
-    CertificateError, ClientConfig, Error as TlsError, RootCertStore, ServerConfig,
+    CertificateError, ClientConfig, Error as TlsError, RootCertStore,
     client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name},
     crypto::{CryptoProvider, aws_lc_rs},
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject},
-    server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier},
+    server::{ParsedCertificate, WebPkiClientVerifier},
     sign::CertifiedKey,
     version::TLS13,
 };
@@ -32,17 +35,16 @@ use x509_parser::{
     prelude::{FromDer, X509Certificate},
 };
 
+#[cfg(feature = "server")]
+use self::server_configs::ServerConfigs;
 use super::{
-    certificate::certificate_info,
+    certificate::{CertificateInfo, certificate_info},
     node_verifier::{ExpectedServer, NodeVerifier},
     server_name,
 };
-use crate::connection_info::CertificateInfo;
 
 /// The name of the protocol inside TLS, which is HTTP/2.
 const ALPN: &[u8] = b"h2";
-/// The name of HTTP/1.1, which a server may offer as well.
-const ALPN_HTTP1: &[u8] = b"http/1.1";
 
 /// A certificate's renewal is overdue in the last tenth of its lifetime. Tools such as cert-manager renew much earlier.
 const OVERDUE_SHARE_DIVISOR: i64 = 10;
@@ -124,10 +126,9 @@ const REPORTED_FAILURE: u32 = 2;
 pub(super) struct Loaded {
     authority: Arc<RootCertStore>,
     own: Option<Own>,
-    /// The configuration for all incoming connections, or `None` if this end has no certificate of its own.
-    pub(super) server: Option<Arc<ServerConfig>>,
-    /// The configuration for the incoming connections of a server that also speaks HTTP/1.1.
-    pub(super) http1_server: Option<Arc<ServerConfig>>,
+    /// The configurations of incoming connections, or `None` if this end has no certificate of its own.
+    #[cfg(feature = "server")]
+    pub(super) server: Option<ServerConfigs>,
 }
 
 /// This end's own certificate chain and private key.
@@ -313,22 +314,27 @@ fn file_version(path: &Path) -> Option<FileVersion> {
 impl Loaded {
     /// Reads the authorities. If this end has a certificate of its own, also reads that, and builds the server
     /// configurations.
+    #[cfg_attr(not(feature = "server"), expect(unused_variables, reason = "only a server checks clients"))]
     fn read(files: &TlsFiles, client_auth: ClientAuth, own_name: Option<&OwnName>) -> Result<Self, TlsFileError> {
         let authority = authorities(&files.authority)?;
         let Some(own_files) = &files.own else {
-            return Ok(Self { authority, own: None, server: None, http1_server: None });
+            return Ok(Self {
+                authority,
+                own: None,
+                #[cfg(feature = "server")]
+                server: None,
+            });
         };
         let own = Own::read(own_files, own_name, own_authority_path(files, own_name))?;
 
-        let server = server_config(&own, authority.clone(), client_auth)
+        #[cfg(feature = "server")]
+        let server = ServerConfigs::new(&own, authority.clone(), client_auth)
             .map_err(|message| unusable(&own_files.certificate, message))?;
-        let mut http1_server = server.clone();
-        http1_server.alpn_protocols.push(ALPN_HTTP1.to_vec());
         Ok(Self {
             authority,
             own: Some(own),
-            server: Some(Arc::new(server)),
-            http1_server: Some(Arc::new(http1_server)),
+            #[cfg(feature = "server")]
+            server: Some(server),
         })
     }
 
@@ -503,24 +509,4 @@ fn unusable(path: &Path, message: impl fmt::Display) -> TlsFileError {
 
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(aws_lc_rs::default_provider())
-}
-
-/// Builds the configuration of incoming connections: TLS 1.3, HTTP/2, client certificates from `authority`, and no
-/// session resumption.
-fn server_config(own: &Own, authority: Arc<RootCertStore>, client_auth: ClientAuth) -> Result<ServerConfig, String> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(authority, provider());
-    let verifier = match client_auth {
-        ClientAuth::Required => verifier,
-        ClientAuth::Optional => verifier.allow_unauthenticated(),
-    };
-    let verifier = verifier.build().map_err(|error| error.to_string())?;
-
-    let text = |error: TlsError| error.to_string();
-    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(text)?;
-    let builder = builder.with_client_cert_verifier(verifier);
-    let mut config = builder.with_single_cert(own.chain.clone(), own.key.clone_key()).map_err(text)?;
-    config.alpn_protocols = vec![ALPN.to_vec()];
-    config.session_storage = Arc::new(NoServerSessionStorage {});
-    config.send_tls13_tickets = 0;
-    Ok(config)
 }
