@@ -26,7 +26,7 @@ use jangbu_proto::{
 };
 use jangbu_transport::{Channel, Http2Settings, TcpTransport, TokenSource, Transport};
 use tokio::time::Instant;
-use tonic::{Code, Response, Status, service::interceptor::InterceptedService};
+use tonic::{Code, Request, Response, Status, service::interceptor::InterceptedService};
 
 use crate::{
     ClientError, ClusterId, IdGenerator, Page, RetryTimer, SessionToken,
@@ -34,6 +34,8 @@ use crate::{
     cluster_pin::ClusterPin,
     endpoints::{Endpoint, Endpoints},
     environment::{Clock, Entropy, system_clock, system_entropy},
+    headers::Headers,
+    observer::{AttemptHook, Observer},
     read_endpoints::ReadEndpoints,
     retry::{Reply, Retrier, RetryPolicy},
 };
@@ -84,6 +86,11 @@ pub struct ClientConfig {
     /// By default, a silent connection is replaced after 3 seconds if there is one endpoint, and after 20 seconds if
     /// there are several. Set shorter times if `attempts_max` is below 3.
     pub http2: Option<Http2Settings>,
+    /// A function that is called when an attempt has ended, also a retry. The default is none.
+    ///
+    /// The function must not block. It may run in another task than the caller's, so use
+    /// [`AttemptReport::header`](crate::AttemptReport::header) to find the attempt's trace.
+    pub on_attempt: Option<AttemptHook>,
     /// The source of connections. The default is plain TCP; [`TlsTransport`](crate::TlsTransport) adds TLS.
     pub transport: Arc<dyn Transport>,
     /// The clock from which new ids take their time.
@@ -104,6 +111,7 @@ impl Default for ClientConfig {
             read_token: None,
             batching: true,
             http2: None,
+            on_attempt: None,
             transport: Arc::new(TcpTransport),
             clock: system_clock(),
             entropy: system_entropy(),
@@ -135,6 +143,7 @@ pub struct Client {
     uses_read_endpoints: bool,
     /// How long a call is repeated after transient errors.
     retry_timeout: Duration,
+    headers: Headers,
 }
 
 /// The state that all clones of a client share.
@@ -150,6 +159,7 @@ struct Shared {
     ids: IdGenerator,
     attempts_max: u32,
     batching: bool,
+    on_attempt: Option<AttemptHook>,
     /// The highest log index in a voter's reply so far.
     seen_log_index: AtomicU64,
     /// The highest log index in a read replica's reply so far.
@@ -209,6 +219,7 @@ impl Client {
             ids: IdGenerator::new(config.clock, config.entropy),
             attempts_max: config.attempts_max,
             batching: config.batching,
+            on_attempt: config.on_attempt,
             seen_log_index: AtomicU64::new(0),
             replica_log_index: AtomicU64::new(0),
         };
@@ -218,6 +229,7 @@ impl Client {
             consistency: config.consistency,
             uses_read_endpoints: !config.read_endpoints.is_empty(),
             retry_timeout: Duration::ZERO,
+            headers: Headers::default(),
         })
     }
 
@@ -244,6 +256,29 @@ impl Client {
     /// * A call with a retry timeout isn't batched with other calls.
     pub fn with_retry_timeout(&self, retry_timeout: Duration) -> Self {
         Self { retry_timeout, ..self.clone() }
+    }
+
+    /// Returns a clone whose requests also have these headers, given as names and values. A request that several calls
+    /// share has only the headers that all of these calls have.
+    ///
+    /// Fails with [`ClientError::InvalidRequest`] if a header isn't printable ASCII, if it is one of the client's own,
+    /// such as `authorization`, or if there are more than 64 headers or 16 KiB.
+    ///
+    /// ```no_run
+    /// # fn example(client: jangbu_client::Client, traceparent: &str) -> Result<(), jangbu_client::ClientError> {
+    /// let orders = client.with_headers([("traceparent", traceparent)])?.transactions(978);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn with_headers(
+        &self,
+        headers: impl IntoIterator<Item = (impl AsRef<str>, impl AsRef<str>)>,
+    ) -> Result<Self, ClientError> {
+        let mut client = self.clone();
+        for (name, value) in headers {
+            client.headers.insert(name.as_ref(), value.as_ref()).map_err(ClientError::InvalidRequest)?;
+        }
+        Ok(client)
     }
 
     /// Returns a new id for an account or a transfer, which is greater than all earlier ids of this client.
@@ -292,10 +327,10 @@ impl Client {
         accounts: &[Account],
     ) -> Result<Reply<Created<CreateAccountStatus>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit| {
-            let request = limit.request(convert::accounts_to_wire(accounts));
+            let request = self.request(limit, convert::accounts_to_wire(accounts));
             async move { stub(&node).create_accounts(request).await }
         };
-        let reply = self.write(Kind::Write, || account_ids(accounts), send).await?;
+        let reply = self.write("CreateAccounts", Kind::Write, || account_ids(accounts), send).await?;
         let created = self.finish_write(reply.value.applied_at, &reply.value.results, accounts.len())?;
         Ok(Reply { value: created, in_doubt: reply.in_doubt })
     }
@@ -331,8 +366,8 @@ impl Client {
         kind: Kind,
         transfers: &[Transfer],
     ) -> Result<Reply<Created<CreateTransferStatus>>, ClientError> {
-        let send = |node, limit| streamed::create_transfers(node, limit, transfers);
-        let reply = self.write(kind, || transfer_ids(transfers), send).await?;
+        let send = |node, limit| streamed::create_transfers(node, limit, &self.headers, transfers);
+        let reply = self.write("CreateTransfers", kind, || transfer_ids(transfers), send).await?;
         let created = self.finish_write(reply.value.applied_at, &reply.value.results, transfers.len())?;
         Ok(Reply { value: created, in_doubt: reply.in_doubt })
     }
@@ -340,14 +375,17 @@ impl Client {
     /// Sends a write with retries. `send` makes one attempt, and `ids` lists the ids for an unknown outcome's error.
     async fn write<T, F>(
         &self,
+        method: &'static str,
         kind: Kind,
         ids: impl FnOnce() -> Vec<u128>,
-        send: impl FnMut(Arc<Endpoint>, TimeLimit) -> F,
+        mut send: impl FnMut(Arc<Endpoint>, TimeLimit) -> F,
     ) -> Result<Reply<T>, ClientError>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let reply = self.shared.retrier.call(self.retry_policy(), kind, send).await;
+        let mut observer = self.observer(method);
+        let attempt = |node: Arc<Endpoint>, limit| observer.observe(&node, send(node.clone(), limit));
+        let reply = self.shared.retrier.call(self.retry_policy(), kind, attempt).await;
         reply.map_err(|failed| failed.write_error(ids))
     }
 
@@ -383,30 +421,30 @@ impl Client {
     pub(crate) async fn lookup_accounts_now(&self, ids: &[AccountId]) -> Result<Read<Vec<Account>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupAccountsRequest { ids, read });
+            let request = self.request(limit, v1::LookupAccountsRequest { ids, read });
             async move { stub(&node).lookup_accounts(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
+        self.read("LookupAccounts", send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
     }
 
     /// Looks up transfers by id, in the order of `ids`; an absent id returns nothing.
     pub async fn lookup_transfers(&self, ids: &[TransferId]) -> Result<Read<Vec<Transfer>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupTransfersRequest { ids, read });
+            let request = self.request(limit, v1::LookupTransfersRequest { ids, read });
             async move { stub(&node).lookup_transfers(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
+        self.read("LookupTransfers", send, |reply| (reply.read_at, convert::transfers(&reply.transfers))).await
     }
 
     /// Returns a transfer with its refunds and, for a pending transfer, its outcome. The value is `None` if there is no
     /// such transfer.
     pub async fn get_transfer(&self, id: TransferId) -> Result<Read<Option<TransferDetails>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetTransferRequest { id: convert::u128_to_wire(id.0), read });
+            let request = self.request(limit, v1::GetTransferRequest { id: convert::u128_to_wire(id.0), read });
             async move { stub(&node).get_transfer(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::transfer_details(&reply))).await
+        self.read("GetTransfer", send, |reply| (reply.read_at, convert::transfer_details(&reply))).await
     }
 
     /// Returns why transfers were refused, as far as the responding node remembers. Use this call only for diagnosis:
@@ -414,20 +452,25 @@ impl Client {
     pub async fn lookup_refusals(&self, ids: &[TransferId]) -> Result<Read<Vec<convert::Refusal>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let ids = convert::ids_to_wire(ids.iter().map(|id| id.0));
-            let request = limit.request(v1::LookupRefusalsRequest { ids, read });
+            let request = self.request(limit, v1::LookupRefusalsRequest { ids, read });
             async move { stub(&node).lookup_refusals(request).await }
         };
-        self.without_read_endpoints().read(send, |reply| (reply.read_at, convert::refusals(&reply.refusals))).await
+        self.without_read_endpoints()
+            .read("LookupRefusals", send, |reply| (reply.read_at, convert::refusals(&reply.refusals)))
+            .await
     }
 
     /// Returns the transfers of one account. The page is empty if there is no such account.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetAccountTransfersRequest { filter, read });
+            let request = self.request(limit, v1::GetAccountTransfersRequest { filter, read });
             async move { stub(&node).get_account_transfers(request).await }
         };
-        self.read(send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))).await
+        self.read("GetAccountTransfers", send, |reply| {
+            (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))
+        })
+        .await
     }
 
     /// Returns a page of one account's transfers, each with the account's balances right after the transfer. The
@@ -438,13 +481,13 @@ impl Client {
     ) -> Result<Read<Page<(Transfer, Balances)>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetStatementRequest { filter, read });
+            let request = self.request(limit, v1::GetStatementRequest { filter, read });
             async move { stub(&node).get_statement(request).await }
         };
         let page = |reply: v1::GetStatementReply| {
             (reply.read_at, convert::statement(&reply).map(|items| Page { items, scanned_to: reply.scanned_to }))
         };
-        self.read(send, page).await
+        self.read("GetStatement", send, page).await
     }
 
     /// Returns the balances of one account after each of its transfers. The page is empty if there is no such account.
@@ -455,13 +498,13 @@ impl Client {
     ) -> Result<Read<Page<AccountBalance>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetAccountBalancesRequest { filter, read });
+            let request = self.request(limit, v1::GetAccountBalancesRequest { filter, read });
             async move { stub(&node).get_account_balances(request).await }
         };
         let page = |reply: v1::GetAccountBalancesReply| {
             (reply.read_at, Ok(Page { items: convert::balances(&reply.balances), scanned_to: reply.scanned_to }))
         };
-        self.read(send, page).await
+        self.read("GetAccountBalances", send, page).await
     }
 
     /// Returns the posted sums of an account after its transfers with a timestamp up to `at` (nanoseconds since 1970).
@@ -470,30 +513,32 @@ impl Client {
     /// Fails with [`ClientError::InvalidRequest`] if `at` isn't in the past.
     pub async fn get_balance_at(&self, id: AccountId, at: u64) -> Result<Read<Option<PostedBalance>>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetBalanceAtRequest { account_id: convert::u128_to_wire(id.0), at, read });
+            let request =
+                self.request(limit, v1::GetBalanceAtRequest { account_id: convert::u128_to_wire(id.0), at, read });
             async move { stub(&node).get_balance_at(request).await }
         };
-        self.read(send, |reply| (reply.read_at, Ok(convert::balance_at(&reply)))).await
+        self.read("GetBalanceAt", send, |reply| (reply.read_at, Ok(convert::balance_at(&reply)))).await
     }
 
     /// Returns the accounts that match `filter`, up to its limit.
     pub async fn query_accounts(&self, filter: &QueryFilter) -> Result<Read<Vec<Account>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::QueryAccountsRequest { filter: filter.clone(), read });
+            let request = self.request(limit, v1::QueryAccountsRequest { filter: filter.clone(), read });
             async move { stub(&node).query_accounts(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
+        self.read("QueryAccounts", send, |reply| (reply.read_at, convert::accounts(&reply.accounts))).await
     }
 
     /// Returns a page of the transfers that match `filter`.
     pub async fn query_transfers(&self, filter: &QueryFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::query_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::QueryTransfersRequest { filter: filter.clone(), read });
+            let request = self.request(limit, v1::QueryTransfersRequest { filter: filter.clone(), read });
             async move { stub(&node).query_transfers(request).await }
         };
-        self.read(send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to))).await
+        self.read("QueryTransfers", send, |reply| (reply.read_at, transfers_page(&reply.transfers, reply.scanned_to)))
+            .await
     }
 
     /// Returns a page of the change events in the ledgers that the client may access, in order and without gaps.
@@ -503,10 +548,10 @@ impl Client {
     pub async fn get_change_events(&self, filter: &ChangeEventsFilter) -> Result<Read<ChangeEvents>, ClientError> {
         let filter = Some(convert::change_events_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
-            let request = limit.request(v1::GetChangeEventsRequest { filter, read, wait_ms: 0 });
+            let request = self.request(limit, v1::GetChangeEventsRequest { filter, read, wait_ms: 0 });
             async move { stub(&node).get_change_events(request).await }
         };
-        self.read(send, |reply| (reply.read_at, convert::change_events(&reply))).await
+        self.read("GetChangeEvents", send, |reply| (reply.read_at, convert::change_events(&reply))).await
     }
 
     /// Returns the cursor of the latest change event of any ledger. A consumer that wants only new events starts there.
@@ -541,6 +586,7 @@ impl Client {
     /// With bounded staleness, a reply that is older than the client's session counts as a failed attempt.
     async fn read<W, T, F>(
         &self,
+        method: &'static str,
         mut send: impl FnMut(Arc<Endpoint>, TimeLimit, Option<v1::ReadOptions>) -> F,
         decode: impl Fn(W) -> (Option<ReadAt>, Result<T, Malformed>) + Sync,
     ) -> Result<Read<T>, ClientError>
@@ -555,8 +601,10 @@ impl Client {
 
         // Each attempt's future takes this reference, instead of the value.
         let decode = &decode;
-        let mut attempt = |node, limit, consistency, log_index_min: u64| {
-            let reply = send(node, limit, Some(convert::consistency_to_wire(consistency)));
+        let mut observer = self.observer(method);
+        let mut attempt = |node: Arc<Endpoint>, limit, consistency, log_index_min: u64| {
+            let reply = send(node.clone(), limit, Some(convert::consistency_to_wire(consistency)));
+            let reply = observer.observe(&node, reply);
             async move {
                 let reply = reply.await?.map(decode);
                 let (read_at, _) = reply.get_ref();
@@ -623,6 +671,15 @@ impl Client {
 impl Client {
     pub(crate) fn retrier(&self) -> &Retrier {
         &self.shared.retrier
+    }
+
+    /// Returns the request of one attempt, with its time limit and the application's headers.
+    fn request<M>(&self, limit: TimeLimit, message: M) -> Request<M> {
+        self.headers.add_to(limit.request(message))
+    }
+
+    fn observer(&self, method: &'static str) -> Observer<'_> {
+        Observer { hook: self.shared.on_attempt.as_ref(), method, headers: &self.headers, attempts_count: 0 }
     }
 
     /// Returns whether calls may share a request. A request that is repeated would outlast the other calls' deadlines.

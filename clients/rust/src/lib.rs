@@ -42,7 +42,9 @@ mod environment;
 mod error;
 #[cfg(test)]
 mod fake;
+mod headers;
 mod id_generator;
+mod observer;
 mod page;
 mod read_endpoints;
 mod response_time;
@@ -76,6 +78,7 @@ pub use jangbu_transport::{
     CertificateFiles, ClientAuth, Http2Settings, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, TokenSource,
     Transport,
 };
+pub use observer::{AttemptHook, AttemptOutcome, AttemptReport};
 pub use page::{Page, Timestamped};
 pub use retry_timer::RetryTimer;
 pub use session::SessionToken;

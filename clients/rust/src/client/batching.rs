@@ -347,8 +347,12 @@ impl<T: Item> Batcher<T> {
 
         let Some(deadline) = calls.iter().map(|call| call.deadline).min() else { return };
         let items: Vec<T> = calls.iter().flat_map(|call| &call.items).cloned().collect();
+        let mut sender = calls[0].client.until(deadline);
+        for call in &calls[1..] {
+            sender.headers.keep_common(&call.client.headers);
+        }
         let sent_at = Instant::now();
-        let mut outcome = T::send(&calls[0].client.until(deadline), self.kind, &items).await;
+        let mut outcome = T::send(&sender, self.kind, &items).await;
         let took = sent_at.elapsed();
 
         let latency_target = calls[0].client.deadline / LATENCY_TARGET_DIVISOR;

@@ -107,11 +107,14 @@ impl EventStream {
         };
         let endpoints = &self.client.retrier().endpoints;
         let preferred_node = endpoints.pick(|_| ());
-        let mut node = stub(endpoints.get(preferred_node));
+        let node = endpoints.get(preferred_node);
 
         let time_limit = 2 * WAIT;
-        let request = TimeLimit(time_limit).request(request);
-        let Ok(Ok(response)) = timeout(time_limit, node.get_change_events(request)).await else { return None };
+        let request = self.client.request(TimeLimit(time_limit), request);
+        let mut stub = stub(node);
+        let attempt = async move { stub.get_change_events(request).await };
+        let attempt = self.client.observer("GetChangeEvents").observe(node, attempt);
+        let Ok(Ok(response)) = timeout(time_limit, attempt).await else { return None };
 
         let reply = response.into_inner();
         let page = self.client.finish_read(reply.read_at, convert::change_events(&reply)).ok()?;

@@ -92,10 +92,10 @@ impl Client {
     pub(super) async fn create_steps_now(&self, steps: &[Step]) -> Result<Reply<AppliedSteps>, ClientError> {
         let kind = if steps.iter().all(only_ends_a_hold) { Kind::PostOrVoid } else { Kind::Write };
         let send = |node: Arc<Endpoint>, limit: TimeLimit| {
-            let request = limit.request(convert::steps_to_wire(steps));
+            let request = self.request(limit, convert::steps_to_wire(steps));
             async move { stub(&node).create_transaction_steps(request).await }
         };
-        let reply = self.write(kind, Vec::new, send).await?;
+        let reply = self.write("CreateTransactionSteps", kind, Vec::new, send).await?;
 
         let at = reply.value.applied_at.ok_or_else(|| missing("applied_at"))?;
         let results = decode_results(&reply.value.results, steps.len()).map_err(ClientError::InvalidReply)?;
@@ -114,10 +114,10 @@ impl Client {
     ) -> Result<Read<TransactionLookup>, ClientError> {
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {
             let transaction_id = transaction_id.to_string();
-            let request = limit.request(v1::GetTransactionRequest { ledger, transaction_id, cursor, read });
+            let request = self.request(limit, v1::GetTransactionRequest { ledger, transaction_id, cursor, read });
             async move { stub(&node).get_transaction(request).await }
         };
-        self.read(send, |reply| (reply.read_at, decode_lookup(&reply))).await
+        self.read("GetTransaction", send, |reply| (reply.read_at, decode_lookup(&reply))).await
     }
 }
 

@@ -18,12 +18,13 @@ use jangbu_proto::{
 use tonic::{Response, Status};
 
 use super::stub;
-use crate::{attempts::TimeLimit, endpoints::Endpoint, retry::is_credential_refused};
+use crate::{attempts::TimeLimit, endpoints::Endpoint, headers::Headers, retry::is_credential_refused};
 
 /// Sends `transfers` to `node` once: on the node's `Submit` stream if that is available, otherwise as a unary call.
 pub(super) async fn create_transfers(
     node: Arc<Endpoint>,
     limit: TimeLimit,
+    headers: &Headers,
     transfers: &[Transfer],
 ) -> Result<Response<v1::CreateTransfersReply>, Status> {
     let mut call = node.submits.begin(|requests| {
@@ -33,8 +34,10 @@ pub(super) async fn create_transfers(
 
     // A request of an invalid size is sent as a unary call, because only the error of a unary call names the field.
     let has_valid_size = (1..=EVENTS_MAX).contains(&transfers.len());
+    // A message of a stream can't have headers.
+    let fits_stream = has_valid_size && headers.is_empty();
     if let Some(stream) = call.stream.as_mut()
-        && has_valid_size
+        && fits_stream
     {
         let operation = v1::Operation::CreateTransfers.into();
         let deadline_ms = limit.deadline_ms();
@@ -51,7 +54,7 @@ pub(super) async fn create_transfers(
         }
     }
 
-    let request = limit.request(convert::transfers_to_wire(transfers));
+    let request = headers.add_to(limit.request(convert::transfers_to_wire(transfers)));
     let reply = Box::pin(stub(&node).create_transfers(request)).await?;
     call.succeeded();
     Ok(reply)

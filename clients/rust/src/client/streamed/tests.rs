@@ -99,9 +99,9 @@ async fn the_late_reply_to_an_abandoned_request_is_given_to_no_other() {
     cluster.nodes[0].script([Act::Slow(10 * MOMENT), Act::Slow(20 * MOMENT)]);
     let node = client.retrier().endpoints.get(0);
     let limit = TimeLimit(Duration::from_secs(1));
-    timeout(MOMENT, create_transfers(node.clone(), limit, &[payment(1, 1)])).await.unwrap_err();
+    timeout(MOMENT, create_transfers(node.clone(), limit, &client.headers, &[payment(1, 1)])).await.unwrap_err();
     let to_nowhere = Transfer { credit_account_id: AccountId(9), ..payment(2, 1) };
-    let reply = create_transfers(node.clone(), limit, &[to_nowhere]).await.unwrap().into_inner();
+    let reply = create_transfers(node.clone(), limit, &client.headers, &[to_nowhere]).await.unwrap().into_inner();
     assert_eq!(reply.results[0].status, CreateTransferStatus::CreditAccountNotFound.code());
 }
 
