@@ -20,6 +20,7 @@
 //! | [`output`] | standard output, as a table or as JSON |
 //! | [`failure`] | errors with advice and an exit code |
 //! | [`text`] | numbers, times and flags as people write them |
+//! | [`time_zone`] | IANA time zones, and their calendar days |
 //! | [`names`] | the file with the names of ledgers, codes and accounts |
 //! | [`posting`] | the two sides of a transfer that has moved money |
 //! | [`clock`] | this machine's time |
@@ -46,6 +47,7 @@ pub mod small_file;
 pub mod storage;
 pub mod temporary_directory;
 pub mod text;
+pub mod time_zone;
 pub mod tls;
 
 pub use failure::Failure;

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, path::Path, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{failure::Failure, text};
+use crate::{failure::Failure, text, time_zone::TimeZone};
 
 /// The validated content of a names file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -52,9 +52,6 @@ struct NamesFile {
 /// The most digits after the decimal point. 10^38 is the largest power of ten that fits in 128 bits.
 const DECIMALS_MAX: u8 = 38;
 
-/// The directory of Linux's time zones. Small containers lack it, and then any well-formed name is accepted.
-const ZONES: &str = "/usr/share/zoneinfo";
-
 impl Names {
     pub fn read(path: &Path) -> Result<Names, Failure> {
         let text = std::fs::read_to_string(path).map_err(|error| Failure::unreadable(path, &error))?;
@@ -67,7 +64,7 @@ impl Names {
     /// Parses and validates a names file.
     fn parse(text: &str) -> Result<Names, String> {
         let file: NamesFile = toml::from_str(text).map_err(|error| error.to_string().trim_end().to_owned())?;
-        check_zone(&file.time_zone)?;
+        let time_zone = zone_name(&file.time_zone)?;
         for (number, ledger) in &file.ledgers {
             if ledger.currency.is_empty() {
                 return Err(format!("ledgers.{number}.currency is empty"));
@@ -84,7 +81,7 @@ impl Names {
             }
         }
         Ok(Names {
-            time_zone: file.time_zone,
+            time_zone,
             debit_side_codes: file.debit_side_codes,
             ledgers: by_number("ledgers", file.ledgers)?,
             account_codes: by_number("account_codes", file.account_codes)?,
@@ -103,13 +100,13 @@ fn by_number<K: FromStr + ToString + Ord, V>(table: &str, rows: BTreeMap<String,
     rows.into_iter().map(parse).collect()
 }
 
-fn check_zone(zone: &str) -> Result<(), String> {
-    let is_plain = zone.chars().all(|character| character.is_ascii_alphanumeric() || "/_+-".contains(character));
-    let zones = Path::new(ZONES);
-    if is_plain && !zone.starts_with('/') && (zone.is_empty() || !zones.exists() || zones.join(zone).is_file()) {
-        return Ok(());
+/// Checks the name of a time zone, and returns it as the IANA database spells it. An empty name stays empty.
+fn zone_name(written: &str) -> Result<String, String> {
+    if written.is_empty() {
+        return Ok(String::new());
     }
-    Err(format!("time_zone: `{zone}` is no time zone such as Asia/Seoul"))
+    let zone = written.parse::<TimeZone>().map_err(|reason| format!("time_zone: {reason}"))?;
+    Ok(zone.name().to_owned())
 }
 
 #[cfg(test)]
@@ -136,6 +133,8 @@ mod tests {
         for (text, field) in [
             ("ledger = 1", "ledger"),
             ("time_zone = 'Seoul!'", "time_zone"),
+            ("time_zone = 'UTC+9'", "time_zone"),
+            ("time_zone = 'leapseconds'", "time_zone"),
             ("[ledgers.410]\nname = 'x'", "currency"),
             ("[ledgers.410]\ncurrency = ''", "ledgers.410.currency"),
             ("[ledgers.410]\ncurrency = 'KRW'\ndecimals = 39", "ledgers.410.decimals"),
