@@ -11,14 +11,13 @@
 use std::{path::Path, time::Duration};
 
 use jangbu_client::{Account, AccountId};
-use jangbu_shared::{Failure, text};
+use jangbu_shared::{Failure, text, time_zone::TimeZone};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
-use time::{UtcOffset, macros::format_description};
 use toml::Spanned;
 
 use crate::{
     condition::Condition,
-    window::{DAY, SECOND_NS, SIGNALS_MAX, Time},
+    window::{DAY, SIGNALS_MAX},
 };
 
 /// The name that the model's alerts have in place of a rule's name.
@@ -31,9 +30,9 @@ pub(crate) const OVERDUE: &str = "overdue-freeze";
 pub(crate) struct Config {
     pub(crate) ledger: u32,
     pub(crate) alerts_ledger: u32,
-    /// The offset of local time from UTC, in seconds. Days and hours are local.
-    #[serde(default, deserialize_with = "utc_offset")]
-    utc_offset: i32,
+    /// The time zone of days, and of the feature `hour`.
+    #[serde(default, deserialize_with = "time_zone")]
+    pub(crate) time_zone: TimeZone,
     /// The codes of the transfers that are judged as payments.
     pub(crate) payments: Vec<u16>,
     /// The codes of the transfers that top up a payer's account.
@@ -236,21 +235,14 @@ impl Config {
         self.customers.contains(&account.code)
     }
 
-    /// Returns the local time of a timestamp.
-    pub(crate) fn time(&self, timestamp: u64) -> Time {
-        (timestamp / SECOND_NS).saturating_add_signed(self.utc_offset.into())
-    }
-
-    /// Returns the timestamp of a local time.
-    pub(crate) fn timestamp(&self, time: Time) -> u64 {
-        time.saturating_add_signed((-self.utc_offset).into()).saturating_mul(SECOND_NS)
+    /// Returns the timestamp at which the local day of a timestamp starts.
+    pub(crate) fn start_of_day(&self, timestamp: u64) -> u64 {
+        self.time_zone.start_of_day(self.time_zone.day(timestamp))
     }
 
     /// Returns the local day of a timestamp, such as 2026-12-24.
     pub(crate) fn day(&self, timestamp: u64) -> String {
-        // The timestamp 0 would be printed as a dash.
-        let local_ns = self.time(timestamp).max(1).saturating_mul(SECOND_NS);
-        text::timestamp_text(local_ns)[.."YYYY-MM-DD".len()].into()
+        self.time_zone.day(timestamp).to_string()
     }
 }
 
@@ -267,10 +259,8 @@ fn account<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<AccountI
     text::id(&String::deserialize(deserializer)?).map(|id| Some(AccountId(id))).map_err(D::Error::custom)
 }
 
-fn utc_offset<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
-    let format = format_description!("[offset_hour sign:mandatory]:[offset_minute]");
-    let offset = UtcOffset::parse(&String::deserialize(deserializer)?, format);
-    offset.map(UtcOffset::whole_seconds).map_err(|_| D::Error::custom("must be like +09:00"))
+fn time_zone<'de, D: Deserializer<'de>>(deserializer: D) -> Result<TimeZone, D::Error> {
+    String::deserialize(deserializer)?.parse::<TimeZone>().map_err(D::Error::custom)
 }
 
 #[cfg(test)]
@@ -305,6 +295,7 @@ mod tests {
             (rule("a", "true").repeat(2), "line 11:", "unique"),
             ("[[signal]]\nname = 'count'\nwhen = 'true'".into(), "line 6:", "name"),
             ("[freeze]\nper_day = 1".into(), "line 6,", "per_day"),
+            ("time_zone = 'UTC+9'".into(), "line 5,", "IANA time zone"),
         ] {
             let error = parse(&format!("{HEAD}{rest}")).err().expect(&rest);
             assert!(error.contains(line) && error.contains(why), "{rest}: {error}");

@@ -22,7 +22,7 @@ use crate::{
     config::{Action, Config, MODEL, Rule, Side},
     features::{Event, HISTORY, Verdicts, Windows},
     model::Model,
-    window::{Time, start_of_day},
+    window::{SECOND_NS, Time},
 };
 
 /// A suspicion of one rule, or of the model, against one account on one day. In JSON, ids and amounts are decimal
@@ -63,8 +63,8 @@ pub(crate) struct Detector<'a> {
     config: &'a Config,
     model: Option<&'a Model>,
     pub(crate) windows: Windows,
-    /// The time from which payments are judged. Earlier payments only fill the windows.
-    since: Time,
+    /// The timestamp from which payments are judged. Earlier payments only fill the windows.
+    since: u64,
     /// The start of the day of the last payment that was judged.
     today: Time,
     /// The name and the account of each alert that was raised today.
@@ -74,13 +74,13 @@ pub(crate) struct Detector<'a> {
 impl<'a> Detector<'a> {
     /// Returns a detector that judges the payments from the local day of the timestamp `since` on.
     pub(crate) fn new(config: &'a Config, model: Option<&'a Model>, since: u64) -> Detector<'a> {
-        let since = start_of_day(config.time(since));
+        let since = config.start_of_day(since);
         Detector { config, model, windows: Windows::default(), since, today: 0, raised: HashSet::new() }
     }
 
     /// Returns the timestamp from which the detector needs the transfers, to fill its windows.
     pub(crate) fn history_start(&self) -> u64 {
-        self.config.timestamp(self.since.saturating_sub(HISTORY))
+        self.since.saturating_sub(HISTORY * SECOND_NS)
     }
 
     /// Adds a transfer to the windows, and judges it. Transfers must come in the order of their timestamps.
@@ -88,12 +88,11 @@ impl<'a> Detector<'a> {
     /// Returns `None` if the transfer is no payment, or was made before the first day that is judged.
     pub(crate) fn observe(&mut self, verdicts: &Verdicts, event: Event<'_>) -> Option<Finding> {
         let config = self.config;
-        let now = config.time(event.transfer.timestamp);
         let features = self.windows.observe(config, verdicts, event)?;
-        if now < self.since {
+        if event.transfer.timestamp < self.since {
             return None;
         }
-        let today = start_of_day(now);
+        let today = self.windows.today();
         if self.today != today {
             self.today = today;
             self.raised.clear();

@@ -24,7 +24,7 @@ use jangbu_client::{Account, AccountId, Transfer, TransferFlags};
 use crate::{
     config::Config,
     recent::{Payment, Recent, Trade},
-    window::{self, DAY, HOUR, PerWindow, SIGNALS_MAX, Series, SignalTimes, Time, Totals},
+    window::{DAY, Moment, PerWindow, SECOND_NS, SIGNALS_MAX, Series, SignalTimes, Time, Totals},
 };
 
 /// How far back a transfer can affect a feature: signals are counted over 7 days, and read windows of 30 days.
@@ -53,8 +53,8 @@ pub(crate) struct Windows {
     trades: HashMap<Trade, Series>,
     /// The baseline of all payees with the same code.
     codes: HashMap<u16, Series>,
-    /// The start of the day on which idle accounts were last removed.
-    today: Time,
+    /// The time of the last transfer that was added.
+    now: Moment,
 }
 
 #[derive(Default)]
@@ -100,8 +100,7 @@ impl Windows {
             return None;
         }
 
-        let now = config.time(transfer.timestamp);
-        self.forget_idle(now);
+        let now = &self.advance(config, transfer.timestamp);
         if transfer.flags.contains(TransferFlags::REFUND) || config.cancels.contains(&transfer.code) {
             self.take_back(config, event, now);
             return None;
@@ -109,7 +108,7 @@ impl Windows {
         if config.fundings.contains(&transfer.code) && config.is_customer(event.payee) {
             let funded = self.payers.entry(event.payee.id).or_default();
             funded.fundings.add(now, event.amount());
-            funded.funded_at = Some(now);
+            funded.funded_at = Some(now.time);
         }
         if !config.payments.contains(&transfer.code) || event.amount() < config.payment_min {
             return None;
@@ -133,10 +132,10 @@ impl Windows {
     /// Adds a payment to the windows of its payer and its payee.
     ///
     /// An account of the scheme has no windows, because it pays on behalf of many people.
-    fn add_payment(&mut self, config: &Config, event: Event<'_>, now: Time) {
+    fn add_payment(&mut self, config: &Config, event: Event<'_>, now: &Moment) {
         let mut payment = Payment {
             id: event.transfer.id,
-            at: now,
+            at: now.time,
             payee: event.payee.id,
             trade: Trade::of(event.payee),
             amount: event.amount(),
@@ -147,7 +146,7 @@ impl Windows {
             let payer = self.payers.entry(event.payer.id).or_default();
             payment.is_in_baseline = !payer.recent.is_in_baseline_today(payment.trade, now);
             payer.payments.add(now, payment.amount);
-            payer.recent.push(payment);
+            payer.recent.push(payment, now);
         }
         if config.is_customer(event.payee) {
             self.update_sales(&payment, |series| series.add(now, payment.amount));
@@ -155,10 +154,10 @@ impl Windows {
     }
 
     /// Subtracts a refund or a cancel from the windows, at the time of its payment.
-    fn take_back(&mut self, config: &Config, event: Event<'_>, now: Time) {
+    fn take_back(&mut self, config: &Config, event: Event<'_>, now: &Moment) {
         // The money flows back, so this event's payee is the payer of the original payment.
         let Some(payer) = self.payers.get_mut(&event.payee.id) else { return };
-        let month_start = window::starts(now).month;
+        let month_start = now.starts().month;
         let found = payer.recent.since(month_start).enumerate().find(|(_, payment)| event.takes_back(config, payment));
         let Some((index, &payment)) = found else { return };
 
@@ -199,6 +198,7 @@ impl Windows {
             config,
             verdicts,
             event,
+            now: &self.now,
             payer: self.payers.get(&event.payer.id).unwrap_or(&no_payer),
             payee: self.payees.get(&event.payee.id).unwrap_or(&no_payee),
             trade: self.trades.get(&Trade::of(event.payee)).unwrap_or(&no_baseline),
@@ -212,7 +212,7 @@ impl Windows {
     /// Counts the signals of the payment that was just added, and returns its payee's totals.
     ///
     /// A payer is counted only at its last marked payment, so each window has the number of distinct payers.
-    fn mark(&mut self, event: Event<'_>, signals: [bool; SIGNALS_MAX], now: Time) -> PerWindow<Totals> {
+    fn mark(&mut self, event: Event<'_>, signals: [bool; SIGNALS_MAX], now: &Moment) -> PerWindow<Totals> {
         let Some(payee) = self.payees.get_mut(&event.payee.id) else { return PerWindow::default() };
         if let Some(payer) = self.payers.get_mut(&event.payer.id) {
             let counted_at = payer.recent.signal_times(event.payee.id, now);
@@ -220,7 +220,7 @@ impl Windows {
             payee.payments.move_signals(counted_at, payer.recent.signal_times(event.payee.id, now));
         } else {
             // Each payment from an account of the scheme counts as a different payer.
-            payee.payments.move_signals(SignalTimes::default(), signals.map(|is_marked| is_marked.then_some(now)));
+            payee.payments.move_signals(SignalTimes::default(), signals.map(|is_marked| is_marked.then_some(now.time)));
         }
         payee.payments.totals(now)
     }
@@ -230,15 +230,23 @@ impl Windows {
         self.payers.len() + self.payees.len()
     }
 
-    /// Removes the accounts and trades that were idle for 30 days. Only the first call of a day does so.
-    fn forget_idle(&mut self, now: Time) {
-        let today = window::start_of_day(now);
-        if self.today != today {
-            self.today = today;
-            self.payers.retain(|_, payer| !payer.payments.is_idle(now) || !payer.fundings.is_idle(now));
-            self.payees.retain(|_, payee| !payee.payments.is_idle(now));
-            self.trades.retain(|_, series| !series.is_idle(now));
+    /// Returns the start of the local day of the last transfer that was added.
+    pub(crate) fn today(&self) -> Time {
+        self.now.today()
+    }
+
+    /// Moves the end of the windows to a timestamp, and returns that moment. The first call of a day removes the
+    /// accounts and trades that were idle for 30 days.
+    fn advance(&mut self, config: &Config, timestamp: u64) -> Moment {
+        let previous_day = self.now.today();
+        self.now.move_to(timestamp / SECOND_NS, &config.time_zone);
+        let now = self.now;
+        if now.today() != previous_day {
+            self.payers.retain(|_, payer| !payer.payments.is_idle(&now) || !payer.fundings.is_idle(&now));
+            self.payees.retain(|_, payee| !payee.payments.is_idle(&now));
+            self.trades.retain(|_, series| !series.is_idle(&now));
         }
+        now
     }
 }
 
@@ -250,6 +258,7 @@ pub(crate) fn built_in_names() -> Vec<String> {
         config: &Config::default(),
         verdicts: &Verdicts::new(),
         event: Event { transfer: &Transfer::default(), payer: &account, payee: &account },
+        now: &Moment::default(),
         payer: &Payer::default(),
         payee: &Payee::default(),
         trade: &Series::default(),
@@ -265,6 +274,8 @@ struct View<'a> {
     config: &'a Config,
     verdicts: &'a Verdicts,
     event: Event<'a>,
+    /// The time of the payment.
+    now: &'a Moment,
     payer: &'a Payer,
     payee: &'a Payee,
     /// The baseline of the payee's trade.
@@ -277,11 +288,11 @@ impl View<'_> {
     /// Calls `put` for each built-in feature, with the parts of its name and its value. Trained models depend on the
     /// order.
     fn describe(&self, put: &mut impl FnMut(&[&str], f64)) {
-        let now = self.now();
+        let now = self.now;
         let amount = self.event.amount() as f64;
         put(&["amount"], amount);
         put(&["code"], self.event.transfer.code.into());
-        put(&["hour"], (now % DAY / HOUR) as f64);
+        put(&["hour"], self.config.time_zone.hour(self.event.transfer.timestamp).into());
 
         let payer = self.payer.payments.totals(now);
         let payee = self.payee.payments.totals(now);
@@ -325,8 +336,8 @@ impl View<'_> {
         put(&[side, ".age_days"], days_since(account.timestamp));
         put(&[side, ".days_since_fraud"], last_fraud.map_or(DAYS_MAX, days_since));
 
-        let starts = window::starts(self.now());
-        let opened_at = self.config.time(account.timestamp);
+        let starts = self.now.starts();
+        let opened_at = account.timestamp / SECOND_NS;
         let history_start = starts.month.max(opened_at);
         for window in GrowthWindow::day_and_week(&starts, totals) {
             let earlier_sum = totals.month.sum - window.totals.sum;
@@ -338,7 +349,7 @@ impl View<'_> {
 
     /// Describes the growth of a baseline by its number of payments, which a few large frauds don't move.
     fn describe_baseline_growth(&self, baseline: &str, totals: &PerWindow<Totals>, put: &mut impl FnMut(&[&str], f64)) {
-        let starts = window::starts(self.now());
+        let starts = self.now.starts();
         for window in GrowthWindow::day_and_week(&starts, totals) {
             let earlier_count = totals.month.count - window.totals.count;
             let usual_count = window.usual_total(earlier_count, starts.month);
@@ -349,10 +360,10 @@ impl View<'_> {
     /// Describes the payer's previous payment and its fundings. If there was none in 30 days, the time since is 30
     /// days.
     fn describe_payer_activity(&self, put: &mut impl FnMut(&[&str], f64)) {
-        let now = self.now();
-        let month_start = window::starts(now).month;
+        let now = self.now;
+        let month_start = now.starts().month;
         let minutes_since = |time: Option<Time>| match time {
-            Some(time) if time >= month_start => ((now - time) / 60) as f64,
+            Some(time) if time >= month_start => ((now.time - time) / 60) as f64,
             _ => (30 * DAY / 60) as f64,
         };
         // The newest payment is the one that is being described.
@@ -365,9 +376,9 @@ impl View<'_> {
 
     /// Describes what this payer has paid to this payee.
     fn describe_pair(&self, payee_week_sum: f64, put: &mut impl FnMut(&[&str], f64)) {
-        let now = self.now();
-        let starts = window::starts(now);
-        let ten_minutes = self.pair_totals(now.saturating_sub(10 * 60));
+        let now = self.now;
+        let starts = now.starts();
+        let ten_minutes = self.pair_totals(now.time.saturating_sub(10 * 60));
         let day = self.pair_totals(starts.day);
         let week = self.pair_totals(starts.week);
         for (window, totals) in [("10m", ten_minutes), ("1d", day), ("7d", week)] {
@@ -375,11 +386,6 @@ impl View<'_> {
             put(&["pair.sum_", window], totals.sum);
         }
         put(&["pair.share_7d"], ratio(week.sum, payee_week_sum));
-    }
-
-    /// Returns the local time of the payment.
-    fn now(&self) -> Time {
-        self.config.time(self.event.transfer.timestamp)
     }
 
     /// Sums what the payer has paid the payee from a time on.
@@ -444,6 +450,7 @@ mod tests {
     use jangbu_client::{Amount, ChangeEvent, EventKind, Leg, LegRole, Name, StepKind, Text, TransferId};
 
     use super::*;
+    use crate::window::HOUR;
 
     const RULES: &str = "ledger = 1\nalerts_ledger = 2\npayments = [3]\nfundings = [1]\ncustomers = [1, 2]\n\
                          cancels = [8]\n[[signal]]\nname = 'large'\nwhen = 'amount >= 300'";
@@ -652,5 +659,24 @@ mod tests {
         let table = reference.lines().skip_while(|line| !line.starts_with("| feature |")).skip(2);
         let listed: BTreeSet<String> = table.map_while(|row| row.split('`').nth(1)).flat_map(expand).collect();
         assert_eq!(listed, built_in_names().into_iter().collect::<BTreeSet<_>>());
+    }
+
+    #[test]
+    fn minutes_are_elapsed_time_and_days_are_local_when_the_clocks_change() {
+        let mut ledger = Ledger::new();
+        ledger.config.time_zone = "Europe/Berlin".parse().unwrap();
+        let mut pay = |time: &str| {
+            let since_opening_ns = jangbu_shared::text::timestamp(time).unwrap() - timestamp(0);
+            ledger.pay(since_opening_ns / SECOND_NS, [WALLET, SHOP], 1)
+        };
+        pay("2024-10-21T00:10:00+02:00");
+        pay("2024-10-27T02:58:00+02:00");
+        check(&pay("2024-10-27T02:03:00+01:00"), "hour=2 payer.minutes_since_payment=5 payer.count_1h=2");
+        // The first payment stays in the week until the 25th hour of this day has ended.
+        check(&pay("2024-10-27T23:59:00+01:00"), "hour=23 payer.count_7d=4");
+        check(&pay("2024-10-28T00:00:00+01:00"), "hour=0 payer.count_7d=4 payer.count_30d=5");
+
+        pay("2025-03-30T01:58:00+01:00");
+        check(&pay("2025-03-30T03:03:00+02:00"), "hour=3 payer.minutes_since_payment=5 pair.count_10m=2");
     }
 }

@@ -11,7 +11,7 @@ use jangbu_client::{
     Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, EventStream, Transfer, TransferFlags,
     TransferId, system_clock,
 };
-use jangbu_shared::{Failure, connection, interruption, text};
+use jangbu_shared::{Failure, connection, interruption, text, time_zone};
 
 use crate::{
     access::Access,
@@ -20,7 +20,7 @@ use crate::{
     detector::{Detector, Finding},
     features::{Event, Verdicts},
     model::Model,
-    window::{DAY, SECOND_NS, start_of_day},
+    window::{DAY, SECOND_NS},
 };
 
 #[derive(Args)]
@@ -242,17 +242,17 @@ pub(crate) fn events(changes: &[ChangeEvent]) -> impl Iterator<Item = Event<'_>>
 
 /// Parses an option's value, a date or a duration back from now. Returns the timestamp at which that local day begins.
 pub(crate) fn parse_day(option: &str, value: &str, config: &Config) -> Result<u64, Failure> {
-    if let Ok(midnight) = text::timestamp(&format!("{value}T00:00:00Z")) {
-        return Ok(config.timestamp(midnight / SECOND_NS));
+    if let Ok(day) = time_zone::parse_day(value) {
+        return Ok(config.time_zone.start_of_day(day));
     }
 
     // Without a unit, a mistyped date such as 20261130 would be read as seconds.
     let has_unit = value.ends_with(char::is_alphabetic);
     match text::duration(value) {
         Ok(duration) if has_unit && duration.as_secs() < 36_500 * DAY => {
-            let timestamp = system_clock()().saturating_sub(duration.as_nanos() as u64);
-            let midnight = start_of_day(config.time(timestamp));
-            Ok(config.timestamp(midnight))
+            // On the local calendar, `1d` is yesterday also if a day had 23 or 25 hours.
+            let now = config.time_zone.rules().to_datetime(time_zone::instant(system_clock()()));
+            Ok(config.time_zone.start_of_day(now.saturating_sub(duration).date()))
         }
         _ => Err(Failure::usage(format!("{option}: must be a date, as 2026-11-30, or a duration, as 30d"))),
     }

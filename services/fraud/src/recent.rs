@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 
 use jangbu_client::{Account, AccountId, TransferId};
 
-use crate::window::{self, SIGNALS_MAX, SignalTimes, Time};
+use crate::window::{Moment, SIGNALS_MAX, SignalTimes, Time};
 
 /// This limit bounds a payer's memory, and the time to judge its payment. A wallet of the voucher service can't reach
 /// it with its purchases: in 30 days they are enough for 6,000 payments of the minimum.
@@ -50,8 +50,8 @@ pub(crate) struct Recent(VecDeque<Payment>);
 
 impl Recent {
     /// Adds the newest payment, and drops the payments that are too old or too many.
-    pub(crate) fn push(&mut self, payment: Payment) {
-        let month_start = window::starts(payment.at).month;
+    pub(crate) fn push(&mut self, payment: Payment, now: &Moment) {
+        let month_start = now.starts().month;
         let kept_count = self.0.partition_point(|earlier| earlier.at >= month_start);
         self.0.truncate(kept_count.min(PAYMENTS_MAX - 1));
         // Most payers have a few payments, and doubling would waste a third of their memory.
@@ -81,13 +81,13 @@ impl Recent {
     }
 
     /// Returns whether one of today's payments counts in a trade's baseline.
-    pub(crate) fn is_in_baseline_today(&self, trade: Trade, now: Time) -> bool {
-        self.since(window::start_of_day(now)).any(|payment| payment.is_in_baseline && payment.trade == trade)
+    pub(crate) fn is_in_baseline_today(&self, trade: Trade, now: &Moment) -> bool {
+        self.since(now.today()).any(|payment| payment.is_in_baseline && payment.trade == trade)
     }
 
     /// Returns when each signal has last marked a payment to a payee, within 7 days.
-    pub(crate) fn signal_times(&self, payee: AccountId, now: Time) -> SignalTimes {
-        let week_start = window::starts(now).week;
+    pub(crate) fn signal_times(&self, payee: AccountId, now: &Moment) -> SignalTimes {
+        let week_start = now.starts().week;
         let mut times = SignalTimes::default();
         for payment in self.since(week_start).filter(|payment| payment.payee == payee) {
             for (time, is_marked) in times.iter_mut().zip(payment.signals) {

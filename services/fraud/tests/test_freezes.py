@@ -248,8 +248,9 @@ class Ends(unittest.TestCase):
 
             # A rule alerts once a day. In this time zone it is another one.
             text = (ledger.directory / "rules.toml").read_text()
-            offset = text.split('utc_offset = "')[1][:3]
-            text = text.replace(f'"{offset}:00"', f'"{int(offset) + (13 if int(offset) <= 0 else -14):+03}:00"')
+            hours_behind = int(text.split("Etc/GMT")[1].split('"')[0])
+            other = hours_behind + (-13 if hours_behind >= -1 else 14)
+            text = text.replace(f"Etc/GMT{hours_behind:+}", f"Etc/GMT{other:+}")
             ledger.put("rules.toml", text)
             self.assertEqual([alert["freeze"] for alert in ledger.once("--enforce")], [None, None])
             self.assertEqual(ledger.frozen(shops), shops[1:])

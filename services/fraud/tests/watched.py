@@ -42,7 +42,9 @@ def rules(*tables, **freeze):
     """A file of rules. It is about noon in its time zone, so no test sees the day change."""
     settings = dict(codes=[SHOP], against=str(TRUST), at_risk_min=1) | freeze
     freeze = "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
-    head = f'ledger = {LEDGER}\nalerts_ledger = {ALERTS_LEDGER}\nutc_offset = "{12 - time.gmtime().tm_hour:+03}:00"\n'
+    # The sign in these names is reversed: Etc/GMT-9 is nine hours ahead of UTC.
+    zone = f"Etc/GMT{time.gmtime().tm_hour - 12:+}"
+    head = f'ledger = {LEDGER}\nalerts_ledger = {ALERTS_LEDGER}\ntime_zone = "{zone}"\n'
     codes = f"payments = [{PAYMENT}]\nfundings = [{PURCHASE}]\ncustomers = [{WALLET}, {SHOP}]\n"
     return f"{head}{codes}[freeze]\n{freeze}{''.join(tables or [rule()])}"
 
