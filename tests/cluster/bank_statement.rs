@@ -71,8 +71,7 @@ async fn differences_are_written_through_a_link_only_if_the_user_names_it() {
     let [statement, link, key] =
         ["statement.csv", "differences.csv", "backup.key"].map(|name| directory.path().join(name));
     fs::write(&statement, STATEMENT).unwrap();
-    let options =
-        "--account 41 --day 1970-01-11 --scale 2 --utc-offset +09:00 --map timestamp=Date --map signed_amount=Amount";
+    let options = "--account 41 --day 1970-01-11 --scale 2 --time-zone Asia/Seoul --map timestamp=Date --map signed_amount=Amount";
     let always = ["reconcile", statement.to_str().unwrap(), "--map", "id=Id"];
     for out in [vec!["--out", link.to_str().unwrap()], vec![]] {
         // A named file with other content is refused.
@@ -94,7 +93,7 @@ async fn amounts_that_a_balance_cannot_hold_are_not_compared() {
     let directory = TempDir::new().unwrap();
     let statement = directory.path().join("statement.csv");
     fs::write(&statement, "Date,Amount,Balance\n1970-01-16,0.01,116.01\n1970-01-16,-0.01,116.00\n").unwrap();
-    let options = "--account 41 --day 1970-01-16 --grace 2d --scale 2 --utc-offset +09:00 --map timestamp=Date \
+    let options = "--account 41 --day 1970-01-16 --grace 2d --scale 2 --time-zone Asia/Seoul --map timestamp=Date \
                    --map signed_amount=Amount --map credit_balance_after=Balance";
     let arguments: Vec<&str> =
         ["reconcile", statement.to_str().unwrap()].into_iter().chain(options.split(' ')).collect();
@@ -110,7 +109,7 @@ async fn a_statement_is_reconciled_with_its_account() {
     let path = directory.path().join("statement.csv");
     let run = |code: i32, statement: &str, options: &str| {
         fs::write(&path, statement).unwrap();
-        let reading = "--scale 2 --utc-offset +09:00 --map timestamp=Date --map signed_amount=Amount -o json";
+        let reading = "--scale 2 --time-zone Asia/Seoul --map timestamp=Date --map signed_amount=Amount -o json";
         let options = options.split(' ').chain(reading.split(' '));
         let arguments: Vec<&str> = ["reconcile", path.to_str().unwrap()].into_iter().chain(options).collect();
         exits(code, &cluster, &arguments)
@@ -170,7 +169,7 @@ async fn a_statement_is_reconciled_with_its_account() {
     let misdated = run(USAGE, &STATEMENT.replace("1970-01-11,103", "2007-01-11,103"), &by_id);
     assert!(String::from_utf8_lossy(&misdated.stderr).contains("line 3: dated after the period"));
     fs::write(&path, "signed_amount\n400\n").unwrap();
-    let options = "--account 41 --day 1970-01-11 --utc-offset Z --grace 2d".split(' ');
+    let options = "--account 41 --day 1970-01-11 --time-zone UTC --grace 2d".split(' ');
     let undated: Vec<&str> = ["reconcile", path.to_str().unwrap()].into_iter().chain(options).collect();
     assert!(String::from_utf8_lossy(&exits(USAGE, &cluster, &undated).stderr).contains("need the rows' dates"));
     run(GENERAL, STATEMENT, &by_id.replace("41", "42"));

@@ -84,10 +84,10 @@ async fn dates_are_kept_and_given_up_only_on_request() {
         transfers.as_array().expect("a list").iter().map(|transfer| transfer["id"].clone()).collect()
     };
     let january = dated("11,1,2,5,1,1,2020-01-01\n12,1,2,5,1,1,2020-01-02\n13,1,2,5,1,1,2020-01-03\n");
-    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00")["dates"], "kept");
+    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--time-zone Asia/Seoul")["dates"], "kept");
     assert_eq!(history("--since 2020-01-01T15:00:00Z --until 2020-01-02T14:59:59Z"), json!(["12"]));
     import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-01T00:00:00Z\n"), "");
-    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--utc-offset +09:00")["warnings"], json!([]));
+    assert_eq!(import(WELL, &cluster, ACCOUNTS, &january, "--time-zone Asia/Seoul")["warnings"], json!([]));
     let earlier = import(WELL, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-01-20T00:00:00Z\n"), "");
     assert!(earlier["warnings"].to_string().contains("1 row(s), such as line 2"), "{earlier}");
     let reused = import(CONFLICT, &cluster, ACCOUNTS, &dated("14,1,2,5,1,1,2020-02-02T00:00:00Z\n"), "");
@@ -103,6 +103,33 @@ async fn dates_are_kept_and_given_up_only_on_request() {
     assert_eq!(import(WELL, &cluster, ACCOUNTS, &march, "--no-dates")["dates"], "not_kept");
     assert_eq!(history("--until 2021-01-01T00:00:00Z"), json!(["11", "12", "13", "14"]));
     assert_eq!(history("--since 2021-01-01T00:00:00Z"), json!(["15", "16"]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_are_imported_and_reconciled_on_their_local_days_in_summer_and_winter() {
+    let cluster = one_node().await;
+    let dated = |times: &[&str]| {
+        let rows: Vec<String> = times.iter().zip(11..).map(|(time, id)| format!("{id},1,2,5,1,1,{time}")).collect();
+        format!("{HEADER},timestamp\n{}\n", rows.join("\n"))
+    };
+    let berlin = "--time-zone Europe/Berlin";
+    let skipped_and_repeated = dated(&["2024-01-31 23:30", "2024-03-31 02:30", "2024-10-27 02:30"]);
+    let refused = import(USAGE, &cluster, ACCOUNTS, &skipped_and_repeated, berlin);
+    assert!(matches!(problems(&refused)[..], [(3, _), (4, _)]), "{refused}");
+
+    let times = ["2024-03-31 23:30", "2024-04-01 00:30", "2024-06-30 23:30", "2024-10-27 00:30", "2024-10-27 23:30"];
+    import(WELL, &cluster, ACCOUNTS, &dated(&times), berlin);
+    let until_july = read(&cluster, "account history 2 --until 2024-06-30T23:59:59+02:00");
+    assert_eq!(until_july.as_array().expect("a list").len(), 3);
+
+    // The first day has 23 hours, and the second has 25.
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let statement = directory.path().join("statement.csv");
+    for (day, rows) in [("2024-03-31", "11,5\n"), ("2024-10-27", "14,5\n15,5\n")] {
+        fs::write(&statement, format!("Id,Amount\n{rows}")).expect("a file");
+        let options = format!("--account 2 --day {day} {berlin} --map id=Id --map signed_amount=Amount");
+        run(WELL, &cluster, &format!("reconcile {} {options}", statement.display()));
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -188,7 +215,7 @@ async fn imports_into_active_accounts_report_only_true_differences() {
 
 /// Reads a bank's statement of account 1.
 const STATEMENT: &str = "--set debit_account_id=2 --set credit_account_id=1 --set ledger=1 --set code=1 --scale 2 \
-    --map signed_amount=Amount --map timestamp=Date --utc-offset +09:00 --id-from Date";
+    --map signed_amount=Amount --map timestamp=Date --time-zone Asia/Seoul --id-from Date";
 
 const UNLIMITED: &str = "id,ledger,code\n1,1,1\n2,1,1\n";
 

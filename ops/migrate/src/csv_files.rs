@@ -10,7 +10,7 @@ use jangbu_archive::import::{
     csv, date,
     extract::{Extract, Origin},
 };
-use jangbu_shared::{failure::Failure, interruption, progress};
+use jangbu_shared::{failure::Failure, interruption, progress, time_zone::TimeZone};
 
 /// How to read a CSV file.
 #[derive(Clone, Debug, Default, PartialEq, Args)]
@@ -49,9 +49,9 @@ pub struct ReadingOptions {
     /// The order of year, month and day in dates: ymd, dmy or mdy.
     #[arg(long, value_name = "ORDER", default_value = "ymd")]
     dates: date::Order,
-    /// The offset from UTC of dates and times that have none, such as +09:00.
-    #[arg(long, value_name = "OFFSET", allow_hyphen_values = true)]
-    utc_offset: Option<date::Offset>,
+    /// The IANA time zone of dates and times without an offset from UTC, such as Europe/Berlin.
+    #[arg(long, value_name = "ZONE")]
+    time_zone: Option<TimeZone>,
     /// The file begins with its newest row.
     #[arg(long)]
     newest_first: bool,
@@ -93,7 +93,7 @@ impl ReadingOptions {
             forward_if: options.forward_if,
             reverse_if: options.reverse_if,
             dates: options.dates,
-            utc_offset: options.utc_offset,
+            time_zone: options.time_zone,
             newest_first: options.newest_first,
             no_header: options.no_header,
             separator: options.separator.as_ref().map(|name| if name == "tab" { b'\t' } else { name.as_bytes()[0] }),

@@ -59,7 +59,7 @@ is loaded by
   jangbu import statement.csv --format csv --accounts accounts.csv --scale 2 --amounts 1,234.56 \\
     --set debit_account_id=41 --set credit_account_id=9000 --set ledger=700 --set code=1 \\
     --map amount=Out --map reverse_amount=In --map debit_balance_after=Balance \\
-    --map timestamp=Date --utc-offset +09:00 \\
+    --map timestamp=Date --time-zone Asia/Seoul \\
     --id-from debit_account_id --id-from Date --id-from Balance
 Where one column has both directions, with a minus for what was paid out:
     --set debit_account_id=9000 --set credit_account_id=41 --map signed_amount=Amount

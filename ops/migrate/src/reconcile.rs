@@ -30,7 +30,7 @@ use crate::{
 #[command(after_help = "Examples:
   jangbu reconcile migrate.toml --out differences.csv
   jangbu reconcile migrate.toml -o json > manifest.json
-  jangbu reconcile statement.csv --account 41 --day 2026-12-24 --utc-offset +09:00 --grace 2d \\
+  jangbu reconcile statement.csv --account 41 --day 2026-12-24 --time-zone Asia/Seoul --grace 2d \\
     --scale 2 --map reference=Reference --map signed_amount=Amount --map timestamp=Date
 
 It names what is missing in the ledger, extra in the ledger or different, and each balance that differs; then

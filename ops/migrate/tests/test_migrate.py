@@ -793,7 +793,7 @@ class Reconcile(Case):
         bank.copy()
         for amount, is_hinted in [(500, True), (499, False)]:
             (bank.directory / "bank.csv").write_text(f"Amount\n{amount}\n")
-            options = "--account 1 --day 2020-01-02 --utc-offset +00:00 --map signed_amount=Amount".split()
+            options = "--account 1 --day 2020-01-02 --time-zone UTC --map signed_amount=Amount".split()
             self.assertEqual(
                 "with --debit-normal" in bank.command("jangbu", "reconcile", "bank.csv", *options, code=3).stderr,
                 is_hinted,

@@ -18,7 +18,7 @@ pub fn import_csv(bytes: &[u8]) {
         text_ids: options & 64 != 0,
         newest_first: options & 32 != 0,
         dates: date::Order::Dmy,
-        utc_offset: Some("+09:00".parse().expect("it is one")),
+        time_zone: Some("America/Santiago".parse().expect("it is one")),
         currency: Some("$".into()),
         ..Reading::default()
     };

@@ -31,6 +31,8 @@ use std::{
     io::{self, Read},
 };
 
+use jangbu_shared::time_zone::TimeZone;
+
 use self::{
     columns::Columns,
     records::{Cells, RECORD_BYTES_MAX, Records},
@@ -63,8 +65,8 @@ pub struct Reading {
     /// Whether an id is hashed unless it is a decimal number without zeros in front, or a UUID in lower case.
     pub text_ids: bool,
     pub dates: date::Order,
-    /// The offset from UTC of the timestamps that don't name one.
-    pub utc_offset: Option<date::Offset>,
+    /// The time zone of the timestamps that have no offset from UTC.
+    pub time_zone: Option<TimeZone>,
     /// Pairs of the direction column's name and a value that marks a row as moving from the credit to the debit
     /// account.
     pub reverse_if: Vec<(String, String)>,

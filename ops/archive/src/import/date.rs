@@ -3,10 +3,16 @@
 //! Invariants
 //! * Nothing is guessed: not the order of day and month, not the century, not the time zone, not the unit of an
 //!   integer.
+//! * A local time that the clocks skip or repeat is refused.
 
 use std::{fmt, str::FromStr};
 
-use time::{Date, Month};
+use jangbu_shared::time_zone::TimeZone;
+use jiff::{
+    Timestamp,
+    civil::{Date, DateTime, Time},
+    tz::{AmbiguousOffset, Offset},
+};
 
 use super::origin::Origin;
 use crate::text;
@@ -17,6 +23,7 @@ const END_NS: i128 = 9_214_646_400 * SECOND_NS;
 /// The least integer that is read as nanoseconds: it has 19 digits, and lies in 2001. A shorter integer may be in
 /// another unit, or a compact time such as yyyyMMddHHmmssSSS.
 const INTEGER_NS_MIN: i128 = 10_i128.pow(18);
+const OUT_OF_RANGE: &str = "isn't in the years 1970 to 2261";
 
 /// The order of year, month and day in a date. A date such as `2026-12-24` is accepted under every order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,57 +57,18 @@ impl fmt::Display for Order {
     }
 }
 
-/// A local time's offset from UTC: `+09:00`, `+0900`, `+09`, `Z` or `UTC`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Offset(i32);
-
-impl Offset {
-    /// Returns the offset in seconds, which is positive east of Greenwich.
-    pub fn seconds(self) -> i32 {
-        self.0
-    }
-}
-
-impl FromStr for Offset {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Offset, String> {
-        offset_seconds(text).map(Offset).ok_or_else(|| "write an offset such as +09:00".into())
-    }
-}
-
-/// Parses an [`Offset`] into seconds east of Greenwich.
-fn offset_seconds(text: &str) -> Option<i32> {
-    if matches!(text, "Z" | "UTC") {
-        return Some(0);
-    }
-    let sign = if text.starts_with('-') { -1 } else { 1 };
-    let (hours, rest) = text.strip_prefix(['+', '-'])?.split_at_checked(2)?;
-    let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
-    if minutes.len() != 2 {
-        return None;
-    }
-
-    let hours: i32 = digits(hours)?;
-    let minutes: i32 = digits(minutes)?;
-    if hours >= 24 || minutes >= 60 {
-        return None;
-    }
-    Some(sign * (hours * 3_600 + minutes * 60))
-}
-
 /// Reads a date with an optional time and offset, or an integer of nanoseconds. The result is at least 1, because 0
 /// means that a row has no date.
 ///
-/// `offset` applies to a date that has no offset of its own. `origin` selects the advice in an error.
-pub(super) fn read(text: &str, order: Order, offset: Option<Offset>, origin: Origin) -> Result<u64, String> {
+/// `zone` applies to a date that has no offset of its own. `origin` selects the advice in an error.
+pub(super) fn read(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) -> Result<u64, String> {
     let nanoseconds = match integer_ns(text, order) {
         Some(nanoseconds) => nanoseconds,
-        None => date_time_ns(text, order, offset, origin)?,
+        None => instant(text, order, zone, origin).map_err(|reason| format!("`{text}` {reason}"))?.as_nanosecond(),
     };
     match nanoseconds {
         0..END_NS => Ok(nanoseconds.max(1) as u64),
-        _ => Err(format!("`{text}` isn't in the years 1970 to 2261")),
+        _ => Err(format!("`{text}` {OUT_OF_RANGE}")),
     }
 }
 
@@ -114,33 +82,58 @@ fn integer_ns(text: &str, order: Order) -> Option<i128> {
     if begins_with_date { None } else { Some(integer) }
 }
 
-/// Parses text such as `2026-12-24 10:00+09` into nanoseconds since the Unix epoch. A date alone means its midnight.
-fn date_time_ns(text: &str, order: Order, default_offset: Option<Offset>, origin: Origin) -> Result<i128, String> {
-    let (day, rest) = text.split_once(['T', ' ']).unwrap_or((text, "0:00"));
-    let zone_start = rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len());
-    let (clock, zone) = rest.split_at(zone_start);
-
+/// Parses text such as `2026-12-24 10:00+09`. A date alone means the start of its day.
+///
+/// An error is the rest of a sentence that begins with the text.
+fn instant(text: &str, order: Order, zone: Option<&TimeZone>, origin: Origin) -> Result<Timestamp, String> {
+    let (day, rest) = match text.split_once(['T', ' ']) {
+        Some((day, rest)) => (day, Some(rest)),
+        None => (text, None),
+    };
     let day = date(day, order).ok_or_else(|| match origin {
-        Origin::File => {
-            format!("`{text}` is no date in the order {order} with a year of four digits; --dates names the order")
-        }
+        Origin::File => format!("is no date in the order {order} with a year of four digits; --dates names the order"),
         Origin::Query => {
-            format!("`{text}` is no time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be")
+            "is no time in the years 1970 to 2261: give the row a timestamptz, with CASE if need be".to_owned()
         }
     })?;
-    let since_midnight_ns = clock_ns(clock.trim()).ok_or_else(|| format!("`{text}` has no time such as 23:59:59"))?;
-    let offset: Offset = if zone.is_empty() {
-        let advice = match origin {
-            Origin::File => "name it with --utc-offset",
-            Origin::Query => "add AT TIME ZONE 'ZONE' to the column",
-        };
-        default_offset.ok_or_else(|| format!("`{text}` has no offset from UTC: {advice}"))?
-    } else {
-        zone.parse().map_err(|reason| format!("`{text}`: {reason}"))?
+    let without_zone = match origin {
+        Origin::File => "has no offset from UTC: name its time zone with --time-zone",
+        Origin::Query => "has no offset from UTC: add AT TIME ZONE 'ZONE' to the column",
     };
+    let Some(rest) = rest else { return start_of_day(day, zone.ok_or(without_zone)?) };
 
-    let midnight_seconds = day.midnight().assume_utc().unix_timestamp() - i64::from(offset.seconds());
-    Ok(i128::from(midnight_seconds) * SECOND_NS + since_midnight_ns)
+    let offset_start = rest.find(['+', '-', 'Z', 'U']).unwrap_or(rest.len());
+    let (clock, written_offset) = rest.split_at(offset_start);
+    let local = day.to_datetime(time(clock.trim()).ok_or("has no time such as 23:59:59")?);
+    let offset = if written_offset.is_empty() {
+        offset_in_zone(local, zone.ok_or(without_zone)?)?
+    } else {
+        offset(written_offset).ok_or("has a malformed offset: write an offset such as +09:00")?
+    };
+    offset.to_timestamp(local).map_err(|_| OUT_OF_RANGE.to_owned())
+}
+
+/// Returns the first instant of a day, which needn't be midnight. Fails if the zone has skipped the whole day.
+fn start_of_day(day: Date, zone: &TimeZone) -> Result<Timestamp, String> {
+    let start = day.to_zoned_datetime(zone.rules().clone()).map_err(|_| OUT_OF_RANGE)?;
+    if start.date() != day {
+        return Err(format!("doesn't exist in {}, which skipped that day", zone.name()));
+    }
+    Ok(start.timestamp())
+}
+
+/// Returns the offset that a zone has at a local time. Fails if the clocks skip or repeat that time.
+fn offset_in_zone(local: DateTime, zone: &TimeZone) -> Result<Offset, String> {
+    let name = zone.name();
+    match zone.rules().to_ambiguous_timestamp(local).offset() {
+        AmbiguousOffset::Unambiguous { offset } => Ok(offset),
+        AmbiguousOffset::Gap { .. } => {
+            Err(format!("doesn't exist in {name}, because the clocks skip it: check the time and --time-zone"))
+        }
+        AmbiguousOffset::Fold { before, after } => {
+            Err(format!("occurs twice in {name}: append {before} for the earlier time, or {after} for the later"))
+        }
+    }
 }
 
 /// Parses a date of three parts that `-`, `.` or `/` separate, or a date of eight digits. The year has four digits.
@@ -161,21 +154,37 @@ fn date(text: &str, order: Order) -> Option<Date> {
         (&[day, month, year], Order::Dmy) | (&[month, day, year], Order::Mdy) if year.len() == 4 => (year, month, day),
         _ => return None,
     };
-    let month = Month::try_from(digits::<u8>(month)?).ok()?;
-    Date::from_calendar_date(digits(year)?, month, digits(day)?).ok()
+    Date::new(digits(year)?, digits(month)?, digits(day)?).ok()
 }
 
-/// Parses a time such as `9:30`, `09:30:15` or `09:30:15.123` into nanoseconds since midnight.
-fn clock_ns(clock: &str) -> Option<i128> {
+/// Parses a time such as `9:30`, `09:30:15` or `09:30:15.123`.
+fn time(clock: &str) -> Option<Time> {
     let (hours, rest) = clock.split_once(':')?;
     let (minutes, seconds) = rest.split_once(':').unwrap_or((rest, "0"));
-    let hours: i128 = digits(hours)?;
-    let minutes: i128 = digits(minutes)?;
     let nanoseconds = text::decimal(seconds, 9).ok()?;
-    if hours >= 24 || minutes >= 60 || nanoseconds >= 60 * SECOND_NS {
+    let second = i8::try_from(nanoseconds / SECOND_NS).ok()?;
+    let fraction_ns = (nanoseconds % SECOND_NS) as i32;
+    Time::new(digits(hours)?, digits(minutes)?, second, fraction_ns).ok()
+}
+
+/// Parses an offset from UTC: `+09:00`, `+0900`, `+09`, `Z` or `UTC`.
+fn offset(text: &str) -> Option<Offset> {
+    if matches!(text, "Z" | "UTC") {
+        return Some(Offset::UTC);
+    }
+    let sign = if text.starts_with('-') { -1 } else { 1 };
+    let (hours, rest) = text.strip_prefix(['+', '-'])?.split_at_checked(2)?;
+    let minutes = if rest.is_empty() { "00" } else { rest.strip_prefix(':').unwrap_or(rest) };
+    if minutes.len() != 2 {
         return None;
     }
-    Some((hours * 60 + minutes) * 60 * SECOND_NS + nanoseconds)
+
+    let hours: i32 = digits(hours)?;
+    let minutes: i32 = digits(minutes)?;
+    if hours >= 24 || minutes >= 60 {
+        return None;
+    }
+    Offset::from_seconds(sign * (hours * 3_600 + minutes * 60)).ok()
 }
 
 /// Parses a number that has no sign.
@@ -191,7 +200,7 @@ mod tests {
     use super::*;
 
     fn in_seoul(text: &str, order: &str) -> Result<u64, String> {
-        read(text, order.parse().unwrap(), Some("+09:00".parse().unwrap()), Origin::File)
+        read(text, order.parse().unwrap(), Some(&"Asia/Seoul".parse::<TimeZone>().unwrap()), Origin::File)
     }
 
     #[test]
@@ -235,6 +244,40 @@ mod tests {
             assert!(in_seoul(written, order).is_err(), "{written}");
         }
         let local = read("2026-12-24", Order::Ymd, None, Origin::File);
-        assert_eq!(local, Err("`2026-12-24` has no offset from UTC: name it with --utc-offset".into()));
+        assert_eq!(local, Err("`2026-12-24` has no offset from UTC: name its time zone with --time-zone".into()));
+    }
+
+    fn in_zone(written: &str, zone: &str) -> Result<String, String> {
+        let zone: TimeZone = zone.parse().unwrap();
+        read(written, Order::Ymd, Some(&zone), Origin::File).map(text::timestamp_text)
+    }
+
+    #[test]
+    fn each_local_time_gets_the_offset_that_its_zone_had_then() {
+        for (written, zone, utc) in [
+            ("2024-01-31 23:30", "Europe/Berlin", "2024-01-31T22:30:00Z"),
+            ("2024-06-30 23:30", "Europe/Berlin", "2024-06-30T21:30:00Z"),
+            ("2024-10-27 02:30+01", "Europe/Berlin", "2024-10-27T01:30:00Z"),
+            // This day has no midnight.
+            ("2024-09-08", "America/Santiago", "2024-09-08T04:00:00Z"),
+            // This day has two midnights.
+            ("2024-11-03", "America/Havana", "2024-11-03T04:00:00Z"),
+        ] {
+            assert_eq!(in_zone(written, zone).as_deref(), Ok(utc), "{written}");
+        }
+    }
+
+    #[test]
+    fn a_local_time_that_is_skipped_or_repeated_is_refused() {
+        for (written, zone, reason) in [
+            ("2024-03-31 02:30", "Europe/Berlin", "doesn't exist"),
+            ("2024-10-27 02:30", "Europe/Berlin", "occurs twice in Europe/Berlin: append +02"),
+            ("2024-09-08 00:00", "America/Santiago", "doesn't exist"),
+            ("2011-12-30", "Pacific/Apia", "doesn't exist"),
+            ("9999-12-31 23:59", "America/Santiago", "1970 to 2261"),
+        ] {
+            let error = in_zone(written, zone).unwrap_err();
+            assert!(error.contains(written) && error.contains(reason), "{error}");
+        }
     }
 }

@@ -13,6 +13,7 @@
 //!   places.
 //!
 //! Invariants
+//! * Days are calendar days in the statement's time zone, also if they have 23 or 25 hours.
 //! * The days of a pair are at most the grace apart.
 //! * Two items match only if neither has another candidate, except that n equal rows match n equal transfers of their
 //!   day.
@@ -34,7 +35,9 @@ use jangbu_ledger::{
 use jangbu_shared::{
     failure::{Failure, Kind},
     output, text,
+    time_zone::{TimeZone, parse_day},
 };
+use jiff::civil::Date;
 use serde::Serialize;
 
 use crate::{
@@ -43,7 +46,8 @@ use crate::{
     target::RETRY_TIMEOUT,
 };
 
-const DAY_NS: u64 = 86_400 * 1_000_000_000;
+/// The distance between two consecutive dates. It is never added to a timestamp, because local days differ in length.
+const DAY: Duration = Duration::from_secs(86_400);
 /// The line of an item that comes from the ledger. The lines of a statement count from 1.
 const NO_LINE: u64 = 0;
 /// The most invalid rows that an error lists. A wrong option makes every row invalid, and one screen shows that.
@@ -56,28 +60,33 @@ pub struct Options {
     /// --map reference=COLUMN, else by amount and day.
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     pub account: Option<u128>,
-    /// The day to compare, such as 2026-12-24, in the time zone of --utc-offset.
-    #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account", conflicts_with_all = ["since", "until"])]
-    pub day: Option<u64>,
+    /// The day to compare, such as 2026-12-24, in the time zone of --time-zone.
+    #[arg(long, value_name = "DAY", value_parser = parse_day, requires = "account")]
+    #[arg(conflicts_with_all = ["since", "until"])]
+    pub day: Option<Date>,
     /// The first day of a longer period.
-    #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account")]
-    pub since: Option<u64>,
+    #[arg(long, value_name = "DAY", value_parser = parse_day, requires = "account")]
+    pub since: Option<Date>,
     /// The last day of that period.
-    #[arg(long, value_name = "DAY", value_parser = midnight, requires = "account")]
-    pub until: Option<u64>,
+    #[arg(long, value_name = "DAY", value_parser = parse_day, requires = "account")]
+    pub until: Option<Date>,
     /// How much earlier or later the bank may book, in whole days: 2d. An unmatched item that is at most this old at
     /// the end of the period is `in_transit`, which is no error. To find an item that stays in transit, compare a
     /// period longer than the grace.
-    #[arg(long, value_name = "DURATION", value_parser = text::duration, default_value = "0d", requires = "account")]
+    #[arg(long, value_name = "DURATION", value_parser = whole_days, default_value = "0d", requires = "account")]
     pub grace: Duration,
     /// Money that the bank receives is a debit of the account in the ledger, as for an asset. Without it, a credit.
     #[arg(long, requires = "account")]
     pub debit_normal: bool,
 }
 
-/// Returns the timestamp at which a day begins in UTC.
-fn midnight(day: &str) -> Result<u64, String> {
-    text::timestamp(&format!("{day}T00:00:00Z")).map_err(|_| "write a day as 2026-12-24".into())
+/// Parses a duration that is a whole number of days.
+fn whole_days(written: &str) -> Result<Duration, String> {
+    let duration = text::duration(written)?;
+    if !duration.as_millis().is_multiple_of(DAY.as_millis()) {
+        return Err("write whole days, such as 2d".into());
+    }
+    Ok(duration)
 }
 
 #[derive(Debug)]
@@ -198,7 +207,8 @@ fn has_balances(extract: &Extract) -> bool {
 
 /// Fails if the options miss something that the comparison needs: the rows' dates, their direction or the last balance.
 fn check_columns(extract: &Extract, account: AccountId, period: &Period) -> Result<(), Failure> {
-    if !extract.transfer_fields.contains("timestamp") && (period.end - period.start > DAY_NS || period.grace > 0) {
+    let needs_dates = period.first_day != period.last_day || !period.grace.is_zero();
+    if needs_dates && !extract.transfer_fields.contains("timestamp") {
         return Err(Failure::usage("a grace or several days need the rows' dates").advise("--map timestamp=COLUMN"));
     }
     let is_side = |name: &&String| matches!(name.to_lowercase().as_str(), "debit_account_id" | "credit_account_id");
@@ -258,9 +268,10 @@ fn transfer_items(transfers: &[Transfer], account: AccountId, match_by: MatchBy)
 /// Fails if the rows' dates seem to be misread: all lie outside the period and its grace, or a statement with balances
 /// goes back in time across the end of the period.
 fn check_dates(rows: &[Item], extract: &Extract, period: &Period) -> Result<(), Failure> {
-    if !rows.is_empty() && !rows.iter().any(|row| period.with_graces(1).contains(&row.time)) {
+    let reach = period.with_graces(1);
+    if !rows.is_empty() && !rows.iter().any(|row| reach.contains(&row.time)) {
         return Err(Failure::usage("all rows of the statement lie outside the period and its grace")
-            .advise("check the period, --dates and --utc-offset"));
+            .advise("check the period, --dates and --time-zone"));
     }
     let returns_into_period = |pair: &&[Item]| pair[0].time >= period.end && pair[1].time < period.end;
     if has_balances(extract)
@@ -419,12 +430,17 @@ async fn read_ledger(client: &Client, account: AccountId, period: &Period) -> Re
     Ok(AccountHistory { opening_balance: credits.wrapping_sub(debits) as i128, transfers })
 }
 
-/// Whole days in the statement's time zone. All fields are nanoseconds; `end` is exclusive.
+/// Whole days in the statement's time zone.
 struct Period {
+    first_day: Date,
+    last_day: Date,
+    /// The first timestamp of the period.
     start: u64,
+    /// The first timestamp after the period.
     end: u64,
-    grace: u64,
-    utc_offset: i64,
+    /// The grace is a multiple of `DAY`.
+    grace: Duration,
+    zone: TimeZone,
 }
 
 impl Period {
@@ -433,13 +449,16 @@ impl Period {
         let (first, last) = days
             .filter(|(first, last)| first <= last)
             .ok_or_else(|| Failure::usage("name the period: --day DAY, or --since FIRST_DAY --until LAST_DAY"))?;
-        let offset = csv_options.utc_offset.ok_or_else(|| {
-            Failure::usage("the time zone of the statement's days is unknown").advise("name it: --utc-offset +09:00")
+        let zone = csv_options.time_zone.clone().ok_or_else(|| {
+            Failure::usage("the time zone of the statement's days is unknown").advise("name it: --time-zone Asia/Seoul")
         })?;
-        let utc_offset = i64::from(offset.seconds()) * 1_000_000_000;
-        let start = first.saturating_add_signed(-utc_offset);
-        let end = last.saturating_add(DAY_NS).saturating_add_signed(-utc_offset);
-        Ok(Period { start, end, grace: u64::try_from(options.grace.as_nanos()).unwrap_or(u64::MAX), utc_offset })
+        Ok(Period::new(first, last, options.grace, zone))
+    }
+
+    fn new(first_day: Date, last_day: Date, grace: Duration, zone: TimeZone) -> Period {
+        let start = zone.start_of_day(first_day);
+        let end = zone.start_of_day(last_day.saturating_add(DAY));
+        Period { first_day, last_day, start, end, grace, zone }
     }
 
     fn contains(&self, item: &Item) -> bool {
@@ -447,14 +466,22 @@ impl Period {
     }
 
     /// Returns the period, extended by `count` graces at each end.
-    fn with_graces(&self, count: u64) -> Range<u64> {
-        let margin = self.grace.saturating_mul(count);
-        self.start.saturating_sub(margin)..self.end.saturating_add(margin)
+    fn with_graces(&self, count: u32) -> Range<u64> {
+        let margin = self.grace * count;
+        let start = self.zone.start_of_day(self.first_day.saturating_sub(margin));
+        let end = self.zone.start_of_day(self.last_day.saturating_add(margin + DAY));
+        start..end
     }
 
-    /// Returns the start of the item's day, in local time.
-    fn day(&self, item: &Item) -> u64 {
-        item.time.saturating_add_signed(self.utc_offset) / DAY_NS * DAY_NS
+    /// Returns the grace that ends with the period. An unmatched item of this time may be in transit.
+    fn last_grace(&self) -> Range<u64> {
+        let day_after = self.last_day.saturating_add(DAY);
+        self.zone.start_of_day(day_after.saturating_sub(self.grace))..self.end
+    }
+
+    /// Returns the item's local day.
+    fn day(&self, item: &Item) -> Date {
+        self.zone.day(item.time)
     }
 }
 
@@ -521,8 +548,7 @@ fn describe(
 ) -> Difference {
     let excess = row.map_or(0, Item::excess).saturating_add(transfer.map_or(0, Item::excess));
     let amount = |item: Option<&Item>| item.map_or_else(String::new, |item| text::decimal_text(item.amount, scale));
-    let day =
-        |item: &Item| -> String { text::timestamp_text(period.day(item)).chars().take("2026-12-24".len()).collect() };
+    let day = |item: &Item| period.day(item).to_string();
     let label = |item: &Item| if item.label.is_empty() { day(item) } else { item.label.clone() };
     Difference {
         kind,
@@ -555,12 +581,13 @@ fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
     let mut pairs_count = 0;
     let mut in_transit: i128 = 0;
 
-    let mut open: Vec<&Item> = items.iter().filter(|item| period.with_graces(2).contains(&item.time)).collect();
-    for (by_amount, apart_max) in [(true, 0), (true, period.grace), (false, period.grace)] {
+    let reach = period.with_graces(2);
+    let mut open: Vec<&Item> = items.iter().filter(|item| reach.contains(&item.time)).collect();
+    for (by_amount, apart_max) in [(true, Duration::ZERO), (true, period.grace), (false, period.grace)] {
         let amount = |item: &Item| by_amount.then_some(item.amount);
         open.sort_by(|a, b| (&a.key, amount(a), a.time).cmp(&(&b.key, amount(b), b.time)));
         let are_candidates = |a: &&Item, b: &&Item| {
-            let is_near = period.day(a).abs_diff(period.day(b)) <= apart_max;
+            let is_near = period.day(a).duration_until(period.day(b)).unsigned_abs() <= apart_max;
             is_near && a.key == b.key && amount(a) == amount(b) && (by_amount || !a.key.is_empty())
         };
         let mut left = Vec::new();
@@ -568,7 +595,7 @@ fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
             let (rows, transfers): (Vec<&Item>, Vec<&Item>) = group.iter().copied().partition(|item| item.is_row());
             if rows.is_empty() || transfers.is_empty() {
                 left.extend_from_slice(group);
-            } else if group.len() == 2 || (rows.len() == transfers.len() && by_amount && apart_max == 0) {
+            } else if group.len() == 2 || (rows.len() == transfers.len() && by_amount && apart_max.is_zero()) {
                 for (row, transfer) in rows.into_iter().zip(transfers) {
                     let (earlier, later) = if row.time < transfer.time { (row, transfer) } else { (transfer, row) };
                     if earlier.time >= period.end || later.time < period.start {
@@ -592,9 +619,10 @@ fn match_items(items: &[Item], period: &Period, scale: u32) -> Matched {
     }
 
     // Before the statement's first day, a transfer without a row proves nothing.
-    let first_day = items.iter().filter(|item| item.is_row()).map(|row| period.day(row)).min().unwrap_or(u64::MAX);
+    let first_day = items.iter().filter(|item| item.is_row()).map(|row| period.day(row)).min().unwrap_or(Date::MAX);
+    let last_grace = period.last_grace();
     for item in open {
-        let is_young = (period.end.saturating_sub(period.grace)..period.end).contains(&item.time);
+        let is_young = last_grace.contains(&item.time);
         if is_young && (period.contains(item) || period.day(item) >= first_day) {
             in_transit = in_transit.wrapping_add(item.excess());
             differences.push(alone(DifferenceKind::InTransit, item));
@@ -612,6 +640,14 @@ mod tests {
     use jangbu_ledger::{Amount, Leg, Name, StepKind, Text};
 
     use super::*;
+
+    const DAY_NS: u64 = 86_400 * 1_000_000_000;
+
+    /// Returns a period whose days are counted from the Unix epoch.
+    fn days_in_utc(days: Range<u64>, grace_days: u32) -> Period {
+        let utc = TimeZone::default();
+        Period::new(utc.day(days.start * DAY_NS), utc.day(days.end * DAY_NS - 1), DAY * grace_days, utc)
+    }
 
     #[test]
     fn the_sources_of_one_item_are_one_payment_unless_ids_are_matched() {
@@ -650,7 +686,7 @@ mod tests {
     /// Compares days 10 to 19 with a grace of two days. Returns "KIND DIFFERENCE, …", the pairs, and the amount in
     /// transit.
     fn matched(items: &[Item]) -> (String, usize, i128) {
-        let period = Period { start: 10 * DAY_NS, end: 20 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
+        let period = days_in_utc(10..20, 2);
         let matched = match_items(items, &period, 0);
         let lines = matched.differences.iter().map(|line| format!("{} {}", line.kind, line.difference));
         (lines.collect::<Vec<_>>().join(", "), matched.pairs_count, matched.in_transit)
@@ -704,14 +740,14 @@ mod tests {
 
     #[test]
     fn an_unequal_pair_that_spans_the_period_is_listed() {
-        let period = Period { start: 10 * DAY_NS, end: 11 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
+        let period = days_in_utc(10..11, 2);
         let differences = match_items(&[row("x", -1_000, 9), transfer("x", 1, 11)], &period, 0).differences;
         assert_eq!(differences.iter().map(|line| line.kind).collect::<Vec<_>>(), [DifferenceKind::Different]);
     }
 
     #[test]
     fn equal_differences_of_two_days_are_told_apart() {
-        let period = Period { start: 10 * DAY_NS, end: 20 * DAY_NS, grace: 0, utc_offset: 0 };
+        let period = days_in_utc(10..20, 0);
         let differences = match_items(&[row("fee", -5, 11), row("fee", -5, 15)], &period, 0).differences;
         let fields: Vec<&str> = differences.iter().map(|line| line.field.as_str()).collect();
         assert_eq!(fields, ["amount on 1970-01-12", "amount on 1970-01-16"]);
@@ -732,11 +768,31 @@ mod tests {
 
     #[test]
     fn an_item_before_the_period_stays_in_transit_if_the_statement_covers_its_day() {
-        let period = Period { start: 10 * DAY_NS, end: 11 * DAY_NS, grace: 2 * DAY_NS, utc_offset: 0 };
+        let period = days_in_utc(10..11, 2);
         let in_transit = |first_day| {
             let items = [row("a", 5, first_day), transfer("a", 5, first_day), transfer("b", 7, 9)];
             match_items(&items, &period, 0).in_transit
         };
         assert_eq!([in_transit(9), in_transit(10)], [-7, 0]);
+    }
+
+    #[test]
+    fn a_grace_counts_calendar_days_when_the_clocks_change() {
+        let at = |time: &str| text::timestamp(time).unwrap();
+        let in_berlin = |day: &str| {
+            let day = parse_day(day).unwrap();
+            Period::new(day, day, DAY, "Europe/Berlin".parse().unwrap())
+        };
+        let short_day = at("2024-03-31T00:00:00+01:00")..at("2024-04-01T00:00:00+02:00");
+        assert_eq!(in_berlin("2024-03-31").last_grace(), short_day);
+        assert_eq!(in_berlin("2024-03-30").with_graces(1).end, short_day.end);
+        assert_eq!(in_berlin("2024-04-01").with_graces(1).start, short_day.start);
+
+        let items = [
+            Item { time: at("2024-10-27T00:00:00+02:00"), ..row("a", 5, 0) },
+            Item { time: at("2024-10-28T23:59:00+01:00"), ..transfer("a", 5, 0) },
+        ];
+        assert_eq!(match_items(&items, &in_berlin("2024-10-27"), 0).pairs_count, 1);
+        assert!(whole_days("36h").is_err());
     }
 }

@@ -7,12 +7,11 @@ use std::{
     io::Write as _,
     marker::PhantomData,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use csv::{ByteRecord, ReaderBuilder};
 use jangbu_ledger::Invalid;
-use time::{OffsetDateTime, macros::format_description};
+use jangbu_shared::time_zone;
 
 use super::{Format, Output, Sink, Written, malformed};
 use crate::{
@@ -78,9 +77,7 @@ impl<R: Row> Sink<R> for Writer {
 
 /// Formats a time with exactly six decimals, so that the texts sort as the times do.
 fn time_text(nanoseconds: u64) -> String {
-    let format = format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:6]Z");
-    let time = OffsetDateTime::UNIX_EPOCH + Duration::from_nanos(nanoseconds);
-    time.format(format).expect("a time has all parts of the format")
+    format!("{:.6}", time_zone::instant(nanoseconds))
 }
 
 /// An iterator over the rows of an exported table.

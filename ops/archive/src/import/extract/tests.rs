@@ -344,7 +344,7 @@ fn reading_of(map: &[(&str, &str)]) -> Reading {
         map: of(map),
         set: of(&[("debit_account_id", "9000"), ("credit_account_id", "41"), ("ledger", "1"), ("code", "1")]),
         id_from: vec![map[0].1.to_string()],
-        utc_offset: Some("Z".parse().unwrap()),
+        time_zone: Some("UTC".parse().unwrap()),
         ..Reading::default()
     }
 }
