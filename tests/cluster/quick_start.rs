@@ -3,6 +3,7 @@
 
 use std::{
     fs,
+    net::{TcpListener, TcpStream},
     os::unix::fs::PermissionsExt as _,
     path::Path,
     process::{Command, Output},
@@ -266,7 +267,7 @@ fn dev_start_prints_why_a_node_exited_and_refuses_options_that_the_cluster_lacks
         let cause = complaint(&start(options));
         assert!(cause.contains("invalid type") && cause.contains("`storage.filter_bytes`"), "{options}: {cause}");
     }
-    let others = ["--nodes 3", "--data-centers b", "--jangbud /bin/sh", "--network loopback", "--plain"];
+    let others = ["--nodes 3", "--data-centers b", "--jangbud /bin/sh", "--network loopback", "--plain", "--port 7400"];
     for options in others.into_iter().chain(["--set storage.filter_bytes=65536"]) {
         let refused = start(options);
         assert_eq!(refused.status.code(), Some(USAGE), "{options}: {}", complaint(&refused));
@@ -292,6 +293,87 @@ fn dev_start_refuses_a_directory_whose_files_dev_stop_would_remove() {
     let refused = start_without_nodes(directory.path());
     assert_eq!(refused.status.code(), Some(CONFLICT), "{}", complaint(&refused));
     assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "nothing was added");
+}
+
+#[test]
+fn dev_start_names_a_port_that_cannot_be_used_and_creates_nothing() {
+    let dev = DevDirectory::new();
+    let other_process = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let taken = other_process.local_addr().expect("it is bound").port();
+    let free = first_of_free_ports(18_000, 1);
+    for (code, options, reason) in [
+        (CONFLICT, format!("--port {taken}"), format!("listen.client of node 1: 127.0.0.1:{taken} is in use")),
+        (CONFLICT, format!("--set listen.api=0.0.0.0:{taken}"), format!("0.0.0.0:{taken} is in use")),
+        (USAGE, format!("--set listen.api=0.0.0.0:{free}"), "listen.api of node 2 can't both".to_owned()),
+        (USAGE, "--set listen.api=127.0.0.1:0".to_owned(), "listen.api of node 1 must be".to_owned()),
+        (USAGE, "--port 65530".to_owned(), "--port 65530 is too high".to_owned()),
+    ] {
+        let error = complaint(&dev.exits(code, &format!("start {options}")));
+        assert!(error.contains(&reason), "{options}: {error}");
+        assert!(!dev.0.path().join("jangbu-dev").exists(), "{options}");
+    }
+}
+
+#[test]
+fn dev_commands_print_the_addresses_in_use_also_after_a_restart() {
+    let dev = DevDirectory::new();
+    let first = first_of_free_ports(19_000, 6);
+    let assert_api_port = |port: u16| {
+        let api = format!("127.0.0.1:{port}");
+        for command in ["start", "env", "status"] {
+            let printed = said(&dev.exits(WELL, command));
+            assert!(printed.contains(&api) && printed.contains(&format!("127.0.0.1:{first}")), "{command}: {printed}");
+        }
+        TcpStream::connect(&api).expect("the node listens there");
+    };
+    let (old_port, new_port) = (first + 4, first + 5);
+    dev.exits(WELL, &format!("start --nodes 1 --port {first} --set listen.api=0.0.0.0:{old_port}"));
+    assert_api_port(old_port);
+
+    // An edit has no effect until the node restarts.
+    let path = dev.0.path().join("jangbu-dev/node-1/config.toml");
+    let config = fs::read_to_string(&path).expect("it is there");
+    fs::write(&path, config.replace(&format!(":{old_port}"), &format!(":{new_port}"))).expect("it is writable");
+    assert_api_port(old_port);
+
+    let other_process = TcpListener::bind(("127.0.0.1", new_port)).expect("it is free");
+    assert!(complaint(&dev.exits(CONFLICT, "restart 1")).contains("is in use"));
+    drop(other_process);
+    dev.exits(WELL, "restart");
+    assert_api_port(new_port);
+}
+
+/// A directory in which `jangbu dev` runs. Dropping it stops its nodes.
+struct DevDirectory(TempDir);
+
+impl DevDirectory {
+    fn new() -> DevDirectory {
+        DevDirectory(TempDir::new().expect("a temporary directory"))
+    }
+
+    fn run(&self, words: &str) -> Output {
+        let mut command = Command::new(jangbu());
+        command.arg("dev").args(words.split_whitespace()).args(["--timeout", "60s"]).current_dir(self.0.path());
+        command.output().expect("the command starts")
+    }
+
+    fn exits(&self, code: i32, words: &str) -> Output {
+        let output = self.run(words);
+        assert_eq!(output.status.code(), Some(code), "{words}: {}", complaint(&output));
+        output
+    }
+}
+
+impl Drop for DevDirectory {
+    fn drop(&mut self) {
+        self.run("stop");
+    }
+}
+
+/// Returns the first of `count` consecutive free ports, searching upwards from `lowest`.
+fn first_of_free_ports(lowest: u16, count: u16) -> u16 {
+    let are_free = |first: u16| (first..first + count).all(|port| TcpListener::bind(("0.0.0.0", port)).is_ok());
+    (lowest..lowest + 900).find(|first| are_free(*first)).expect("there are free ports")
 }
 
 /// `dev start` with a binary that ends at once, so that nothing is left running.

@@ -181,6 +181,7 @@ async fn configure_cluster(
         network,
         settings: &[],
         plain: false,
+        first_port: None,
     };
     let cluster = LocalCluster::create(directory, &spec)?;
     let mut relays = Vec::new();

@@ -14,6 +14,9 @@
 //! * `cluster.toml` is written last: a directory with it is complete.
 //! * The directory is this user's alone: `cluster.toml` names a binary to execute.
 //! * Ports are chosen once, so that a restarted node keeps its addresses.
+//! * `cluster.toml` has the addresses with which each node was last started, also after an edit of its `config.toml`.
+
+mod listen;
 
 use std::{
     fs, io,
@@ -32,6 +35,7 @@ use jangbu_shared::{
 };
 use serde::{Deserialize, Serialize};
 
+use self::listen::Listen;
 use super::process::ProcessHandle;
 use crate::common::private_directory::{self, is_taken};
 
@@ -49,10 +53,13 @@ pub struct LocalCluster {
     pub path: PathBuf,
     /// The binary that the nodes run.
     pub jangbud: PathBuf,
+    /// The first port, if the user chose it when the cluster was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_port: Option<u16>,
     pub nodes: Vec<Node>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Node {
     pub id: u64,
     pub data_center: String,
@@ -67,7 +74,8 @@ pub struct Node {
 
 impl Node {
     fn host(&self) -> &str {
-        self.client.rsplit_once(':').map_or(self.client.as_str(), |(host, _)| host)
+        let host = self.client.rsplit_once(':').map_or(self.client.as_str(), |(host, _)| host);
+        host.trim_start_matches('[').trim_end_matches(']')
     }
 }
 
@@ -78,12 +86,52 @@ pub struct ClusterSpec<'a> {
     pub data_centers: &'a [String],
     /// The hosts to listen on, which are assigned to the nodes round-robin.
     pub hosts: &'a [String],
+    /// The first of the consecutive ports that the nodes get. Without it, free ports are chosen.
+    pub first_port: Option<u16>,
     pub jangbud: PathBuf,
     pub network: &'a str,
     /// Additional settings for each node's configuration: `section.key` and value.
     pub settings: &'a [(String, String)],
     /// Whether the nodes use plain text instead of TLS.
     pub plain: bool,
+}
+
+/// The settings of a node's listeners, in the order in which they get their ports.
+const LISTENERS: [&str; 4] = ["listen.client", "listen.peer", "listen.http", "listen.api"];
+
+impl ClusterSpec<'_> {
+    /// Returns the nodes with their addresses, which `settings` may override. Fails if a port is in use.
+    fn nodes(&self) -> Result<Vec<Node>, Failure> {
+        let mut nodes = Vec::new();
+        let mut addresses = Vec::new();
+        for (index, ports) in self.ports()?.chunks(LISTENERS.len()).enumerate() {
+            let host = &self.hosts[index % self.hosts.len()];
+            let mut config = toml::Table::new();
+            for (key, port) in LISTENERS.into_iter().zip(ports) {
+                set(&mut config, key, &format!("{host}:{port}"));
+            }
+            for (key, value) in self.settings {
+                set(&mut config, key, value);
+            }
+            let listen = Listen::read(index as u64 + 1, &config)?;
+            nodes.push(listen.node(&self.data_centers[index % self.data_centers.len()]));
+            addresses.push(listen);
+        }
+        let advice = "choose other ports; --port gives each node its own, whereas --set gives all nodes the same";
+        listen::check_free(&addresses).map_err(|failure| failure.advise(advice))?;
+        Ok(nodes)
+    }
+
+    /// Returns a port for each listener of each node.
+    fn ports(&self) -> Result<Vec<u16>, Failure> {
+        let count = self.nodes_count * LISTENERS.len();
+        let Some(first) = self.first_port else { return free_ports(count).during(|| "looking for free ports".into()) };
+        let ports: Vec<u16> = (first..=u16::MAX).take(count).collect();
+        if ports.len() < count {
+            return Err(Failure::usage(format!("--port {first} is too high: the cluster needs {count} ports")));
+        }
+        Ok(ports)
+    }
 }
 
 /// The cluster's name in its certificates.
@@ -117,38 +165,49 @@ impl LocalCluster {
     }
 
     /// Creates the directory of a new cluster: chooses ports, and writes configurations and certificates. It starts no
-    /// node.
+    /// node. If a port is in use, it creates nothing.
     pub fn create(path: &Path, spec: &ClusterSpec) -> Result<LocalCluster, Failure> {
+        let nodes = spec.nodes()?;
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent).during(|| parent.display().to_string())?;
         }
         private_directory::create(path)?;
         let path = fs::canonicalize(path).during(|| path.display().to_string())?;
-        let mut ports = free_ports(spec.nodes_count * 4).during(|| "looking for free ports".into())?.into_iter();
-        let nodes = (1..=spec.nodes_count)
-            .map(|id| {
-                let host = &spec.hosts[(id - 1) % spec.hosts.len()];
-                let mut address = || format!("{host}:{}", ports.next().expect("four ports for each node"));
-                Node {
-                    id: id as u64,
-                    data_center: spec.data_centers[(id - 1) % spec.data_centers.len()].clone(),
-                    client: address(),
-                    peer: address(),
-                    http: address(),
-                    api: Some(address()),
-                }
-            })
-            .collect();
-        let cluster = LocalCluster { path, jangbud: spec.jangbud.clone(), nodes };
+        let cluster = LocalCluster { path, jangbud: spec.jangbud.clone(), first_port: spec.first_port, nodes };
         fs::create_dir_all(cluster.path.join(UNFINISHED_CERTS)).during(|| cluster.path.display().to_string())?;
         for node in &cluster.nodes {
             cluster.write_config(node, spec)?;
         }
         cluster.make_certs(spec.plain)?;
-        let text = toml::to_string(&cluster).expect("the value is serializable");
-        atomic_file::replace(&cluster.path.join(DESCRIPTION), text.as_bytes(), 0o644)
-            .during(|| cluster.path.join(DESCRIPTION).display().to_string())?;
+        cluster.write_description()?;
         Ok(cluster)
+    }
+
+    fn write_description(&self) -> Result<(), Failure> {
+        let path = self.path.join(DESCRIPTION);
+        let text = toml::to_string(self).expect("the value is serializable");
+        atomic_file::replace(&path, text.as_bytes(), 0o644).during(|| path.display().to_string())
+    }
+
+    /// Records the addresses that these nodes will have when they start, because their configuration may have been
+    /// edited. A running node keeps its addresses. Fails with `Kind::Conflict` if a port is in use.
+    pub fn update_addresses(&mut self, node_ids: &[u64]) -> Result<(), Failure> {
+        let mut nodes = self.nodes.clone();
+        let mut addresses = Vec::new();
+        for node in &mut nodes {
+            if node_ids.contains(&node.id) && self.process(node).is_none() {
+                let listen = Listen::read(node.id, &self.read_config(node)?)?;
+                *node = listen.node(&node.data_center);
+                addresses.push(listen);
+            }
+        }
+        let advice = format!("free the port, or choose another in {}/node-*/config.toml", self.path.display());
+        listen::check_free(&addresses).map_err(|failure| failure.advise(advice))?;
+        if nodes != self.nodes {
+            self.nodes = nodes;
+            self.write_description()?;
+        }
+        Ok(())
     }
 
     /// Fails if a directory without a cluster has content, which [`Self::remove`] would delete; that of an interrupted
@@ -264,14 +323,19 @@ impl LocalCluster {
     /// Returns whether every node's configuration has these values already.
     pub fn has_settings(&self, settings: &[(String, String)]) -> bool {
         self.nodes.iter().all(|node| {
-            let text = fs::read_to_string(self.config_path(node)).unwrap_or_default();
-            let config: toml::Table = text.parse().unwrap_or_default();
+            let config = self.read_config(node).unwrap_or_default();
             let mut changed = config.clone();
             for (key, value) in settings {
                 set(&mut changed, key, value);
             }
             changed == config
         })
+    }
+
+    fn read_config(&self, node: &Node) -> Result<toml::Table, Failure> {
+        let path = self.config_path(node);
+        let text = fs::read_to_string(&path).map_err(|error| Failure::unreadable(&path, &error))?;
+        text.parse::<toml::Table>().map_err(|error| Failure::usage(format!("{}: {error}", path.display())))
     }
 
     /// Writes a node's configuration file, and creates its data directory.
@@ -387,6 +451,7 @@ mod tests {
                 nodes_count: 3,
                 data_centers: &["seoul".to_string(), "busan".to_string()],
                 hosts: &["127.0.0.1".to_string()],
+                first_port: None,
                 jangbud: "jangbud".into(),
                 network: "loopback",
                 settings: &[("limits.reads_max".into(), "7".into())],

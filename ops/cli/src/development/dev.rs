@@ -38,8 +38,11 @@ pub enum Command {
   jangbu dev start --dir /tmp/a --nodes 5
   # the endpoints, for scripts
   jangbu dev start -o json
+  # gRPC on port 7400, and the HTTP API on 7403
+  jangbu dev start --nodes 1 --port 7400
 
-Free ports are chosen when the cluster is created; `jangbu dev env` prints the addresses.
+Ports are assigned when the cluster is created; `jangbu dev env` prints the addresses.
+A listener on all interfaces (--set listen.api=0.0.0.0:7403) is printed with the loopback address.
 A new cluster needs a directory that is empty or doesn't exist.
 A cluster keeps the options that it was created with; other ones are refused.")]
     Start(StartArgs),
@@ -90,6 +93,9 @@ pub struct StartArgs {
     /// Names of data centres, assigned to the nodes in turn. Default: seoul,daejeon,busan.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub data_centers: Option<Vec<String>>,
+    /// The first port. Each node takes four in a row: gRPC, peers, metrics, HTTP API. Default: free ports.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub port: Option<u16>,
     /// Path of the node binary. Default: `jangbud` beside this binary.
     #[arg(long, value_name = "PATH", env = "JANGBU_JANGBUD")]
     pub jangbud: Option<PathBuf>,
@@ -142,6 +148,7 @@ impl StartArgs {
             dir: DirArg { dir: path.to_path_buf() },
             nodes: Some(3),
             data_centers: None,
+            port: None,
             jangbud: None,
             network: None,
             set: Vec::new(),
@@ -162,6 +169,7 @@ impl StartArgs {
         let agreements = [
             ("--nodes", self.nodes.is_none_or(|count| usize::from(count) == cluster.nodes.len())),
             ("--data-centers", self.data_centers.as_deref().is_none_or(are_assigned)),
+            ("--port", self.port.is_none() || self.port == cluster.first_port),
             ("--jangbud", binary.is_none_or(|binary| binary == cluster.jangbud)),
             ("--network", self.network.as_deref().is_none_or(has_network)),
             ("--set", self.set.is_empty() || cluster.has_settings(&self.set)),
@@ -267,15 +275,15 @@ async fn run_kill(args: &NodeArgs, output: Output, timeout: Duration) -> Result<
 
 /// Stops and starts the named node. If no node is named, starts all nodes that don't run.
 async fn run_restart(args: &RestartArgs, output: Output, timeout: Duration) -> Result<(), Failure> {
-    let cluster = LocalCluster::existing(&args.dir.dir)?;
+    let mut cluster = LocalCluster::existing(&args.dir.dir)?;
     if let Some(name) = &args.node {
         let node = cluster.node(name)?;
+        let node_id = node.id;
         stop_node(&cluster, node, timeout).await?;
-        restart(&cluster, node, timeout).await?;
+        update_addresses(&mut cluster, &[node_id]).await?;
+        restart(&cluster, cluster.node(name)?, timeout).await?;
     } else {
-        for node in &cluster.nodes {
-            spawn(&cluster, node)?;
-        }
+        spawn_all(&mut cluster).await?;
         for node in &cluster.nodes {
             wait_ready(&cluster, node, timeout).await?;
         }
@@ -368,7 +376,7 @@ fn curl(cluster: &LocalCluster) -> String {
 /// Starts all nodes that don't run, initializes the cluster if it is new, and waits until every node is ready.
 pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failure> {
     let began = Instant::now();
-    let cluster = match LocalCluster::open(&args.dir.dir)? {
+    let mut cluster = match LocalCluster::open(&args.dir.dir)? {
         Some(cluster) => {
             args.check_against(&cluster)?;
             cluster
@@ -381,6 +389,7 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
                 data_centers: args.data_centers.as_deref().unwrap_or(&data_centers[..]),
                 jangbud: jangbud(args.jangbud.as_deref())?,
                 hosts: &["127.0.0.1".to_string()],
+                first_port: args.port,
                 network: args.network.as_deref().unwrap_or("loopback"),
                 settings: &[args.set.as_slice(), args.oidc.as_slice()].concat(),
                 plain: args.plain,
@@ -388,9 +397,7 @@ pub async fn start(args: &StartArgs, timeout: Duration) -> Result<Started, Failu
             LocalCluster::create(&args.dir.dir, &spec)?
         }
     };
-    for node in &cluster.nodes {
-        spawn(&cluster, node)?;
-    }
+    spawn_all(&mut cluster).await?;
     if !args.no_init {
         initialize(&cluster, &cluster.nodes, timeout).await?;
         for node in &cluster.nodes {
@@ -416,6 +423,32 @@ pub fn jangbud(named: Option<&Path>) -> Result<PathBuf, Failure> {
         Failure::usage(format!("{}: {error}", path.display()))
             .advise("build it with `cargo build --release -p jangbu-node`, or name it with --jangbud")
     })
+}
+
+/// Starts all nodes that don't run. If one of their ports is in use, it starts no node.
+async fn spawn_all(cluster: &mut LocalCluster) -> Result<(), Failure> {
+    let node_ids: Vec<u64> = cluster.nodes.iter().map(|node| node.id).collect();
+    update_addresses(cluster, &node_ids).await?;
+    for node in &cluster.nodes {
+        spawn(cluster, node)?;
+    }
+    Ok(())
+}
+
+/// How long to wait for a port that is in use. A node that was just killed holds its ports until its last thread ends.
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Records the addresses of nodes that are about to start. Waits briefly for their ports to become free.
+async fn update_addresses(cluster: &mut LocalCluster, node_ids: &[u64]) -> Result<(), Failure> {
+    let deadline = Instant::now() + PORT_RELEASE_TIMEOUT;
+    loop {
+        let updated = cluster.update_addresses(node_ids);
+        let is_in_use = updated.as_ref().is_err_and(|failure| failure.kind == Kind::Conflict);
+        if !is_in_use || Instant::now() >= deadline {
+            return updated;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// Starts a node, if it doesn't run.

@@ -124,6 +124,7 @@ impl<'a> Stage<'a> {
             network: "metro",
             settings: &settings,
             plain: false,
+            first_port: None,
         };
         let cluster = LocalCluster::create(&setting.dir, &spec)?;
         let endpoints = cluster.client_addresses()[..FOUNDERS_COUNT].to_vec();
