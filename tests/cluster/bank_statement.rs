@@ -71,7 +71,8 @@ async fn differences_are_written_through_a_link_only_if_the_user_names_it() {
     let [statement, link, key] =
         ["statement.csv", "differences.csv", "backup.key"].map(|name| directory.path().join(name));
     fs::write(&statement, STATEMENT).unwrap();
-    let options = "--account 41 --day 1970-01-11 --scale 2 --time-zone Asia/Seoul --map timestamp=Date --map signed_amount=Amount";
+    let options = "--account 41 --day 1970-01-11 --scale 2 --time-zone Asia/Seoul --map timestamp=Date \
+                   --map signed_amount=Amount";
     let always = ["reconcile", statement.to_str().unwrap(), "--map", "id=Id"];
     for out in [vec!["--out", link.to_str().unwrap()], vec![]] {
         // A named file with other content is refused.
