@@ -5,6 +5,7 @@ them.
 import os
 import shutil
 import socket
+import subprocess
 import tempfile
 import time
 import unittest
@@ -92,6 +93,22 @@ class Connections(unittest.TestCase):
         poller = bank.start("run")
         wait_for("the copy", lambda: poller.check_running() or "watermark" in poller.output())
 
+    def test_the_second_address_of_a_name_is_reached_if_the_first_is_silent(self):
+        if subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode:
+            self.skipTest("a private /etc/hosts needs root")
+        bank = self.enterContext(Bank())
+        server = Postgres(standby_of=postgres())
+        with server.stopped():
+            server.command.append("--listen_addresses=127.0.0.2")
+        # A listener whose queue is full drops further packets.
+        self.enterContext(socket.create_server(("127.0.0.1", server.port), backlog=0))
+        self.enterContext(socket.create_connection(("127.0.0.1", server.port)))
+        (bank.directory / "hosts").write_text("127.0.0.1 db.test\n127.0.0.2 db.test\n")
+
+        bank.configure(source=f"postgres://reader@db.test:{server.port}/{bank.name}?sslmode=disable")
+        script = 'mount --bind hosts /etc/hosts && RESOLV_MULTI=on exec "$@"'
+        bank.command("unshare", "--mount", "sh", "-c", script, "sh", "jangbu", "migrate", "assess", "migrate.toml")
+
     def test_a_certificate_that_is_named_as_trusted_needs_only_its_host_and_its_dates(self):
         bank = self.enterContext(Bank())
 
@@ -140,3 +157,78 @@ class Connections(unittest.TestCase):
         bank.copy()
         bank.configure(transfers=slow, parameters="?options=-c%20statement_timeout%3D50")
         self.assertIn("statement timeout", bank.copy(code=4).stderr)
+
+
+class InstanceCertificates(unittest.TestCase):
+    """The server's certificate names an instance instead of a host, and the role `remote` needs a certificate."""
+
+    def setUp(self):
+        self.bank = self.enterContext(Bank())
+        curve = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
+        issue = "x509 -req -CA ca.crt -CAkey ca.key"
+        (self.bank.directory / "leaf.conf").write_text("basicConstraints = CA:FALSE")
+        for command in (
+            f"req -x509 {curve} -subj /CN=ca -keyout ca.key -out ca.crt",
+            f"req -x509 {curve} -subj /CN=ca -keyout other.key -out other.crt",
+            "req -new -nodes -subj /CN=project:books -keyout server.key -out server.csr",
+            f"{issue} -in server.csr -extfile leaf.conf -out server.crt",
+            f"{issue} -in server.csr -out no-extensions.crt",
+            f"req -new {curve} -subj /CN=remote -keyout client.key -out client.csr",
+            f"{issue} -in client.csr -out client.crt",
+            "pkey -in client.key -aes128 -passout pass:secret -out encrypted.key",
+        ):
+            run("openssl", *command.split(), cwd=self.bank.directory)
+        self.server = Postgres(standby_of=postgres())
+        self.addCleanup(self.server.stop)
+
+    def serve(self, certificate, version):
+        directory = self.server.directory
+        with self.server.stopped():
+            for source, target in ((certificate, "server.crt"), ("server.key", "server.key"), ("ca.crt", "ca.crt")):
+                shutil.copyfile(self.bank.directory / source, directory / target)
+            (directory / "hba.conf").write_text(
+                "local all all trust\nhostssl all remote all cert\nhostssl all all all scram-sha-256\n"
+            )
+            self.server.command += [f"--ssl_ca_file={directory}/ca.crt", f"--ssl_max_protocol_version={version}"]
+
+    def assess(self, role, parameters, code=0, **environment):
+        self.bank.configure(role, port=self.server.port, parameters=f"?{parameters}")
+        return self.bank.migrate("assess", code=code, **environment).stderr
+
+    def test_only_verify_ca_with_a_file_ignores_the_name(self):
+        for version in ("TLSv1.2", "TLSv1.3"):
+            for certificate in ("server.crt", "no-extensions.crt"):
+                self.serve(certificate, version)
+                self.assess("reader", "sslmode=verify-ca", code=5, PGSSLROOTCERT="other.crt")
+                for trusted in ("ca.crt", certificate):
+                    self.assess("reader", f"sslmode=verify-ca&sslrootcert={trusted}", PGSSLROOTCERT="other.crt")
+                    for mode in ("require", "verify-full"):
+                        self.assertIn("verify-ca", self.assess("reader", f"sslmode={mode}", 5, PGSSLROOTCERT=trusted))
+        for parameters in ("sslmode=verify-ca", "sslmode=verify-ca&sslrootcert=system"):
+            self.assertIn("PGSSLROOTCERT", self.assess("reader", parameters, code=2))
+
+    def test_a_client_certificate_comes_from_the_address_or_from_variables(self):
+        mode = "sslmode=verify-ca&sslrootcert=ca.crt"
+        for version in ("TLSv1.3", "TLSv1.2"):
+            self.serve("server.crt", version)
+            self.assertIn("PGSSLCERT", self.assess("remote", mode, code=5))
+            self.assess("remote", f"{mode}&sslcert=client.crt&sslkey=client.key")
+            self.assess("remote", mode, PGSSLCERT="client.crt", PGSSLKEY="client.key")
+        self.assertIn("PGSSLCERT", self.assess("remote", f"{mode}&sslcert=other.crt&sslkey=other.key", code=5))
+
+        self.bank.configure(
+            source="sslmode=verify-ca sslrootcert=ca.crt sslcert=client.crt sslkey='client.key' "
+            f"hostaddr=127.0.0.1 port={self.server.port} user=remote dbname={self.bank.name}"
+        )
+        self.bank.migrate("assess")
+
+    def test_a_malformed_variable_is_named_and_no_key_is_shown(self):
+        key = (self.bank.directory / "client.key").read_text()
+        (self.bank.directory / "one-line.key").write_text(key.replace("\n", " "))
+        valid = dict(PGSSLROOTCERT="ca.crt", PGSSLCERT="client.crt", PGSSLKEY="client.key")
+        for variable in valid:
+            for value in ("", "missing", key, "one-line.key", "encrypted.key", "other.key"):
+                error = self.assess("remote", "sslmode=verify-ca", code=2, **valid | {variable: value})
+                self.assertIn(f"{variable}: ", error)
+                self.assertNotIn(key.splitlines()[1], error)
+        self.assertIn("PGSSLKEY", self.assess("remote", "sslmode=require", code=2, PGSSLCERT="client.crt"))

@@ -1,25 +1,39 @@
 //! Opens sessions with PostgreSQL, for the migration and for the SQL copy, and converts the database's errors.
 
+mod address;
 mod certificate;
 mod servers;
+mod tls_settings;
 
 use std::{error::Error as _, io};
+
+use tokio_rustls::rustls::{self, AlertDescription};
 
 pub use self::servers::{Role, Servers};
 use crate::failure::{Failure, Kind};
 
-const TLS_ADVICE: &str = "the server needs TLS 1.3, and a current certificate for the host in its address. \
-    PGSSLROOTCERT names a file with that certificate itself, or with its authority. To be trusted by its authority, a \
-    certificate must be issued with a subjectAltName and without CA:TRUE";
+const TLS_ADVICE: &str = "the server needs TLS 1.2 or 1.3, and a current certificate for the host in its address. \
+    sslrootcert or PGSSLROOTCERT names a file with that certificate itself, or with its CA. To be trusted by its CA, a \
+    certificate must be issued with a subjectAltName and without CA:TRUE. If the certificate names no host, and the CA \
+    is this database's own, use sslmode=verify-ca";
+
+const CLIENT_CERTIFICATE_ADVICE: &str = "name a current client certificate for this user, from a CA that the server \
+    trusts, in sslcert or PGSSLCERT, and its key in sslkey or PGSSLKEY";
+
+const PASSWORD_ADVICE: &str = "the password comes from the database's address, or else from PGPASSWORD, where a final \
+    line feed counts as a part of it";
 
 /// Converts an error of the database into a failure with the fitting exit code.
 pub fn failure(error: tokio_postgres::Error) -> Failure {
     let Some(reply) = error.as_db_error() else {
         let what = error.to_string();
-        let cause = crate::failure::root_cause(&error);
+        let cause = error.source().map_or_else(|| what.clone(), |cause| cause.to_string());
         let message =
             if what == cause { format!("PostgreSQL: {what}") } else { format!("PostgreSQL: {what}: {cause}") };
         return match what.as_str() {
+            _ if refuses_client_certificate(&error) => {
+                Failure::new(Kind::Denied, message).advise(CLIENT_CERTIFICATE_ADVICE)
+            }
             "error performing TLS handshake" if is_network_error(&error) => Failure::new(Kind::Unavailable, message),
             "error performing TLS handshake" => Failure::new(Kind::Denied, message).advise(TLS_ADVICE),
             "invalid configuration" | "authentication error" => Failure::new(Kind::Denied, message)
@@ -38,12 +52,39 @@ pub fn failure(error: tokio_postgres::Error) -> Failure {
         [b'4', b'2', ..] | [b'2', b'2', ..] | b"3D000" | b"3F000" | b"25006" => Kind::Usage,
         _ => Kind::General,
     };
-    Failure { advice: reply.hint().map(String::from), ..Failure::new(kind, format!("PostgreSQL: {}", reply.message())) }
+    let advice = match reply.code().code() {
+        "28000" if reply.message().contains("certificate") => Some(CLIENT_CERTIFICATE_ADVICE),
+        "28P01" => Some(PASSWORD_ADVICE),
+        _ => reply.hint(),
+    };
+    Failure { advice: advice.map(String::from), ..Failure::new(kind, format!("PostgreSQL: {}", reply.message())) }
 }
 
 /// Returns whether the connection itself has failed. An error of TLS is `InvalidData`, and a wrong name is
 /// `InvalidInput`.
 fn is_network_error(error: &tokio_postgres::Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-    cause.is_some_and(|cause| !matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput))
+    io_cause(error)
+        .is_some_and(|cause| !matches!(cause.kind(), io::ErrorKind::InvalidData | io::ErrorKind::InvalidInput))
+}
+
+/// Returns whether the server has sent an alert about the client certificate. In TLS 1.3, that alert arrives after the
+/// handshake.
+fn refuses_client_certificate(error: &tokio_postgres::Error) -> bool {
+    let Some(cause) = io_cause(error).and_then(io::Error::get_ref) else { return false };
+    let Some(rustls::Error::AlertReceived(alert)) = cause.downcast_ref::<rustls::Error>() else { return false };
+    matches!(
+        alert,
+        AlertDescription::BadCertificate
+            | AlertDescription::CertificateExpired
+            | AlertDescription::CertificateRequired
+            | AlertDescription::CertificateRevoked
+            | AlertDescription::CertificateUnknown
+            | AlertDescription::DecryptError
+            | AlertDescription::UnknownCA
+            | AlertDescription::UnsupportedCertificate
+    )
+}
+
+fn io_cause(error: &tokio_postgres::Error) -> Option<&io::Error> {
+    error.source()?.downcast_ref()
 }

@@ -3,12 +3,13 @@
 //! Invariants
 //! * A session has all of `REQUIRED_SETTINGS`, as the server itself reports. So it doesn't pass through a connection
 //!   pooler.
-//! * The server's certificate and name are verified. Plain text is used only on this machine, or with
-//!   `sslmode=disable`.
+//! * Plain text is used only on this machine, or with `sslmode=disable`.
+//!
+//! Not here: what TLS verifies (`tls_settings.rs`).
 
-use std::{env, net::IpAddr, path::Path, time::Duration};
+use std::{env, io, net::IpAddr, time::Duration};
 
-use tokio::time::timeout;
+use tokio::{net::lookup_host, time::timeout};
 use tokio_postgres::{
     Client, Config, SimpleQueryMessage,
     config::{Host, SslMode, TargetSessionAttrs},
@@ -16,8 +17,12 @@ use tokio_postgres::{
 };
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{certificate, failure};
-use crate::failure::{During as _, Failure, Kind};
+use super::{
+    address::{ADDRESS_ADVICE, Address},
+    failure,
+    tls_settings::TlsSettings,
+};
+use crate::failure::{Failure, Kind};
 
 /// How long one server may take to open a session, unless the address has a `connect_timeout`.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
@@ -49,16 +54,13 @@ const TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_tran
 const DISABLE_NEWER_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
     WHERE name IN ('transaction_timeout', 'idle_session_timeout') AND source <> 'client'";
 
-const ADDRESS_ADVICE: &str = "write postgres://USER@HOST:PORT/DATABASE, with commas between several hosts; sslmode can be \
-    disable, require or verify-full, target_session_attrs can be any, primary or read-write, and the certificate \
-    authority comes from PGSSLROOTCERT";
-
 const POOLER_ADVICE: &str = "the address seems to be that of a connection pooler, such as PgBouncer, through which a \
     session loses its settings and locks: name PostgreSQL's own host and port";
 
 /// The servers that an address names: one, or a primary and its standbys.
 pub struct Servers {
     config: Config,
+    tls: TlsSettings,
     /// Whether the address has `target_session_attrs=primary`.
     asks_for_primary: bool,
 }
@@ -82,13 +84,17 @@ pub enum Role {
 impl Servers {
     /// Parses a URL, or `key=value` pairs. An error repeats no part of the text, which may have a password.
     pub fn parse(address: &str) -> Result<Servers, &'static str> {
-        // The library knows neither of these two values. Its `require` verifies everything here.
-        let asks_for_primary = address.contains("target_session_attrs=primary");
-        let address = address
-            .replace("sslmode=verify-full", "sslmode=require")
-            .replace("target_session_attrs=primary", "target_session_attrs=any");
-        let mut config: Config = address.parse().map_err(|_| ADDRESS_ADVICE)?;
-        if has_misplaced_password(&config) || config.get_target_session_attrs() == TargetSessionAttrs::ReadOnly {
+        let mut address = Address::split(address)?;
+        let tls = TlsSettings::take_from(&mut address)?;
+        let (session_attributes, asks_for_primary) = match address.take("target_session_attrs")?.as_deref() {
+            Some("any") | None => (TargetSessionAttrs::Any, false),
+            Some("primary") => (TargetSessionAttrs::Any, true),
+            Some("read-write") => (TargetSessionAttrs::ReadWrite, false),
+            Some(_) => return Err("target_session_attrs can be any, primary or read-write"),
+        };
+        let mut config = address.to_config()?;
+        config.target_session_attrs(session_attributes);
+        if has_misplaced_password(&config) {
             return Err(ADDRESS_ADVICE);
         }
 
@@ -100,14 +106,12 @@ impl Servers {
             return Err("name at least one host; a list of ports or of hostaddr needs one value for each host");
         }
 
-        if config.get_ssl_mode() == SslMode::Prefer {
-            let is_local = config.get_hosts().iter().all(is_local) && config.get_hostaddrs().is_empty();
-            config.ssl_mode(if is_local { SslMode::Disable } else { SslMode::Require });
+        let ssl_mode = ssl_mode(&config, &tls);
+        config.ssl_mode(ssl_mode);
+        if let (None, Some(password)) = (config.get_password(), env::var_os("PGPASSWORD")) {
+            config.password(password.as_encoded_bytes());
         }
-        if let (None, Ok(password)) = (config.get_password(), env::var("PGPASSWORD")) {
-            config.password(password);
-        }
-        Ok(Servers { config, asks_for_primary })
+        Ok(Servers { config, tls, asks_for_primary })
     }
 
     /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the
@@ -133,10 +137,13 @@ impl Servers {
         let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
         let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_LIMIT);
 
+        // The files are read for each session, so that a renewed certificate needs no restart.
+        let tls = MakeRustlsConnect::new(self.tls.load(self.config.get_ssl_mode())?);
+
         let mut read_only = Vec::new();
         let mut reasons = Vec::new();
         for index in 0..count {
-            let reason = match timeout(limit, open_session(&self.config_of(index))).await {
+            let reason = match timeout(limit, open_session(self.config_of(index), tls.clone())).await {
                 Ok(Ok((client, State::Writable))) => return Ok((index, client)),
                 Ok(Ok((_, State::Standby))) if needs_primary => {
                     "PostgreSQL: the server is a standby, and the primary is needed".into()
@@ -176,7 +183,8 @@ impl Servers {
         match all.get_hosts().get(index) {
             Some(Host::Tcp(name)) => _ = config.host(name),
             Some(Host::Unix(directory)) => _ = config.host_path(directory),
-            None => {}
+            // The library refuses TLS without a host.
+            None => _ = config.host(all.get_hostaddrs()[index].to_string()),
         }
         if let Some(address) = all.get_hostaddrs().get(index) {
             config.hostaddr(*address);
@@ -210,12 +218,11 @@ impl Servers {
 }
 
 /// Connects to one server, checks the session's settings, and finds out whether the server takes writes.
-async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
-    let tls = match env::var_os("PGSSLROOTCERT").filter(|path| path != "system") {
-        Some(path) => certificate::tls_trusting(Path::new(&path)).during(|| "PGSSLROOTCERT".into())?,
-        None => crate::tls::client_config(crate::tls::Trust::System)?,
-    };
-    let (client, connection) = config.connect(MakeRustlsConnect::new(tls)).await.map_err(startup_failure)?;
+async fn open_session(mut config: Config, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
+    if let Err(error) = choose_ip_address(&mut config).await {
+        return Err(Failure::new(Kind::Unavailable, format!("PostgreSQL: error connecting to server: {error}")));
+    }
+    let (client, connection) = config.connect(tls).await.map_err(startup_failure)?;
     // The connection's error is also that of the next call. The task ends when the client is dropped.
     tokio::spawn(connection);
     check_settings(&client).await?;
@@ -229,6 +236,23 @@ async fn open_session(config: &Config) -> Result<(Client, State), Failure> {
         State::Writable
     };
     Ok((client, state))
+}
+
+/// If the host's name has several IP addresses, chooses the first that accepts a connection. The library would let a
+/// silent address use up all the time.
+///
+/// That connection is only a probe, because the library sets keepalives only on a socket that it has opened itself.
+async fn choose_ip_address(config: &mut Config) -> io::Result<()> {
+    let ([Host::Tcp(name)], &[port]) = (config.get_hosts(), config.get_ports()) else { return Ok(()) };
+    if !config.get_hostaddrs().is_empty() {
+        return Ok(());
+    }
+    let addresses_count = lookup_host((name.as_str(), port)).await?.count();
+    if addresses_count > 1 {
+        let probe = jangbu_transport::connect_tcp(name, port).await?;
+        config.hostaddr(probe.peer_addr()?.ip());
+    }
+    Ok(())
 }
 
 /// Fails unless the server got each required setting at the start of this session. A pooler drops the settings, or
@@ -277,11 +301,24 @@ fn has_misplaced_password(config: &Config) -> bool {
     has_separator(config.get_user()) || has_separator(config.get_dbname()) || config.get_hosts().iter().any(has_at)
 }
 
-fn is_local(host: &Host) -> bool {
-    match host {
-        Host::Tcp(name) => name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback()),
-        Host::Unix(_) => true,
+/// Decides between TLS and plain text. The library's `Prefer` would let the network choose plain text.
+fn ssl_mode(config: &Config, tls: &TlsSettings) -> SslMode {
+    if tls.mode != SslMode::Prefer {
+        return tls.mode;
     }
+    let needs_tls = |host: &Host| match host {
+        Host::Tcp(name) => !is_loopback(name) || tls.has_client_certificate(),
+        Host::Unix(_) => false,
+    };
+    if config.get_hosts().iter().any(needs_tls) || !config.get_hostaddrs().is_empty() {
+        SslMode::Require
+    } else {
+        SslMode::Disable
+    }
+}
+
+fn is_loopback(name: &str) -> bool {
+    name == "localhost" || name.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 #[cfg(test)]
@@ -296,6 +333,8 @@ mod tests {
             ("postgres://localhost,old/bank", SslMode::Require),
             ("postgres://localhost/bank?hostaddr=192.0.2.1", SslMode::Require),
             ("postgres://localhost/bank?sslmode=verify-full", SslMode::Require),
+            ("postgres://localhost/bank?sslmode=verify-ca&sslrootcert=ca.crt", SslMode::Require),
+            ("postgres://localhost/bank?sslcert=me.crt&sslkey=me.key", SslMode::Require),
             ("postgres://old/bank?sslmode=disable", SslMode::Disable),
             ("postgres://127.0.0.1/bank", SslMode::Disable),
             ("host=/run/postgresql", SslMode::Disable),
@@ -309,6 +348,8 @@ mod tests {
         for url in [
             "postgres://old/bank&password=secret",
             "host=old user=me:secret",
+            "host=old sslpassword=secret",
+            "postgres://localhost/bank?ssl%6dode=require&password=secret",
             "pg+x://me:secret@old/bank?a=b",
             "postgres://me:a@secret@old/bank",
         ] {
