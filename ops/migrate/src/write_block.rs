@@ -199,20 +199,32 @@ impl Table {
     }
 }
 
-/// Fails if a name of the setting `write_block` is that of no table.
-pub async fn check_names(source: &Connection<'_>, write_block: &[String]) -> Result<(), Failure> {
-    for name in write_block {
-        if let Err(failure) = source.rows("SELECT $1::text::regclass::oid", &[name]).await {
-            let failure = within("write_block")(failure);
-            if failure.kind != Kind::Usage {
-                return Err(failure);
+/// Fails if a name of the settings `write_block` and `writable` is that of no table.
+pub async fn check_names(source: &Connection<'_>, migration: &Migration) -> Result<(), Failure> {
+    resolve_names(source, "write_block", &migration.write_block).await?;
+    resolve_names(source, "writable", &migration.writable).await.map(drop)
+}
+
+/// Returns the names of a setting's tables as PostgreSQL prints them. Fails if a name is that of no table.
+async fn resolve_names(
+    source: &Connection<'_>,
+    setting: &'static str,
+    names: &[String],
+) -> Result<Vec<String>, Failure> {
+    let mut resolved = Vec::new();
+    for name in names {
+        match source.rows("SELECT $1::text::regclass::text", &[name]).await.map_err(within(setting)) {
+            Ok(rows) => resolved.extend(rows.iter().map(|row| row.get::<_, String>(0))),
+            Err(failure) if failure.kind == Kind::Usage => {
+                let example = r#"['"Pay-Svc"."Wallet"']"#;
+                return Err(failure.advise(format!(
+                    "write each name as in SQL, where capitals and signs need double quotes: {setting} = {example}"
+                )));
             }
-            return Err(failure.advise(
-                r#"write each name as in SQL, where capitals and signs need double quotes: write_block = ['"Pay-Svc"."Wallet"']"#,
-            ));
+            Err(failure) => return Err(failure),
         }
     }
-    Ok(())
+    Ok(resolved)
 }
 
 /// Returns the tables of the setting `write_block`, each followed by its partitions and children.
@@ -221,7 +233,7 @@ async fn tables(source: &Connection<'_>, write_block: &[String]) -> Result<Vec<T
         return Err(Failure::usage("write_block: no table is named")
             .advise(r#"name those that hold money: write_block = ["wallets", "payments"]"#));
     }
-    check_names(source, write_block).await?;
+    resolve_names(source, "write_block", write_block).await?;
     let query = "WITH RECURSIVE tree (oid, is_child) AS (
             SELECT $1::text::regclass::oid, false UNION SELECT inhrelid, true FROM pg_inherits, tree WHERE inhparent = tree.oid)
         SELECT oid::regclass::text, is_child AND relispartition,
@@ -257,7 +269,8 @@ impl Creation {
     /// Returns the statements for a migration's tables. Fails if those tables don't cover what the queries read.
     pub async fn of(source: &Connection<'_>, migration: &Migration, pause_max: Duration) -> Result<Creation, Failure> {
         let tables = tables(source, &migration.write_block).await?;
-        check_covers(source, &tables, &migration.writable).await?;
+        let writable = resolve_names(source, "writable", &migration.writable).await?;
+        check_covers(source, &tables, &writable).await?;
         for name in source.column::<String>("SELECT pubname::text FROM pg_publication WHERE puballtables").await? {
             output::note(format!(
                 "warning: publication {name} is for all tables, so each PostgreSQL that subscribes to it stops at the write block unless it has \

@@ -984,6 +984,15 @@ class Cutover(Case):
         bank.configure("owner", write_block=["wallets"], writable=["payments"])
         self.assertIn("reads payments", bank.migrate("cutover", "--dry-run", code=2).stderr)
 
+    def test_writable_tables_are_named_as_in_sql(self):
+        bank = self.bank()
+        bank.sql('CREATE TABLE "Kinds" AS SELECT 1 AS kind')
+        transfers = f'{TRANSFERS} WHERE EXISTS (TABLE "Kinds")'
+        bank.configure("owner", transfers=transfers, writable=["Kinds"])
+        self.assertIn("double quotes: writable", bank.migrate("assess", code=2).stderr)
+        bank.configure("owner", transfers=transfers, writable=['public."Kinds"'])
+        bank.migrate("cutover", "--dry-run")
+
     def test_a_trigger_that_replication_would_bypass_is_no_write_block(self):
         bank = self.copied_bank()
         bank.migrate("cutover")

@@ -47,7 +47,7 @@ impl Arguments {
         report.warnings.extend(warnings_of_columns(&extract));
         if let Source::Postgres(postgres) = &migration.source {
             let source = postgres.connect().await?;
-            write_block::check_names(&source, &migration.write_block).await?;
+            write_block::check_names(&source, &migration).await?;
             report.problems.extend(source.future_positions().await?.into_iter().map(in_future));
             report.warnings.extend(warning_of_order(&extract)?);
             report.warnings.extend(warnings_of_database(&source).await?);
