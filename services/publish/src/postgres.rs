@@ -13,17 +13,19 @@ mod rows;
 mod verify;
 mod writer;
 
-use std::path::PathBuf;
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use jangbu_client::{Client, Cursor};
-use jangbu_shared::{Failure, interruption::interruptible, metrics::MetricsListener, names::Names, postgres::Servers};
+use jangbu_shared::{
+    Failure, interruption::interruptible, metrics::MetricsListener, names::Names, postgres::Servers, text,
+};
 
 use self::database::Schema;
 
 #[derive(Args)]
 pub(crate) struct Options {
-    /// The database: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD and PGSSLROOTCERT apply.
+    /// The database: postgres://USER@HOST:PORT/DATABASE. PGPASSWORD, PGSSLROOTCERT, PGSSLCERT and PGSSLKEY apply.
     url: String,
     /// The schema of the copy. At the first start it must be empty, or not exist.
     #[arg(long, value_name = "NAME", default_value = "jangbu")]
@@ -34,6 +36,12 @@ pub(crate) struct Options {
     /// The console's names file. It replaces the copy's names, currencies and time zone; --verify compares them.
     #[arg(long, value_name = "FILE")]
     names: Option<PathBuf>,
+    /// Create the copy although logical replication may send its tables to a subscriber, which stops if it lacks them.
+    #[arg(long)]
+    allow_subscribers: bool,
+    /// Time limit for one transaction. After it, the session is ended, and a new session repeats the transaction.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = text::duration)]
+    sink_timeout: Duration,
     /// After a restore has removed events or accounts (exit code 7): delete the copy's events after this cursor, and
     /// the lost accounts.
     ///
@@ -48,19 +56,19 @@ pub(crate) struct Options {
     once: bool,
     /// Write nothing: compare a snapshot of the copy with the cluster, print each difference, and exit with 3 if there
     /// is any.
-    #[arg(long, conflicts_with_all = ["rewind_to", "metrics_listen", "once"])]
+    #[arg(long, conflicts_with_all = ["allow_subscribers", "sink_timeout", "rewind_to", "metrics_listen", "once"])]
     verify: bool,
 }
 
 /// Writes or verifies the copy. A signal ends either at once, because the database rolls back an unfinished write.
 pub(crate) async fn run(client: Client, options: Options) -> Result<(), Failure> {
     let servers = Servers::parse(&options.url)
-        .map_err(|advice| Failure::usage("the database's URL is invalid").advise(advice))?;
+        .map_err(|advice| Failure::usage("the database's URL or TLS settings are invalid").advise(advice))?;
     let names = options.names.as_deref().map(Names::read).transpose()?;
     if options.verify {
         return interruptible(verify::run(client, &servers, names, &options)).await?;
     }
-    match interruptible(writer::run(client, &servers, names, &options)).await.flatten() {
+    match interruptible(writer::run(client, servers, names, &options)).await.flatten() {
         // Without `--once`, a signal is the normal way to end.
         Err(failure) if failure.kind.is_signal() && !options.once => Ok(()),
         ended => ended,

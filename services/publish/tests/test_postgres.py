@@ -1,16 +1,19 @@
 """End-to-end tests of `jangbu-publish postgres`. run.sh runs them, and benchmark_postgres.py has the full sizes."""
 
 import json
+import os
 import signal
+import tomllib
 import unittest
 from datetime import datetime
 
 import shop
 from books import Books
-from harness import run, wait_for
-from postgresql import Proxy, Session, postgres
+from harness import metrics, run, wait_for
+from postgresql import Postgres, Proxy, Session, postgres
 from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
 
+IS_FULL_RUN = "KILLS" in os.environ
 AMOUNT_MAX = 2**128 - 1
 PAGE_RECORDS_MAX = 8189
 SUMS = ("debits_posted", "credits_posted", "debits_pending", "credits_pending")
@@ -251,12 +254,21 @@ class Contents(Case):
         self.assert_rows(merchant, f"{MERCHANT},93,")
         self.assert_rows(f"SELECT balance FROM daily_balances WHERE {days}", "0", "0", "3", "3")
 
-    def test_an_abbreviated_time_zone_is_refused(self):
+    def test_a_time_zone_that_postgresql_reads_differently_is_refused(self):
         books = self.open_shop()
-        for time_zone, code in (("UTC", 0), ("GMT", 0), ("CET", 2), ("cet", 2)):
-            (books.directory / "names.toml").write_text(f'time_zone = "{time_zone}"')
-            books.copy("--names", "names.toml", code=code)
-        self.assert_rows("SELECT time_zone FROM settings", "GMT")
+        names = books.directory / "names.toml"
+        for time_zone in ("CET", "cet", "UTC+9", "KST-9", "localtime", "posixrules", "right/Asia/Seoul"):
+            names.write_text(f'time_zone = "{time_zone}"')
+            self.assertIn("time_zone", books.copy("--names", names, code=2))
+        self.assertEqual(books.count("pg_namespace WHERE nspname = 'jangbu'"), 0)
+        for time_zone in ("UTC", "GMT", "Etc/GMT-9"):
+            names.write_text(f'time_zone = "{time_zone}"')
+            books.copy("--names", names)
+            self.assert_rows("SELECT time_zone FROM settings", time_zone)
+
+        names.write_text('time_zone = "CET"')
+        books.sql("UPDATE settings SET time_zone = 'CET'")
+        self.assertIn("time_zone", books.verify("--names", names, code=2))
 
     def test_an_order_includes_later_postings_without_its_reference(self):
         books = self.open_shop()
@@ -343,10 +355,34 @@ class Schemas(Case):
         books.wait_for_rows("account_names", 1, publisher)
 
         books.create("accounts", [account(70)])
+        books.create("transfers", [transfer(1, 1, payee="70")])
         books.wait_for_rows("accounts WHERE id = '70'", 1, publisher)
         self.assert_rows("SELECT account_id FROM account_names ORDER BY 1", str(MERCHANT), "70")
         self.assert_rows("SELECT ledger FROM ledgers", str(LEDGER))
         books.verify("--ledger", LEDGER, "--names", names)
+
+    def test_a_copy_of_one_ledger_does_not_ask_for_accounts_with_each_page_of_events(self):
+        def queries_count():
+            config = tomllib.loads((books.directory / "jangbu-dev/node-1/config.toml").read_text())
+            samples = metrics(int(config["listen"]["http"].rpartition(":")[2]))
+            return sum(count for name, count in samples.items() if "calls_total" in name and "query_accounts" in name)
+
+        books = self.open_shop()
+        publisher = books.start("--ledger", LEDGER)
+        self.wait_for_output(publisher, "publishing")
+        pages_count = 12
+        for id in range(1, pages_count + 1):
+            books.create("transfers", [transfer(id, 1)])
+            books.wait_for_rows("transfers", id, publisher)
+        self.assertIn(queries_count(), range(1, pages_count // 2))
+
+        books.create("accounts", [account(6)])
+        books.create("transfers", [transfer(100, 1, payee="6")])
+        books.wait_for_rows("transfers", pages_count + 1, publisher)
+        self.assertEqual(books.count("accounts"), 6)
+        if IS_FULL_RUN:  # An account without an event takes ten seconds.
+            books.create("accounts", [account(7)])
+            books.wait_for_rows("accounts", 7, publisher)
 
     def test_a_wrong_password_certificate_or_format_ends_the_publisher(self):
         books = self.open_shop()
@@ -355,6 +391,118 @@ class Schemas(Case):
         books.copy()
         books.sql("UPDATE publisher_state SET format = format + 1")
         self.assertIn("format", books.copy(code=2))
+
+
+class Publications(Case):
+    def administer(self, server, database, statements):
+        psql = ["psql", "-XqAt", "-v", "ON_ERROR_STOP=1", server.address(database, "postgres")]
+        return run(*psql, input=statements).stdout.strip()
+
+    def test_the_copy_works_in_a_publication_that_is_older_or_newer(self):
+        books = self.open_shop()
+        (books.directory / "names.toml").write_text(NAMES)
+        publisher = books.start()
+        self.wait_for_output(publisher, "publishing")
+        self.administer(postgres(), books.name, "CREATE PUBLICATION everything FOR ALL TABLES")
+        shop.pay_orders(books, [1])
+        books.wait_for_rows("transfers", 3, publisher)
+
+        self.assertIn("everything", books.copy("--schema", "later", "--names", "names.toml"))
+        books.verify("--names", "names.toml", schema="later")
+
+    def test_a_copy_that_would_stop_a_subscriber_is_created_only_on_request(self):
+        books = self.open_shop()
+        origin = Postgres(standby_of=postgres())
+        self.addCleanup(origin.stop)
+        origin.promote()
+        with origin.stopped():
+            origin.command += ["--wal_level=logical", "--wal_retrieve_retry_interval=100ms"]
+        origin.administer("CREATE DATABASE subscriber")
+        address = origin.address(books.name, "postgres")
+
+        def in_origin(statements):
+            return self.administer(origin, books.name, statements)
+
+        def in_subscriber(statements):
+            return self.administer(origin, "subscriber", statements)
+
+        def assert_replicates(id):
+            in_origin(f"INSERT INTO orders VALUES ({id})")
+            wait_for("the subscriber's row", lambda: in_subscriber(f"SELECT id FROM orders WHERE id = {id}"))
+
+        in_origin("CREATE TABLE orders (id int); CREATE PUBLICATION everything FOR ALL TABLES")
+        # Within one server, a subscription can't create its own slot.
+        in_origin("SELECT pg_create_logical_replication_slot('warehouse', 'pgoutput')")
+        in_subscriber(f"""
+            CREATE TABLE orders (id int);
+            CREATE SUBSCRIPTION warehouse CONNECTION '{address}' PUBLICATION everything
+                WITH (create_slot = false, copy_data = false)""")
+        url = books.url(port=origin.port, sslmode="disable")
+        self.assertRegex(books.copy(url=url, code=2), "everything.*warehouse")
+        assert_replicates(1)
+
+        books.copy("--allow-subscribers", url=url)
+        dump = run("pg_dump", "--schema-only", "--no-owner", "--no-privileges", "--schema", "jangbu", address)
+        in_subscriber(dump.stdout)
+        books.copy(url=url)
+        assert_replicates(2)
+
+
+class Hangs(Case):
+    def setUp(self):
+        self.open_shop().copy()
+        shop.pay_orders(self.books, [1])
+
+    def sessions(self):
+        condition = "datname = current_database() AND application_name LIKE 'jangbu%'"
+        return self.books.sql(f"SELECT pid FROM pg_stat_activity WHERE {condition}")
+
+    def start_and_see_it_hang(self, cause, times):
+        """Starts a publisher, and counts its sessions until it has logged the cause so many times."""
+        publisher = self.books.start("--once", "--sink-timeout", "1s")
+
+        def has_logged():
+            publisher.check_running()
+            self.assertLessEqual(len(self.sessions()), 2)
+            return publisher.output().count(cause) >= times
+
+        wait_for(cause, has_logged)
+        self.assertNotRegex(publisher.output(), "available again|another session")
+        return publisher
+
+    def assert_waits_out(self, statement, lock, times):
+        blocker = Session(self.books)
+        [process_id] = blocker(f"BEGIN; {statement}; SELECT pg_backend_pid()")
+        publisher = self.start_and_see_it_hang(f"waits for a lock on {lock}", times)
+        self.assertIn(f"blocked by process {process_id}", publisher.output())
+        blocker("ROLLBACK")
+        publisher.finish()
+        self.books.verify()
+
+    def test_a_locked_table_is_named_and_sessions_do_not_pile_up(self):
+        self.assert_waits_out("LOCK publisher_state", "jangbu.publisher_state", times=2)
+
+    def test_a_locked_row_is_named(self):
+        self.assert_waits_out("UPDATE publisher_state SET ledger = NULL", "a row of jangbu.publisher_state", times=1)
+
+    def test_a_commit_that_hangs_without_a_lock_is_ended(self):
+        function = "CREATE OR REPLACE FUNCTION hang() RETURNS trigger LANGUAGE plpgsql AS"
+        self.books.sql(f"""
+            {function} 'BEGIN PERFORM pg_sleep(3600); END';
+            CREATE CONSTRAINT TRIGGER hang AFTER INSERT ON postings INITIALLY DEFERRED
+                FOR EACH ROW EXECUTE FUNCTION hang()""")
+        publisher = self.start_and_see_it_hang("PgSleep", times=1)
+        self.books.sql(f"{function} 'BEGIN RETURN NULL; END'")
+        publisher.finish()
+        self.books.verify()
+
+    def test_a_command_that_is_killed_behind_a_lock_leaves_no_session(self):
+        blocker = Session(self.books)
+        blocker("BEGIN; LOCK publisher_state")
+        verifier = self.books.start("--verify")
+        self.wait_for_lock_waiter(verifier)
+        verifier.stop()
+        wait_for("the end of the session", lambda: not self.sessions())
 
 
 class ExactlyOnce(Case):

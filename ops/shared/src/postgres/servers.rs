@@ -44,11 +44,11 @@ const REQUIRED_SETTINGS: [(&str, &str); 8] = [
     ("tcp_keepalives_count", "3"),
 ];
 
-/// The timeouts that replace those of the role or the database. The address's `options` can override them.
+/// The timeouts that replace those of the role or the database, as `Servers::statement_timeout` does. The address's
+/// `options` can override them.
 ///
-/// Reading a whole history takes long. The idle limit frees the locks of a client that is suspended between two
-/// statements.
-const TIMEOUTS: &str = "-c statement_timeout=0 -c lock_timeout=0 -c idle_in_transaction_session_timeout=10s";
+/// The idle limit frees the locks of a client that is suspended between two statements.
+const TIMEOUTS: &str = "-c lock_timeout=0 -c idle_in_transaction_session_timeout=10s";
 
 /// Switches off the timeouts that only newer servers have. An older server would refuse them as startup options.
 const DISABLE_NEWER_TIMEOUTS: &str = "SELECT set_config(name, '0', false) FROM pg_settings \
@@ -63,6 +63,9 @@ pub struct Servers {
     tls: TlsSettings,
     /// Whether the address has `target_session_attrs=primary`.
     asks_for_primary: bool,
+    application_name: String,
+    /// The sessions' `statement_timeout`, where zero means no limit.
+    statement_timeout: Duration,
 }
 
 /// What a server allows a new session.
@@ -111,7 +114,24 @@ impl Servers {
         if let (None, Some(password)) = (config.get_password(), env::var_os("PGPASSWORD")) {
             config.password(password.as_encoded_bytes());
         }
-        Ok(Servers { config, tls, asks_for_primary })
+        Ok(Servers {
+            config,
+            tls,
+            asks_for_primary,
+            application_name: "jangbu".into(),
+            statement_timeout: Duration::ZERO,
+        })
+    }
+
+    /// Sets the name that the sessions have in `pg_stat_activity`. The address can't override it.
+    pub fn with_application_name(self, application_name: String) -> Servers {
+        Servers { application_name, ..self }
+    }
+
+    /// Makes the server cancel a statement after this time. By default there is no limit, because reading a whole
+    /// history takes long.
+    pub fn with_statement_timeout(self, statement_timeout: Duration) -> Servers {
+        Servers { statement_timeout, ..self }
     }
 
     /// Returns a text that changes with the tables that the address reaches. It has the options, which can choose the
@@ -201,11 +221,13 @@ impl Servers {
             config.dbname(database);
         }
 
+        let statement_timeout_ms = i32::try_from(self.statement_timeout.as_millis()).unwrap_or(i32::MAX);
+        let timeouts = format!("-c statement_timeout={statement_timeout_ms} {TIMEOUTS}");
         // Of two values for one setting, the later one holds.
         let required = REQUIRED_SETTINGS.map(|(name, value)| format!("-c {name}={value}")).join(" ");
         config
-            .options(format!("{TIMEOUTS} {} {required}", all.get_options().unwrap_or_default()))
-            .application_name("jangbu")
+            .options(format!("{timeouts} {} {required}", all.get_options().unwrap_or_default()))
+            .application_name(self.application_name.as_str())
             .ssl_mode(all.get_ssl_mode())
             .ssl_negotiation(all.get_ssl_negotiation())
             .channel_binding(all.get_channel_binding())

@@ -44,7 +44,7 @@ BEGIN
             ('booked_at', 'When the transfer was booked, rounded down to microseconds.'),
             ('booked_at_ns', 'When the transfer was booked, in nanoseconds since 1970.'),
             ('booked_day', 'The day of the booking time, in the time zone of the books.'),
-            ('caught_up_at', 'When the publisher last found that the copy had all events.'),
+            ('caught_up_at', 'When the publisher last found that the copy had all events and accounts.'),
             ('closed_until_ns', 'The end of the period that the transfer closes, in nanoseconds since 1970.'),
             ('code', 'The kind of the transfer, as a number.'),
             ('code_name', 'The name of the transfer''s code, or else the code itself.'),

@@ -11,12 +11,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use futures_util::SinkExt as _;
 use jangbu_client::{Account, AccountId, Cursor};
-use jangbu_shared::{
-    Failure,
-    failure::Kind,
-    names::Names,
-    postgres::{Role, Servers},
-};
+use jangbu_shared::{Failure, failure::Kind, names::Names};
 use tokio_postgres::{
     Client, SimpleQueryMessage,
     types::{FromSqlOwned, ToSql},
@@ -29,7 +24,7 @@ use super::{
 use crate::source::{ALL_LEDGERS, describe_ledger};
 
 /// The version of `schema.sql`, and of the rows in it.
-const FORMAT: i32 = 1;
+const FORMAT: i32 = 2;
 
 /// PostgreSQL would cut a longer name.
 const NAME_BYTES_MAX: usize = 63;
@@ -38,6 +33,11 @@ const NAME_BYTES_MAX: usize = 63;
 /// writes after each long poll.
 const LIMIT_IDLE_TIME: &str =
     "SELECT set_config(name, '30s', false) FROM pg_settings WHERE name = 'idle_session_timeout' AND source <> 'client'";
+
+/// Makes PostgreSQL 14 and later end a waiting statement whose client has exited. A server on another system than
+/// Linux may refuse the setting.
+const NOTICE_CLOSED_CONNECTION: &str = "SELECT set_config(name, '1s', false) FROM pg_settings
+    WHERE name = 'client_connection_check_interval' AND source <> 'client' AND version() LIKE '%linux%'";
 
 type Parameters<'a> = &'a [&'a (dyn ToSql + Sync)];
 
@@ -90,6 +90,19 @@ impl State {
     }
 }
 
+/// A session that this publisher has abandoned, and that the server still has.
+pub(super) struct EarlierSession {
+    process_id: i32,
+    /// What the session does, such as "waits for a lock on …".
+    activity: String,
+}
+
+impl fmt::Display for EarlierSession {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "this publisher's earlier session (process {}) {}", self.process_id, self.activity)
+    }
+}
+
 pub(super) struct Database {
     client: Client,
     schema: Schema,
@@ -97,11 +110,12 @@ pub(super) struct Database {
 
 /// The session, and reads.
 impl Database {
-    pub(super) async fn connect(servers: &Servers, role: Role, schema: &Schema) -> Result<Database, Failure> {
-        let (_, client) = servers.connect(role).await?;
+    /// Prepares a new session for the copy in this schema.
+    pub(super) async fn open(client: Client, schema: &Schema) -> Result<Database, Failure> {
         let database = Database { client, schema: schema.clone() };
         // PostgreSQL searches `pg_catalog` first, as the path doesn't name it.
         database.run(&format!("SET search_path = {schema}, pg_temp")).await?;
+        database.run(NOTICE_CLOSED_CONNECTION).await?;
 
         let encoding: String = database.value("SHOW server_encoding", &[]).await?;
         if encoding != "UTF8" {
@@ -111,12 +125,68 @@ impl Database {
         Ok(database)
     }
 
+    /// Asks the server to end the role's other sessions that have this session's `application_name`. Returns those
+    /// sessions as they were before.
+    pub(super) async fn terminate_earlier_sessions(&self) -> Result<Vec<EarlierSession>, Failure> {
+        let mut sessions = Vec::new();
+        for row in self.query(include_str!("earlier_sessions.sql"), &[]).await? {
+            let process_id: i32 = row.try_get("pid").map_err(failure)?;
+            sessions.push(EarlierSession { process_id, activity: row.try_get("activity").map_err(failure)? });
+            // If the role may not do this, the server's timeouts end the session.
+            let terminated = self.query("SELECT pg_terminate_backend($1)", &[&process_id]).await;
+            if let Err(failure) = terminated
+                && failure.kind != Kind::Denied
+            {
+                return Err(failure);
+            }
+        }
+        Ok(sessions)
+    }
+
     /// Takes the schema's advisory lock until the session ends. Returns false if another publisher has the lock.
     pub(super) async fn try_lock(&self) -> Result<bool, Failure> {
         self.run(LIMIT_IDLE_TIME).await?;
+        self.value("SELECT pg_try_advisory_lock($1)", &[&self.lock_key()]).await
+    }
+
+    /// Returns the id of the server process that has the schema's advisory lock.
+    pub(super) async fn lock_holder(&self) -> Result<Option<i32>, Failure> {
+        let query = "SELECT min(pid) FROM pg_locks JOIN pg_database ON pg_database.oid = database
+            WHERE datname = current_database() AND locktype = 'advisory' AND granted
+                AND objsubid = 1 AND ((classid::bigint << 32) | objid::bigint) = $1";
+        self.value(query, &[&self.lock_key()]).await
+    }
+
+    fn lock_key(&self) -> i64 {
         let hash = digest(&SHA256, format!("jangbu-publish {}", self.schema).as_bytes());
-        let key = i64::from_be_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"));
-        self.value("SELECT pg_try_advisory_lock($1)", &[&key]).await
+        i64::from_be_bytes(*hash.as_ref().first_chunk().expect("a hash has 32 bytes"))
+    }
+
+    /// Returns the names of the publications that have a table of the copy, or `None` if there is no such publication.
+    pub(super) async fn publications(&self) -> Result<Option<String>, Failure> {
+        let query = "SELECT string_agg(DISTINCT pubname::text, ', ') FROM pg_publication_tables WHERE schemaname = $1";
+        self.value(query, &[&self.schema.0]).await
+    }
+
+    /// Refuses a time zone that `AT TIME ZONE` wouldn't read as the IANA zone of that name.
+    ///
+    /// PostgreSQL first looks for an abbreviation, so `CET` has no summer time. It reads an unknown name as a POSIX
+    /// rule, so `UTC+9` is west of Greenwich. `localtime` and `posixrules` depend on the server's machine.
+    pub(super) async fn check_time_zone(&self, names: &Names) -> Result<(), Failure> {
+        let time_zone = rows::time_zone(names);
+        let is_abbreviation = r#"SELECT upper($1 COLLATE "C") IN (
+            SELECT abbrev FROM pg_timezone_abbrevs WHERE abbrev NOT IN ('UTC', 'GMT'))"#;
+        if self.value(is_abbreviation, &[&time_zone]).await? {
+            return Err(Failure::usage(format!("time_zone: PostgreSQL reads {time_zone} without summer time"))
+                .advise("name the time zone by a city, such as Europe/Berlin"));
+        }
+        let is_unknown = r#"SELECT upper($1 COLLATE "C") NOT IN (
+            SELECT upper(name COLLATE "C") FROM pg_timezone_names WHERE name NOT IN ('localtime', 'posixrules'))"#;
+        if self.value(is_unknown, &[&time_zone]).await? {
+            return Err(Failure::usage(format!("time_zone: PostgreSQL has no IANA time zone {time_zone}"))
+                .advise("name a city of pg_timezone_names, such as Asia/Seoul, or update the server's time zones"));
+        }
+        Ok(())
     }
 
     /// Returns the state of the copy, or `None` if the schema has no copy.
@@ -207,7 +277,7 @@ impl Database {
 /// Writes, which need the lock.
 impl Database {
     /// Creates an empty copy, in a schema that is empty or doesn't exist.
-    pub(super) async fn create(&self, ledger: u32) -> Result<Position, Failure> {
+    pub(super) async fn create(&self, ledger: u32, allow_subscribers: bool) -> Result<Position, Failure> {
         let schema = &self.schema;
         let query = "SELECT min(pg_describe_object(classid, objid, objsubid)) FROM pg_depend
             WHERE refclassid = 'pg_namespace'::regclass AND refobjid = to_regnamespace($1) AND deptype = 'n'";
@@ -224,12 +294,35 @@ impl Database {
         }
         self.run(include_str!("schema.sql")).await?;
         self.run(include_str!("comments.sql")).await?;
+        if !allow_subscribers {
+            self.check_no_subscriber().await?;
+        }
         let insert = "INSERT INTO publisher_state
             (format, ledger, event_number, event_timestamp_ns, account_id, account_timestamp_ns)
             VALUES ($1, nullif($2::bigint, 0), 0, 0, '0', 0)";
         self.query(insert, &[&FORMAT, &i64::from(ledger)]).await?;
         self.commit().await?;
         Ok(Position { event: Cursor::START, account: AccountCursor::START })
+    }
+
+    /// Fails if logical replication may send the new tables to a subscriber. A PostgreSQL that lacks one published
+    /// table stops applying all tables, and dropping the copy doesn't restart it.
+    ///
+    /// A slot doesn't say which publications its subscriber reads, so each slot for publications counts.
+    async fn check_no_subscriber(&self) -> Result<(), Failure> {
+        let Some(publications) = self.publications().await? else { return Ok(()) };
+        let query = "SELECT string_agg(slot_name::text, ', ') FROM pg_replication_slots
+            WHERE database = current_database() AND plugin = 'pgoutput'";
+        let slots: Option<String> = self.value(query, &[]).await?;
+        let Some(slots) = slots else { return Ok(()) };
+        Err(Failure::usage(format!(
+            "the copy wasn't created: its tables would be in the publication {publications}, and could stop the \
+             subscriber of the replication slot {slots}"
+        ))
+        .advise(
+            "give the copy a database of its own. Or start with --allow-subscribers, and create the copy's tables in \
+             each subscribing PostgreSQL, as with `pg_dump --schema-only`: until then it receives no table's changes",
+        ))
     }
 
     /// Begins a transaction that moves the position. Fails with `Kind::Unavailable` if the position isn't `from`.
@@ -264,19 +357,7 @@ impl Database {
             self.run(&format!("DELETE FROM {}", rows.table.name)).await?;
             self.insert(rows).await?;
         }
-        self.check_time_zone(&names.time_zone).await
-    }
-
-    /// Refuses a time zone that PostgreSQL doesn't know, or would take for a fixed offset.
-    async fn check_time_zone(&self, time_zone: &str) -> Result<(), Failure> {
-        let is_abbreviation = "SELECT upper($1) IN (SELECT abbrev FROM pg_timezone_abbrevs)
-            AND upper($1) NOT IN ('UTC', 'GMT')";
-        if self.value(is_abbreviation, &[&time_zone]).await? {
-            return Err(Failure::usage(format!("time_zone: PostgreSQL reads {time_zone} without summer time"))
-                .advise("name the time zone by a city, such as Europe/Berlin"));
-        }
-        // An unknown time zone must fail here, and not in each report.
-        self.run("SELECT now() AT TIME ZONE time_zone FROM settings").await.map(drop)
+        Ok(())
     }
 
     /// Records that the copy has everything that the cluster had `age` ago.
@@ -288,6 +369,7 @@ impl Database {
     /// Deletes all events and accounts after `to`, in one transaction.
     pub(super) async fn rewind(&self, from: Position, to: Position) -> Result<(), Failure> {
         self.begin(from, to).await?;
+        self.run("SET LOCAL statement_timeout = 0").await?;
         for table in EVENT_TABLES {
             self.run(&format!("DELETE FROM {} WHERE event_number >= {}", table.name, to.event.next_number())).await?;
         }

@@ -227,9 +227,13 @@ const ACCOUNT_CODES: Table =
 const TRANSFER_CODES: Table = Table { name: "transfer_codes", columns: "code, name", key: &[KeyType::Integer] };
 const ACCOUNT_NAMES: Table = Table { name: "account_names", columns: "account_id, name", key: &[KeyType::Text] };
 
+/// Returns the time zone in which the copy counts days.
+pub(super) fn time_zone(names: &Names) -> &str {
+    if names.time_zone.is_empty() { "UTC" } else { &names.time_zone }
+}
+
 /// Returns all rows of the tables of names.
 pub(super) fn of_names(names: &Names) -> [Rows; 5] {
-    let time_zone = if names.time_zone.is_empty() { "UTC" } else { &names.time_zone };
     let ledgers = names.ledgers.iter().map(|(number, ledger)| {
         vec![value(number), optional(ledger.name.as_str()), value(&ledger.currency), value(ledger.decimals)]
     });
@@ -240,7 +244,7 @@ pub(super) fn of_names(names: &Names) -> [Rows; 5] {
     let transfer_codes = names.transfer_codes.iter().map(|(code, name)| vec![value(code), value(name)]);
     let accounts: BTreeSet<Row> = names.accounts.iter().map(|(id, name)| vec![value(id), value(name)]).collect();
     [
-        Rows::new(&SETTINGS, [vec![value(time_zone)]]),
+        Rows::new(&SETTINGS, [vec![value(time_zone(names))]]),
         Rows::new(&LEDGERS, ledgers),
         Rows::new(&ACCOUNT_CODES, account_codes),
         Rows::new(&TRANSFER_CODES, transfer_codes),

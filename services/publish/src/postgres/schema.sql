@@ -4,6 +4,7 @@
 --
 -- Invariants
 -- * The rows of the books are only inserted. Whatever changes later, such as a transaction's state, is a view.
+-- * Each table has a primary key. Without one, a table in a publication refuses UPDATE and DELETE.
 -- * Each row of a view belongs to one ledger, because the amounts of different ledgers have different units.
 -- * Days are those of `settings.time_zone`, whatever the time zone of the reader's session.
 
@@ -103,7 +104,7 @@ CREATE INDEX ON postings (ledger, effective_at) WHERE effective_at < booked_at;
 -- The publisher's position.
 
 CREATE TABLE publisher_state (
-    format               integer NOT NULL,
+    format               integer PRIMARY KEY,
     ledger               bigint,
     event_number         bigint NOT NULL,
     event_timestamp_ns   bigint NOT NULL,
@@ -115,7 +116,7 @@ CREATE TABLE publisher_state (
 -- The names file.
 
 CREATE TABLE settings (
-    time_zone text NOT NULL
+    time_zone text PRIMARY KEY
 );
 
 INSERT INTO settings VALUES ('UTC');

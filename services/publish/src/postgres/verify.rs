@@ -39,7 +39,11 @@ pub(super) async fn run(
     names: Option<Names>,
     options: &Options,
 ) -> Result<(), Failure> {
-    let database = Database::connect(servers, Role::Any, &options.schema).await?;
+    let (_, session) = servers.connect(Role::Any).await?;
+    let database = Database::open(session, &options.schema).await?;
+    if let Some(names) = &names {
+        database.check_time_zone(names).await?;
+    }
     database.run(BEGIN_SNAPSHOT).await?;
     let Some(state) = database.state().await? else {
         return Err(Failure::usage(format!("the schema {} has no copy", options.schema))

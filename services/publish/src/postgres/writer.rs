@@ -5,10 +5,11 @@
 //! * Each session begins at the stored position. So neither a commit of unknown outcome nor a restored database makes
 //!   a duplicate or a gap.
 //! * One page of events and one page of accounts are in memory.
+//! * A session touches the copy only after this publisher's earlier sessions have ended, so sessions don't pile up.
 
 use std::time::{Duration, Instant};
 
-use jangbu_client::{ChangeEvent, Client, Cursor};
+use jangbu_client::{ChangeEvent, ChangeEvents, Client, Cursor};
 use jangbu_shared::{
     Failure,
     backoff::Backoff,
@@ -27,8 +28,13 @@ use super::{
 };
 use crate::{metrics::Metrics, source::ALL_LEDGERS};
 
-/// After this time without a response, the database is taken to hang, and the writer connects again.
-const DATABASE_TIMEOUT: Duration = Duration::from_secs(30);
+/// The server itself cancels a statement this long after `--sink-timeout`, in case no new session can end it. Until
+/// then, a new session can find out what the statement waits for.
+const STATEMENT_GRACE: Duration = Duration::from_secs(10);
+
+/// How often a copy of one ledger asks for accounts that no event has named. For each query, the node scans all
+/// accounts that other ledgers have created since this ledger's last account.
+const ACCOUNTS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How often a second publisher tries to take the lock.
 const LOCK_INTERVAL: Duration = Duration::from_millis(250);
@@ -42,7 +48,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// Writes until a failure that no retry can cure, or, with `--once`, until the copy is caught up.
 pub(super) async fn run(
     client: Client,
-    servers: &Servers,
+    servers: Servers,
     names: Option<Names>,
     options: &Options,
 ) -> Result<(), Failure> {
@@ -52,10 +58,14 @@ pub(super) async fn run(
     // A credential that may not read the ledgers is refused here, before a copy is created for them.
     books.accounts_after(AccountCursor::START).await?;
 
+    // The random name tells this publisher's sessions from those of all other publishers.
+    let servers = servers
+        .with_application_name(format!("jangbu-publish {:016x}", rand::random::<u64>()))
+        .with_statement_timeout(options.sink_timeout.saturating_add(STATEMENT_GRACE));
     let backoff = metrics.backoff("sink");
     let mut writer = Writer { books, names, options, rewind_to: options.rewind_to, backoff, metrics };
     loop {
-        match writer.run_session(servers).await {
+        match writer.run_session(&servers).await {
             Err(failure) if failure.kind == Kind::Unavailable => writer.backoff.failed(&failure.message).await,
             ended => return ended,
         }
@@ -84,7 +94,7 @@ struct Batch<'a> {
     accounts: &'a AccountPage,
     events: &'a [ChangeEvent],
     cursor: Cursor,
-    /// When the events were read, if the cluster had no further events then.
+    /// When the events were read, if the batch leaves out no event or account that the cluster had then.
     caught_up_at: Option<Instant>,
 }
 
@@ -101,32 +111,54 @@ impl Writer<'_> {
 
     /// Connects, waits for the lock, and creates the copy if there is none.
     async fn open(&mut self, servers: &Servers) -> Result<Session, Failure> {
-        let database = in_time(Database::connect(servers, Role::Primary, &self.options.schema)).await?;
-        if !in_time(database.try_lock()).await? {
+        let (_, client) = servers.connect(Role::Primary).await?;
+        let database = in_time(self.options, Database::open(client, &self.options.schema)).await?;
+        self.end_earlier_sessions(&database).await?;
+        if let Some(names) = &self.names {
+            in_time(self.options, database.check_time_zone(names)).await?;
+        }
+        if !in_time(self.options, database.try_lock()).await? {
             self.stand_by(&database).await?;
         }
-        let position = match in_time(database.state()).await? {
+        let position = match in_time(self.options, database.state()).await? {
             Some(state) => {
                 state.check_ledger(self.books.ledger)?;
                 state.position
             }
-            None => in_time(database.create(self.books.ledger)).await?,
+            None => in_time(self.options, database.create(self.books.ledger, self.options.allow_subscribers)).await?,
         };
+        if let Some(publications) = in_time(self.options, database.publications()).await? {
+            warn!(%publications, "the copy's tables are published: a subscribing PostgreSQL stops unless it has them");
+        }
         info!(schema = %self.options.schema, cursor = %position.event, "publishing");
         Ok(Session { database, position, has_written_names: false })
     }
 
+    /// Ends the sessions that this publisher has abandoned, and waits until they are gone. Logs what they waited for.
+    async fn end_earlier_sessions(&mut self, database: &Database) -> Result<(), Failure> {
+        let mut sessions = in_time(self.options, database.terminate_earlier_sessions()).await?;
+        for session in &sessions {
+            warn!("{session}; ending that session");
+        }
+        while let Some(session) = sessions.pop() {
+            self.backoff.failed(&session.to_string()).await;
+            sessions = in_time(self.options, database.terminate_earlier_sessions()).await?;
+        }
+        Ok(())
+    }
+
     /// Waits until it has the lock. Meanwhile, the metrics show the lag of the other publisher.
     async fn stand_by(&mut self, database: &Database) -> Result<(), Failure> {
-        self.backoff.succeeded();
-        info!("another session has this copy's lock; waiting to take over");
-        while !in_time(database.try_lock()).await? {
-            if let Some(state) = in_time(database.state()).await? {
+        let process_id = in_time(self.options, database.lock_holder()).await?;
+        info!(process_id, "another session has this copy's lock; waiting to take over");
+        while !in_time(self.options, database.try_lock()).await? {
+            if let Some(state) = in_time(self.options, database.state()).await? {
                 state.check_ledger(self.books.ledger)?;
                 if let Some(caught_up_at) = state.age.and_then(|age| Instant::now().checked_sub(age)) {
                     self.metrics.caught_up(caught_up_at);
                 }
             }
+            self.backoff.succeeded();
             sleep(LOCK_INTERVAL).await;
         }
         Ok(())
@@ -136,21 +168,24 @@ impl Writer<'_> {
     async fn follow(&mut self, session: &mut Session) -> Result<(), Failure> {
         let mut stream = self.books.follow(session.position.event);
         let mut reported_at = Instant::now();
+        let mut accounts_due_at = Instant::now();
         loop {
             let cursor = session.position.event;
             let page = self.books.events(&mut stream, cursor).await?;
             let read_at = Instant::now();
 
             // The accounts are read after the events, and so include the accounts of these events.
-            let mut accounts = self.books.accounts_after(session.position.account).await?;
-            while accounts.has_more {
-                let batch = Batch { accounts: &accounts, events: &[], cursor, caught_up_at: None };
-                in_time(self.commit(session, batch)).await?;
-                accounts = self.books.accounts_after(accounts.cursor).await?;
-            }
-            let caught_up_at = if page.has_more { None } else { Some(read_at) };
+            let reads_accounts = read_at >= accounts_due_at || self.needs_accounts(&page, session.position.account);
+            let accounts = if reads_accounts {
+                let accounts = self.last_account_page(session).await?;
+                accounts_due_at = Instant::now() + ACCOUNTS_INTERVAL;
+                accounts
+            } else {
+                AccountPage { accounts: Vec::new(), cursor: session.position.account, has_more: false }
+            };
+            let caught_up_at = (reads_accounts && !page.has_more).then_some(read_at);
             let batch = Batch { accounts: &accounts, events: &page.events, cursor: page.cursor, caught_up_at };
-            in_time(self.commit(session, batch)).await?;
+            in_time(self.options, self.commit(session, batch)).await?;
 
             if !page.has_more {
                 self.metrics.caught_up(read_at);
@@ -163,6 +198,26 @@ impl Writer<'_> {
                 info!(cursor = %page.cursor, "catching up");
                 reported_at = Instant::now();
             }
+        }
+    }
+
+    /// Returns whether the accounts after `copied` are read with this page, without waiting for `ACCOUNTS_INTERVAL`.
+    fn needs_accounts(&self, page: &ChangeEvents, copied: AccountCursor) -> bool {
+        let mut named = page.events.iter().flat_map(|event| [&event.debit_account, &event.credit_account]);
+        let names_new_account = named.any(|account| account.timestamp > copied.timestamp);
+        let is_last_page = self.options.once && !page.has_more;
+        self.books.ledger == ALL_LEDGERS || names_new_account || is_last_page
+    }
+
+    /// Reads the new accounts. Commits each page but the last, which it returns.
+    async fn last_account_page(&mut self, session: &mut Session) -> Result<AccountPage, Failure> {
+        loop {
+            let accounts = self.books.accounts_after(session.position.account).await?;
+            if !accounts.has_more {
+                return Ok(accounts);
+            }
+            let batch = Batch { accounts: &accounts, events: &[], cursor: session.position.event, caught_up_at: None };
+            in_time(self.options, self.commit(session, batch)).await?;
         }
     }
 
@@ -231,7 +286,7 @@ impl Writer<'_> {
     ///
     /// That event is `cursor` itself, except in a copy of one ledger, which lacks the events of the others.
     async fn common_event(&mut self, session: &Session, cursor: Cursor) -> Result<Option<Cursor>, Failure> {
-        let copied = in_time(session.database.last_event_until(cursor)).await?;
+        let copied = in_time(self.options, session.database.last_event_until(cursor)).await?;
         let may_be_of_other_ledger =
             self.books.ledger != ALL_LEDGERS && cursor.next_number() <= session.position.event.next_number();
         let is_common = (copied == cursor || may_be_of_other_ledger)
@@ -246,7 +301,7 @@ impl Writer<'_> {
         loop {
             let accounts = self.books.accounts_until(timestamp_max).await?;
             let Some(oldest) = accounts.last() else { return Ok(AccountCursor::START) };
-            if let Some(common) = in_time(session.database.newest_account_among(&accounts)).await? {
+            if let Some(common) = in_time(self.options, session.database.newest_account_among(&accounts)).await? {
                 return Ok(common);
             }
             timestamp_max = oldest.timestamp - 1;
@@ -254,7 +309,11 @@ impl Writer<'_> {
     }
 }
 
-/// Waits for work of the database, for at most `DATABASE_TIMEOUT`.
-async fn in_time<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    timeout(DATABASE_TIMEOUT, work).await.map_err(|_| Failure::new(Kind::Unavailable, "PostgreSQL: no response"))?
+/// Waits for work of the database, for at most `--sink-timeout`. After that, the session must be abandoned.
+async fn in_time<T>(options: &Options, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    let limit = options.sink_timeout;
+    match timeout(limit, work).await {
+        Ok(result) => result,
+        Err(_) => Err(Failure::new(Kind::Unavailable, format!("PostgreSQL: no response within {limit:?}"))),
+    }
 }
