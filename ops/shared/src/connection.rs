@@ -74,6 +74,7 @@ pub fn failure(error: ClientError) -> Failure {
                 "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
             )
         }
+ClientError::NotAllowed { reason, .. } if is_unauthenticated(&reason) => credentials::unauthenticated(message),
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
         ClientError::NotAllowed { reason, .. } if reason == reason::QUOTA_EXCEEDED => {
             Failure::new(Kind::Conflict, message)
@@ -97,12 +98,9 @@ impl From<ClientError> for Failure {
 
 /// Returns whether this reason of a refusal concerns the caller's credentials or roles.
 pub fn is_denial(reason: &str) -> bool {
-    [
-        reason::NO_IDENTITY,
-        reason::IDENTITY_EXPIRED,
-        reason::IDENTITY_REVOKED,
-        reason::ROLE_MISSING,
-        reason::LEDGER_NOT_GRANTED,
-    ]
-    .contains(&reason)
+    is_unauthenticated(reason) || [reason::ROLE_MISSING, reason::LEDGER_NOT_GRANTED].contains(&reason)
+}
+
+fn is_unauthenticated(reason: &str) -> bool {
+    [reason::NO_IDENTITY, reason::IDENTITY_EXPIRED, reason::IDENTITY_REVOKED].contains(&reason)
 }

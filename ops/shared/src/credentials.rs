@@ -115,6 +115,15 @@ impl Credentials {
         Ok(Some(Arc::new(RenewingTransport { tls, credentials })))
     }
 
+    /// Returns the file in which a new token can arrive while the program runs. A pipe doesn't count, because it is read
+    /// only once.
+    pub fn renewable_token_file(&self) -> Option<PathBuf> {
+        if self.token.is_some() || self.precedence.is_token_file_overridden {
+            return None;
+        }
+        self.token_file.clone().filter(|path| path.is_file())
+    }
+
     /// Returns the bearer token, if one is given and `--cert` doesn't override it.
     ///
     /// The options take only the name of a token's file, because every user of a machine can read command lines, and
@@ -150,6 +159,11 @@ pub fn unavailable(message: String, advice: &str) -> Failure {
         advice
     };
     Failure::new(Kind::Unavailable, message).advise(advice)
+}
+
+/// Returns the failure for a credential that the node doesn't know, that has expired, or that was revoked.
+pub fn unauthenticated(message: String) -> Failure {
+    Failure { is_unauthenticated: true, ..denied(message) }
 }
 
 /// Returns the failure for credentials that the node doesn't accept, or that don't allow the call.

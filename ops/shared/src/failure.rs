@@ -65,11 +65,13 @@ pub struct Failure {
     pub message: String,
     /// What to do next.
     pub advice: Option<String>,
+    /// Whether a node hasn't accepted the caller's credential at all, as after its expiry. A new token can cure that.
+    pub is_unauthenticated: bool,
 }
 
 impl Failure {
     pub fn new(kind: Kind, message: impl Into<String>) -> Failure {
-        Failure { kind, message: message.into(), advice: None }
+        Failure { kind, message: message.into(), advice: None, is_unauthenticated: false }
     }
 
     pub fn general(message: impl Into<String>) -> Failure {
@@ -92,7 +94,7 @@ impl Failure {
 
     /// Prints message and advice to standard error; with `--output json`, as one line of JSON.
     pub fn report(&self) -> ExitCode {
-        let Failure { kind, message, advice } = self;
+        let Failure { kind, message, advice, .. } = self;
         if Output::requested() == Output::Json {
             note(serde_json::json!({"error": message, "advice": advice, "exit_code": *kind as u8}).to_string());
         } else {

@@ -287,7 +287,8 @@ pub fn failure(address: &str, status: &Status) -> Failure {
         (Code::Unimplemented, _) => Failure::new(Kind::Conflict, format!("{address} doesn't support this call"))
             .advise("name client ports (listen.client) in --endpoints"),
         (Code::InvalidArgument, _) => Failure::new(Kind::Usage, message),
-        (Code::Unauthenticated | Code::PermissionDenied, _) => credentials::denied(message),
+        (Code::Unauthenticated, _) => credentials::unauthenticated(message),
+        (Code::PermissionDenied, _) => credentials::denied(message),
         (Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted | Code::NotFound, _) => {
             Failure::new(Kind::Conflict, message)
         }

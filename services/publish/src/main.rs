@@ -133,23 +133,23 @@ fn main() -> ExitCode {
 /// Opens the sink that the command line names, and publishes to it.
 async fn run(Cli { command, cluster }: Cli) -> Result<(), Failure> {
     let _shutdown = interruption::graceful_shutdown("finishing the batch in flight");
-    let client = cluster.client()?;
+    let source = source::Source { client: cluster.client()?, token_file: cluster.credentials.renewable_token_file() };
     match command {
         Command::Webhook { url, secret_files, allow_plain_text, delivery, options } => {
             let file = CursorFile::lock(delivery.cursor_file)?;
             let sink = Webhook::new(&url, allow_plain_text, &secret_files, delivery.sink_timeout, file)?;
-            publisher::run(sink, client, options).await
+            publisher::run(sink, source, options).await
         }
         Command::Nats { servers, allow_plain_text, stream, subject, nats_auth_file, options } => {
             let sink =
                 Nats::new(&servers, allow_plain_text, nats_auth_file.as_deref(), stream, subject, options.ledger())?;
-            publisher::run(sink, client, options).await
+            publisher::run(sink, source, options).await
         }
         Command::Exec { command, delivery, options } => {
             let file = CursorFile::lock(delivery.cursor_file)?;
-            publisher::run(Exec::new(command, delivery.sink_timeout, file)?, client, options).await
+            publisher::run(Exec::new(command, delivery.sink_timeout, file)?, source, options).await
         }
-        Command::Postgres(options) => postgres::run(client, options).await,
+        Command::Postgres(options) => postgres::run(source, options).await,
     }
 }
 

@@ -39,7 +39,7 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Returns a backoff that counts the sink's or the cluster's failures.
+    /// Returns a backoff that counts the failures of one side: the sink, the cluster or the token.
     pub(crate) fn backoff(&self, side: &'static str) -> Backoff {
         Backoff::new(side, self.failures.get_or_create_owned(&[("side", side)]))
     }
@@ -55,7 +55,7 @@ impl Metrics {
         self.lag.set(behind.saturating_sub(LAG_ALLOWANCE).as_secs() as i64);
         let mut registry = Registry::with_prefix("jangbu_publish");
         registry.register("events", "Events in the batches that the sink has acknowledged", self.events.clone());
-        registry.register("failures", "Failed attempts, by side: sink or cluster", self.failures.clone());
+        registry.register("failures", "Failed attempts, by side: sink, cluster or token", self.failures.clone());
         registry.register(
             "lag_seconds",
             "Time since the publisher was last known to be caught up, less 3 s",

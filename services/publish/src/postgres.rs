@@ -16,12 +16,13 @@ mod writer;
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use jangbu_client::{Client, Cursor};
+use jangbu_client::Cursor;
 use jangbu_shared::{
     Failure, interruption::interruptible, metrics::MetricsListener, names::Names, postgres::Servers, text,
 };
 
 use self::database::Schema;
+use crate::source::Source;
 
 #[derive(Args)]
 pub(crate) struct Options {
@@ -61,14 +62,14 @@ pub(crate) struct Options {
 }
 
 /// Writes or verifies the copy. A signal ends either at once, because the database rolls back an unfinished write.
-pub(crate) async fn run(client: Client, options: Options) -> Result<(), Failure> {
+pub(crate) async fn run(source: Source, options: Options) -> Result<(), Failure> {
     let servers = Servers::parse(&options.url)
         .map_err(|advice| Failure::usage("the database's URL or TLS settings are invalid").advise(advice))?;
     let names = options.names.as_deref().map(Names::read).transpose()?;
     if options.verify {
-        return interruptible(verify::run(client, &servers, names, &options)).await?;
+        return interruptible(verify::run(source.client, &servers, names, &options)).await?;
     }
-    match interruptible(writer::run(client, servers, names, &options)).await.flatten() {
+    match interruptible(writer::run(source, servers, names, &options)).await.flatten() {
         // Without `--once`, a signal is the normal way to end.
         Err(failure) if failure.kind.is_signal() && !options.once => Ok(()),
         ended => ended,

@@ -38,7 +38,7 @@ use crate::{
     metrics::Metrics,
     position::{Position, Stored},
     sink::{Message, Sent, Sink, SinkError},
-    source,
+    source::{self, Retries, Source},
 };
 
 /// The position is stored after each page with events, and this often within a page or among other ledgers' events.
@@ -98,15 +98,15 @@ impl FromStr for Start {
 }
 
 /// Publishes until a signal, a failure that no retry can cure, or, with `--once`, the end of the events.
-pub(crate) async fn run<S: Sink>(sink: S, client: Client, options: Options) -> Result<(), Failure> {
+pub(crate) async fn run<S: Sink>(sink: S, source: Source, options: Options) -> Result<(), Failure> {
     let metrics = Metrics::start(&options.metrics).await?;
     let mut publisher = Publisher {
         sink,
-        client,
+        retries: Retries::new(&source, options.once, &metrics),
+        client: source.client,
         position: Position::after(Cursor::START, options.ledger()),
         saved: None,
         sink_backoff: metrics.backoff("sink"),
-        cluster_backoff: metrics.backoff("cluster"),
         metrics,
         options,
     };
@@ -142,7 +142,7 @@ struct Publisher<S> {
     /// mistyped cursor must not be stored.
     saved: Option<Saved>,
     sink_backoff: Backoff,
-    cluster_backoff: Backoff,
+    retries: Retries,
     metrics: Metrics,
 }
 
@@ -289,9 +289,9 @@ impl<S: Sink> Publisher<S> {
         source::events_after(cursor, self.options.ledger())
     }
 
-    /// Waits for the next page. The two errors are those of `source::retry`.
+    /// Waits for the next page. The two errors are those of `Retries::read`.
     async fn read(&mut self, changes: &mut EventStream) -> Result<Result<ChangeEvents, ClientError>, Failure> {
-        source::retry(&mut self.cluster_backoff, async || changes.next_page().await).await
+        self.retries.read(async || changes.next_page().await).await
     }
 
     /// Sends `events` in batches, and advances the position after each batch that the sink acknowledges. Stops early if

@@ -303,6 +303,26 @@ class Sinks(Case):
         wait_for("the proxy's refusal", lambda: "proxy authorization required" in refused.output())
         self.assertNotIn("hidden", output + refused.output())
 
+    def test_the_publisher_waits_for_a_new_token_unless_it_runs_once(self):
+        world, port = self.world, free_port()
+        world.pay(1)
+        publisher = world.publisher(*execute("--from", "start", "--metrics-listen", f"127.0.0.1:{port}"))
+        wait_for("the first event", world.applied_count)
+
+        world.jangbu("token", "revoke", "all")
+        world.pay(1)
+        wait_for("the refusal", lambda: publisher.check_running() or "new token in all.token" in publisher.output())
+        publisher.crash_and_restart()
+        wait_for("the metric", lambda: metrics(port).get('jangbu_publish_failures_total{side="token"}'))
+        wait_for("the lag that the alert watches", lambda: metrics(port)["jangbu_publish_lag_seconds"])
+        world.publisher(*execute("--from", "start", "--once", cursor_file="once")).finish(5)
+
+        world.jangbu("token", "create", "next", "--role", "reader", "--ledgers", "all", "--out", "next.token")
+        (world.directory / "next.token").replace(world.directory / "all.token")
+        events = world.events()
+        wait_for("all events", lambda: world.applied_count() == len(events))
+        self.assert_chain(world.applied(), events)
+
     def test_the_clusters_options_may_precede_the_sink(self):
         world = self.world
         world.pay(1)

@@ -7,9 +7,9 @@ use jangbu_client::{
     Account, AccountFlags, AccountId, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EVENTS_MAX,
     EventStream, EventsStart, QueryFilter, QueryFilterFlags,
 };
-use jangbu_shared::{Failure, backoff::Backoff, failure::Kind};
+use jangbu_shared::{Failure, failure::Kind};
 
-use crate::source;
+use crate::source::{self, Retries};
 
 /// A place in the order of the accounts. With the id, it tells one history from another.
 #[derive(Clone, Copy, PartialEq)]
@@ -38,8 +38,8 @@ pub(super) struct AccountPage {
 pub(super) struct Books {
     pub(super) client: Client,
     pub(super) ledger: u32,
-    /// With a backoff, an unavailable cluster is retried for ever. Without one, a read fails at the client's deadline.
-    pub(super) backoff: Option<Backoff>,
+    /// With retries, an unavailable cluster is awaited for ever. Without them, a read fails at the client's deadline.
+    pub(super) retries: Option<Retries>,
 }
 
 impl Books {
@@ -123,13 +123,13 @@ impl Books {
         Ok(accounts.value)
     }
 
-    /// Waits for a read. The two errors are those of `source::retry`.
+    /// Waits for a read. The two errors are those of `Retries::read`.
     async fn read<T>(
         &mut self,
         mut read: impl AsyncFnMut(&Client) -> Result<T, ClientError>,
     ) -> Result<Result<T, ClientError>, Failure> {
-        match &mut self.backoff {
-            Some(backoff) => source::retry(backoff, async || read(&self.client).await).await,
+        match &mut self.retries {
+            Some(retries) => retries.read(async || read(&self.client).await).await,
             None => Ok(read(&self.client).await),
         }
     }

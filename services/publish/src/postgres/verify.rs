@@ -53,7 +53,7 @@ pub(super) async fn run(
     state.check_ledger(options.ledger.unwrap_or(ALL_LEDGERS))?;
     let latest = client.latest_cursor().await?;
 
-    let books = Books { client, ledger: state.ledger, backoff: None };
+    let books = Books { client, ledger: state.ledger, retries: None };
     let mut verifier = Verifier {
         books,
         database: &database,

@@ -9,7 +9,7 @@
 
 use std::time::{Duration, Instant};
 
-use jangbu_client::{ChangeEvent, ChangeEvents, Client, Cursor};
+use jangbu_client::{ChangeEvent, ChangeEvents, Cursor};
 use jangbu_shared::{
     Failure,
     backoff::Backoff,
@@ -26,7 +26,10 @@ use super::{
     database::{Database, Position},
     rows,
 };
-use crate::{metrics::Metrics, source::ALL_LEDGERS};
+use crate::{
+    metrics::Metrics,
+    source::{ALL_LEDGERS, Retries, Source},
+};
 
 /// The server itself cancels a statement this long after `--sink-timeout`, in case no new session can end it. Until
 /// then, a new session can find out what the statement waits for.
@@ -47,14 +50,15 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Writes until a failure that no retry can cure, or, with `--once`, until the copy is caught up.
 pub(super) async fn run(
-    client: Client,
+    source: Source,
     servers: Servers,
     names: Option<Names>,
     options: &Options,
 ) -> Result<(), Failure> {
     let metrics = Metrics::start(&options.metrics).await?;
     let ledger = options.ledger.unwrap_or(ALL_LEDGERS);
-    let mut books = Books { client, ledger, backoff: Some(metrics.backoff("cluster")) };
+    let retries = Retries::new(&source, options.once, &metrics);
+    let mut books = Books { client: source.client, ledger, retries: Some(retries) };
     // A credential that may not read the ledgers is refused here, before a copy is created for them.
     books.accounts_after(AccountCursor::START).await?;
 
