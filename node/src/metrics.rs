@@ -68,6 +68,8 @@ pub struct Metrics {
     pub clock_wrong: Gauge,
     /// Snapshots that other nodes sent and that couldn't be opened here. Must be 0.
     pub snapshots_refused: Counter,
+    /// The number of continuous backups that follow this node's log.
+    pub backups_following: Gauge,
     /// The number of expiry entries that this node has proposed.
     pub expiry_entries: Counter,
     /// The number of leader changes that this node has seen, including the first election.
@@ -285,6 +287,7 @@ impl Metrics {
             digest_mismatches: Counter::default(),
             clock_wrong: Gauge::default(),
             snapshots_refused: Counter::default(),
+            backups_following: Gauge::default(),
             expiry_entries: Counter::default(),
             leader_changes: Counter::default(),
             certificate_expiry: Family::default(),
@@ -358,6 +361,11 @@ impl Metrics {
             "snapshots_refused",
             "Snapshots from other nodes that can't be opened; must be 0",
             self.snapshots_refused.clone(),
+        );
+        registry.register(
+            "backups_following",
+            "Continuous backups that follow this node's log",
+            self.backups_following.clone(),
         );
         registry.register(
             "expiry_entries",

@@ -31,6 +31,7 @@ use jangbu_proto::{
     reason,
 };
 use jangbu_raft_store::{LogId, SnapshotData, StateMark, log_id};
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{Instant, sleep, timeout},
@@ -79,6 +80,22 @@ pub struct BackupApi {
 struct Replies<T> {
     sender: mpsc::Sender<Result<T, Status>>,
     caller: Authorization,
+}
+
+/// Counts a continuous backup in a gauge, until this value is dropped.
+struct Following<'a>(&'a Gauge);
+
+impl<'a> Following<'a> {
+    fn begin(gauge: &'a Gauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
+
+impl Drop for Following<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
 }
 
 impl BackupApi {
@@ -166,6 +183,7 @@ impl BackupApi {
             let message = format!("entry {} isn't applied here yet; use another node", after.index);
             return Err(CallError::unavailable(reason::STALE, message));
         }
+        let _following = follow.then(|| Following::begin(&self.process.metrics.backups_following));
         loop {
             self.check_history(after)?;
             let mark = self.group.state.mark();

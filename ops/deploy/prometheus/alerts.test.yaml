@@ -343,6 +343,23 @@ tests:
               summary: "jangbu has changes that are in no backup, the oldest from 1h 15m 0s ago"
               runbook_url: docs/operating/runbook/JangbuBackupOld.md
 
+  - name: a continuous backup that stops fires, one that changes its node and a nightly one do not
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_backups_following{job="jangbu",node="1"}', values: '1x4 0x20' }
+      - { series: 'jangbu_backups_following{job="jangbu-moved",node="1"}', values: '1x4 0x20' }
+      - { series: 'jangbu_backups_following{job="jangbu-moved",node="2"}', values: '0x5 1x19' }
+      - { series: 'jangbu_backups_following{job="jangbu-nightly",node="1"}', values: '0x25' }
+    alert_rule_test:
+      - { alertname: JangbuBackupStopped, eval_time: 9m, exp_alerts: [] }
+      - alertname: JangbuBackupStopped
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu }
+            exp_annotations:
+              summary: "the continuous backup of jangbu no longer follows the log"
+              runbook_url: docs/operating/runbook/JangbuBackupStopped.md
+
   - name: lasting unknown outcomes fire, a few of a failover do not
     interval: 30s
     input_series:

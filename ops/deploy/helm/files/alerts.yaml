@@ -150,6 +150,17 @@ groups:
           summary: "{{ $labels.job }} has changes that are in no backup, the oldest from {{ $value | humanizeDuration }} ago"
           runbook_url: docs/operating/runbook/JangbuBackupOld.md
 
+      - alert: JangbuBackupStopped
+        # The second line leaves out a cluster that has only nightly backups. After 28 hours, JangbuBackupOld fires.
+        expr: |
+          max by (job) (jangbu_backups_following) == 0
+            and max by (job) (max_over_time(jangbu_backups_following[28h])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the continuous backup of {{ $labels.job }} no longer follows the log"
+          runbook_url: docs/operating/runbook/JangbuBackupStopped.md
+
       - alert: JangbuPublisherBehind
         # A publisher that has exited, as after a restore, exports no lag.
         expr: jangbu_publish_lag_seconds > 60 or up{job=~"publish.*"} == 0

@@ -62,7 +62,8 @@ macro_rules! runbook {
 
 const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "README" "faulty-entry" "new-addresses"
-    "JangbuBackupOld" "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockWrong" "JangbuDiskAlmostFull"
+    "JangbuBackupOld" "JangbuBackupStopped"
+    "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockWrong" "JangbuDiskAlmostFull"
     "JangbuDiskFilling" "JangbuDiskHangs" "JangbuDiskSlow" "JangbuFilesShort" "JangbuInternalErrors"
     "JangbuLeaderChanges" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuNearCapacity"
     "JangbuNoLeader" "JangbuNodeDown" "JangbuNodeNotReady" "JangbuPaymentsSlow" "JangbuPaymentsStalled"

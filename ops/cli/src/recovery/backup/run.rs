@@ -13,11 +13,13 @@
 //! * Nothing of another cluster is stored, though one may come to answer at the same address; and nothing after a
 //!   recovery.
 //! * With --follow, a node, a leader or the storage may be away for a while: it retries, and changes to another node.
+//! * With --follow, a refused token ends nothing: the backup waits for a new token in the token file.
 //!
 //! Not here: restoring (`restore.rs`).
 
 use std::{
     collections::BTreeMap,
+    path::PathBuf,
     time::{Duration, Instant},
 };
 
@@ -41,7 +43,7 @@ use jangbu_shared::{
     progress, text,
 };
 use serde::Serialize;
-use tokio::time::sleep_until;
+use tokio::time::{sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -65,6 +67,12 @@ const IDLE_RECORD_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The pause between two attempts of `--follow`.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause after a refused token. It is longer than other pauses, because a node logs and limits refused tokens.
+const TOKEN_RETRY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The least time between two reports that the backup waits for a token.
+const TOKEN_REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Args)]
 pub struct Arguments {
@@ -112,6 +120,22 @@ impl Arguments {
     /// Makes a full backup, and archives the log to its end. With `--follow`, it archives until a signal arrives, and
     /// retries after temporary failures.
     pub async fn run(self, global: &Global) -> Result<(), Failure> {
+        let mut token_wait = TokenWait::new(global, self.follow);
+        loop {
+            // `back_up` itself waits only while it follows the log. A start or a full backup begins again.
+            match self.back_up(global, &mut token_wait).await {
+                Err(failure) if token_wait.can_cure(&failure) => token_wait.report(&failure),
+                // The cluster may be away, or the file half written, just when the next attempt is made.
+                Err(failure) if token_wait.has_begun() && (is_temporary(&failure) || global.transport().is_err()) => {
+                    output::note(format!("waiting: {failure}"));
+                }
+                ended => return ended,
+            }
+            sleep(TOKEN_RETRY_INTERVAL).await;
+        }
+    }
+
+    async fn back_up(&self, global: &Global, token_wait: &mut TokenWait) -> Result<(), Failure> {
         let place = self.place.place()?;
         let mut source = SnapshotSource::choose(global, previous_source_node(&place).await?).await?;
         let repository = place.claim(&source.status.cluster_id).await?;
@@ -148,6 +172,12 @@ impl Arguments {
                 Ok(()) => break true,
                 Err(failure) if is_purged(&failure) && archiver.last_archived < archiver.newest_full => {
                     archiver.skip_purged_entries()
+                }
+                Err(failure) if token_wait.can_cure(&failure) => {
+                    archiver.spinner.suspend(|| token_wait.report(&failure));
+                    if shutdown.requested_within(TOKEN_RETRY_INTERVAL).await {
+                        break false;
+                    }
                 }
                 Err(failure) if self.follow && is_temporary(&failure) => {
                     archiver.spinner.suspend(|| output::note(format!("waiting: {failure}")));
@@ -239,6 +269,36 @@ impl Arguments {
             restorable_to: full.last.index,
             timestamp: full.timestamp,
         })
+    }
+}
+
+/// Decides whether the backup waits for a new token, and reports the wait.
+struct TokenWait {
+    /// The file in which a new token can arrive. It is `None` without `--follow`, because a script waits for such a run.
+    file: Option<PathBuf>,
+    reported_at: Option<Instant>,
+}
+
+impl TokenWait {
+    fn new(global: &Global, follow: bool) -> TokenWait {
+        let file = if follow { global.credentials.renewable_token_file() } else { None };
+        TokenWait { file, reported_at: None }
+    }
+
+    fn can_cure(&self, failure: &Failure) -> bool {
+        self.file.is_some() && failure.is_unauthenticated
+    }
+
+    fn has_begun(&self) -> bool {
+        self.reported_at.is_some()
+    }
+
+    fn report(&mut self, refusal: &Failure) {
+        let Some(file) = &self.file else { return };
+        if self.reported_at.is_none_or(|at| at.elapsed() >= TOKEN_REPORT_INTERVAL) {
+            output::note(format!("waiting for a new token in {}: {refusal}", file.display()));
+            self.reported_at = Some(Instant::now());
+        }
     }
 }
 
