@@ -72,6 +72,7 @@ suite_cluster() {
     fi
     build_for "all tests" --bins --tests
     stage "end-to-end tests, and the lab's unit tests" rust_tests --test cluster --bin jangbu-lab
+    stage "proxies, TLS versions and silent addresses" tests/network/run.sh
 }
 
 suite_clients() {

@@ -5,20 +5,24 @@
 
 import atexit
 import contextlib
+import http.server
 import itertools
 import json
 import os
 import random
 import re
+import select
 import shutil
 import signal
 import socket
 import ssl
 import subprocess
 import tempfile
+import threading
 import time
 import urllib.error
 import urllib.request
+from base64 import b64encode
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -152,6 +156,38 @@ class World(contextlib.ExitStack):
         process = Process(self.directory, command, os.environ | environment)
         self.callback(process.stop)
         return process
+
+    def proxy(self, credentials, tunnels):
+        """Serves a CONNECT proxy in this process, and returns its address. Appends each destination to `tunnels`."""
+
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def do_CONNECT(self):
+                if self.headers["proxy-authorization"] != f"Basic {b64encode(credentials).decode()}":
+                    return self.send_error(407)
+                tunnels.append(self.path)
+                with socket.create_connection(self.path.split(":")) as destination:
+                    self.send_response(200)
+                    self.end_headers()
+                    other_end = {self.connection: destination, destination: self.connection}
+                    while readable := select.select(list(other_end), [], [], PATIENCE_S)[0]:
+                        if not (data := readable[0].recv(65536)):
+                            return
+                        other_end[readable[0]].sendall(data)
+
+            def log_message(self, *_):
+                pass
+
+        return self.serve(Handler)
+
+    def serve(self, handler, tls=None):
+        """Serves HTTP in this process, and returns the address."""
+        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler))
+        if tls:
+            server.socket = tls.wrap_socket(server.socket, server_side=True)
+        server.handle_error = lambda *_: None  # of clients that are killed
+        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
+        self.callback(server.shutdown)
+        return f"127.0.0.1:{server.server_port}"
 
     def call_api(self, method, path, body=None, token="all.token"):
         """Calls the first node's HTTP API with the token in this file, and returns the JSON of a success."""

@@ -6,10 +6,8 @@ import itertools
 import json
 import os
 import re
-import select
 import socket
 import sqlite3
-import threading
 from base64 import b64encode
 
 from documents import read_guide
@@ -97,37 +95,6 @@ class Publishing(World):
                 pass
 
         return f"{'https' if tls else 'http'}://{self.serve(Handler, tls)}/events"
-
-    def proxy(self, credentials, tunnels):
-        """Serves a CONNECT proxy in this process, and returns its address. Appends each destination to `tunnels`."""
-
-        class Handler(http.server.BaseHTTPRequestHandler):
-            def do_CONNECT(self):
-                if self.headers["proxy-authorization"] != f"Basic {b64encode(credentials).decode()}":
-                    return self.send_error(407)
-                tunnels.append(self.path)
-                with socket.create_connection(self.path.split(":")) as destination:
-                    self.send_response(200)
-                    self.end_headers()
-                    other_end = {self.connection: destination, destination: self.connection}
-                    while readable := select.select(list(other_end), [], [], PATIENCE_S)[0]:
-                        if not (data := readable[0].recv(65536)):
-                            return
-                        other_end[readable[0]].sendall(data)
-
-            def log_message(self, *_):
-                pass
-
-        return self.serve(Handler)
-
-    def serve(self, handler, tls=None):
-        server = self.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler))
-        if tls:
-            server.socket = tls.wrap_socket(server.socket, server_side=True)
-        server.handle_error = lambda *_: None  # of publishers that are killed
-        threading.Thread(target=server.serve_forever, args=[0.01], daemon=True).start()
-        self.callback(server.shutdown)
-        return f"127.0.0.1:{server.server_port}"
 
 
 def webhook(url, *options, cursor_file="webhook.cursor"):

@@ -1,0 +1,90 @@
+"""The connections to nodes."""
+
+import json
+import socket
+import ssl
+
+from harness import PATIENCE_S, free_port, metrics, run, wait_for
+from surroundings import Case, needs_own_hosts_file
+
+
+class Ports(Case):
+    def test_each_port_completes_a_handshake_of_tls_1_3_and_refuses_tls_1_2(self):
+        def handshake(address, version_max):
+            tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+            tls.check_hostname = False
+            tls.verify_mode = ssl.CERT_NONE
+            tls.maximum_version = version_max
+            with tls.wrap_socket(socket.create_connection(address.split(":"), PATIENCE_S)) as connection:
+                return connection.version()
+
+        for port in ("client", "peer", "api"):
+            self.assertEqual(handshake(self.listen[port], ssl.TLSVersion.TLSv1_3), "TLSv1.3")
+            with self.assertRaisesRegex(ssl.SSLError, "PROTOCOL_VERSION"):
+                handshake(self.listen[port], ssl.TLSVersion.TLSv1_2)
+
+    def test_curl_gets_each_early_refusal_over_http_2(self):
+        reader = (self.world.directory / "all.token").read_text().strip()
+        curl = ["curl", "--http2", "--cacert", self.ca, "--oauth2-bearer", reader, "--output", "/dev/null"]
+        request = ["-X", "PUT", "--json", " " * 100_000 + "{}", f"https://{self.listen['api']}/v1/transfers/1"]
+        for _ in range(30):
+            self.assertEqual(run(*curl, "--write-out", "%{http_version} %{http_code}", *request).stdout, "2 403")
+
+    @needs_own_hosts_file
+    def test_the_second_address_of_a_name_is_reached_while_the_first_is_silent(self):
+        port = free_port()
+        start = ["dev", "start", "--dir", "second", "--nodes", 1, "--plain", "--timeout", "60s"]
+        self.addCleanup(self.jangbu, "dev", "stop", "--dir", "second")
+        self.jangbu(*start, "--set", f"listen.client=127.0.0.3:{port}")
+        self.silence("127.0.0.2", port)
+        self.use_hosts_file("127.0.0.2 ledger.test\n127.0.0.3 ledger.test\n")
+        self.jangbu("account", "create", "--id", 1, "--ledger", 1, "--code", 1, "--endpoints", f"ledger.test:{port}")
+
+
+class Tokens(Case):
+    BACKUP = ["backup", "run", "backups", "--token-file", "backup.token", "-o", "json"]
+
+    def supply_token(self, name):
+        self.world.jangbu("token", "create", name, "--role", "operator", "--ledgers", "all", "--out", name)
+        (self.world.directory / name).replace(self.world.directory / "backup.token")
+
+    def metric(self, name):
+        return metrics(int(self.listen["http"].split(":")[1]))[f'jangbu_{name}{{node="1"}}']
+
+    def wait_until_printed(self, backup, text):
+        wait_for(text, lambda: backup.check_running() or text in backup.output())
+
+    def test_a_continuous_backup_waits_for_a_new_token_and_the_nodes_show_that(self):
+        self.supply_token("first")
+        backup = self.world.spawn("jangbu", *self.BACKUP, "--follow", "--every", "100ms")
+        self.wait_until_printed(backup, "following its log")
+
+        self.world.jangbu("token", "revoke", "first")
+        self.wait_until_printed(backup, "waiting for a new token in backup.token")
+        wait_for("the metric of the alert", lambda: self.metric("backups_following") == 0)
+        self.jangbu(*self.BACKUP, code=5)
+        self.world.pay(10)
+        applied_index = self.metric("raft_applied_index")
+
+        def has_caught_up():
+            reports = [json.loads(line) for line in backup.output().splitlines() if "archived_to" in line]
+            return reports[-1]["archived_to"] >= applied_index
+
+        self.supply_token("second")
+        wait_for("the payments in the backup", has_caught_up)
+        self.assertEqual(self.metric("backups_following"), 1)
+        backup.child.terminate()
+        backup.finish()
+        self.jangbu("backup", "verify", "backups")
+
+    def test_a_backup_that_starts_with_a_revoked_token_waits_also_through_an_outage(self):
+        self.supply_token("first")
+        self.world.jangbu("token", "revoke", "first")
+        backup = self.world.spawn("jangbu", *self.BACKUP, "--follow")
+        self.wait_until_printed(backup, "waiting for a new token")
+
+        self.world.jangbu("dev", "kill", 1)
+        self.wait_until_printed(backup, "waiting: ")
+        self.world.jangbu("dev", "restart")
+        self.supply_token("second")
+        self.wait_until_printed(backup, "following its log")

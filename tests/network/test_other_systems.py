@@ -1,0 +1,121 @@
+"""The connections to buckets and to identity providers."""
+
+import json
+from base64 import urlsafe_b64encode
+
+from harness import free_port
+from surroundings import Case, LockedBucket, needs_own_hosts_file
+
+BACKUP = ["backup", "run", "s3://books/main"]
+
+
+class Buckets(Case):
+    def setUp(self):
+        super().setUp()
+        self.url = self.serve(LockedBucket())
+        self.address = self.url.removeprefix("https://")
+        self.environment |= dict(AWS_ENDPOINT=self.url, AWS_ACCESS_KEY_ID="id", AWS_SECRET_ACCESS_KEY="hidden")
+
+    def test_a_backup_passes_a_proxy_to_a_locked_bucket_with_tls_1_2(self):
+        tunnels = self.use_proxy()
+        self.world.pay(10)
+        self.jangbu(*BACKUP)
+        self.assertEqual(set(tunnels), {self.address})
+
+        tunnels.clear()
+        self.jangbu("backup", "verify", "s3://books/main", NO_PROXY="*.example.com 127.0.0.0/8")
+        self.assertEqual(tunnels, [])
+
+    def test_checksums_can_be_switched_off(self):
+        plain = dict(AWS_ENDPOINT=self.serve(LockedBucket(), "http"), AWS_ALLOW_HTTP="true")
+        printed = self.jangbu(*BACKUP, code=1, AWS_REQUEST_CHECKSUM_CALCULATION="when_required", **plain)
+        self.assertIn("needs a checksum", printed)
+        self.jangbu(*BACKUP, **plain)
+
+    def test_a_machines_credentials_are_fetched_without_the_proxy(self):
+        credentials = dict(AccessKeyId="id", SecretAccessKey="key", Token="token", Expiration="2999-01-01T00:00:00Z")
+
+        def respond(request, _):
+            return 200, json.dumps(credentials).encode() if request.path.endswith("/role") else b"role", {}
+
+        tunnels = self.use_proxy()
+        del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
+        for scheme in ("http", "https"):
+            self.jangbu(*BACKUP, AWS_METADATA_ENDPOINT=self.serve(respond, scheme))
+        self.assertEqual(set(tunnels), {self.address})
+
+    def test_a_malformed_variable_is_named_but_not_quoted(self):
+        (self.world.directory / "token-with-line-break").write_text("hidden\n")
+        for name, value in [
+            ("AWS_ENDPOINT", "localhost:9000"),
+            ("AWS_ENDPOINT", ""),
+            ("AWS_ENDPOINT", "http://127.0.0.1:1"),
+            ("AWS_ENDPOINT", "https://user:hidden@127.0.0.1"),
+            ("AWS_ENDPOINT_URL_S3", "https://127.0.0.1:99999"),
+            ("AWS_ENDPOINT_URL_STS", "http://127.0.0.1:1"),
+            ("AWS_ACCESS_KEY_ID", "hidden\n"),
+            ("AWS_SECRET_ACCESS_KEY", "hidden\r"),
+            ("AWS_SESSION_TOKEN", "hidden\udcff"),
+            ("AWS_REGION", "eu central"),
+            ("AWS_METADATA_ENDPOINT", "127.0.0.1"),
+            ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "a b"),
+            ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", "token-with-line-break"),
+            ("AWS_ALLOW_HTTP", "perhaps"),
+            ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "perhaps"),
+            ("AWS_CHECKSUM_ALGORITHM", "md4"),
+            ("HTTPS_PROXY", "socks5://user:hidden@127.0.0.1:1"),
+            ("SSL_CERT_FILE", "missing.pem"),
+        ]:
+            printed = self.jangbu(*BACKUP, code=2, **{name: value})
+            self.assertIn(f"error: {name}", printed)
+            self.assertNotIn("hidden", printed)
+
+    def test_a_proxy_that_is_down_is_named_without_its_password(self):
+        printed = self.jangbu(*BACKUP, code=1, HTTPS_PROXY=f"user:hidden@127.0.0.1:{free_port()}")
+        self.assertIn("HTTPS_PROXY", printed)
+        self.assertNotIn("hidden", printed)
+
+    def test_a_redirect_is_not_followed(self):
+        redirecting = self.serve(lambda request, _: (307, b"", {"location": self.url + request.path}))
+        self.assertIn("307", self.jangbu(*BACKUP, code=1, AWS_ENDPOINT=redirecting))
+
+    def test_a_response_is_bounded_and_a_session_token_in_it_is_not_printed(self):
+        def failing_with(body):
+            def respond(request, _):
+                return (404, b"", {}) if request.command == "HEAD" else (400, body, {})
+
+            return self.jangbu(*BACKUP, code=1, AWS_ENDPOINT=self.serve(respond))
+
+        self.assertIn("length limit", failing_with(bytes(66 << 20)))
+        printed = failing_with(b"<Error><Message>it has expired</Message><Token-0>hidden</Token-0></Error>")
+        self.assertIn("it has expired", printed)
+        self.assertNotIn("hidden", printed)
+
+
+class Providers(Case):
+    def setUp(self):
+        super().setUp()
+        modulus = urlsafe_b64encode(b"\xff" * 256).decode().rstrip("=")
+        keys = dict(keys=[dict(kty="RSA", kid="one", n=modulus, e="AQAB")])
+
+        def respond(request, _):
+            metadata = dict(issuer=self.issuer, jwks_uri=f"{self.issuer}/keys")
+            return 200, json.dumps(keys if request.path == "/keys" else metadata).encode(), {}
+
+        self.issuer = self.serve(respond)
+        self.tunnels = self.use_proxy()
+
+    def test_keys_are_fetched_through_a_proxy_with_tls_1_2(self):
+        self.jangbu("oidc", "keys", self.issuer, "--file", "keys.json", "--provider-ca", self.ca, SSL_CERT_FILE="")
+        self.assertEqual(set(self.tunnels), {self.issuer.removeprefix("https://")})
+
+    def test_kubernetes_address_is_reached_without_the_proxy(self):
+        self.jangbu("oidc", "keys", self.issuer, "--file", "keys.json", KUBERNETES_SERVICE_HOST="127.0.0.1")
+        self.assertEqual(self.tunnels, [])
+
+    @needs_own_hosts_file
+    def test_kubernetes_name_is_reached_without_the_proxy(self):
+        self.use_hosts_file("127.0.0.1 kubernetes.default.svc\n")
+        issuer = self.issuer.replace("127.0.0.1", "kubernetes.default.svc")
+        self.assertIn("not valid for name", self.jangbu("oidc", "keys", issuer, "--file", "keys.json", code=4))
+        self.assertEqual(self.tunnels, [])
