@@ -136,8 +136,8 @@ async fn only_a_valid_token_with_a_rule_is_accepted_over_either_protocol() {
     let mut endless = claims();
     endless.as_object_mut().unwrap().remove("exp");
     for (token, expected, why) in [
-        (signer.forge_unsigned(&claims()), reason::NO_IDENTITY, "RS256 or ES256"),
-        (signer.forge_with_public_key(&claims()), reason::NO_IDENTITY, "RS256 or ES256"),
+        (signer.forge_unsigned(&claims()), reason::NO_IDENTITY, "signed with RSA"),
+        (signer.forge_with_public_key(&claims()), reason::NO_IDENTITY, "signed with RSA"),
         (Signer::new("a").sign(&claims()), reason::NO_IDENTITY, "signature"),
         (signer.sign(&claims_with("aud", "theirs")), reason::NO_IDENTITY, "audience"),
         (signer.sign(&claims_with("iss", "https://other.test")), reason::NO_IDENTITY, "issuer"),

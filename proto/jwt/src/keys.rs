@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use jsonwebtoken::{
-    Algorithm, DecodingKey, DecodingKeyKind, Header,
+    Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header,
     jwk::{AlgorithmParameters, CommonParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse},
 };
 use serde::Deserialize;
@@ -15,13 +15,20 @@ use crate::Invalid;
 const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 
 /// The size of an uncompressed point of P-256: a tag and two coordinates.
-const POINT_BYTES: usize = 65;
+const P256_POINT_BYTES: usize = 1 + 2 * 32;
+const P384_POINT_BYTES: usize = 1 + 2 * 48;
+const ED25519_POINT_BYTES: usize = 32;
+
+const RSA_ALGORITHMS: &[Algorithm] =
+    &[Algorithm::RS256, Algorithm::RS384, Algorithm::RS512, Algorithm::PS256, Algorithm::PS384, Algorithm::PS512];
 
 /// The usable keys of a JSON Web Key Set. The default set is empty, and verifies no token.
 #[derive(Debug, Clone, Default, PartialEq, Deserialize)]
 #[serde(try_from = "Document")]
 pub struct KeySet {
+    /// A published key is listed once for each algorithm that it may verify.
     keys: Vec<Arc<Key>>,
+    published_count: usize,
 }
 
 /// The reason why a document can't serve as a key set.
@@ -29,7 +36,7 @@ pub struct KeySet {
 pub enum KeySetError {
     #[error("it isn't a JSON Web Key Set: {0}")]
     Malformed(#[from] serde_json::Error),
-    #[error("it has no signing key for RS256 (2,048 to 8,192 bits) or ES256")]
+    #[error("it has no signing key of a supported type: RSA (2,048 to 8,192 bits), P-256, P-384 or Ed25519")]
     NoUsableKey,
 }
 
@@ -42,11 +49,12 @@ impl TryFrom<Document> for KeySet {
     type Error = KeySetError;
 
     fn try_from(document: Document) -> Result<Self, KeySetError> {
-        let keys: Vec<_> = document.keys.into_iter().filter_map(Key::parse).map(Arc::new).collect();
-        if keys.is_empty() {
+        let usable: Vec<Vec<Key>> = document.keys.into_iter().filter_map(Key::parse).collect();
+        if usable.is_empty() {
             return Err(KeySetError::NoUsableKey);
         }
-        Ok(Self { keys })
+        let published_count = usable.len();
+        Ok(Self { keys: usable.into_iter().flatten().map(Arc::new).collect(), published_count })
     }
 }
 
@@ -58,7 +66,7 @@ impl KeySet {
     }
 
     pub fn len(&self) -> usize {
-        self.keys.len()
+        self.published_count
     }
 
     pub fn is_empty(&self) -> bool {
@@ -71,12 +79,17 @@ impl KeySet {
 
     /// Returns the key that a token's header names. The header needs no `kid` if only one key has its algorithm.
     pub(crate) fn key_for(&self, header: &Header) -> Result<&Arc<Key>, Invalid> {
-        if !matches!(header.alg, Algorithm::RS256 | Algorithm::ES256) {
+        if header.alg.family() == AlgorithmFamily::Hmac {
             return Err(Invalid::Malformed);
         }
         let mut candidates = self.keys.iter().filter(|key| key.algorithm == header.alg);
         if header.kid.is_some() {
-            return candidates.find(|key| key.published.common.key_id == header.kid).ok_or(Invalid::UnknownKey);
+            let is_named = |key: &Arc<Key>| key.id == header.kid;
+            return match candidates.find(|key| is_named(key)) {
+                Some(key) => Ok(key),
+                None if self.keys.iter().any(is_named) => Err(Invalid::Algorithm),
+                None => Err(Invalid::UnknownKey),
+            };
         }
         match (candidates.next(), candidates.next()) {
             (Some(only), None) => Ok(only),
@@ -89,35 +102,64 @@ impl KeySet {
 /// A public key that verifies signatures of one algorithm.
 #[derive(Debug)]
 pub struct Key {
-    published: Jwk,
+    id: Option<String>,
+    numbers: AlgorithmParameters,
     pub(crate) algorithm: Algorithm,
     pub(crate) decoding: DecodingKey,
 }
 
-/// Two keys are equal if their ids and their numbers are.
+/// Two keys are equal if their algorithms, their ids and their numbers are.
 impl PartialEq for Key {
     fn eq(&self, other: &Self) -> bool {
-        self.published.common.key_id == other.published.common.key_id
-            && self.published.algorithm == other.published.algorithm
+        self.algorithm == other.algorithm && self.id == other.id && self.numbers == other.numbers
     }
 }
 
 impl Key {
-    /// Returns `None` unless the JSON Web Key can verify RS256 or ES256.
-    fn parse(json: Value) -> Option<Self> {
+    /// Returns a key for each algorithm that a JSON Web Key may verify, or `None` if there is no such algorithm. Only
+    /// an RSA key without `alg` has several.
+    fn parse(mut json: Value) -> Option<Vec<Self>> {
+        normalize_base64(&mut json);
         let published: Jwk = serde_json::from_value(json).ok()?;
-        let algorithm = match &published.algorithm {
-            AlgorithmParameters::RSA(_) => Algorithm::RS256,
-            AlgorithmParameters::EllipticCurve(point) if point.curve == EllipticCurve::P256 => Algorithm::ES256,
-            _ => return None,
-        };
         let decoding = decoding_key(&published)?;
-        let has_right_size = match decoding.kind() {
-            DecodingKeyKind::RsaModulusExponent { n, .. } => MODULUS_BYTES.contains(&n.len()),
-            DecodingKeyKind::SecretOrDer(point) => point.len() == POINT_BYTES,
-        };
-        let is_usable = has_right_size && may_verify(&published.common, algorithm);
-        is_usable.then_some(Self { published, algorithm, decoding })
+        let mut keys = Vec::new();
+        for &algorithm in algorithms_of(&published.algorithm, &decoding) {
+            if may_verify(&published.common, algorithm) {
+                let id = published.common.key_id.clone();
+                keys.push(Self { id, numbers: published.algorithm.clone(), algorithm, decoding: decoding.clone() });
+            }
+        }
+        (!keys.is_empty()).then_some(keys)
+    }
+}
+
+/// Rewrites a key's numbers as base64url without padding. Some providers pad them, or use the standard alphabet.
+fn normalize_base64(key: &mut Value) {
+    for name in ["n", "e", "x", "y"] {
+        if let Some(Value::String(number)) = key.get_mut(name) {
+            *number = number.trim_end_matches('=').replace('+', "-").replace('/', "_");
+        }
+    }
+}
+
+/// Returns the algorithms that fit a key's type, curve and size.
+fn algorithms_of(numbers: &AlgorithmParameters, decoding: &DecodingKey) -> &'static [Algorithm] {
+    let key_bytes = match decoding.kind() {
+        DecodingKeyKind::RsaModulusExponent { n, .. } => n.len(),
+        DecodingKeyKind::SecretOrDer(point) => point.len(),
+    };
+    match numbers {
+        AlgorithmParameters::RSA(_) if MODULUS_BYTES.contains(&key_bytes) => RSA_ALGORITHMS,
+        AlgorithmParameters::EllipticCurve(point) => match (&point.curve, key_bytes) {
+            (EllipticCurve::P256, P256_POINT_BYTES) => &[Algorithm::ES256],
+            (EllipticCurve::P384, P384_POINT_BYTES) => &[Algorithm::ES384],
+            _ => &[],
+        },
+        AlgorithmParameters::OctetKeyPair(point) => match (&point.curve, key_bytes) {
+            (EllipticCurve::Ed25519, ED25519_POINT_BYTES) => &[Algorithm::EdDSA],
+            _ => &[],
+        },
+        _ => &[],
     }
 }
 

@@ -3,8 +3,8 @@
 //! The crate `jsonwebtoken` parses a token, and checks its signature, issuer and audience.
 //!
 //! Invariants
-//! * The key decides the algorithm, which is RS256 or ES256. Keys that a token brings or points to (`jwk`, `jku`,
-//!   `x5c`, `x5u`) are never used.
+//! * A key verifies only the algorithms of its type, and only its own `alg` if it has one. No key is an HMAC secret.
+//! * Keys that a token brings or points to (`jwk`, `jku`, `x5c`, `x5u`) are never used.
 //! * A token costs at most one signature check.
 //! * An error repeats nothing of the token.
 //! * Nothing here reads a clock, a file or the network.
@@ -33,8 +33,10 @@ pub const CLOCK_SKEW_S: u64 = 60;
 pub enum Invalid {
     #[error("the token is too long: the limit is {TOKEN_BYTES_MAX} bytes")]
     TooLong,
-    #[error("the token isn't a JSON Web Token that is signed with RS256 or ES256")]
+    #[error("the token isn't a JSON Web Token that is signed with RSA, ES256, ES384 or EdDSA")]
     Malformed,
+    #[error("the token's algorithm (`alg`) isn't that of its key")]
+    Algorithm,
     #[error("the token requires an extension (`crit`), and none is supported")]
     CriticalExtension,
     #[error("the token's key (`kid`) isn't among the issuer's known keys")]

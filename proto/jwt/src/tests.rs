@@ -1,3 +1,7 @@
+use base64::{
+    Engine as _,
+    prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
+};
 use serde_json::json;
 
 use super::{
@@ -30,6 +34,67 @@ fn an_rs256_signature_by_openssl_is_verified() {
         let keys = parse(&[key]).unwrap();
         assert_eq!(subject(&keys, &format!("{message}.{signature}")), Ok("anna".into()));
         assert_eq!(subject(&keys, &format!("{message}A.{signature}")), Err(Invalid::Signature));
+    }
+}
+
+/// A token that OpenSSL has signed, and its key. All keys have the same id, and the RSA examples share one key.
+#[derive(serde::Deserialize)]
+struct Example {
+    key: Value,
+    token: String,
+}
+
+fn examples() -> Vec<Example> {
+    serde_json::from_str(include_str!("algorithm_examples.json")).unwrap()
+}
+
+#[test]
+fn a_key_verifies_only_the_algorithm_that_it_names() {
+    for Example { key, .. } in examples() {
+        let algorithm = key["alg"].clone();
+        let keys = parse(&[key]).unwrap();
+        for signed in examples() {
+            let expected = if signed.key["alg"] == algorithm { Ok("anna".into()) } else { Err(Invalid::Algorithm) };
+            assert_eq!(subject(&keys, &signed.token), expected, "{} with a key for {algorithm}", signed.key["alg"]);
+        }
+    }
+}
+
+#[test]
+fn a_key_that_names_no_algorithm_verifies_only_those_of_its_type() {
+    for Example { mut key, .. } in examples() {
+        key.as_object_mut().unwrap().remove("alg");
+        let curve = key["crv"].clone();
+        let keys = parse(&[key]).unwrap();
+        assert_eq!(keys.len(), 1);
+        for signed in examples() {
+            let expected = if signed.key["crv"] == curve { Ok("anna".into()) } else { Err(Invalid::Algorithm) };
+            assert_eq!(subject(&keys, &signed.token), expected, "{} with the curve {curve}", signed.key["alg"]);
+        }
+    }
+}
+
+#[test]
+fn the_numbers_of_a_key_may_be_in_standard_base64_with_padding() {
+    for Example { mut key, token } in examples() {
+        for name in ["n", "e", "x", "y"] {
+            if let Some(Value::String(number)) = key.get_mut(name) {
+                *number = BASE64_STANDARD.encode(BASE64_URL_SAFE_NO_PAD.decode(number.as_str()).unwrap());
+            }
+        }
+        assert_eq!(subject(&parse(&[key]).unwrap(), &token), Ok("anna".into()));
+    }
+}
+
+#[test]
+fn no_type_of_key_accepts_a_forgery() {
+    for algorithm in ["RS256", "ES256", "ES384", "EdDSA"] {
+        let signer = Signer::with_algorithm("a", algorithm);
+        let refusal_of = |token: String| subject(&signer.key_set(), &token).err();
+        assert_eq!(refusal_of(signer.sign(&claims())), None, "{algorithm}");
+        assert_eq!(refusal_of(signer.forge_with_public_key(&claims())), Some(Invalid::Malformed), "{algorithm}");
+        let forger = Signer::with_algorithm("a", algorithm);
+        assert_eq!(refusal_of(forger.sign(&claims())), Some(Invalid::Signature), "{algorithm}");
     }
 }
 
@@ -96,7 +161,7 @@ fn forged_tokens_are_refused() {
         (forger.sign(&claims()), Invalid::Signature),
         (forger.sign_bytes(own_key.as_bytes(), payload.as_bytes()), Invalid::Signature),
         (Signer::new("b").sign(&claims()), Invalid::UnknownKey),
-        (signer.sign_bytes(br#"{"alg":"RS256","kid":"a"}"#, payload.as_bytes()), Invalid::UnknownKey),
+        (signer.sign_bytes(br#"{"alg":"RS256","kid":"a"}"#, payload.as_bytes()), Invalid::Algorithm),
         (signer.sign_bytes(br#"{"alg":"ES256","crit":["x"]}"#, payload.as_bytes()), Invalid::CriticalExtension),
         ("..".into(), Invalid::Malformed),
     ] {
