@@ -48,6 +48,16 @@ def send_too_many_headers(address):
     connection.close()
 
 
+def check_longest_token(address):
+    """A token of the greatest length reaches a node, which refuses it with 401. nginx would refuse it with 400."""
+    connection = http.client.HTTPSConnection(address, context=ssl.create_default_context(cafile=cluster.SETTINGS["ca"]))
+    token = "a.b.".ljust(16 << 10, "c")
+    connection.request("GET", "/v1/accounts/1", headers={"Authorization": f"Bearer {token}"})
+    response = connection.getresponse()
+    assert response.status == 401, response.read()
+    connection.close()
+
+
 def check_unread_response(address, temporary, ids):
     """nginx deletes a temporary file as soon as it has opened it, but the subdirectories for it remain."""
     connection = http.client.HTTPSConnection(address, context=ssl.create_default_context(cafile=cluster.SETTINGS["ca"]))
@@ -89,6 +99,7 @@ def check(address, directory):
         payments = [payment(user_data_128=2**127, memo="m" * 255) for _ in range(8000)]
         client.create_transfers(payments)  # beyond nginx's default of 1 MiB
         check_unread_response(address, Path(directory, "proxy"), [each.id for each in payments])
+        check_longest_token(address)
         for _ in cluster.NODES:
             send_too_many_headers(address)
         assert client.with_timeout(5).get_account(payee), "nginx must not take the nodes for dead"

@@ -419,7 +419,7 @@ impl ClientAuthorizer {
 
         let (grant, credential) = credentials.authenticate(client, token)?;
         if credential.is_jwt() && grant.roles == Roles::NONE {
-            return Err(no_rule_matches(&grant));
+            return Err(no_rule_matches(&grant, &credential));
         }
         if !grant.roles.has_any_of(roles) {
             let method = path.rsplit('/').next().unwrap_or(path);
@@ -467,10 +467,15 @@ fn role_missing(grant: &Grant, action: &str, required: Roles) -> CallError {
 }
 
 /// Returns the refusal of a JWT without a role. Each rule gives a role, so such a token has matched no rule.
-fn no_rule_matches(grant: &Grant) -> CallError {
+fn no_rule_matches(grant: &Grant, credential: &VerifiedCredential) -> CallError {
+    let advice = if credential.omits_groups() {
+        "the provider has left the groups out of the token (groups overage): let it send only the groups that are \
+         assigned to the application, or add a rule for the subject"
+    } else {
+        "add a rule to its [[oidc]] provider in the nodes' configuration, or check its groups_claim"
+    };
     let message = format!(
-        "the token is valid, but no rule matches its subject or groups, so `{}` is granted none of the roles; add a \
-         rule to its [[oidc]] provider in the nodes' configuration",
+        "the token is valid, but no rule matches its subject or groups, so `{}` is granted none of the roles; {advice}",
         grant.name
     );
     CallError::denied(reason::ROLE_MISSING, message)

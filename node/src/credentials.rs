@@ -176,6 +176,11 @@ impl VerifiedCredential {
         matches!(self.credential, Credential::Jwt(_))
     }
 
+    /// Returns whether this is a JWT from which the provider has left out the caller's groups.
+    pub fn omits_groups(&self) -> bool {
+        matches!(&self.credential, Credential::Jwt(jwt) if jwt.omits_groups)
+    }
+
     /// Verifies the credential before a change. For an API token, blocks on a quorum until the node has caught up once:
     /// after a start, the state may predate a revocation, even a revocation that this node had applied.
     pub async fn verify_for_change(&self, deadline: Instant) -> Result<(), CallError> {

@@ -133,9 +133,13 @@ impl Oidc {
         if of_issuer.peek().is_none() {
             return Err(refusal(Invalid::Issuer));
         }
-        match of_issuer.find(|provider| claimed.is_for(&provider.config.audience)) {
+        match of_issuer.find(|provider| claimed.is_for(&provider.config.audience_claim, &provider.config.audience)) {
             Some(provider) => provider.verify(token, &claimed, now_s),
-            None => Err(refusal(Invalid::Audience)),
+            None => {
+                let message = "the token is for another audience, or names none; compare its claims with \
+                               oidc.audience and oidc.audience_claim";
+                Err(CallError::unauthenticated(reason::NO_IDENTITY, message))
+            }
         }
     }
 
@@ -189,10 +193,11 @@ impl Provider {
     }
 
     fn verify(&self, token: &str, claimed: &Unverified, now_s: u64) -> Result<VerifiedJwt, CallError> {
-        let ProviderConfig { name, issuer, audience, lifetime_s_max, .. } = &self.config;
+        let ProviderConfig { name, issuer, audience, audience_claim, subject_claim, lifetime_s_max, .. } = &self.config;
+        let expected = Expected { issuer: Some(issuer), audience, audience_claim, subject_claim, now_s };
         let keys = self.key_file.keys();
         let is_young = claimed.issued_at_s().is_some_and(|at_s| at_s.abs_diff(now_s) < KEY_ARRIVAL_S);
-        let verified = match keys.verify(token, &Expected { issuer: Some(issuer), audience, now_s }) {
+        let verified = match keys.verify(token, &expected) {
             Ok(verified) => verified,
             // A client tries again and elsewhere after "unavailable", but gives up after "unauthenticated".
             Err(Invalid::UnknownKey) if keys.is_empty() || is_young => {
@@ -220,6 +225,7 @@ impl Provider {
         let grant = Arc::new(rules::grant_of(&self.config, &verified).map_err(refusal)?);
         Ok(VerifiedJwt {
             grant,
+            omits_groups: rules::omits_groups(&self.config, &verified),
             expires_at_s: verified.expires_at_s,
             key: verified.key,
             key_file: self.key_file.clone(),
@@ -230,6 +236,8 @@ impl Provider {
 /// The grant of a token that was valid, and what can end its validity.
 pub struct VerifiedJwt {
     pub grant: Arc<Grant>,
+    /// Whether the provider has left out the caller's groups, so that only rules for its subject could match.
+    pub omits_groups: bool,
     expires_at_s: u64,
     key: Arc<Key>,
     key_file: Arc<KeyFile>,

@@ -8,7 +8,10 @@ use std::{
 };
 
 use futures_util::{StreamExt, future::join_all};
-use jangbu_jwt::testing::{Signer, key_set_json};
+use jangbu_jwt::{
+    TOKEN_BYTES_MAX,
+    testing::{Signer, key_set_json},
+};
 use jangbu_ledger::Transfer;
 use jangbu_proto::{
     Secret,
@@ -142,7 +145,7 @@ async fn only_a_valid_token_with_a_rule_is_accepted_over_either_protocol() {
         (signer.sign(&claims_with("aud", "theirs")), reason::NO_IDENTITY, "audience"),
         (signer.sign(&claims_with("iss", "https://other.test")), reason::NO_IDENTITY, "issuer"),
         (signer.sign(&endless), reason::NO_IDENTITY, "`exp`"),
-        (signer.sign(&claims_with("padding", "a".repeat(9_000))), reason::NO_IDENTITY, "too long"),
+        (signer.sign(&claims_with("padding", "a".repeat(TOKEN_BYTES_MAX))), reason::NO_IDENTITY, "too long"),
         (signer.sign(&claims_with("exp", now_s() - 1)), reason::IDENTITY_EXPIRED, "expired"),
         (
             signer.sign(&claims_with("sub", "stranger")),

@@ -23,8 +23,11 @@ const AUDIENCE = "jangbu";
 const RESOURCE = "urn:jangbu";
 const HOUR_S = 3600;
 
+/** With these groups a person has 200, which is the most that Microsoft Entra ID puts into a token. */
+const OTHER_GROUPS = Array.from({ length: 199 }, () => randomUUID());
+
 const PEOPLE = new Map([
-  ["minji", { name: "Kim Minji", groups: ["support"] }],
+  ["minji", { name: "Kim Minji", groups: ["support", ...OTHER_GROUPS] }],
   ["ada", { name: "Ada Okafor", groups: ["audit"] }],
   ["omar", { name: "Omar Haddad", groups: ["operations"] }],
   ["guest", { name: "Guest", groups: [] }],
@@ -80,7 +83,8 @@ async function interact(request, response) {
   const { params } = await provider.interactionDetails(request, response);
   const accountId = new URLSearchParams(await text(request)).get("person");
   if (!PEOPLE.has(accountId)) {
-    const choice = ([id, { name, groups }]) => `<p><button name="person" value="${id}">${name}</button> ${groups}</p>`;
+    const choice = ([id, { name, groups }]) =>
+      `<p><button name="person" value="${id}">${name}</button> ${groups[0] ?? ""}</p>`;
     response.setHeader("content-type", "text/html; charset=utf-8");
     response.end(`<!doctype html><html lang="en"><title>Trial provider</title>
       <h1>Who are you?</h1><form method="post">${[...PEOPLE].map(choice).join("")}</form></html>`);

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use jangbu_jwt::Claim;
 use jangbu_proto::identity::{Identity, Ledgers, Role, Roles};
 use serde::Deserialize;
 use toml::Value;
@@ -9,6 +10,13 @@ use toml::Value;
 use crate::config::within;
 
 const DAY_S: u64 = 86_400;
+
+/// The longest subject that OpenID Connect allows.
+pub(super) const SUBJECT_BYTES_MAX: usize = 255;
+
+/// The parts of URLs that are mistaken for an issuer: a discovery document, and Entra's addresses for all tenants.
+const NOT_IN_AN_ISSUER: [&str; 4] =
+    ["/.well-known/", "{tenantid}", "microsoftonline.com/common", "microsoftonline.com/organizations"];
 
 /// A provider whose tokens for one audience are accepted.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -18,13 +26,19 @@ pub struct ProviderConfig {
     pub name: String,
     /// The exact value of the claim `iss`.
     pub issuer: String,
-    /// The value that the claim `aud` must be or contain.
+    /// The value that `audience_claim` must be or contain.
     pub audience: String,
     /// The file with the provider's JSON Web Key Set.
     pub keys_file: PathBuf,
+    /// The claim that holds the audience.
+    #[serde(default = "default_audience_claim")]
+    pub audience_claim: Claim,
+    /// The claim that names a caller, in rules and in the audit trail.
+    #[serde(default = "default_subject_claim")]
+    pub subject_claim: Claim,
     /// The claim that lists a caller's groups.
     #[serde(default = "default_groups_claim")]
-    pub groups_claim: String,
+    pub groups_claim: Claim,
     /// The most seconds from a token's issue to its expiry, because a token can't be revoked. 1 to 31,622,400.
     #[serde(default = "default_lifetime_s_max")]
     pub lifetime_s_max: u64,
@@ -32,8 +46,16 @@ pub struct ProviderConfig {
     pub rules: Vec<Rule>,
 }
 
-fn default_groups_claim() -> String {
-    "groups".into()
+fn default_audience_claim() -> Claim {
+    Claim::AUD.clone()
+}
+
+fn default_subject_claim() -> Claim {
+    Claim::SUB.clone()
+}
+
+fn default_groups_claim() -> Claim {
+    Claim::GROUPS.clone()
 }
 
 fn default_lifetime_s_max() -> u64 {
@@ -56,7 +78,6 @@ impl ProviderConfig {
             ("issuer", self.issuer.is_empty()),
             ("audience", self.audience.is_empty()),
             ("keys_file", self.keys_file.as_os_str().is_empty()),
-            ("groups_claim", self.groups_claim.is_empty()),
         ] {
             if is_empty {
                 return Err(format!("{setting} is empty"));
@@ -65,11 +86,50 @@ impl ProviderConfig {
         if earlier.iter().any(|other| other.name == self.name) {
             return Err(format!("name = \"{}\" is used twice", self.name));
         }
-        if earlier.iter().any(|other| other.issuer == self.issuer && other.audience == self.audience) {
+        if earlier.iter().any(|other| other.accepts_same_tokens_as(self)) {
             return Err(format!("issuer = \"{}\" is used twice with the same audience", self.issuer));
         }
+        self.check_can_match()?;
         within("lifetime_s_max", self.lifetime_s_max, 1, 366 * DAY_S)
     }
+
+    fn accepts_same_tokens_as(&self, other: &Self) -> bool {
+        self.issuer == other.issuer && self.audience == other.audience && self.audience_claim == other.audience_claim
+    }
+
+    /// Refuses an issuer, an audience or a rule that no token can match.
+    fn check_can_match(&self) -> Result<(), String> {
+        let issuer = self.issuer.as_str();
+        if issuer.trim() != issuer || NOT_IN_AN_ISSUER.into_iter().any(|part| issuer.contains(part)) {
+            return Err(format!("issuer = {issuer:?} can match no token: copy the claim `iss` of a token"));
+        }
+        check_value("audience", &self.audience, &self.audience_claim)?;
+        for (index, rule) in self.rules.iter().enumerate() {
+            let checked = match &rule.grantee {
+                Grantee::Subject(subject) if subject.len() > SUBJECT_BYTES_MAX => {
+                    Err(format!("subject can match no token: it has more than {SUBJECT_BYTES_MAX} bytes"))
+                }
+                Grantee::Subject(subject) => check_value("subject", subject, &self.subject_claim),
+                Grantee::Group(group) => check_value("group", group, &self.groups_claim),
+            };
+            checked.map_err(|fault| format!("rules[{index}].{fault}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Checks the value of a setting that is compared with `claim`.
+fn check_value(setting: &str, value: &str, claim: &Claim) -> Result<(), String> {
+    let fault = if value.trim() != value {
+        "it begins or ends with white space"
+    } else if value == "*" {
+        "names are compared exactly, without wildcards"
+    } else if claim.has_scopes() && value.contains(' ') {
+        "it must be a single scope, without spaces"
+    } else {
+        return Ok(());
+    };
+    Err(format!("{setting} = {value:?} can match no token: {fault}"))
 }
 
 /// A rule gives each of its roles on each of its ledgers.

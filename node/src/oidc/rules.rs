@@ -10,15 +10,11 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_jwt::{Invalid, Verified};
+use jangbu_jwt::{Claim, Invalid, Verified};
 use jangbu_proto::identity::{Grant, LEDGERS_MAX, Ledgers, Role, Roles};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
-use serde_json::Value;
 
-use super::config::{Grantee, ProviderConfig, Rule};
-
-/// The longest subject that OpenID Connect allows.
-const SUBJECT_BYTES_MAX: usize = 255;
+use super::config::{Grantee, ProviderConfig, Rule, SUBJECT_BYTES_MAX};
 
 /// The characters of a subject that are percent-encoded in a name, besides all that aren't ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
@@ -26,11 +22,11 @@ const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');
 /// Returns the grant of a token, which is empty if no rule matches.
 pub(super) fn grant_of(provider: &ProviderConfig, token: &Verified) -> Result<Grant, Invalid> {
     if token.subject.len() > SUBJECT_BYTES_MAX {
-        return Err(Invalid::Claim("sub"));
+        return Err(Invalid::Claim(provider.subject_claim.to_string()));
     }
     let name = format!("oidc:{}:{}", provider.name, utf8_percent_encode(&token.subject, ESCAPED));
-    let groups = &token.claims[&provider.groups_claim];
-    let matching: Vec<&Rule> = provider.rules.iter().filter(|rule| matches(rule, &token.subject, groups)).collect();
+    let groups = provider.groups_claim.names(&token.claims);
+    let matching: Vec<&Rule> = provider.rules.iter().filter(|rule| matches(rule, &token.subject, &groups)).collect();
     let Some(first) = matching.first() else {
         return Ok(Grant { name, roles: Roles::NONE, ledgers: Ledgers::Only(Vec::new()) });
     };
@@ -38,12 +34,20 @@ pub(super) fn grant_of(provider: &ProviderConfig, token: &Verified) -> Result<Gr
     Ok(Grant { name, roles, ledgers })
 }
 
-/// Returns whether a rule names the subject or one of its groups. Some providers write a single group without a list.
-fn matches(rule: &Rule, subject: &str, groups: &Value) -> bool {
-    match (&rule.grantee, groups) {
-        (Grantee::Subject(named), _) => named == subject,
-        (Grantee::Group(named), Value::Array(groups)) => groups.iter().any(|group| group == named),
-        (Grantee::Group(named), group) => group == named,
+/// Returns whether the provider has left the caller's groups out of the token, as Entra does beyond 200 groups. Such a
+/// token refers to another source (OpenID Connect Core 1.0, section 5.6.2), or only has the claim `hasgroups`.
+pub(super) fn omits_groups(provider: &ProviderConfig, token: &Verified) -> bool {
+    let groups_claim = &provider.groups_claim;
+    let has_other_source = groups_claim.value(&token.claims["_claim_names"]).is_some();
+    let has_flag = groups_claim == Claim::GROUPS && token.claims.get("hasgroups").is_some();
+    has_other_source || has_flag
+}
+
+/// Returns whether a rule names the subject or one of its groups.
+fn matches(rule: &Rule, subject: &str, groups: &[&str]) -> bool {
+    match &rule.grantee {
+        Grantee::Subject(named) => named == subject,
+        Grantee::Group(named) => groups.contains(&named.as_str()),
     }
 }
 

@@ -115,6 +115,14 @@ fn one_issuer_may_have_several_audiences() {
 }
 
 #[test]
+fn one_audience_may_be_in_the_claims_of_two_providers() {
+    let second = PROVIDER.replace("corp", "services") + "audience_claim = 'client_id'";
+    let fixture = Fixture::new(&format!("{PROVIDER}{second}"));
+    let token = fixture.token(json!({"aud": null, "client_id": "ours"}));
+    assert_eq!(fixture.grant(&token).unwrap().name, "oidc:services:shop");
+}
+
+#[test]
 fn a_cached_token_outlives_a_damaged_file_but_not_its_key() {
     let fixture = Fixture::new(PROVIDER);
     let token = fixture.token(json!({}));
@@ -175,6 +183,15 @@ fn a_wrong_setting_is_refused_by_name() {
         (PROVIDER.replace("corp", "a:b"), "oidc[0].name"),
         (PROVIDER.replace("ours", ""), "oidc[0].audience"),
         (format!("{PROVIDER}lifetime_s_max = 0"), "oidc[0].lifetime_s_max"),
+        (format!("{PROVIDER}groups_claim = 'realm_access.roles'"), "groups_claim"),
+        (format!("{PROVIDER}subject_claim = 'exp'"), "subject_claim"),
+        (format!("{PROVIDER}audience_claim = ''"), "audience_claim"),
+        (format!("{PROVIDER}audience_claim = 'iss'"), "audience_claim"),
+        (PROVIDER.replace("ours", "*"), "oidc[0].audience"),
+        (PROVIDER.replace(".test", ".test/.well-known/openid-configuration"), "oidc[0].issuer"),
+        (PROVIDER.replace("shop", &"a".repeat(256)), "oidc[0].rules[0].subject"),
+        (PROVIDER.replace("shop", "shop "), "oidc[0].rules[0].subject"),
+        (PROVIDER.replace("read-1", "read write") + "groups_claim = 'scope'", "oidc[0].rules[1].group"),
         (PROVIDER.repeat(2), "oidc[1].name"),
         (PROVIDER.replace("corp", "other") + PROVIDER, "oidc[1].issuer"),
         (PROVIDER.replace("subject =", "group = 'a', subject ="), "`subject` and `group`"),

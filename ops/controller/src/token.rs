@@ -16,7 +16,7 @@ pub(crate) struct Expected {
 /// Returns the UID of the pod to which a valid token is bound, or the reason why the token is refused.
 pub(crate) fn verify(keys: &KeySet, token: &str, expected: &Expected, now_s: i64) -> Result<String, String> {
     // Only the API server has these keys, and it may have several names as an issuer.
-    let required = jangbu_jwt::Expected { issuer: None, audience: &expected.audience, now_s: now_s as u64 };
+    let required = jangbu_jwt::Expected::new(None, &expected.audience, now_s as u64);
     let verified = keys.verify(token, &required).map_err(|invalid| invalid.to_string())?;
     if !expected.subjects.contains(&verified.subject) {
         return Err("the token is of another service account".into());

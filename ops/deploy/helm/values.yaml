@@ -95,7 +95,10 @@ oidc: {}
 #    audience: jangbu-payments
 #    rules:
 #      - { group: support, roles: [reader], ledgers: all }
-#    # The remaining values are optional. These two have their defaults.
+#    # The remaining values are optional. These four have their defaults.
+#    # A claim is a name, or a JSON Pointer such as /realm_access/roles.
+#    audienceClaim: aud
+#    subjectClaim: sub
 #    groupsClaim: groups
 #    lifetimeSecondsMax: 86400
 #    # The URL of the keys. By default, the issuer's discovery document names it.

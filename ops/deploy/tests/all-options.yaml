@@ -53,7 +53,9 @@ oidc:
   corp:
     issuer: https://login.example.com
     audience: books
-    groupsClaim: teams
+    audienceClaim: /aud
+    subjectClaim: https://example.com/login
+    groupsClaim: /realm_access/roles
     lifetimeSecondsMax: 3600
     jwksUrl: https://login.example.com/keys
     caConfigMap: corp-ca

@@ -447,7 +447,8 @@ class Oidc(unittest.TestCase):
             {"subject": "anna", "roles": ["auditor"], "ledgers": "all"},
         ]
         self.assertEqual(corp["rules"], rules)
-        self.assertEqual((corp["groups_claim"], corp["lifetime_s_max"]), ("teams", 3600))
+        self.assertEqual((corp["groups_claim"], corp["lifetime_s_max"]), ("/realm_access/roles", 3600))
+        self.assertEqual((corp["audience_claim"], corp["subject_claim"]), ("/aud", "https://example.com/login"))
         self.assertEqual(set(pods), {"name", "issuer", "audience", "keys_file", "rules"})
 
     def test_a_sidecar_writes_each_file_of_keys_and_sees_nothing_else_of_the_node(self):
@@ -491,6 +492,14 @@ class Oidc(unittest.TestCase):
             "oidc.pods.rules[0].subject=system:serviceaccount:shop:*": "oidc.pods.rules[0]",
             "oidc.corp.issuer=http://login.example.com": "oidc.corp.issuer",
             "oidc.corp.issuer=https://kubernetes.example.com": "oidc.corp and oidc.pods",
+            "oidc.corp.issuer=https://login.microsoftonline.com/common/v2.0": "oidc.corp.issuer",
+            "oidc.pods.audienceClaim=sub": "oidc.pods.audienceClaim",
+            "oidc.corp.audience=*": "oidc.corp.audience",
+            "oidc.corp.audienceClaim=iss": "oidc.corp.audienceClaim",
+            "oidc.corp.audienceClaim=scp,oidc.corp.audience=a b": "oidc.corp.audience",
+            "oidc.corp.groupsClaim=realm_access.roles": "oidc.corp.groupsClaim",
+            "oidc.corp.groupsClaim=scope": "oidc.corp.rules[0].group",
+            f"oidc.corp.rules[1].subject={'a' * 256}": "oidc.corp.rules[1].subject",
             "oidc.corp.rules[1].group=audit": "oidc.corp.rules[1]",
             "oidc.corp.rules[1].roles={root}": "oidc.corp.rules.1.roles",
             "console.signIn.provider=other": "console.signIn.provider",

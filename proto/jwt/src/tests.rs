@@ -9,7 +9,7 @@ use super::{
     *,
 };
 
-const EXPECTED: Expected = Expected { issuer: Some("https://login.test"), audience: "ours", now_s: 1_000 };
+const EXPECTED: Expected = Expected::new(Some("https://login.test"), "ours", 1_000);
 
 fn claims() -> Value {
     json!({"iss": "https://login.test", "aud": "ours", "sub": "anna", "exp": 1_500})
@@ -104,12 +104,14 @@ fn each_claim_is_checked() {
     for (name, value, refusal) in [
         ("aud", json!(["other", "ours"]), None),
         ("aud", json!("other"), Some(Invalid::Audience)),
+        ("aud", json!("not ours"), Some(Invalid::Audience)),
+        ("aud", json!(null), Some(Invalid::Audience)),
         ("aud", json!([]), Some(Invalid::Audience)),
         ("iss", json!("https://login.test/"), Some(Invalid::Issuer)),
-        ("sub", json!(""), Some(Invalid::Claim("sub"))),
+        ("sub", json!(""), Some(Invalid::Claim("sub".into()))),
         ("exp", json!(1_001.5), None),
         ("exp", json!(1_000), Some(Invalid::Expired)),
-        ("exp", json!("1500"), Some(Invalid::Claim("exp"))),
+        ("exp", json!("1500"), Some(Invalid::Claim("exp".into()))),
         ("nbf", json!(1_060), None),
         ("nbf", json!(1_061), Some(Invalid::NotYetValid)),
         ("iat", json!(1_061), Some(Invalid::NotYetValid)),
@@ -145,7 +147,7 @@ fn a_missing_claim_is_refused_by_name() {
     for name in ["iss", "aud", "sub", "exp"] {
         let mut claims = claims();
         claims.as_object_mut().unwrap().remove(name);
-        assert_eq!(subject(&signer.key_set(), &signer.sign(&claims)), Err(Invalid::Claim(name)));
+        assert_eq!(subject(&signer.key_set(), &signer.sign(&claims)), Err(Invalid::Claim(name.into())));
     }
 }
 
@@ -194,4 +196,48 @@ fn unusable_keys_are_left_out_of_a_set() {
     keys.push(usable);
     assert_eq!(parse(&keys).unwrap().len(), 1);
     assert!(matches!(KeySet::parse(b"<html>"), Err(KeySetError::Malformed(_))));
+}
+
+#[test]
+fn a_claim_is_found_by_its_name_or_by_a_pointer() {
+    for (text, claims, names) in [
+        ("cognito:groups", json!({"cognito:groups": ["a", 7, "b"]}), "a|b"),
+        ("https://example.com/~roles", json!({"https://example.com/~roles": ["a"]}), "a"),
+        ("/realm_access/roles", json!({"realm_access": {"roles": ["a"]}}), "a"),
+        ("/realm_access/roles", json!({"realm_access/roles": ["a"]}), ""),
+        ("/kubernetes.io/namespace", json!({"kubernetes.io": {"namespace": "a"}}), "a"),
+        ("scope", json!({"scope": "a b"}), "a|b"),
+        ("/scp", json!({"scp": "a b"}), "a|b"),
+        ("scp", json!({"scp": ["a", "b"]}), "a|b"),
+        ("groups", json!({"groups": "former admins"}), "former admins"),
+    ] {
+        assert_eq!(text.parse::<Claim>().unwrap().names(&claims).join("|"), names, "{text}");
+    }
+}
+
+#[test]
+fn a_claim_that_can_never_match_is_refused() {
+    for text in ["", "a ", "a.b", "a/b", "$.a", "a[0]", "a,b", "/", "/a/", "/a/*/b", "/a~b", "/https://a", "/exp"] {
+        assert!(text.parse::<Claim>().is_err(), "{text}");
+    }
+}
+
+#[test]
+fn chosen_claims_replace_the_standard_ones() {
+    let signer = Signer::new("a");
+    let client_id: Claim = "client_id".parse().unwrap();
+    let expected = Expected { audience_claim: &client_id, subject_claim: Claim::EMAIL, ..EXPECTED };
+    for (mut claims, refusal) in [
+        (json!({"client_id": "ours", "email": "a@b"}), None),
+        (json!({"client_id": "ours", "email": "a@b", "email_verified": true}), None),
+        (json!({"client_id": "ours", "email": "a@b", "email_verified": false}), Some(Invalid::UnverifiedEmail)),
+        (json!({"client_id": "ours", "email": "a@b", "email_verified": "false"}), Some(Invalid::UnverifiedEmail)),
+        (json!({"client_id": "ours", "sub": "anna"}), Some(Invalid::Claim("email".into()))),
+        (json!({"client_id": "other", "aud": "ours", "email": "a@b"}), Some(Invalid::Audience)),
+        (json!({"aud": "ours", "email": "a@b"}), Some(Invalid::Claim("client_id".into()))),
+    ] {
+        claims["iss"] = json!("https://login.test");
+        claims["exp"] = json!(1_500);
+        assert_eq!(signer.key_set().verify(&signer.sign(&claims), &expected).err(), refusal, "{claims}");
+    }
 }

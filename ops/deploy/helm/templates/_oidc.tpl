@@ -16,6 +16,12 @@ name = {{ toJson $name }}
 issuer = {{ toJson .issuer }}
 audience = {{ toJson .audience }}
 keys_file = {{ include "jangbu.oidc.keysFile" (list $ $name $provider) | toJson }}
+{{- with .audienceClaim }}
+audience_claim = {{ toJson . }}
+{{- end }}
+{{- with .subjectClaim }}
+subject_claim = {{ toJson . }}
+{{- end }}
 {{- with .groupsClaim }}
 groups_claim = {{ toJson . }}
 {{- end }}

@@ -62,12 +62,23 @@
 {{- if or (eq .audience .issuer) (contains "kubernetes.default" .audience) }}
 {{- fail (printf "oidc.%s.audience is the provider's own: choose another, such as jangbu-payments" $name) }}
 {{- end }}
+{{- /* A node doesn't start with a setting that can match no token (node/src/oidc/config.rs). */}}
+{{- if regexMatch "/\\.well-known/|\\{tenantid\\}|microsoftonline\\.com/(common|organizations)" .issuer }}
+{{- fail (printf "oidc.%s.issuer can match no token: copy the claim iss of a token" $name) }}
+{{- end }}
+{{- $scopeClaims := list "scope" "scp" }}
+{{- $audienceClaim := .audienceClaim | default "aud" | trimPrefix "/" }}
+{{- $groupsClaim := .groupsClaim | default "groups" | trimPrefix "/" }}
+{{- if and (has $audienceClaim $scopeClaims) (contains " " .audience) }}
+{{- fail (printf "oidc.%s.audience must be a single scope, without spaces" $name) }}
+{{- end }}
 {{- range $otherName, $other := omit $.Values.oidc $name }}
-{{- if and (eq $other.issuer $provider.issuer) (eq $other.audience $provider.audience) }}
+{{- $hasSameClaim := eq $audienceClaim ($other.audienceClaim | default "aud" | trimPrefix "/") }}
+{{- if and (eq $other.issuer $provider.issuer) (eq $other.audience $provider.audience) $hasSameClaim }}
 {{- fail (printf "oidc.%s and oidc.%s have the same issuer and audience: merge their rules" $name $otherName) }}
 {{- end }}
 {{- end }}
-{{- range $key := list "jwksUrl" "caConfigMap" "groupsClaim" }}
+{{- range $key := list "jwksUrl" "caConfigMap" "audienceClaim" "subjectClaim" "groupsClaim" }}
 {{- if and $provider.serviceAccounts (get $provider $key) }}
 {{- fail (printf "oidc.%s.%s can't be combined with serviceAccounts" $name $key) }}
 {{- end }}
@@ -75,6 +86,12 @@
 {{- range $index, $rule := .rules }}
 {{- if eq (empty .subject) (empty .group) }}
 {{- fail (printf "oidc.%s.rules[%d] needs exactly one of subject and group" $name $index) }}
+{{- end }}
+{{- if gt (len (.subject | default "")) 255 }}
+{{- fail (printf "oidc.%s.rules[%d].subject has more than 255 bytes" $name $index) }}
+{{- end }}
+{{- if and (has $groupsClaim $scopeClaims) (contains " " (.group | default "")) }}
+{{- fail (printf "oidc.%s.rules[%d].group must be a single scope, without spaces" $name $index) }}
 {{- end }}
 {{- $isServiceAccount := regexMatch "^system:serviceaccount:[a-z0-9-]+:[a-z0-9.-]+$" (.subject | default "") }}
 {{- if and $provider.serviceAccounts (not $isServiceAccount) }}

@@ -228,6 +228,20 @@ async fn each_call_gets_its_response_under_intermittent_overload() {
     assert!(refused > 4_000, "{refused} of 7,000, of which a fifth is admitted");
 }
 
+#[tokio::test]
+async fn a_call_with_a_token_of_16_kib_is_refused_early_or_served() {
+    let gate = Gate::new(true, usize::MAX);
+    let channel = refusing(Http2Settings::default(), &gate).await;
+    let token = format!("Bearer {}", "eyJhbGci".repeat(2 << 10));
+    for (is_on, expected) in [(true, refusal().code()), (false, Code::Aborted)] {
+        gate.is_on.store(is_on, Relaxed);
+        let mut request = Request::new(ForwardRequest::default());
+        request.metadata_mut().insert("authorization", token.parse().expect("it is ASCII"));
+        let answer = PeerClient::new(channel.clone()).forward(request).await;
+        assert_eq!(answer.expect_err("all responses are errors").code(), expected);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn connections_are_kept_alive_while_all_calls_are_refused() {
     let gate = Gate::new(true, usize::MAX);
