@@ -77,6 +77,7 @@ pub struct Metrics {
     certificate_expiry: Family<CertificateLabels, Gauge>,
     certificate_renewal_overdue: Family<CertificateLabels, Gauge>,
     oidc_checks: Family<OutcomeLabels, Counter>,
+    oidc_keys_fetched: Family<ProviderLabels, Gauge>,
     /// The number of OIDC providers whose file of keys can't be used. It must be 0.
     pub oidc_key_files_unusable: Gauge,
     raft: RaftGauges,
@@ -133,6 +134,11 @@ struct PeerLabels {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OutcomeLabels {
     outcome: &'static str,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ProviderLabels {
+    provider: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -293,6 +299,7 @@ impl Metrics {
             certificate_expiry: Family::default(),
             certificate_renewal_overdue: Family::default(),
             oidc_checks: Family::default(),
+            oidc_keys_fetched: Family::default(),
             oidc_key_files_unusable: Gauge::default(),
             raft: RaftGauges::default(),
             machine: ProcessGauges::default(),
@@ -394,6 +401,12 @@ impl Metrics {
             "OIDC providers whose file of keys is missing, damaged or without a usable key",
             self.oidc_key_files_unusable.clone(),
         );
+        registry.register_with_unit(
+            "oidc_keys_fetched_timestamp",
+            "When usable keys of an OIDC provider were last fetched, since the Unix epoch; 0: the node has read none",
+            Unit::Seconds,
+            self.oidc_keys_fetched.clone(),
+        );
         self.raft.register(registry);
     }
 
@@ -424,6 +437,11 @@ impl Metrics {
         let labels = CertificateLabels { shown_to };
         let is_overdue = self.certificate_renewal_overdue.get_or_create(&labels).get() == 1;
         is_overdue.then(|| self.certificate_expiry.get_or_create(&labels).get())
+    }
+
+    /// Records when the keys of an OIDC provider were last fetched, in seconds since the Unix epoch.
+    pub fn record_oidc_keys(&self, provider: &str, fetched_at_s: i64) {
+        self.oidc_keys_fetched.get_or_create(&ProviderLabels { provider: provider.to_owned() }).set(fetched_at_s);
     }
 
     /// Counts an OIDC token that wasn't in the cache.

@@ -78,6 +78,7 @@ impl Oidc {
     fn refresh(&self) {
         for provider in &self.providers {
             provider.key_file.refresh();
+            self.metrics.record_oidc_keys(&provider.config.name, provider.key_file.fetched_at_s());
         }
         let unusable_count = self.providers.iter().filter(|provider| provider.key_file.has_fault()).count();
         self.metrics.oidc_key_files_unusable.set(unusable_count as i64);

@@ -208,6 +208,25 @@ async fn keys_arrive_and_are_rotated_without_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_metric_shows_when_usable_keys_were_last_fetched() {
+    let fixture = Fixture::start(1, None).await;
+    let has_line = |wanted: &str| metrics(&fixture.cluster.node(1).addresses.http).lines().any(|line| line == wanted);
+    let shows =
+        |at_s: u64| has_line(&format!("jangbu_oidc_keys_fetched_timestamp_seconds{{provider=\"corp\"}} {at_s}"));
+    assert!(shows(0));
+
+    fixture.publish(&[&Signer::new("a")]);
+    for at_s in [1_000, 2_000] {
+        fs::File::open(&fixture.keys_file).unwrap().set_modified(UNIX_EPOCH + Duration::from_secs(at_s)).unwrap();
+        until("the metric has the file's time", async || shows(at_s).then_some(())).await;
+    }
+
+    fs::write(&fixture.keys_file, "<html>").unwrap();
+    until("the damage is noticed", async || has_line("jangbu_oidc_key_files_unusable 1").then_some(())).await;
+    assert!(shows(2_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_admin_is_named_in_the_audit_trail_and_creates_no_api_token() {
     let signer = Signer::new("a");
     let mut fixture = Fixture::start(3, Some(&signer)).await;

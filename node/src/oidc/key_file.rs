@@ -6,8 +6,12 @@
 use std::{
     fs::{self, File},
     io::{self, Read as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, RwLock},
+    sync::{
+        Arc, Mutex, RwLock,
+        atomic::{AtomicI64, Ordering},
+    },
 };
 
 use jangbu_jwt::{KeySet, KeySetError};
@@ -20,16 +24,23 @@ pub(super) struct KeyFile {
     keys: RwLock<Arc<KeySet>>,
     /// Why the file couldn't be used when it was last read. A fault is logged once.
     fault: Mutex<Option<String>>,
+    fetched_at_s: AtomicI64,
 }
 
 impl KeyFile {
     /// Creates an empty set of keys, which [`Self::refresh`] fills.
     pub(super) fn new(path: PathBuf) -> Self {
-        Self { path, keys: RwLock::default(), fault: Mutex::default() }
+        Self { path, keys: RwLock::default(), fault: Mutex::default(), fetched_at_s: AtomicI64::new(0) }
     }
 
     pub(super) fn keys(&self) -> Arc<KeySet> {
         self.keys.read().unwrap_or_else(poisoned).clone()
+    }
+
+    /// Returns the modification time of the last usable file in seconds since the Unix epoch, or 0 if there was none.
+    /// `jangbu oidc keys` sets that time at each fetch, even if the keys are the same.
+    pub(super) fn fetched_at_s(&self) -> i64 {
+        self.fetched_at_s.load(Ordering::Relaxed)
     }
 
     pub(super) fn has_fault(&self) -> bool {
@@ -48,10 +59,11 @@ impl KeyFile {
     }
 
     fn load(&self) -> Result<(), String> {
-        let json = read(&self.path).map_err(|error| error.to_string())?;
+        let (json, modified_at_s) = read(&self.path).map_err(|error| error.to_string())?;
         match KeySet::parse(&json) {
             Ok(keys) => {
                 self.replace(keys);
+                self.fetched_at_s.store(modified_at_s, Ordering::Relaxed);
                 Ok(())
             }
             Err(error @ KeySetError::NoUsableKey) => {
@@ -71,7 +83,8 @@ impl KeyFile {
     }
 }
 
-fn read(path: &Path) -> io::Result<Vec<u8>> {
+/// Returns a file's contents, and its modification time in seconds since the Unix epoch.
+fn read(path: &Path) -> io::Result<(Vec<u8>, i64)> {
     // Opening a pipe would block.
     let metadata = fs::metadata(path)?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
@@ -79,5 +92,5 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     }
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    Ok(bytes)
+    Ok((bytes, metadata.mtime()))
 }

@@ -302,6 +302,30 @@ tests:
               summary: "node 1 of jangbu uses a certificate for peers that expires in 6d 22h 0m 0s"
               runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
+  - name: keys that were never fetched, or are no longer fetched, fire until the next fetch
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_oidc_keys_fetched_timestamp_seconds{job="jangbu",node="1",provider="pods"}', values: '0+60x50' }
+      - { series: 'jangbu_oidc_keys_fetched_timestamp_seconds{job="jangbu",node="1",provider="corp"}', values: '0+60x20 1200x18 2400+60x10' }
+      - { series: 'jangbu_oidc_keys_fetched_timestamp_seconds{job="jangbu",node="2",provider="corp"}', values: '0x19 1200+60x30' }
+    alert_rule_test:
+      - alertname: JangbuOidcKeysStale
+        eval_time: 18m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, node: "2", provider: corp }
+            exp_annotations:
+              summary: "node 2 of jangbu has no fresh keys of the OIDC provider corp"
+              runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
+      - { alertname: JangbuOidcKeysStale, eval_time: 34m, exp_alerts: [] }
+      - alertname: JangbuOidcKeysStale
+        eval_time: 38m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, node: "1", provider: corp }
+            exp_annotations:
+              summary: "node 1 of jangbu has no fresh keys of the OIDC provider corp"
+              runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
+      - { alertname: JangbuOidcKeysStale, eval_time: 41m, exp_alerts: [] }
+
   - name: a change that is in no backup for a day fires, an idle cluster does not
     interval: 5m
     input_series:

@@ -2,11 +2,17 @@
 //!
 //! Invariants
 //! * The file is replaced atomically, and only by a well-formed key set. An empty set withdraws all keys.
+//! * The file's modification time is that of the last successful fetch. Nodes export it for an alert.
 //! * The provider's bearer token goes only to origins that the command line names.
 //!
 //! Not here: how tokens are verified (`proto/jwt`).
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime},
+};
 
 use clap::{Args, Subcommand};
 use jangbu_jwt::{KeySet, KeySetError};
@@ -127,7 +133,7 @@ impl KeysArgs {
         }
     }
 
-    /// Fetches the keys, and writes them unless the file has them already.
+    /// Fetches the keys, and writes them. If the file has them already, only renews its modification time.
     async fn refresh(&self, provider: &Provider) -> Result<Refreshed, Failure> {
         let url = self.keys_url(provider).await?;
         let keys = provider.get(&url).await?;
@@ -138,7 +144,8 @@ impl KeysArgs {
         };
 
         let is_current = atomic_file::read(&self.file).is_ok_and(|known| known == keys);
-        if !is_current {
+        // Only a file's owner can set its time, so the file of another user is replaced.
+        if !is_current || touch(&self.file).is_err() {
             atomic_file::replace(&self.file, &keys, FILE_MODE).during(|| self.file.display().to_string())?;
         }
         Ok(Refreshed { file: self.file.clone(), changed: !is_current, usable_key_count })
@@ -156,4 +163,9 @@ impl KeysArgs {
         }
         Ok(url)
     }
+}
+
+/// Sets a file's modification time to now. Unlike a replacement, that doesn't sync the disk, which the node may share.
+fn touch(path: &Path) -> io::Result<()> {
+    atomic_file::open(path, File::options().read(true))?.set_modified(SystemTime::now())
 }

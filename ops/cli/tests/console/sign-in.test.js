@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFileSync, renameSync, writeFileSync } from "node:fs";
+import { readFileSync, renameSync, statSync, utimesSync, writeFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { join } from "node:path";
 import { after, before } from "node:test";
@@ -281,6 +281,15 @@ test("`jangbu oidc keys` keeps the keys if it gets anything else", async () => {
   await assert.rejects(fetchKeys(issuer, "--jwks-url", `${issuer}/.well-known/openid-configuration`), { code: 1 });
   await assert.rejects(fetchKeys(`${issuer}/`), { code: 2, stderr: /the provider's issuer is/ });
   assert.deepEqual(readFileSync(FETCHED_FILE), readFileSync(KEYS_FILE));
+});
+
+test("`jangbu oidc keys` renews the file's time only by a successful fetch", async () => {
+  await fetchKeys(issuer);
+  utimesSync(FETCHED_FILE, 1, 1);
+  await assert.rejects(fetchKeys(issuer, "--jwks-url", `${issuer}/absent`));
+  assert.equal(statSync(FETCHED_FILE).mtimeMs, 1000);
+  assert.match((await fetchKeys(issuer)).stdout, /already has/);
+  assert.ok(statSync(FETCHED_FILE).mtimeMs > 1000);
 });
 
 /** Answers every request with `document(url)`, and records the header `authorization` of each. */

@@ -136,6 +136,15 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} uses a certificate for {{ $labels.shown_to }} that expires in {{ $value | humanizeDuration }}"
           runbook_url: docs/operating/runbook/JangbuCertificateExpires.md
 
+      - alert: JangbuOidcKeysStale
+        # `jangbu oidc keys --follow` fetches every 10 s. Raise the limit if you fetch less often than every 10 minutes.
+        expr: time() - jangbu_oidc_keys_fetched_timestamp_seconds > 10 * 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "node {{ $labels.node }} of {{ $labels.job }} has no fresh keys of the OIDC provider {{ $labels.provider }}"
+          runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
+
       - alert: JangbuBackupOld
         # The first line allows for a nightly backup that takes two hours longer than the night before. With
         # `backup run --follow`, lower it to 10 * 60, and `for` to 3m, as the Helm chart does (templates/monitoring.yaml).
