@@ -1,5 +1,7 @@
 //! Callers with the tokens of an OpenID Connect provider, whose keys the tests hold.
 
+mod providers;
+
 use std::{
     fs,
     path::PathBuf,
@@ -34,6 +36,9 @@ use crate::{
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// The `keys_file` of every configuration, here and in the guide. A fixture replaces it with a temporary file.
+const KEYS_FILE: &str = "/var/lib/jangbu-oidc/corp.json";
+
 /// A cluster with accounts, which accepts the tokens of one provider.
 struct Fixture {
     cluster: Cluster,
@@ -43,18 +48,13 @@ struct Fixture {
 impl Fixture {
     /// Starts the cluster. Without a signer, the file of keys is missing.
     async fn start(nodes_count: u64, signer: Option<&Signer>) -> Self {
-        let mut cluster = Cluster::not_started(Settings { nodes_count, sizes: Sizes::Small, tls: true });
-        let keys_file = cluster.certs.as_ref().unwrap().dir.join("corp.json");
-        if let Some(signer) = signer {
-            fs::write(&keys_file, key_set_json(&[signer])).unwrap();
-        }
         let provider = format!(
             r#"
             [[oidc]]
             name = "corp"
             issuer = "https://login.test"
             audience = "ours"
-            keys_file = {keys_file:?}
+            keys_file = "{KEYS_FILE}"
             [[oidc.rules]]
             subject = "shop"
             roles = ["writer"]
@@ -65,8 +65,20 @@ impl Fixture {
             ledgers = "all"
             "#
         );
+        let keys = signer.map(|signer| key_set_json(&[signer]));
+        Self::with_config(nodes_count, keys, &provider).await
+    }
+
+    /// Starts a cluster with the `[[oidc]]` sections of `config`, and with `keys` as the text of its file of keys.
+    async fn with_config(nodes_count: u64, keys: Option<String>, config: &str) -> Self {
+        let mut cluster = Cluster::not_started(Settings { nodes_count, sizes: Sizes::Small, tls: true });
+        let keys_file = cluster.certs.as_ref().unwrap().dir.join("corp.json");
+        if let Some(keys) = keys {
+            fs::write(&keys_file, keys).unwrap();
+        }
+        let config = config.replace(KEYS_FILE, keys_file.to_str().unwrap());
         for id in cluster.ids() {
-            cluster.node(id).adjust(&provider);
+            cluster.node(id).adjust(&config);
         }
         cluster.start_all();
         cluster.initialize().await;
