@@ -103,6 +103,10 @@ class Operations(unittest.TestCase):
                 self.assertEqual([node["error"] for node in statuses], [None] * 3)
                 time.sleep(2)
 
+    def test_enrolment_refuses_tls_1_2(self):
+        url = f"https://jangbu-controller.{self.release.name}.svc:7410/v1/enroll"
+        self.assertIn("protocol version", run("curl", "--insecure", "--tls-max", "1.2", url, code=None).stderr)
+
     def ready_voters(self):
         return [pod for pod in self.release.pods("voter") if is_ready(pod)]
 
