@@ -16,6 +16,9 @@ ID_FIELDS = re.compile(r"id|.*_id|by|user_data_128")
 #: The fields that hold a status. The document lists no choices for them.
 STATUS_FIELDS = ("status", "cause")
 
+#: The fields that applications compute with signed numbers. A cast to an unsigned type would hide a negative result.
+SIGNED_FIELDS = ("timeout",)
+
 #: The type of each field that has choices, and the prefix of that type's constants.
 CHOICES = {
     "Account.flags": ("AccountFlag", "Account"),
@@ -67,6 +70,8 @@ def element_type(record: Record, field: Field) -> str:
         return CHOICES[f"{record.name}.{field.name}"][0]
     if field.name in STATUS_FIELDS:
         return "Status"
+    if field.name in SIGNED_FIELDS:
+        return "int64"
     if field.type.bits == 128 and ID_FIELDS.fullmatch(field.name):
         return "ID"
     if field.type.kind is Kind.RECORD:

@@ -4,6 +4,7 @@ package jangbu
 
 import (
 	"cmp"
+	"math"
 	"regexp"
 	"strings"
 	"time"
@@ -28,7 +29,68 @@ func checkRecord(id ID, timestamp Timestamp, isImported bool) error {
 	if timestamp != 0 && !isImported {
 		return invalid("timestamp", "is set by the ledger, unless the record has the flag imported")
 	}
+	return cmp.Or(id.check("id"), checkSign("timestamp", timestamp < 0))
+}
+
+func (a Amount) check(field string) error { return checkSign(field, a.isNegative) }
+
+func (id ID) check(field string) error { return checkSign(field, id.isNegative) }
+
+func checkSign(field string, isNegative bool) error {
+	if isNegative {
+		return invalid(field, "must not be negative")
+	}
 	return nil
+}
+
+// checkIDs checks the ids of a lookup.
+func checkIDs(ids []ID) error {
+	for _, id := range ids {
+		if err := id.check("ids"); err != nil {
+			return err
+		}
+	}
+	return checkCount("ids", len(ids))
+}
+
+// checkNumbers checks the fields of a transfer whose types can hold more than the ledger accepts.
+func (t NewTransfer) checkNumbers() error {
+	if t.Timeout < 0 || t.Timeout > math.MaxUint32 {
+		return invalid("timeout", "is %d, and must be from 0 to 2^32 - 1 seconds", t.Timeout)
+	}
+	return cmp.Or(
+		t.Amount.check("amount"),
+		t.Limit.check("limit"),
+		t.DebitAccountID.check("debit_account_id"),
+		t.CreditAccountID.check("credit_account_id"),
+		t.PendingID.check("pending_id"),
+		t.OriginalID.check("original_id"),
+		t.UserData128.check("user_data_128"),
+		checkSign("closed_until", t.ClosedUntil < 0),
+	)
+}
+
+// check checks the single values of an item, and those of its sources and splits.
+func (i Item) check() error {
+	if !i.Amount.IsSet() {
+		return invalid("amount", "is missing")
+	}
+	if i.Name != "" {
+		if err := checkName("name", i.Name); err != nil {
+			return err
+		}
+	}
+	for index, source := range i.Sources {
+		if err := cmp.Or(source.AccountID.check("account_id"), source.Max.check("max")); err != nil {
+			return inElement("sources", index, err)
+		}
+	}
+	for index, split := range i.Splits {
+		if err := cmp.Or(split.AccountID.check("account_id"), split.Amount.check("amount")); err != nil {
+			return inElement("splits", index, err)
+		}
+	}
+	return cmp.Or(i.Amount.check("amount"), i.To.check("to"))
 }
 
 // checkFlags checks that a transfer's fields fit its flags.

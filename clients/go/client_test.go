@@ -6,6 +6,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"math"
 	"math/big"
 	"net/http"
 	"net/http/httptest"
@@ -204,6 +205,72 @@ func TestForgottenAmountsAndUnitsAreRefused(t *testing.T) {
 	expectInvalid(t, err, "transfers[1].amount")
 	_, err = client.Transactions(700).Hold(t.Context(), "a", nil, 3600)
 	expectInvalid(t, err, "timeout")
+}
+
+func TestNegativeNumbersInATransferAreRefusedByName(t *testing.T) {
+	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
+	var paid, fee int64 = 20, 25
+	id, one, negativeID := IDOf(1), Units(1), IDOf(paid-fee)
+	for field, transfer := range map[string]NewTransfer{
+		"amount":            {ID: id, Amount: Units(paid - fee)},
+		"limit":             {ID: id, Flags: []TransferFlag{FlagSettingLimit}, Limit: Units(-1)},
+		"timeout":           {ID: id, Amount: one, Timeout: -1},
+		"id":                {ID: negativeID, Amount: one},
+		"debit_account_id":  {ID: id, Amount: one, DebitAccountID: negativeID},
+		"credit_account_id": {ID: id, Amount: one, CreditAccountID: negativeID},
+		"pending_id":        {ID: id, Amount: one, PendingID: negativeID},
+		"original_id":       {ID: id, Amount: one, Flags: []TransferFlag{FlagRefund}, OriginalID: negativeID},
+		"user_data_128":     {ID: id, Amount: one, UserData128: negativeID},
+	} {
+		_, err := client.CreateTransfer(t.Context(), transfer)
+		expectInvalid(t, err, field)
+		_, err = client.Chain(t.Context(), NewTransfer{ID: IDOf(2), Amount: one}, transfer)
+		expectInvalid(t, err, "transfers[1]."+field)
+	}
+	_, err := client.Hold(t.Context(), NewTransfer{ID: id, Amount: one, Timeout: int64(time.Minute)})
+	expectInvalid(t, err, "timeout")
+}
+
+func TestNegativeNumbersInAStepAreRefusedByName(t *testing.T) {
+	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
+	orders := client.Transactions(700)
+	for field, item := range map[string]Item{
+		"amount":                {Amount: Units(-1)},
+		"to":                    {Amount: All, To: IDOf(-1)},
+		"sources[1].max":        {Amount: All, Sources: []Source{{}, {Max: Units(-1)}}},
+		"sources[0].account_id": {Amount: All, Sources: []Source{{AccountID: IDOf(-1)}}},
+		"splits[0].amount":      {Amount: All, Splits: []Split{{Amount: Units(math.MinInt64)}}},
+		"splits[0].account_id":  {Amount: All, Splits: []Split{{AccountID: IDOf(-1)}}},
+	} {
+		_, err := orders.Pay(t.Context(), "a", []Item{item})
+		expectInvalid(t, err, "items[0]."+field)
+	}
+	_, err := orders.Refund(t.Context(), "a", "b", map[string]Amount{"fare": Units(-1)})
+	expectInvalid(t, err, "items[0].amount")
+}
+
+func TestANegativeIDInAReadIsRefusedByName(t *testing.T) {
+	client, _ := NewClient(Config{Nodes: []string{"127.0.0.1:1"}})
+	_, err := client.GetAccount(t.Context(), IDOf(-1))
+	expectInvalid(t, err, "id")
+	_, err = client.LookupTransfers(t.Context(), IDOf(1), IDOf(-1))
+	expectInvalid(t, err, "ids")
+	for _, err := range client.AccountTransfers(t.Context(), IDOf(-1), Filter{}) {
+		expectInvalid(t, err, "id")
+	}
+}
+
+func TestAnAmountKeepsItsSign(t *testing.T) {
+	for _, want := range []int64{math.MinInt64, -5, 0, 5, math.MaxInt64} {
+		amount, number := Units(want), big.NewInt(want)
+		got, ok := amount.Int64()
+		if !ok || got != want || amount.String() != number.String() || amount.Compare(Units(0)) != number.Sign() {
+			t.Errorf("%d has become %v", want, amount)
+		}
+	}
+	if _, ok := All.Int64(); ok {
+		t.Error("All fits into an int64")
+	}
 }
 
 func TestABadSettingIsRefusedByName(t *testing.T) {

@@ -45,7 +45,7 @@ func openAccount(flags ...jangbu.AccountFlag) jangbu.ID {
 	return must(client.CreateAccount(ctx, jangbu.NewAccount{ID: jangbu.NewID(), Ledger: 700, Code: 1, Flags: flags})).ID
 }
 
-func transfer(from, to jangbu.ID, units uint64) jangbu.NewTransfer {
+func transfer(from, to jangbu.ID, units int64) jangbu.NewTransfer {
 	return jangbu.NewTransfer{
 		ID:              jangbu.NewID(),
 		DebitAccountID:  from,

@@ -11,30 +11,40 @@ import (
 )
 
 // ID is the 128-bit id of an account or a transfer. Ids can be compared with ==, and be the keys of a map.
-type ID uint128
+type ID struct {
+	number uint128
+	// Only IDOf makes a negative id, which every call refuses.
+	isNegative bool
+}
 
-// IDOf returns the id with this number.
-func IDOf(number uint64) ID { return ID{low: number} }
+// IDOf returns the id with this number, which may be a signed key of a database and needs no conversion. A call with a
+// negative id fails with [ErrInvalidRequest], and sends nothing.
+func IDOf[N integer](number N) ID { return ID{number: magnitude(number), isNegative: number < 0} }
 
 // IDFromBytes returns the id with these big-endian bytes, such as those of a UUID.
 func IDFromBytes(bytes [16]byte) ID {
-	return ID{binary.BigEndian.Uint64(bytes[:8]), binary.BigEndian.Uint64(bytes[8:])}
+	return ID{number: uint128{binary.BigEndian.Uint64(bytes[:8]), binary.BigEndian.Uint64(bytes[8:])}}
 }
 
 // ParseID reads an id from decimal digits.
 func ParseID(text string) (ID, error) {
 	number, err := parseUint128([]byte(text))
-	return ID(number), err
+	return ID{number: number}, err
 }
 
 // IsZero reports whether the id is 0, which no record has.
 func (id ID) IsZero() bool { return id == ID{} }
 
-// Bytes returns the id's big-endian bytes.
-func (id ID) Bytes() [16]byte { return uint128(id).bytes() }
+// Bytes returns the id's big-endian bytes. A negative id has the bytes of 0, so that they name no other record.
+func (id ID) Bytes() [16]byte {
+	if id.isNegative {
+		return [16]byte{}
+	}
+	return id.number.bytes()
+}
 
 // String returns decimal digits.
-func (id ID) String() string { return uint128(id).String() }
+func (id ID) String() string { return id.number.withSign(id.isNegative) }
 
 // MarshalText returns decimal digits.
 func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
@@ -42,7 +52,7 @@ func (id ID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
 // UnmarshalText reads decimal digits.
 func (id *ID) UnmarshalText(text []byte) error {
 	number, err := parseUint128(text)
-	*id = ID(number)
+	*id = ID{number: number}
 	return err
 }
 
@@ -58,8 +68,8 @@ func AccountID(secret []byte, ledger uint32, key string) (ID, error) {
 	mac.Write([]byte(key))
 	id := IDFromBytes([16]byte(mac.Sum(nil)))
 	// With bit 127 set and bit 126 cleared, the id is neither 0, nor the maximum, nor reserved.
-	id.high |= 1 << 63
-	id.high &^= 1 << 62
+	id.number.high |= 1 << 63
+	id.number.high &^= 1 << 62
 	return id, nil
 }
 
@@ -73,7 +83,7 @@ type IDGenerator struct {
 	now        func() time.Time
 	fillRandom func([]byte)
 	mu         sync.Mutex
-	last       ID
+	last       uint128
 }
 
 // NewIDGenerator returns a generator that uses this clock and this source of random bytes.
@@ -90,13 +100,13 @@ func (g *IDGenerator) Next() ID {
 	if nowMs > int64(g.last.high>>16) {
 		g.fillRandom(random[6:])
 		random[6] &= 0x7f // leaves room for the steps within this millisecond
-		g.last = IDFromBytes(random)
+		g.last = IDFromBytes(random).number
 		g.last.high |= uint64(nowMs) << 16
-		return g.last
+		return ID{number: g.last}
 	}
 	// The step is random, so that the next id can't be guessed.
 	g.fillRandom(random[12:])
-	low, carry := bits.Add64(g.last.low, IDFromBytes(random).low, 1)
-	g.last = ID{g.last.high + carry, low}
-	return g.last
+	low, carry := bits.Add64(g.last.low, IDFromBytes(random).number.low, 1)
+	g.last = uint128{g.last.high + carry, low}
+	return ID{number: g.last}
 }

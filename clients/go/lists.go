@@ -128,6 +128,14 @@ type listing struct {
 
 // firstPage returns the path and the query of the list's first page. A node refuses the parameters that don't apply.
 func (l listing) firstPage(read Consistency) (string, error) {
+	err := cmp.Or(
+		checkSign("id", strings.HasPrefix(l.id, "-")),
+		checkSign("limit", l.filter.Limit < 0),
+		l.filter.UserData128.check("user_data_128"),
+	)
+	if err != nil {
+		return "", err
+	}
 	query := ""
 	if l.reference != nil {
 		if err := checkText("reference", *l.reference, referenceBytesMax); err != nil {

@@ -11,6 +11,9 @@ import (
 
 // GetAccount returns an account, or [ErrNotFound].
 func (c *Client) GetAccount(ctx context.Context, id ID) (Account, error) {
+	if err := id.check("id"); err != nil {
+		return Account{}, err
+	}
 	type found struct {
 		Account *Account `json:"account"`
 	}
@@ -32,6 +35,9 @@ func (c *Client) GetAccount(ctx context.Context, id ID) (Account, error) {
 
 // GetTransfer returns a transfer with its refunds and with what became of a hold, or [ErrNotFound].
 func (c *Client) GetTransfer(ctx context.Context, id ID) (Transfer, error) {
+	if err := id.check("id"); err != nil {
+		return Transfer{}, err
+	}
 	type found struct {
 		Transfer Transfer   `json:"transfer"`
 		Pending  *Hold      `json:"pending"`
@@ -49,6 +55,9 @@ func (c *Client) GetTransfer(ctx context.Context, id ID) (Transfer, error) {
 
 // GetBalanceAt returns an account's posted sums as of a time, or [ErrNotFound] if the account didn't exist then.
 func (c *Client) GetBalanceAt(ctx context.Context, id ID, at Instant) (BalanceAt, error) {
+	if err := id.check("id"); err != nil {
+		return BalanceAt{}, err
+	}
 	instant := formatInstant(at)
 	if instant == "" {
 		return BalanceAt{}, invalid("at", "is missing")
@@ -62,7 +71,7 @@ func (c *Client) GetBalanceAt(ctx context.Context, id ID, at Instant) (BalanceAt
 
 // LookupAccounts returns the accounts that exist, in the order of 1 to 8,189 ids.
 func (c *Client) LookupAccounts(ctx context.Context, ids ...ID) ([]Account, error) {
-	if err := checkCount("ids", len(ids)); err != nil {
+	if err := checkIDs(ids); err != nil {
 		return nil, err
 	}
 	ids = slices.Clone(ids)
@@ -79,7 +88,7 @@ func (c *Client) LookupAccounts(ctx context.Context, ids ...ID) ([]Account, erro
 
 // LookupTransfers returns the transfers that exist, in the order of 1 to 8,189 ids.
 func (c *Client) LookupTransfers(ctx context.Context, ids ...ID) ([]Transfer, error) {
-	if err := checkCount("ids", len(ids)); err != nil {
+	if err := checkIDs(ids); err != nil {
 		return nil, err
 	}
 	op := operation{alone: func() *request { return lookupRequest[Transfer](c, "transfers", ids) }}

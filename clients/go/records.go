@@ -135,7 +135,7 @@ type NewTransfer struct {
 	// The pending transfer that a post or a void resolves. It must be 0 in other transfers.
 	PendingID ID `json:"pending_id,omitzero"`
 	// The seconds until a pending transfer expires. 0 means never.
-	Timeout uint32 `json:"timeout,omitzero"`
+	Timeout int64 `json:"timeout,omitzero"`
 	// The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
 	UserData128 ID `json:"user_data_128,omitzero"`
 	// The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`.
@@ -180,7 +180,7 @@ type Transfer struct {
 	// The pending transfer that a post or a void resolves. It must be 0 in other transfers.
 	PendingID ID `json:"pending_id,omitzero"`
 	// The seconds until a pending transfer expires. 0 means never.
-	Timeout uint32 `json:"timeout,omitzero"`
+	Timeout int64 `json:"timeout,omitzero"`
 	// The client may use these 128 bits freely. 0 means none. It must be 0 with the flag `setting_limit`.
 	UserData128 ID `json:"user_data_128,omitzero"`
 	// The client may use these 64 bits freely. 0 means none. It must be 0 with the flag `closing_period`.

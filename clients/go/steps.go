@@ -147,13 +147,7 @@ func sentItems(items []Item) []sentItem {
 // check checks single values. A node checks whether the values fit together.
 func (b *stepBody) check() error {
 	for index, item := range b.Items {
-		if item.Amount == "" {
-			return inElement("items", index, invalid("amount", "is missing"))
-		}
-		if item.Name == "" {
-			continue
-		}
-		if err := checkName("name", item.Name); err != nil {
+		if err := item.Item.check(); err != nil {
 			return inElement("items", index, err)
 		}
 	}

@@ -4,7 +4,6 @@ package jangbu
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -20,53 +19,59 @@ import (
 type Amount struct {
 	units uint128
 	isSet bool
+	// Only Units makes a negative amount, which every call refuses.
+	isNegative bool
 }
 
 // All stands for all that is left in a post or a refund, and for all that the sources can give in an [Item].
-var All = Amount{uint128{math.MaxUint64, math.MaxUint64}, true}
+var All = Amount{units: uint128{math.MaxUint64, math.MaxUint64}, isSet: true}
 
-// Units returns an amount in the ledger's smallest unit, such as cents.
-func Units(count uint64) Amount { return Amount{uint128{low: count}, true} }
+// Units returns an amount in the ledger's smallest unit, such as cents. A call with a negative amount fails with
+// [ErrInvalidRequest], and sends nothing. [ParseAmount] makes larger amounts.
+func Units(count int64) Amount {
+	return Amount{units: magnitude(count), isSet: true, isNegative: count < 0}
+}
 
 // ParseAmount reads an amount of up to 128 bits from decimal digits.
 func ParseAmount(text string) (Amount, error) {
 	units, err := parseUint128([]byte(text))
-	return Amount{units, err == nil}, err
+	return Amount{units: units, isSet: err == nil}, err
 }
 
 // IsSet reports whether the amount has a value.
 func (a Amount) IsSet() bool { return a.isSet }
 
-// Uint64 returns the amount, and whether it is set and fits into 64 bits.
-func (a Amount) Uint64() (units uint64, ok bool) { return a.units.low, a.isSet && a.units.high == 0 }
-
-// BigInt returns the amount as a new integer, which is 0 if the amount isn't set.
-func (a Amount) BigInt() *big.Int { return a.units.bigInt() }
-
-// Compare returns -1, 0 or 1 if the amount is less than, equal to or greater than the other amount.
-func (a Amount) Compare(other Amount) int {
-	return cmp.Or(cmp.Compare(a.units.high, other.units.high), cmp.Compare(a.units.low, other.units.low))
+// Int64 returns the amount, and whether it is set and fits into an int64.
+func (a Amount) Int64() (units int64, ok bool) {
+	value := a.BigInt()
+	return value.Int64(), a.isSet && value.IsInt64()
 }
 
-// String returns decimal digits, or "" if the amount isn't set.
+// BigInt returns the amount as a new integer, which is 0 if the amount isn't set.
+func (a Amount) BigInt() *big.Int { return Balance{a.units, a.isNegative}.BigInt() }
+
+// Compare returns -1, 0 or 1 if the amount is less than, equal to or greater than the other amount.
+func (a Amount) Compare(other Amount) int { return a.BigInt().Cmp(other.BigInt()) }
+
+// String returns a decimal number, or "" if the amount isn't set.
 func (a Amount) String() string {
 	if !a.isSet {
 		return ""
 	}
-	return a.units.String()
+	return a.units.withSign(a.isNegative)
 }
 
 // MarshalText returns what String does.
 func (a Amount) MarshalText() ([]byte, error) { return []byte(a.String()), nil }
 
-// UnmarshalText reads what MarshalText returns.
+// UnmarshalText reads what MarshalText returns, but refuses a negative amount.
 func (a *Amount) UnmarshalText(text []byte) error {
 	if len(text) == 0 {
 		*a = Amount{}
 		return nil
 	}
 	units, err := parseUint128(text)
-	*a = Amount{units, err == nil}
+	*a = Amount{units: units, isSet: err == nil}
 	return err
 }
 
@@ -148,6 +153,19 @@ func formatInstant(instant Instant) string {
 
 type uint128 struct{ high, low uint64 }
 
+// integer has the types in which applications keep their keys.
+type integer interface {
+	~int | ~int32 | ~int64 | ~uint | ~uint32 | ~uint64
+}
+
+// magnitude returns a number without its sign.
+func magnitude[N integer](number N) uint128 {
+	if number < 0 {
+		return uint128{low: -uint64(number)}
+	}
+	return uint128{low: uint64(number)}
+}
+
 func parseUint128(text []byte) (uint128, error) {
 	var number uint128
 	isValid := len(text) > 0
@@ -173,6 +191,13 @@ func (n uint128) String() string {
 	const divisor = 1e19 // the greatest power of ten in 64 bits
 	low, lastDigits := bits.Div64(n.high%divisor, n.low, divisor)
 	return fmt.Sprintf("%s%019d", uint128{n.high / divisor, low}.String(), lastDigits)
+}
+
+func (n uint128) withSign(isNegative bool) string {
+	if isNegative {
+		return "-" + n.String()
+	}
+	return n.String()
 }
 
 func (n uint128) bytes() (bigEndian [16]byte) {

@@ -229,11 +229,20 @@ func every[T any](elements []T, holds func(T) bool) bool {
 
 func (a NewAccount) check() error {
 	isImported := slices.Contains(a.Flags, AccountImported)
-	return cmp.Or(checkRecord(a.ID, a.Timestamp, isImported), checkTexts(a.Reference, a.Memo))
+	return cmp.Or(
+		checkRecord(a.ID, a.Timestamp, isImported),
+		checkTexts(a.Reference, a.Memo),
+		a.UserData128.check("user_data_128"),
+	)
 }
 
 func (t NewTransfer) check() error {
-	return cmp.Or(checkRecord(t.ID, t.Timestamp, t.isImported()), checkTexts(t.Reference, t.Memo), t.checkFlags())
+	return cmp.Or(
+		checkRecord(t.ID, t.Timestamp, t.isImported()),
+		checkTexts(t.Reference, t.Memo),
+		t.checkNumbers(),
+		t.checkFlags(),
+	)
 }
 
 // with returns the transfer with one more flag. It never writes to the caller's slice.
