@@ -91,6 +91,9 @@ type Config struct {
 	ConnectionsMax int
 	// QueueMax limits the calls that wait. One more fails with [ErrOverloaded]. The default is 10,000.
 	QueueMax int
+
+	// OnAttempt observes each HTTP request, and may add headers such as traceparent.
+	OnAttempt AttemptHook
 }
 
 // ConfigFromEnv returns the settings in JANGBU_NODES (separated by spaces or commas), JANGBU_CA, JANGBU_CERT,

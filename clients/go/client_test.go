@@ -28,6 +28,7 @@ type fixture struct {
 
 type arrival struct {
 	ids     []ID
+	header  http.Header
 	respond chan struct{}
 }
 
@@ -52,7 +53,7 @@ func (f *fixture) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		results = []Created{{ID: id}}
 		response = &results[0]
 	}
-	arrived := arrival{respond: make(chan struct{})}
+	arrived := arrival{header: r.Header, respond: make(chan struct{})}
 	for index := range results {
 		results[index].Status = StatusCreated
 		arrived.ids = append(arrived.ids, results[index].ID)
@@ -72,7 +73,7 @@ type payment struct {
 
 // pay starts a transfer, and returns when it is queued. A test's ids count from 1.
 func (f *fixture) pay(id uint64) payment {
-	ctx, cancel := context.WithCancel(f.Context())
+	ctx, cancel := context.WithCancel(context.WithValue(f.Context(), callerKey{}, id))
 	started := payment{cancel, make(chan error, 1)}
 	go func() {
 		_, err := f.client.CreateTransfer(ctx, NewTransfer{ID: IDOf(id), Amount: Units(1)})

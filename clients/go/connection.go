@@ -113,6 +113,7 @@ func provesUnread(err error) bool {
 // pool keeps the idle connections to one address. The queue bounds how many connections are in use.
 type pool struct {
 	address string
+	resolve resolver
 	tls     *tls.Config // nil for plain text
 
 	mu       sync.Mutex
@@ -125,7 +126,7 @@ func (p *pool) take(ctx context.Context) (*connection, error) {
 	if idle := p.takeIdle(); idle != nil {
 		return idle, nil
 	}
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", p.address)
+	socket, err := dial(ctx, p.resolve, p.address)
 	if err != nil {
 		return nil, err
 	}

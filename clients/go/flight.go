@@ -24,8 +24,9 @@ type flight struct {
 	wait     time.Duration
 	timeout  time.Duration
 	deadline time.Time
-	// Only the flight's goroutine uses the request.
-	request *request
+	// Only the flight's goroutine uses these fields.
+	request       *request
+	attemptsCount int // how often the hook was called
 
 	// The queue's mutex guards the remaining fields.
 	calls        []*call // the calls in the request, in order; some may have ended
@@ -37,7 +38,12 @@ type flight struct {
 
 func (q *queue) startLocked(l *lane, calls []*call) *flight {
 	latest := slices.MaxFunc(calls, func(a, b *call) int { return a.deadline.Compare(b.deadline) })
-	ctx, cancel := context.WithCancel(context.Background())
+	// A batch has the values of no caller's context, so that it appears in no caller's trace.
+	values := context.Background()
+	if len(calls) == 1 {
+		values = context.WithoutCancel(calls[0].ctx)
+	}
+	ctx, cancel := context.WithCancel(values)
 	f := &flight{
 		queue:        q,
 		lane:         l,
@@ -135,12 +141,17 @@ func (f *flight) seal() *request {
 	f.sentCount++
 	f.queue.mu.Unlock()
 
-	if isFirst && f.isBatch {
-		f.request = f.lane.kind.request(calls)
-	} else if isFirst {
-		f.request = calls[0].alone()
+	if isFirst {
+		f.request = f.requestOf(calls)
 	}
 	return f.request
+}
+
+func (f *flight) requestOf(calls []*call) *request {
+	if f.isBatch {
+		return f.lane.kind.request(calls)
+	}
+	return calls[0].alone()
 }
 
 // unseal takes back the last seal, because the node has refused the request for one of its headers.

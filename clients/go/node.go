@@ -3,10 +3,12 @@
 package jangbu
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -16,6 +18,7 @@ import (
 
 type node struct {
 	pool
+	url   string
 	token *token
 	// Other nodes are preferred until this time. The cluster's mutex guards it.
 	avoidedUntil time.Time
@@ -28,7 +31,11 @@ func newNodes(setting string, addresses []string, settings *tls.Config, token *t
 		if !ok {
 			return nil, invalid(setting, "%q must be host:port or https://host:port (listen.api of a node)", address)
 		}
-		added := &node{pool: pool{address: parsed.Host}, token: token}
+		added := &node{
+			pool:  pool{address: parsed.Host, resolve: net.DefaultResolver.LookupHost},
+			url:   parsed.String(),
+			token: token,
+		}
 		if parsed.Scheme == "https" {
 			added.tls = settings.Clone()
 			if added.tls.ServerName == "" {
@@ -60,12 +67,21 @@ func parseAddress(address string) (*url.URL, bool) {
 type envelope struct {
 	clusterID string
 	token     string
+	hookLines string
 }
 
 // exchange sends a flight's request once. The context has the attempt's deadline.
 func (n *node) exchange(ctx context.Context, f *flight, headers envelope) outcome {
+	observed := f.observe(ctx, n)
+	headers.hookLines = observed.headerLines
+	var endStatus int
+	var endErr error
+	defer func() { observed.end(endStatus, endErr) }()
+
 	startedAt := time.Now()
 	failed := func(err error, isUnsent bool) outcome {
+		// Both errors are nil if the deadline has passed, but its timer hasn't run yet.
+		endErr = cmp.Or(ctx.Err(), err, context.DeadlineExceeded)
 		// An attempt that was cancelled early, or had little time left after the queue, says nothing about the node.
 		isNodeFault := !hasEnded(ctx) || time.Since(startedAt) >= f.fairWait()
 		if isNodeFault && !isUnsent {
@@ -103,6 +119,7 @@ func (n *node) exchange(ctx context.Context, f *flight, headers envelope) outcom
 		connection.isReusable = false
 		return failed(errStray, false)
 	}
+	endStatus = received.status
 	result, err := request.interpret(n.address, received)
 	if err != nil {
 		// The response to this request may still come, and the next request would take it for its own.
@@ -139,6 +156,7 @@ func (n *node) message(r *request, target string, headers envelope, requestID st
 	if r.body != nil {
 		message = fmt.Appendf(message, "Content-Type: application/json\r\nContent-Length: %d\r\n", len(r.body))
 	}
+	message = append(message, headers.hookLines...)
 	message = append(message, "Accept: application/json\r\n\r\n"...)
 	return append(message, r.body...)
 }
