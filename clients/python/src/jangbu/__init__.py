@@ -8,6 +8,7 @@ from ._async_client import AsyncClient
 from ._client import Client
 from ._codec import ALL
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, OutcomeUnknown, Overloaded, Unavailable
+from ._hook import Attempt
 from ._ids import IdGenerator, account_id
 from ._items import Item, Source, Split
 from ._records import (
@@ -30,9 +31,9 @@ from ._refused import AlreadyBooked, HoldEnded, Refused, StepRefused
 from ._transactions import AsyncTransactions, Transactions
 
 __all__ = [
-    "ALL", "Account", "AlreadyBooked", "AsyncClient", "AsyncTransactions", "BalanceAt", "BookedStep", "ChangeEvent",
-    "Client", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator", "InvalidRequest",
-    "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused", "Source",
-    "Split", "StepRefusal", "StepRefused", "StepResult", "Transaction", "Transactions", "Transfer", "Unavailable",
-    "account_id",
+    "ALL", "Account", "AlreadyBooked", "AsyncClient", "AsyncTransactions", "Attempt", "BalanceAt", "BookedStep",
+    "ChangeEvent", "Client", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator",
+    "InvalidRequest", "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused",
+    "Source", "Split", "StepRefusal", "StepRefused", "StepResult", "Transaction", "Transactions", "Transfer",
+    "Unavailable", "account_id",
 ]  # fmt: skip

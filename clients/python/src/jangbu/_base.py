@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import inspect
 import os
 import re
 import ssl
@@ -13,6 +14,7 @@ from ._cluster import Cluster
 from ._cluster_id import ClusterId
 from ._dispatcher import Dispatcher
 from ._errors import InvalidRequest
+from ._hook import AttemptHook
 from ._ids import IdGenerator
 from ._token import TokenSource
 
@@ -40,6 +42,7 @@ class BaseClient:
         batches_max: int = 2,
         connections_max: int = 16,
         queue_max: int = 10_000,
+        on_attempt: AttemptHook | None = None,
     ):
         """Checks the settings, and reads the files. Connections are made when calls need them.
 
@@ -59,7 +62,12 @@ class BaseClient:
         connections_max: the most requests in flight, and connections to each node, long polls aside.
         queue_max: the most calls that wait for a request or a retry; further ones raise `Overloaded`. Captures, posts,
             voids and control transfers have as much room again.
+        on_attempt: is called with an `Attempt` before each HTTP request, and may add headers such as `traceparent`. It
+            may return a function, which gets `(status, error)` when the attempt ends. Both run in a copy of the
+            caller's `contextvars`, or for a batch in an empty context. They run in any thread, and must not block.
         """
+        if on_attempt is not None and (not callable(on_attempt) or inspect.iscoroutinefunction(on_attempt)):
+            raise InvalidRequest("on_attempt", "must be a function, and not async")
         if key and not certificate:
             raise InvalidRequest("certificate", "is required with a key")
         if not re.fullmatch(r"[\w.]+", read, re.ASCII):
@@ -82,7 +90,7 @@ class BaseClient:
             is_usable = type(first_tls) is ssl.SSLContext
             tls = first_tls if is_usable else _tls_context(ca, certificate, key)
             cluster = Cluster(
-                addresses, read_addresses, tls, own_token, replica_token, shared_cluster_id, attempt_timeout
+                addresses, read_addresses, tls, own_token, replica_token, shared_cluster_id, attempt_timeout, on_attempt
             )
             return Dispatcher(cluster, read, batching, batches_max, connections_max, queue_max)
 

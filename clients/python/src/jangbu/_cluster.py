@@ -34,6 +34,7 @@ from ._calls import Call, milliseconds
 from ._cluster_id import UNKNOWN, ClusterId, is_cluster_id
 from ._connection import NotSent
 from ._errors import Error, HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable
+from ._hook import Attempt, AttemptHook, Observation
 from ._node import Node
 from ._read_endpoints import REPLICA_WAIT_MAX, ReadEndpoints
 from ._refused import refusal
@@ -102,6 +103,7 @@ class Cluster:
         read_token: TokenSource,
         cluster_id: ClusterId,
         attempt_timeout: float,
+        on_attempt: AttemptHook | None,
     ):
         self.nodes = [Node(address, tls, attempt_timeout, "nodes") for address in addresses]
         self._read_endpoints = ReadEndpoints(read_addresses, tls, attempt_timeout)
@@ -115,6 +117,7 @@ class Cluster:
         self._read_token = read_token
         self._cluster_id = cluster_id
         self.attempt_timeout = attempt_timeout
+        self._on_attempt = on_attempt
 
     def close(self) -> None:
         """Closes the idle connections, and ends the waits for a connection."""
@@ -237,17 +240,19 @@ class Cluster:
 
     def _exchange(self, node: Node, request: Request, cluster_id: str, token: str, ends_by: float = math.inf) -> Any:
         """Sends the request once, and returns its result or its final error. Raises `_Failed` or `_WrongCluster`."""
+        observed = self._observe(node, request)
         connect_ends_at = min(self._wait_ends_at(request), ends_by)
         try:
-            with node.connection(connect_ends_at, request.is_long_poll, request.is_cancelled) as connection:
+            with observed, node.connection(connect_ends_at, request.is_long_poll, request.is_cancelled) as connection:
                 # The response gets its full time. Otherwise a connection that came late would be lost to a timeout.
                 ends_at = min(self._wait_ends_at(request), ends_by)
                 call = request.seal()
                 if not call:
                     return Unavailable("timed out")
-                head = self._head(node, call, cluster_id, token, ends_at)
+                head = self._head(node, call, cluster_id, token, ends_at) + observed.header_lines
                 data = b"" if call.body is None else _encode(call.body).encode()
                 status, content_type, content = connection.exchange(head, data, ends_at)
+                observed.status = status
                 node.responded_at = time.monotonic()
                 try:
                     outcome = _outcome(node, call, status, content_type, content)
@@ -267,6 +272,16 @@ class Cluster:
         node.avoided_until = 0.0
         request.status = status
         return outcome
+
+    def _observe(self, node: Node, request: Request) -> Observation:
+        """Calls the application's hook, if there is one, for the request's next exchange."""
+        observed = Observation()
+        if self._on_attempt is not None:
+            call = request.planned()
+            path, _, _ = call.path.partition("?")
+            request.observed_count += 1
+            observed.begin(self._on_attempt, Attempt(node.url, call.method, path, request.observed_count))
+        return observed
 
     def _head(self, node: Node, call: Call[Any], cluster_id: str, token: str, ends_at: float) -> str:
         """Returns the request line and the headers, except those that the connection adds."""

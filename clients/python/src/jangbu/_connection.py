@@ -18,6 +18,8 @@ import time
 from contextlib import suppress
 from typing import Any, Callable
 
+from ._dial import dial
+
 #: How often a request that waits for its response checks whether it was cancelled, in seconds.
 _CHECK_EVERY = 0.2
 #: The header of an HTTP/2 SETTINGS or GOAWAY frame.
@@ -47,7 +49,7 @@ class Connection:
         self.will_close = False
         self._is_new = True
         try:
-            self._socket = self._connect(host, port)
+            self._socket = dial(host, port, connect_ends_at)
             try:
                 self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 if tls:
@@ -89,15 +91,6 @@ class Connection:
             if any(word in str(error.reason) for word in ("CERTIFICATE", "UNKNOWN_CA", "HANDSHAKE_FAILURE")):
                 raise NotSent(f"the node refused the client's certificate: {error}") from error
             raise
-
-    def _connect(self, host: str, port: int) -> socket.socket:
-        """Tries the host's addresses in turn. They share the time, whereas `create_connection` gives each all of it."""
-        resolved = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        *others, last = [str(socket_address[0]) for *_, socket_address in resolved]
-        for address in others:
-            with suppress(OSError):
-                return socket.create_connection((address, port), self._seconds_left() / 2)
-        return socket.create_connection((last, port), self._seconds_left())
 
     def _seconds_left(self) -> float:
         left = self.ends_at - time.monotonic()

@@ -326,7 +326,7 @@ class Dispatcher:
     def _run(self, request: Request) -> list[Request]:
         """Sends a request, and blocks until it ends or pauses. Returns the requests that start in its place."""
         try:
-            outcome = self._cluster.send(request)
+            outcome = request.context().run(self._cluster.send, request)
         except BaseException as error:  # noqa: BLE001 (a lone caller must get even a KeyboardInterrupt as it is)
             request.in_doubt = True
             request.is_paused = False

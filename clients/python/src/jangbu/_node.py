@@ -31,6 +31,7 @@ class Node:
             raise InvalidRequest(setting, f"{address!r} must be host:port or https://host:port (listen.api of a node)")
         self.address = f"{parts['host']}:{parts['port']}"
         self.is_plain = parts["scheme"] == "http://"
+        self.url = (parts["scheme"] or "https://") + self.address
         #: Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response.
         self.avoided_until = 0.0
         #: When the node last sent a response, on any connection.

@@ -21,6 +21,7 @@ import threading
 import time
 from collections import deque
 from contextlib import suppress
+from contextvars import Context
 from typing import Callable
 
 from ._connection import Connection, NotSent
@@ -140,7 +141,8 @@ class Pool:
     def _start(self, opening: _Opening) -> bool:
         """Runs an opening in a new thread. Returns `False` if none can be started, as when the interpreter exits."""
         try:
-            threading.Thread(target=self._open, args=(opening,), name="jangbu", daemon=True).start()
+            # A thread may inherit its starter's context, but this thread opens connections for all callers.
+            threading.Thread(target=Context().run, args=(self._open, opening), name="jangbu", daemon=True).start()
         except (RuntimeError, MemoryError):
             with self._lock:
                 self._openings.discard(opening)

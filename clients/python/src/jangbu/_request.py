@@ -11,6 +11,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
+from contextvars import Context, copy_context
 from typing import Any, Protocol
 
 from ._calls import Call
@@ -51,6 +52,7 @@ class Ticket:
         self.call = call
         self.timeout = timeout
         self.waiter = waiter
+        self.context = copy_context()
         self.started = time.monotonic()
         self.ends_at = self.started + timeout + call.wait
 
@@ -85,6 +87,8 @@ class Request:
         self.attempts = 0
         #: The number of attempts on each node, also of those that had no connection.
         self.tries: Counter[Node] = Counter()
+        #: How often the application's hook was called.
+        self.observed_count = 0
         #: The node of the next attempt, once an attempt has failed.
         self.node: Node | None = None
         #: The error of the last attempt.
@@ -97,6 +101,10 @@ class Request:
         self._sealed: Call[Any] | None = None
         #: How often the request was sent, without the times that a node refused it for its cluster id.
         self._sent_count = 0
+
+    def context(self) -> Context:
+        """Returns the context in which to send the request. A batch must appear in none of its callers' traces."""
+        return self.tickets[0].context if len(self.tickets) == 1 else Context()
 
     def has_open_calls(self) -> bool:
         """Returns whether any call still waits for the response."""
@@ -127,6 +135,10 @@ class Request:
     def __lt__(self, other: Request) -> bool:
         """Orders requests by the end of their pauses."""
         return self.resumes_at < other.resumes_at
+
+    def planned(self) -> Call[Any]:
+        """Returns what `seal` will return, unless it drops calls."""
+        return self._sealed or self._joined([ticket.call for ticket in self.tickets])
 
     def seal(self) -> Call[Any] | None:
         """Returns what to send now, or `None` if all calls have ended. The first time, drops the ended ones."""
