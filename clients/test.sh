@@ -147,6 +147,7 @@ scripts_typescript() {
 scripts_java() {
     conformance/node.py "${runner_java[@]}"
     "${java[@]}" -ea -cp "$work/java" io.jangbu.ClientTest
+    "${java[@]}" -ea -cp "$work/java" io.jangbu.AddressesTest "$work/java-addresses"
     planted java src/main/java/io/jangbu/Retries.java 's/inDoubt |= failed/inDoubt = failed/' 04
     planted java src/main/java/io/jangbu/Retries.java 's/boolean isLast/request = new Request<>(request.method(), request.path() + 0, request.body(), request.ids(), request.parse()); &/' 02
     planted java src/main/java/io/jangbu/Batch.java 's/from += count;//' 30

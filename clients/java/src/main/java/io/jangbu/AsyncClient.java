@@ -121,7 +121,8 @@ public final class AsyncClient {
 
         /** Passes the call's outcome to this future, and cancels the call if the future is completed first. */
         CallFuture<T> follow() {
-            call.outcome.whenCompleteAsync(this::settle, Threads::callback);
+            // A callback's own calls, such as that for a transaction's next page, belong to the same caller.
+            call.outcome.whenCompleteAsync(this::settle, task -> Threads.callback(() -> call.context.execute(task)));
             whenComplete((result, error) -> {
                 if (!call.outcome.isDone()) {
                     batcher.cancel(call);

@@ -3,10 +3,12 @@ package io.jangbu;
 import io.jangbu.Operation.Kind;
 import io.jangbu.Operation.Part;
 import java.math.BigInteger;
+import java.net.URI;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashMap;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -23,6 +25,8 @@ final class Batch {
     private final Lane lane;
     private final List<Call<?, ?>> calls;
     private final Retries retries;
+    /** How often the application's hook was called. Only the request's thread uses this count. */
+    private int observedCount;
     /** The batcher's lock guards the fields below, so that no call ends while the batch is being sealed. */
     private final Batcher batcher;
     /** The calls whose events are in the request, in order. */
@@ -58,6 +62,18 @@ final class Batch {
     List<?> send() throws Failed {
         Call<?, ?> latest = Collections.max(calls, Comparator.comparingDouble(call -> call.endsAt));
         return retries.send(request(), this, latest.endsAt, latest.timeout);
+    }
+
+    /** Calls the application's hook, if there is one, for the request's next exchange. */
+    Observation observe(URI node, Request<?> planned) {
+        Observation observed = new Observation();
+        Attempt.Hook hook = batcher.settings.onAttempt();
+        if (hook != null) {
+            observedCount++;
+            String path = planned.path().split("\\?")[0];
+            observed.begin(hook, new Attempt(node, planned.method(), path, observedCount, new LinkedHashMap<>()));
+        }
+        return observed;
     }
 
     /** Returns what to send now, or {@code null} if all calls have ended. The first time, drops the ended ones. */

@@ -12,6 +12,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
+import java.util.concurrent.Executor;
 import java.util.concurrent.Future;
 import java.util.function.Predicate;
 
@@ -34,7 +35,7 @@ import java.util.function.Predicate;
  *   <li>A call ends by its own deadline, whatever its batch does.
  *   <li>A call that ends in a queue is never sent: {@link #end} and {@link #dispatch} hold the same lock.
  *   <li>Nor is a call that ends before its request has had a connection: {@link Batch#seal} holds that lock too.
- *   <li>No code of the application runs under that lock, or in a request's thread.
+ *   <li>No code of the application runs under that lock. Only its hook and its context run in a request's thread.
  *   <li>Only a new write that was never sent ends early, and only under sustained overload ({@link OverloadDetector}).
  * </ul>
  */
@@ -55,7 +56,7 @@ final class Batcher {
     private final Set<Call<?, ?>> paused = new HashSet<>();
     private final List<Node> nodes;
     private final ReadEndpoints readEndpoints;
-    private final Settings settings;
+    final Settings settings;
     final Reads reads;
     private long callCount;
     private boolean isClosed;
@@ -79,7 +80,7 @@ final class Batcher {
 
     /** Starts a call, and doesn't block. */
     <T> Call<?, T> submit(Operation<?, T> operation, Duration timeout) {
-        Call<?, T> call = new Call<>(operation, timeout);
+        Call<?, T> call = new Call<>(operation, timeout, settings.context().capture());
         enqueue(call);
         return call;
     }
@@ -272,8 +273,11 @@ final class Batcher {
     /** Gives the request a thread and a connection. Without a thread, ends its calls and returns false. */
     private boolean execute(Batch batch) {
         unpause(batch);
+        // A request with several calls must appear in none of their callers' traces.
+        boolean isShared = batch.calls().size() > 1;
+        Executor context = isShared ? settings.context().withoutCaller() : batch.calls().get(0).context;
         try {
-            Threads.POOL.execute(() -> run(batch));
+            Threads.POOL.execute(() -> context.execute(() -> run(batch)));
         } catch (OutOfMemoryError noThread) {
             forget(batch);
             batch.calls().forEach(call -> leave(call, overloaded("the client can't start a thread: " + noThread)));

@@ -10,6 +10,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import java.util.stream.Stream;
 
 /**
@@ -20,6 +21,8 @@ import java.util.stream.Stream;
 final class Call<R, T> {
     final Operation<R, T> operation;
     final Duration timeout;
+    /** This executor runs a task at once, in the caller's context. */
+    final Executor context;
     /** When the call was made, on the clock of {@link Threads#now}. */
     final double calledAt;
     /** The call's deadline, on the clock of {@link Threads#now}. */
@@ -39,9 +42,10 @@ final class Call<R, T> {
     /** Whether an earlier request may have carried the call out. */
     boolean inDoubt;
 
-    Call(Operation<R, T> operation, Duration timeout) {
+    Call(Operation<R, T> operation, Duration timeout, Executor context) {
         this.operation = operation;
         this.timeout = timeout;
+        this.context = context;
         calledAt = Threads.now();
         endsAt = calledAt + timeout.plus(operation.request().poll()).toMillis();
     }

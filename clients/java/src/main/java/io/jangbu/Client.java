@@ -14,6 +14,8 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.ExecutionException;
+import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
@@ -61,6 +63,8 @@ public final class Client implements AutoCloseable {
         private int batchesMax = 2;
         private int connectionsMax = 16;
         private int queueMax = 10_000;
+        private Attempt.Hook onAttempt;
+        private CallerContext<?> context = CallerContext.NONE;
 
         private Builder(List<String> nodes) {
             this.nodes = nodes;
@@ -175,6 +179,33 @@ public final class Client implements AutoCloseable {
             return this;
         }
 
+        /**
+         * Sets a hook that is called before each HTTP request, and may add headers such as {@code traceparent}. It sees
+         * the caller's context only if {@link #context} is set. After an exception or an unusable header, the request
+         * goes without the hook's headers, and the {@link System.Logger} {@code io.jangbu} gets a warning.
+         */
+        public Builder onAttempt(Attempt.Hook hook) {
+            onAttempt = hook;
+            return this;
+        }
+
+        /**
+         * Sets how a caller's thread-local context follows its call. With OpenTelemetry, the arguments are
+         * {@code Context::current, Context.root(), Context::makeCurrent}.
+         *
+         * @param current returns the calling thread's context, in which the call's own requests are then sent, and in
+         *     which its future is completed
+         * @param empty the context of a request that carries several calls
+         * @param enter gives the calling thread a context, until the result is closed
+         */
+        public <C> Builder context(Supplier<C> current, C empty, Function<C, AutoCloseable> enter) {
+            if (current == null || enter == null) {
+                throw new InvalidRequest("context", "needs both functions");
+            }
+            context = new CallerContext<C>(current, empty, enter);
+            return this;
+        }
+
         /** Checks that a client with read endpoints has either two different tokens, or none. */
         private static void checkReadToken(String token, String readToken) {
             if (token != null && (readToken == null || readToken.isEmpty() || readToken.equals(token))) {
@@ -202,7 +233,8 @@ public final class Client implements AutoCloseable {
             List<Node> voters = nodes.stream()
                     .map(address -> new Node(Role.VOTER, address, tls, attemptTimeout, ownToken, cluster))
                     .toList();
-            Settings settings = new Settings(attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax);
+            Settings settings = new Settings(
+                    attemptTimeout, read, batching, batchesMax, connectionsMax, queueMax, onAttempt, context);
             return new Client(new Batcher(voters, replicas, settings), new IdGenerator(), timeout);
         }
     }

@@ -76,6 +76,8 @@ final class Connections {
                     .version(HttpClient.Version.HTTP_1_1)
                     // A little earlier than the attempt, so that the JDK itself closes a connection that stalls.
                     .connectTimeout(attemptTimeout.multipliedBy(9).dividedBy(10))
+                    // The JVM's proxy settings are meant for other systems, and would otherwise apply to nodes too.
+                    .proxy(HttpClient.Builder.NO_PROXY)
                     .sslContext(tls)
                     .executor(selector)
                     .build();

@@ -7,7 +7,7 @@ import java.util.List;
 /** The errors of a call, divided by what the caller can do next. */
 public abstract sealed class JangbuException extends RuntimeException implements Cloneable {
     /** The message without its verdict, which is the claim that the call did nothing. */
-    private final String detail;
+    final String detail;
 
     private JangbuException(String message, Throwable cause) {
         this(message, "", cause);

@@ -10,6 +10,8 @@ import io.jangbu.JangbuException.NotAllowed;
 import io.jangbu.JangbuException.Overloaded;
 import io.jangbu.JangbuException.Refused;
 import io.jangbu.JangbuException.Unavailable;
+import java.io.IOException;
+import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.net.URISyntaxException;
 import java.net.http.HttpClient;
@@ -39,6 +41,7 @@ final class Node {
 
     final URI uri;
     private final Role role;
+    private final Addresses addresses;
     private final Connections connections;
     private final TokenSource token;
     private final ClusterId clusterId;
@@ -53,7 +56,8 @@ final class Node {
         if (token.current() != null && uri.getScheme().equals("http")) {
             throw new InvalidRequest(token.setting, "would be sent in plain text: use https");
         }
-        connections = new Connections(tls, attemptTimeout);
+        addresses = new Addresses(uri);
+        connections = new Connections(NamedTls.forHost(tls, uri.getHost()), attemptTimeout);
         if (role == Role.VOTER) {
             connections.prepare();
         }
@@ -69,7 +73,7 @@ final class Node {
         try {
             URI uri = new URI(text).parseServerAuthority();
             if (text.matches("https?://[^/@?#]+/?") && uri.getPort() > 0 && uri.getPort() <= 65_535) {
-                return uri;
+                return URI.create(uri.getScheme() + "://" + uri.getRawAuthority());
             }
         } catch (URISyntaxException error) {
             message += ": " + error.getReason();
@@ -90,9 +94,15 @@ final class Node {
             String sentClusterId = clusterId.get();
             String sentToken = token.current();
             Pool pool = connections.acquire();
+            Observation observed = batch.observe(uri, request);
             try {
-                return exchange(pool.http, request, batch, sentClusterId, sentToken, endsAt - Threads.now(), abandoned);
+                return exchange(pool.http, request, batch, sentClusterId, sentToken, observed, endsAt, abandoned);
             } catch (Failed failed) {
+                // The error's own message would claim that nothing was done.
+                observed.end(0, new IOException(failed.error.detail, failed.error.getCause()));
+                if (!failed.hasReachedNode() || failed.inDoubt()) {
+                    addresses.forget();
+                }
                 boolean hasNewToken = failed.isUnauthenticated() && !Objects.equals(token.reload(), sentToken);
                 if (hasNewToken && role == Role.VOTER) {
                     continue;
@@ -115,6 +125,9 @@ final class Node {
                     batch.noteWrongCluster(uri.getAuthority() + ": " + refused.getMessage());
                     throw unavailable(Why.NOT_DONE, refused.getMessage(), null);
                 }
+            } catch (RuntimeException | Error unexpected) {
+                observed.end(0, unexpected);
+                throw unexpected;
             } finally {
                 connections.release(pool);
             }
@@ -123,11 +136,13 @@ final class Node {
 
     /** Sends the batch once, and names the cluster {@code sentClusterId}. */
     private List<?> exchange(
-            HttpClient http, Request<?> request, Batch batch, String sentClusterId, String sentToken, double limit,
-            CompletableFuture<?> abandoned) throws Failed, WrongCluster {
+            HttpClient http, Request<?> request, Batch batch, String sentClusterId, String sentToken,
+            Observation observed, double endsAt, CompletableFuture<?> abandoned) throws Failed, WrongCluster {
+        URI reachable = chooseAddress(endsAt);
+        double limit = endsAt - Threads.now();
         Body body = new Body(batch);
         String requestId = Long.toHexString(ThreadLocalRandom.current().nextLong());
-        HttpRequest.Builder builder = HttpRequest.newBuilder(uri.resolve(pathWithTimeout(request, limit)))
+        HttpRequest.Builder builder = HttpRequest.newBuilder(reachable.resolve(pathWithTimeout(request, limit)))
                 .method(request.method(), body)
                 .header("Accept", "application/json")
                 .header("Content-Type", "application/json")
@@ -136,6 +151,7 @@ final class Node {
         if (sentToken != null) {
             builder.header("Authorization", "Bearer " + sentToken);
         }
+        observed.headers.forEach(builder::header);
 
         HttpResponse<String> response = send(http, builder.build(), body, limit, abandoned);
         Request<? extends List<?>> sent = body.close();
@@ -147,7 +163,18 @@ final class Node {
         if (!echoedId.equals(requestId)) {
             throw unavailable(Why.BAD_CONNECTION, "no response: that of another request has arrived", null);
         }
+        observed.end(response.statusCode(), null);
         return recordsOf(response, sent);
+    }
+
+    private URI chooseAddress(double endsAt) throws Failed {
+        try {
+            return addresses.choose(endsAt);
+        } catch (SocketTimeoutException late) {
+            throw unavailable(Why.NO_CONNECTION_IN_TIME, "no connection in time", null);
+        } catch (IOException cause) {
+            throw unavailable(Why.NO_CONNECTION, "no connection: " + cause, cause);
+        }
     }
 
     /** Returns the request's path, with the node's timeout unless the request is a long poll. */

@@ -5,7 +5,8 @@ import java.time.Duration;
 
 /** The settings of a client: a copy, as its {@link Client.Builder} may be changed for another client. */
 record Settings(
-        Duration attemptTimeout, String read, boolean batching, int batchesMax, int connectionsMax, int queueMax) {
+        Duration attemptTimeout, String read, boolean batching, int batchesMax, int connectionsMax, int queueMax,
+        Attempt.Hook onAttempt, CallerContext<?> context) {
 
     static Duration positive(String name, Duration duration) {
         if (duration.toMillis() < 1) {

@@ -28,6 +28,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.ThreadFactory;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.logging.Logger;
 
 /**
  * Tests what is particular to Java: futures, callbacks, interrupts and arguments. Each public method is a test, with a
@@ -39,6 +40,9 @@ final class ClientTest {
     private final BlockingQueue<HttpExchange> requests = new LinkedBlockingQueue<>();
     private final HttpServer node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     private final Client client;
+    /** The context of a caller. Its initial value stands for what an agent has left in a pool's thread. */
+    private final ThreadLocal<String> caller = ThreadLocal.withInitial(() -> "foreign");
+    private volatile Attempt.Hook hook = attempt -> null;
 
     private ClientTest() throws IOException {
         node.createContext("/", requests::add);
@@ -47,6 +51,8 @@ final class ClientTest {
                 .connectionsMax(1)
                 .timeout(Duration.ofMinutes(1))
                 .attemptTimeout(Duration.ofMinutes(1))
+                .context(caller::get, "none", this::enter)
+                .onAttempt(attempt -> hook.onAttempt(attempt))
                 .build();
     }
 
@@ -348,6 +354,96 @@ final class ClientTest {
             Throwable error = error(CompletableFuture.completedFuture(results).thenApply(result));
             assert error.getMessage().contains("are in the ledger") == first.succeeded() : error;
         }
+    }
+
+    public void theHookHasItsCallersContextAfterTheQueueAndInARetryButNotInABatch() throws Exception {
+        hook = this::nameCaller;
+        payAs("a", 1);
+        payAs("b", 2);
+        payAs("c", 3);
+        respond(expectCaller("a /v1/transfers/1 1"));
+        HttpExchange batch = expectCaller("none /v1/transfers 1");
+        payAs("d", 4);
+        respond(batch);
+        overload(expectCaller("d /v1/transfers/4 1"), 10);
+        expectCaller("d /v1/transfers/4 2");
+    }
+
+    public void aCallFromACallbackHasTheContextOfTheFirstCall() throws Exception {
+        hook = this::nameCaller;
+        payAs("a", 1).thenRun(() -> pay(2));
+        respond(expect(1));
+        expectCaller("a /v1/transfers/2 1");
+    }
+
+    public void eachAttemptEndsOnceWithItsStatusOrItsError() throws Exception {
+        BlockingQueue<String> ends = new LinkedBlockingQueue<>();
+        hook = attempt -> (status, error) -> ends.add(status + " " + (error != null));
+        CompletableFuture<Created> cancelled = pay(1);
+        overload(expect(1), 10);
+        expect(1);
+        cancelled.cancel(true);
+        CompletableFuture<Created> paid = pay(2);
+        respond(expect(2));
+        paid.get(PATIENCE_SECONDS, TimeUnit.SECONDS);
+        assert List.copyOf(ends).equals(List.of("429 false", "0 true", "200 false")) : ends;
+    }
+
+    public void aFaultyHookOnlyLosesItsHeaders() throws Exception {
+        BlockingQueue<String> warnings = new LinkedBlockingQueue<>();
+        Logger logger = Logger.getLogger("io.jangbu");
+        logger.setFilter(warning -> {
+            warnings.add(warning.getThrown().toString());
+            return false;
+        });
+        Map<String, String> faults = Map.of(
+                "throw", "secret",
+                "baggage", "secret\r\nHost: a",
+                "two words", "secret",
+                "Authorization", "secret",
+                "content-length", "secret",
+                "JANGBU-CLUSTER-ID", "secret",
+                "large", "secret".repeat(2000));
+        for (String name : faults.keySet()) {
+            hook = attempt -> {
+                nameCaller(attempt);
+                attempt.headers().put(name, faults.get(name));
+                if (name.equals("throw")) {
+                    throw new IllegalStateException(name);
+                }
+                return (status, error) -> {
+                    throw new NoClassDefFoundError("at the end");
+                };
+            };
+            CompletableFuture<Created> paid = pay(1);
+            respond(expectCaller("null"));
+            assert paid.get(PATIENCE_SECONDS, TimeUnit.SECONDS).succeeded();
+            assert warnings.toString().contains(name) && !warnings.toString().contains("secret") : warnings;
+        }
+        logger.setFilter(null);
+    }
+
+    private Attempt.OnEnd nameCaller(Attempt attempt) {
+        attempt.headers().put("caller", caller.get() + " " + attempt.path() + " " + attempt.number());
+        return null;
+    }
+
+    private AutoCloseable enter(String context) {
+        caller.set(context);
+        return caller::remove;
+    }
+
+    private CompletableFuture<Created> payAs(String context, int id) {
+        caller.set(context);
+        return pay(id);
+    }
+
+    /** Returns the next request, which must have this header from {@link #nameCaller}. */
+    private HttpExchange expectCaller(String expected) throws InterruptedException {
+        HttpExchange request = next();
+        String found = String.valueOf(request.getRequestHeaders().getFirst("caller"));
+        assert found.equals(expected) : found;
+        return request;
     }
 
     private static Transfer.Builder payment(int id) {

@@ -1,0 +1,117 @@
+package io.jangbu;
+
+import java.io.IOException;
+import java.net.Inet6Address;
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.SocketTimeoutException;
+import java.net.URI;
+import java.nio.channels.SelectionKey;
+import java.nio.channels.Selector;
+import java.nio.channels.SocketChannel;
+import java.nio.channels.UnsupportedAddressTypeException;
+import java.util.ArrayDeque;
+import java.util.List;
+import java.util.Queue;
+
+/**
+ * Chooses among the addresses of a node's name, because the JDK's HTTP client tries only the first. Thread-safe.
+ *
+ * <p>A probe finds an address that accepts a TCP connection. Unless that is the first address, requests have it in
+ * their URL in place of the name. The certificate must still have the name: see {@link NamedTls}.
+ */
+final class Addresses {
+    /** How long an address is tried alone before the next address joins it, as RFC 8305 recommends. */
+    private static final double HEAD_START_MAX_MS = 250;
+
+    /** The result of a probe, which holds until the name's addresses change or an attempt fails. */
+    private record Choice(List<InetAddress> among, URI uri) {}
+
+    private final URI node;
+    private volatile Choice choice;
+
+    Addresses(URI node) {
+        this.node = node;
+    }
+
+    /** Returns the URL for the next request. May block until {@code endsAt}, a time of {@link Threads#now}. */
+    URI choose(double endsAt) throws IOException {
+        List<InetAddress> all = List.of(InetAddress.getAllByName(node.getHost())); // the JVM caches the addresses
+        if (all.size() == 1) {
+            return node;
+        }
+        Choice known = choice;
+        if (known != null && known.among().equals(all)) {
+            return known.uri();
+        }
+        InetAddress reachable = probe(all, endsAt);
+        URI uri = reachable.equals(all.get(0)) ? node : uriOf(reachable);
+        choice = new Choice(all, uri);
+        return uri;
+    }
+
+    /** Makes the next request probe again. */
+    void forget() {
+        choice = null;
+    }
+
+    private URI uriOf(InetAddress address) {
+        String literal = address.getHostAddress();
+        String host = address instanceof Inet6Address ? "[" + literal + "]" : literal;
+        return URI.create(node.getScheme() + "://" + host + ":" + node.getPort());
+    }
+
+    /** Blocks until an address accepts a connection, and returns that address. Closes all of its connections. */
+    private InetAddress probe(List<InetAddress> all, double endsAt) throws IOException {
+        try (Selector selector = Selector.open()) {
+            try {
+                return race(selector, new ArrayDeque<>(all), endsAt);
+            } finally {
+                for (SelectionKey key : selector.keys()) {
+                    key.channel().close();
+                }
+            }
+        }
+    }
+
+    private InetAddress race(Selector selector, Queue<InetAddress> untried, double endsAt) throws IOException {
+        int remaining = untried.size();
+        double headStartMs = Math.min(HEAD_START_MAX_MS, (endsAt - Threads.now()) / (remaining + 1));
+        while (Threads.now() < endsAt) {
+            try {
+                InetAddress next = untried.poll();
+                if (next != null && start(selector, next)) {
+                    return next;
+                }
+                double waitMs = untried.isEmpty() ? endsAt - Threads.now() : headStartMs;
+                selector.selectedKeys().clear();
+                selector.select(Math.max(1, (long) waitMs));
+                for (SelectionKey key : selector.selectedKeys()) {
+                    if (((SocketChannel) key.channel()).finishConnect()) {
+                        return (InetAddress) key.attachment();
+                    }
+                }
+            } catch (IOException failure) {
+                // The JDK has closed the channel that failed, so it is counted only once.
+                remaining--;
+                if (remaining == 0) {
+                    throw failure;
+                }
+            }
+        }
+        throw new SocketTimeoutException("no address has accepted a connection");
+    }
+
+    /** Begins to connect, and returns whether the connection is made already. Doesn't block. */
+    private boolean start(Selector selector, InetAddress address) throws IOException {
+        SocketChannel channel = SocketChannel.open();
+        try {
+            channel.configureBlocking(false);
+            channel.register(selector, SelectionKey.OP_CONNECT, address);
+            return channel.connect(new InetSocketAddress(address, node.getPort()));
+        } catch (IOException | UnsupportedAddressTypeException failure) {
+            channel.close();
+            throw new IOException(failure);
+        }
+    }
+}
