@@ -55,7 +55,7 @@ type Split struct {
 	Code uint16 `json:"code,omitzero"`
 	// Amount is a fixed part.
 	Amount Amount `json:"amount,omitzero"`
-	// Share is a fraction of the item, such as "19/119". The part is rounded down.
+	// Share is a fraction of the item, such as "19/119". The part is rounded down, so pass an invoice's tax as Amount.
 	Share string `json:"share,omitzero"`
 	// Rest gives the last split what the other splits leave.
 	Rest bool `json:"rest,omitzero"`

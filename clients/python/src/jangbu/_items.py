@@ -43,7 +43,8 @@ class Split:
     #: The code of the split's leg.
     code: int
     amount: int | None = None
-    #: A fraction of the item's amount, such as `"19/119"`. The ledger rounds the product down.
+    #: A fraction of the item's amount, such as `"19/119"`. The ledger rounds the product down, so pass an
+    #: invoice's tax as `amount`.
     share: str | None = None
     #: Whether the account gets what the other splits leave. Only the last split may take the rest.
     rest: bool = False

@@ -19,7 +19,10 @@ public record Split(BigInteger accountId, int code, BigInteger amount, String sh
         return amount(accountId, code, BigInteger.valueOf(amount));
     }
 
-    /** Returns a split that gets a fraction of the item's amount, such as {@code "19/119"}, rounded down. */
+    /**
+     * Returns a split that gets a fraction of the item's amount, such as {@code "19/119"}, rounded down. Pass an
+     * invoice's tax as an amount instead.
+     */
     public static Split share(BigInteger accountId, int code, String share) {
         return new Split(accountId, code, null, share, false);
     }
