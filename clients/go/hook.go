@@ -43,7 +43,7 @@ var (
 	headerValuePattern = regexp.MustCompile(`^[\t -~]*$`)
 	// These headers decide who the caller is, or how a request and its response are read.
 	reservedHeaderPattern = regexp.MustCompile(`(?i)^(accept|accept-encoding|authorization|connection|expect|host|` +
-		`keep-alive|te|trailer|transfer-encoding|upgrade|(content|jangbu|proxy)-.*)$`)
+		`keep-alive|te|trailer|transfer-encoding|upgrade|range|(content|if|jangbu|proxy)-.*)$`)
 )
 
 // observation is what the hook has returned for one attempt. The zero value adds and reports nothing.

@@ -22,7 +22,7 @@ _VALUE = re.compile(r"[\t -~]*")
 #: These headers decide who the caller is, or how a request and its response are read.
 _RESERVED = re.compile(
     r"accept|accept-encoding|authorization|connection|expect|host|keep-alive|te|trailer|transfer-encoding|upgrade"
-    r"|(content|jangbu|proxy)-.*",
+    r"|range|(content|if|jangbu|proxy)-.*",
     re.IGNORECASE,
 )
 

@@ -19,7 +19,7 @@ final class Observation {
     /** These headers decide who the caller is, or how a request and its response are read. */
     private static final Pattern RESERVED = Pattern.compile(
             "(?i)accept|accept-encoding|authorization|connection|expect|host|keep-alive|te|trailer|transfer-encoding"
-                    + "|upgrade|(content|jangbu|proxy)-.*");
+                    + "|upgrade|range|(content|if|jangbu|proxy)-.*");
 
     Map<String, String> headers = Map.of();
     private Attempt.OnEnd onEnd;
