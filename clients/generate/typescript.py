@@ -1,4 +1,4 @@
-"""The back end for TypeScript: the types of the records, and the tables by which `records.js` converts them."""
+"""The back end for TypeScript: the types of the records, and the tables by which `records.ts` converts them."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def files(api: Api) -> dict[str, str]:
             types += ["", *request_interface(record)]
         types += ["", *response_interface(record)]
     return {
-        "typescript/src/types.d.ts": file_text(types),
-        "typescript/src/schema.js": file_text(schema_module(api)),
+        "typescript/src/types.ts": file_text(types),
+        "typescript/src/schema.ts": file_text(schema_module(api)),
     }
 
 

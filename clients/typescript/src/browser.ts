@@ -1,36 +1,45 @@
 // HTTP for browsers. They don't tell whether a request was sent, so after any failure it may have been carried out.
 
-import { InvalidRequest } from "./errors.js";
+import { InvalidRequest } from "./errors.ts";
+import type { ConnectionPool, HttpRequest, HttpResponse, RunInContext, TlsSettings } from "./platform.ts";
 
-export const randomBytes = (count) => [...crypto.getRandomValues(new Uint8Array(count))];
+export const randomBytes = (count: number): Uint8Array => crypto.getRandomValues(new Uint8Array(count));
 
-export function hmacSha256() {
+// Browsers have no asynchronous context.
+export const runOutsideCallers: RunInContext = (action) => action();
+export const captureContext = (): RunInContext => runOutsideCallers;
+
+export function warn(message: string): void {
+  console.warn(`JangbuWarning: ${message}`);
+}
+
+export function hmacSha256(): never {
   throw new InvalidRequest("secret", "would be public in a browser: derive the ids of accounts on your server");
 }
 
-export function readTextFile() {
+export function readTextFile(): never {
   throw new Error("a browser has no files");
 }
 
-export class Connections {
+export class Connections implements ConnectionPool {
   // If a reused connection breaks, a browser resends the request by itself, and reports only the second response.
   static mayResend = true;
 
-  constructor(credentials) {
-    for (const name of ["ca", "certificate", "key"]) {
+  constructor(credentials: TlsSettings) {
+    for (const name of ["ca", "certificate", "key"] as const) {
       if (credentials[name]) throw new InvalidRequest(name, "browsers have their own: install it there");
     }
   }
 
-  async request(url, { takeBody, ...options }) {
+  async request(url: URL, { takeBody, ...options }: HttpRequest): Promise<HttpResponse> {
     const response = await fetch(url, { ...options, body: takeBody(), redirect: "manual", cache: "no-store" });
     const [type] = (response.headers.get("content-type") ?? "").split(";");
-    const requestId = response.headers.get("jangbu-request-id");
+    const requestId = response.headers.get("jangbu-request-id") ?? undefined;
     return { status: response.status, type, requestId, text: await response.text(), closeConnection() {} };
   }
 
   // A page has no control over the connections.
-  closeIdle() {}
+  closeIdle(): void {}
 
-  close() {}
+  close(): void {}
 }

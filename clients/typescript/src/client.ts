@@ -1,30 +1,63 @@
 // The calls of a client: checks their arguments, makes their requests, and decides which of them may be batched.
 //
-// Not here: batching and deadlines (queue.js), retries (cluster.js), the documentation of the calls (index.d.ts).
+// Not here: batching and deadlines (queue.ts), retries (cluster.ts).
 
-import { Absent, Cluster } from "./cluster.js";
-import { InvalidRequest, Refused } from "./errors.js";
-import { IdGenerator } from "./ids.js";
-import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue, SEND_ALONE } from "./queue.js";
-import { ALL, CLOSING, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime } from "./records.js";
-import { ACCOUNT, AT_LIMIT, Status } from "./schema.js";
-import { Transactions } from "./transactions.js";
+import { Absent, Cluster } from "./cluster.ts";
+import { InvalidRequest, Refused } from "./errors.ts";
+import { IdGenerator } from "./ids.ts";
+import type {
+  AccountFilter, CallOptions, Closing, EventsOptions, Hold, Post, QueryFilter, Refund, Settings, Void,
+} from "./options.ts";
+import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue } from "./queue.ts";
+import {
+  ALL, CLOSING, type EventJson, REFUND, checkedTransfer, refuseUnknown, toDecimal, toJson, toQuery, toTime,
+} from "./records.ts";
+import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
+import { ACCOUNT, AT_LIMIT, Status } from "./schema.ts";
+import { Transactions } from "./transactions.ts";
+import type { Account, BalanceAt, Created, Events, NewAccount, NewTransfer, Transfer, TransferFlag } from "./types.ts";
+
+/** The type of a collection's records, by the collection's name in paths and in responses. */
+interface Records {
+  accounts: Account;
+  transfers: Transfer;
+}
+type Collection = keyof Records;
+
+/** A response with records of one collection. `next` is the path of the next page. */
+type Page<Name extends Collection> = Record<Name, Records[Name][]> & { next?: string };
+
+/** The response to a list of new records. */
+interface CreatedList {
+  results: Created[];
+  logIndex?: bigint;
+}
+
+type AccountsById = Map<bigint, Account>;
 
 // The most records of one request or response.
 const PAGE_MAX = 8189;
 // The greatest value of a setting. As milliseconds it is about 12 days; a timer of twice that would fire at once.
 const SETTING_MAX = 2 ** 30;
-const CONTROL_FLAGS = ["freezing", "unfreezing", "setting_limit", "closing_period"];
-const TRANSFER_BATCHES = { eventsMax: BATCH_EVENTS_MAX, request: (events) => createMany("transfers", events) };
+const CONTROL_FLAGS: TransferFlag[] = ["freezing", "unfreezing", "setting_limit", "closing_period"];
+const TRANSFER_BATCHES: BatchKind<EventJson, CreatedList> = {
+  eventsMax: BATCH_EVENTS_MAX,
+  request: (events) => createMany("transfers", events),
+};
 
+/** A client of one cluster. All calls may fail with a `JangbuError`. */
 export class Client {
-  #settings;
-  #cluster;
-  #queue;
-  #ids = new IdGenerator();
-  #lookupBatches = { eventsMax: BATCH_EVENTS_MAX, request: (ids) => this.#lookupBatch(ids) };
+  readonly #settings: { timeoutMs: number; read: string };
+  readonly #cluster: Cluster;
+  readonly #queue: Queue;
+  readonly #ids = new IdGenerator();
+  readonly #lookupBatches: BatchKind<string, AccountsById> = {
+    eventsMax: BATCH_EVENTS_MAX,
+    request: (ids) => this.#lookupBatch(ids),
+  };
 
-  constructor(nodes, settings = {}) {
+  /** `nodes`: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text. */
+  constructor(nodes: string | readonly string[], settings: Settings = {}) {
     const {
       ca,
       certificate,
@@ -42,6 +75,7 @@ export class Client {
       batchesMax = 2,
       connectionsMax = 16,
       queueMax = 10_000,
+      onAttempt,
       ...unknown
     } = settings;
     refuseUnknown(unknown);
@@ -51,164 +85,207 @@ export class Client {
     checkWhole({ queueMax }, 0);
     if (typeof batching !== "boolean") throw new InvalidRequest("batching", "must be true or false");
     if (!/^[\w.]+$/.test(read)) throw new InvalidRequest("read", "must be linearizable, local, or such as 500ms");
-    this.#settings = { timeoutMs, attemptTimeoutMs, read, batching, batchesMax, connectionsMax, queueMax };
+    this.#settings = { timeoutMs, read };
     const access = { ca, certificate, key, token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints };
-    this.#cluster = new Cluster(nodes, access, this.#settings);
-    this.#queue = new Queue(this.#cluster, this.#settings);
+    this.#cluster = new Cluster(nodes, { ...access, attemptTimeoutMs, connectionsMax, onAttempt });
+    this.#queue = new Queue(this.#cluster, { attemptTimeoutMs, batching, batchesMax, connectionsMax, queueMax });
   }
 
-  close() {
+  /** Closes the connections. Writes that were sent fail with `OutcomeUnknown`, all other calls with `Unavailable`. */
+  close(): void {
     this.#queue.close();
     this.#cluster.close();
   }
 
-  nextId() {
+  /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
+  nextId(): bigint {
     return this.#ids.next();
   }
 
-  transactions(ledger) {
+  /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
+  transactions(ledger: number): Transactions {
     return new Transactions(ledger, this.#settings.read, (call, options) => this.#call(call, options));
   }
 
-  #call(call, { timeoutMs = this.#settings.timeoutMs, signal, ...unknown } = {}) {
+  #call<Value, Event, Result>(call: NewCall<Value, Event, Result>, options: CallOptions = {}): Promise<Value> {
+    const { timeoutMs = this.#settings.timeoutMs, signal, ...unknown } = options;
     refuseUnknown(unknown);
     checkDuration("timeoutMs", timeoutMs);
-    return this.#queue.call(call, { timeoutMs, signal });
+    return this.#queue.call(call, timeoutMs, signal);
   }
 
   // --- writes
 
-  async createAccount(account, options) {
+  /** Creates an account, or finds that it exists. */
+  async createAccount(account: NewAccount, options?: CallOptions): Promise<Created> {
     return this.#call(createOne("accounts", toJson(account, ACCOUNT)), options);
   }
 
-  async createTransfer(transfer, options) {
+  /** Makes a transfer, or finds that it was made: when this resolves, it is in the ledger, once. */
+  async createTransfer(transfer: NewTransfer, options?: CallOptions): Promise<Created> {
     return this.#createTransfer(toJson(transfer), options);
   }
 
-  async createAccounts(accounts, options) {
+  /** Creates up to 8,189 accounts with one request. If any is refused, fails with `Refused` and all results. */
+  async createAccounts(accounts: readonly NewAccount[], options?: CallOptions): Promise<Created[]> {
     const events = eventsOf("accounts", accounts, (account) => toJson(account, ACCOUNT));
     return this.#createAll("accounts", events, options);
   }
 
-  async createTransfers(transfers, options) {
+  /**
+   * Makes up to 8,189 transfers with one request. If any is refused, fails with `Refused` and all results: the others
+   * may be in the ledger.
+   */
+  async createTransfers(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]> {
     return this.#createAll("transfers", transfersOf(transfers), options);
   }
 
-  async hold(transfer, options) {
+  /** Reserves an amount until it is posted or voided, or expires. */
+  async hold(transfer: Hold, options?: CallOptions): Promise<Created> {
     return this.#createTransfer(withFlag(toJson(transfer), "pending"), options);
   }
 
-  async post(transfer, options) {
+  /** Transfers what a hold has reserved, or a part of it. */
+  async post(transfer: Post, options?: CallOptions): Promise<Created> {
     const event = toJson(transfer);
     // `amount: undefined` is a mistake more often than a wish to take everything.
     event.amount = toDecimal("amount", "amount" in transfer ? transfer.amount : ALL);
     return this.#createTransfer(withFlag(event, "post_pending_transfer"), options);
   }
 
-  async void(transfer, options) {
+  /** Releases what a hold has reserved. */
+  async void(transfer: Void, options?: CallOptions): Promise<Created> {
     return this.#createTransfer(withFlag(toJson(transfer), "void_pending_transfer"), options);
   }
 
-  async refund(refund, options) {
+  /** Pays back a transfer, or a part of it. All its refunds together never exceed its amount. */
+  async refund(refund: Refund, options?: CallOptions): Promise<Created> {
     const event = toJson(refund, REFUND);
     if (!event.original_id) throw new InvalidRequest("original_id", "is missing");
     if (!event.amount) throw new InvalidRequest("amount", "is missing; to refund all that is left, pass ALL");
     return this.#createTransfer(withFlag(event, "refund"), options);
   }
 
-  async closePeriod({ account, against, ...closing }, options) {
+  /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `controller`. */
+  async closePeriod({ account, against, ...closing }: Closing, options?: CallOptions): Promise<Created> {
     const event = toJson(closing, CLOSING);
     event.debit_account_id = toDecimal("account", account);
     event.credit_account_id = toDecimal("against", against);
     return this.#createTransfer(withFlag(event, "closing_period"), options);
   }
 
-  async chain(transfers, options) {
+  /** Makes all of the transfers or none: sets `linked` on all but the last. */
+  async chain(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]> {
     const events = transfersOf(transfers);
-    const link = (event, index) => (index < events.length - 1 ? withFlag(event, "linked") : event);
+    const link = (event: EventJson, index: number) => (index < events.length - 1 ? withFlag(event, "linked") : event);
     return this.#createAll("transfers", events.map(link), options);
   }
 
   /** Creates one transfer, in a batch with those of other calls if that gives the same result. */
-  #createTransfer(event, options) {
+  #createTransfer(event: EventJson, options?: CallOptions): Promise<Created> {
     checkedTransfer(event);
-    const share = ({ results, logIndex }, offset) => {
+    const share = ({ results, logIndex }: CreatedList, offset: number): Share<Created & { logIndex?: bigint }> => {
       const result = results[offset];
       if (succeeded(result)) return { value: { ...result, logIndex, amount: BigInt(event.amount ?? 0) } };
       if (isAtLimit([result])) return SEND_ALONE;
       return { error: new Refused(result.status, "the rules of the ledger refuse it") };
     };
-    const batchKind = isBatchable([event]) && isAmountKnown(event) ? TRANSFER_BATCHES : undefined;
+    const mayBatch = isBatchable([event]) && isAmountKnown(event);
+    const batching = mayBatch ? { kind: TRANSFER_BATCHES, events: [event], share } : undefined;
     const isUrgent = isUrgentTransfer(event);
-    return this.#call({ ...createOne("transfers", event), isUrgent, batchKind, events: [event], share }, options);
+    return this.#call({ ...createOne("transfers", event), isUrgent, batching }, options);
   }
 
   /** Creates a list of `accounts` or `transfers`, as `name` says. Fails with `Refused` if any of them is refused. */
-  async #createAll(name, events, options) {
+  async #createAll(name: Collection, events: EventJson[], options?: CallOptions): Promise<Created[]> {
     const many = createMany(name, events);
-    const request = { ...many, parse: (response) => many.parse(response).results };
-    const share = ({ results }, offset) => {
+    const request = { ...many, parse: (response: unknown) => many.parse(response).results };
+    const share = ({ results }: CreatedList, offset: number): Share<Created[]> => {
       const value = results.slice(offset, offset + events.length);
       return isAtLimit(value) ? SEND_ALONE : { value };
     };
-    const batchKind = name === "transfers" && isBatchable(events) ? TRANSFER_BATCHES : undefined;
+    const mayBatch = name === "transfers" && isBatchable(events);
+    const batching = mayBatch ? { kind: TRANSFER_BATCHES, events, share } : undefined;
     const ids = events.map(({ id }) => BigInt(id));
     const isUrgent = name === "transfers" && events.some(isUrgentTransfer);
-    const results = await this.#call({ request, ids, isUrgent, batchKind, events, share }, options);
+    const results = await this.#call({ request, ids, isUrgent, batching }, options);
     if (!results.every(succeeded)) throw refusalOfList(name, results);
     return results;
   }
 
   // --- reads
 
-  async getAccount(id, options) {
-    const share = (found) => ({ value: copyOf(found.get(id)) });
-    const batching = { batchKind: this.#lookupBatches, events: [toDecimal("id", id)], share };
-    return this.#get("account", id, options, batching);
+  /** Returns the account with its balances, or `undefined` if it doesn't exist. */
+  async getAccount(id: bigint, options?: CallOptions): Promise<Account | undefined> {
+    const share = (found: AccountsById) => ({ value: copyOf(found.get(id)) });
+    const batching = { kind: this.#lookupBatches, events: [toDecimal("id", id)], share };
+    return this.#find({ request: this.#get<Account>("account", id), batching }, options);
   }
 
-  async getBalanceAt(id, at, options) {
-    const parse = ({ readAt, ...found }) => checkedId(found, id);
-    const path = `/v1/accounts/${toDecimal("id", id)}/balance?at=${toTime("at", at)}&read=${this.#settings.read}`;
-    return this.#find(path, parse, options);
-  }
-
-  getTransfer(id, options) {
-    return this.#get("transfer", id, options);
-  }
-
-  async lookupAccounts(ids, options) {
-    const events = toIds(ids);
-    const share = (found) => {
-      const foundIds = events.map(BigInt).filter((id) => found.has(id));
-      return { value: foundIds.map((id) => copyOf(found.get(id))) };
+  /**
+   * Returns the account's posted balance as of a past time, inclusive, or `undefined` if the account didn't exist then.
+   * A bigint is nanoseconds since 1970.
+   */
+  async getBalanceAt(id: bigint, at: Date | bigint, options?: CallOptions): Promise<BalanceAt | undefined> {
+    const parse = (response: unknown) => {
+      const { readAt, ...found } = response as BalanceAt & { readAt?: unknown };
+      return checkedId(found, id);
     };
-    const batchKind = isSmall(events) ? this.#lookupBatches : undefined;
-    return this.#call({ request: this.#lookup("accounts", events), batchKind, events, share }, options);
+    const path = `/v1/accounts/${toDecimal("id", id)}/balance?at=${toTime("at", at)}&read=${this.#settings.read}`;
+    return this.#find({ request: { method: "GET", path, parse } }, options);
   }
 
-  async lookupTransfers(ids, options) {
+  /**
+   * Returns the transfer, or `undefined`. Its absence isn't final while a request with this id may be in progress: only
+   * `createTransfer` resolves an unknown outcome.
+   */
+  async getTransfer(id: bigint, options?: CallOptions): Promise<Transfer | undefined> {
+    return this.#find({ request: this.#get<Transfer>("transfer", id) }, options);
+  }
+
+  /** Returns up to 8,189 accounts in the order of `ids`, without those that don't exist. */
+  async lookupAccounts(ids: readonly bigint[], options?: CallOptions): Promise<Account[]> {
+    const events = toIds(ids);
+    const share = (found: AccountsById) => {
+      const accounts = events.map((id) => copyOf(found.get(BigInt(id))));
+      return { value: accounts.filter((account) => account !== undefined) };
+    };
+    const batching = isSmall(events) ? { kind: this.#lookupBatches, events, share } : undefined;
+    return this.#call({ request: this.#lookup("accounts", events), batching }, options);
+  }
+
+  /** Returns up to 8,189 transfers in the order of `ids`, without those that don't exist. */
+  async lookupTransfers(ids: readonly bigint[], options?: CallOptions): Promise<Transfer[]> {
     return this.#call({ request: this.#lookup("transfers", toIds(ids)) }, options);
   }
 
-  async *accountTransfers(id, filter, options) {
-    const belongs = (transfer) => transfer.debitAccountId === id || transfer.creditAccountId === id;
+  /** Yields an account's statement: its transfers, each with `balanceAfter`. */
+  async *accountTransfers(id: bigint, filter?: AccountFilter, options?: CallOptions): AsyncGenerator<Transfer> {
+    const belongs = (transfer: Transfer) => transfer.debitAccountId === id || transfer.creditAccountId === id;
     yield* this.#list(`/v1/accounts/${toDecimal("id", id)}/transfers`, "transfers", filter, options, belongs);
   }
 
-  queryAccounts(filter, options) {
+  /** Yields the accounts that match a filter. */
+  queryAccounts(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Account> {
     return this.#list("/v1/accounts", "accounts", filter, options);
   }
 
-  queryTransfers(filter, options) {
+  /** Yields the transfers that match a filter. */
+  queryTransfers(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Transfer> {
     return this.#list("/v1/transfers", "transfers", filter, options);
   }
 
-  async *events(cursor = "0-0", { after, ledger, waitMs = 10_000, ...options } = {}) {
+  /**
+   * Yields all changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
+   * ones as they happen. A page comes at least every `waitMs`, perhaps without events. After an error, call this again
+   * with the last page's `cursor`, unless the error is `HistoryChanged`.
+   */
+  async *events(cursor = "0-0", options: EventsOptions = {}): AsyncGenerator<Events> {
+    const { after, ledger, waitMs = 10_000, ...callOptions } = options;
     checkWhole({ waitMs }, 0);
     if (!hasCursor({ cursor })) throw new InvalidRequest("cursor", 'must be that of a page or an event, or "0-0"');
-    const parse = (page) => {
+    const parse = (response: unknown): Events => {
+      const page = response as Events;
       if (![page, ...page.events].every(hasCursor)) throw new TypeError("the cursor is missing");
       for (const event of page.events) checkHasId(event.transfer);
       return { events: page.events, cursor: page.cursor, hasMore: page.hasMore };
@@ -216,41 +293,46 @@ export class Client {
     while (true) {
       const query = new URLSearchParams(toQuery({ cursor, after, ledger }));
       const path = `/v1/events?${query}&wait=${waitMs}ms&read=${this.#settings.read}`;
-      const page = await this.#call({ request: { method: "GET", path, parse, waitMs } }, options);
+      const page = await this.#call({ request: { method: "GET", path, parse, waitMs } }, callOptions);
       yield page;
       cursor = page.cursor;
     }
   }
 
-  async #get(name, id, options, batching) {
-    // What became of a transfer is beside the record in the response.
-    const parse = ({ [name]: record, readAt, ...outcome }) => ({ ...outcome, ...checkedId(record, id) });
-    return this.#find(`/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse, options, batching);
+  /** Returns the request that reads one record. */
+  #get<Found extends Account | Transfer>(name: "account" | "transfer", id: bigint): Request<Found> {
+    const parse = (response: unknown) => {
+      // What became of a transfer is beside the record in the response.
+      const { [name]: record, readAt, ...outcome } = response as Record<string, unknown>;
+      return { ...outcome, ...checkedId(record as Found, id) };
+    };
+    return { method: "GET", path: `/v1/${name}s/${toDecimal("id", id)}?read=${this.#settings.read}`, parse };
   }
 
   /** Reads one record, and resolves to `undefined` if a node reports that the record doesn't exist. */
-  async #find(path, parse, options, batching) {
+  async #find<Found>(call: NewCall<Found | undefined>, options?: CallOptions): Promise<Found | undefined> {
     try {
-      return await this.#call({ request: { method: "GET", path, parse }, ...batching }, options);
+      return await this.#call(call, options);
     } catch (error) {
       if (error instanceof Absent) return undefined;
       throw error;
     }
   }
 
-  #lookup(name, ids) {
-    const parse = (response) => {
+  #lookup<Name extends Collection>(name: Name, ids: string[]): Request<Records[Name][]> {
+    const parse = (response: unknown) => {
+      const records = (response as Page<Name>)[name];
       const asked = new Set(ids.map(BigInt));
-      if (!response[name].every(({ id }) => asked.has(id))) throw new TypeError("the records are of another request");
-      return response[name];
+      if (!records.every(({ id }) => asked.has(id))) throw new TypeError("the records are of another request");
+      return records;
     };
     return { method: "POST", path: `/v1/${name}/lookup?read=${this.#settings.read}`, body: { ids }, parse };
   }
 
   /** Returns the request for a batch of lookups. Its result maps each id that was found to its account. */
-  #lookupBatch(ids) {
+  #lookupBatch(ids: string[]): Request<AccountsById> {
     const request = this.#lookup("accounts", ids);
-    const parse = (response) => {
+    const parse = (response: unknown) => {
       const accounts = request.parse(response);
       return new Map(accounts.map((account) => [account.id, account]));
     };
@@ -261,15 +343,22 @@ export class Client {
    * Yields up to `filter.limit` records of a list, and requests each page when it is needed. `name` is the field that
    * holds a page's records. `belongs` tells whether a record can be in this list, which exposes a wrong response.
    */
-  async *#list(path, name, filter = {}, options, belongs = () => true) {
-    const parse = (page) => {
+  async *#list<Name extends Collection>(
+    path: string,
+    name: Name,
+    filter: AccountFilter | QueryFilter = {},
+    options?: CallOptions,
+    belongs: (record: Records[Name]) => boolean = () => true,
+  ): AsyncGenerator<Records[Name]> {
+    const parse = (response: unknown) => {
+      const page = response as Page<Name>;
       if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
       if (!page[name].every(belongs)) throw new TypeError("the records are of another list");
       for (const record of page[name]) checkHasId(record);
-      return { records: page[name], next: page.next };
+      return { records: page[name], next: page.next ?? "" };
     };
     const query = new URLSearchParams([...Object.entries(toQuery(filter)), ["read", this.#settings.read]]);
-    if (filter.limit > PAGE_MAX) query.set("limit", PAGE_MAX);
+    if (filter.limit && filter.limit > PAGE_MAX) query.set("limit", String(PAGE_MAX));
 
     let remaining = filter.limit ?? Infinity;
     let next = `${path}?${query}`;
@@ -285,25 +374,28 @@ export class Client {
   }
 }
 
-const hasCursor = ({ cursor }) => typeof cursor === "string" && cursor !== "";
-const succeeded = ({ status }) => status === Status.CREATED || status === Status.EXISTS;
-const has = (event, flag) => event.flags?.includes(flag);
-const withFlag = (event, flag) => (has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] });
-const resolvesHold = (event) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer");
-const isControl = (event) => CONTROL_FLAGS.some((flag) => has(event, flag));
-const isUrgentTransfer = (event) => resolvesHold(event) || isControl(event);
-const isSmall = (events) => events.length <= BATCHED_EVENTS_MAX;
-const transfersOf = (list) => eventsOf("transfers", list, (transfer) => checkedTransfer(toJson(transfer)));
-const toIds = (ids) => listOf("ids", ids).map((id) => toDecimal("ids", id));
+const hasCursor = ({ cursor }: { cursor: unknown }) => typeof cursor === "string" && cursor !== "";
+const succeeded = ({ status }: Created) => status === Status.CREATED || status === Status.EXISTS;
+const has = (event: EventJson, flag: TransferFlag) => event.flags?.includes(flag) ?? false;
+const resolvesHold = (event: EventJson) => has(event, "post_pending_transfer") || has(event, "void_pending_transfer");
+const isControl = (event: EventJson) => CONTROL_FLAGS.some((flag) => has(event, flag));
+const isUrgentTransfer = (event: EventJson) => resolvesHold(event) || isControl(event);
+const isSmall = (events: unknown[]) => events.length <= BATCHED_EVENTS_MAX;
+const transfersOf = (list: unknown) => eventsOf("transfers", list, (transfer) => checkedTransfer(toJson(transfer)));
+const toIds = (ids: unknown) => listOf("ids", ids).map((id) => toDecimal("ids", id));
+
+function withFlag(event: EventJson, flag: TransferFlag): EventJson {
+  return has(event, flag) ? event : { ...event, flags: [...(event.flags ?? []), flag] };
+}
 
 /** Returns a copy of an account, because several calls of one batch may ask for the same account. */
-function copyOf(account) {
+function copyOf(account: Account | undefined): Account | undefined {
   if (!account) return undefined;
   return { ...account, flags: account.flags?.slice() };
 }
 
 /** Returns the error of a list of which at least one event was refused. */
-function refusalOfList(name, results) {
+function refusalOfList(name: Collection, results: Created[]): Refused {
   const refused = results.filter((result) => !succeeded(result));
   // In a chain, only one event has a reason of its own.
   const first = refused.find(({ status }) => status !== Status.LINKED_EVENT_FAILED) ?? refused[0];
@@ -316,7 +408,7 @@ function refusalOfList(name, results) {
 }
 
 /** Returns whether a call's transfers have the same outcome in a batch as in a request of their own. */
-function isBatchable(events) {
+function isBatchable(events: EventJson[]): boolean {
   // A node admits a request first if it only resolves holds. A batch would lose that priority.
   if (events.every(resolvesHold)) return false;
 
@@ -329,15 +421,16 @@ function isBatchable(events) {
   // Near a quota, another call's hold can take the room of a hold with a timeout. The call must then be sent again,
   // which is possible only if it was refused as a whole, as a single chain is.
   const isOneChain = events.slice(0, -1).every((event) => has(event, "linked"));
-  const hasTimedHold = events.some((event) => has(event, "pending") && event.timeout > 0);
+  const hasTimedHold = events.some((event) => has(event, "pending") && (event.timeout ?? 0) > 0);
   if (hasTimedHold && !isOneChain) return false;
 
   // An open chain would include the next call's transfer.
-  return isSmall(events) && !has(events.at(-1), "linked");
+  const isChainOpen = has(events[events.length - 1], "linked");
+  return isSmall(events) && !isChainOpen;
 }
 
 /** Returns whether a transfer moves the amount of its request. The results of a batch have no amounts. */
-function isAmountKnown(event) {
+function isAmountKnown(event: EventJson): boolean {
   if (has(event, "refund")) return event.amount !== `${ALL}`;
   return !has(event, "balancing_debit") && !has(event, "balancing_credit");
 }
@@ -346,16 +439,16 @@ function isAmountKnown(event) {
  * Returns whether a limit refused every event of a call, directly or through the event's chain. Such a call is sent
  * again singly, because the other calls of its batch may have taken room that they didn't use.
  */
-function isAtLimit(results) {
+function isAtLimit(results: Created[]): boolean {
   const own = results.filter(({ status }) => status !== Status.LINKED_EVENT_FAILED);
   return own.length > 0 && own.every(({ status }) => AT_LIMIT.includes(status));
 }
 
 /** Returns the request that creates one record, and a list with the record's id. */
-function createOne(name, { id: idText, ...body }) {
+function createOne(name: Collection, { id: idText, ...body }: EventJson): NewCall<Created> {
   const id = BigInt(idText);
-  const parse = (response) => {
-    const created = checkedId(response, id);
+  const parse = (response: unknown) => {
+    const created = checkedId(response as Created, id);
     if (!succeeded(created)) throw new TypeError(`the status is ${created.status}`);
     return created;
   };
@@ -363,31 +456,32 @@ function createOne(name, { id: idText, ...body }) {
 }
 
 /** Returns the request that creates a list of records. */
-function createMany(name, events) {
-  const isOwn = ({ id, status }, index) => id === BigInt(events[index].id) && typeof status === "string";
-  const parse = (response) => {
-    const { results } = response;
+function createMany(name: Collection, events: EventJson[]): Request<CreatedList> {
+  const isOwn = ({ id, status }: Created, index: number) =>
+    id === BigInt(events[index].id) && typeof status === "string";
+  const parse = (response: unknown) => {
+    const { results, logIndex } = response as CreatedList;
     if (results.length !== events.length || !results.every(isOwn)) {
       throw new TypeError("the results are of another request");
     }
-    return response;
+    return { results, logIndex };
   };
   return { method: "POST", path: `/v1/${name}`, body: { [name]: events }, parse };
 }
 
 /** Returns a record of a response. Throws unless it has the id that the request named. */
-function checkedId(record, id) {
+function checkedId<Found extends { id: bigint }>(record: Found, id: bigint): Found {
   if (record.id !== id) throw new TypeError(`the response is about the id ${record.id}`);
   return record;
 }
 
 /** Throws if a record of a response has no id, which shows that the response isn't a node's. */
-function checkHasId(record) {
+function checkHasId(record: { id: unknown }): void {
   if (typeof record.id !== "bigint") throw new TypeError("the id is missing");
 }
 
 /** Converts each record of a list. An error names the element as a node does, such as `transfers[2].amount`. */
-function eventsOf(name, list, convert) {
+function eventsOf(name: Collection, list: unknown, convert: (record: unknown) => EventJson): EventJson[] {
   return listOf(name, list).map((record, index) => {
     try {
       return convert(record);
@@ -399,20 +493,20 @@ function eventsOf(name, list, convert) {
   });
 }
 
-function listOf(name, list) {
+function listOf(name: string, list: unknown): unknown[] {
   if (!Array.isArray(list)) throw new InvalidRequest(name, "must be an array");
   if (list.length === 0) throw new InvalidRequest(name, `holds none; 1 to ${PAGE_MAX} are allowed`);
   if (list.length > PAGE_MAX) throw new InvalidRequest(name, `has ${list.length} elements; the most are ${PAGE_MAX}`);
-  return [...list]; // `map` would skip holes
+  return Array.from<unknown>(list); // `map` would skip holes
 }
 
-function checkDuration(name, value) {
+function checkDuration(name: string, value: number): void {
   if (!(Number.isFinite(value) && value > 0 && value <= SETTING_MAX)) {
     throw new InvalidRequest(name, "must be a number above 0, up to 2^30");
   }
 }
 
-function checkWhole(values, least) {
+function checkWhole(values: Record<string, number>, least: number): void {
   for (const [name, value] of Object.entries(values)) {
     if (!(Number.isInteger(value) && value >= least && value <= SETTING_MAX)) {
       throw new InvalidRequest(name, `must be a whole number from ${least} to 2^30`);

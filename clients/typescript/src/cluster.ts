@@ -16,15 +16,20 @@
 // * Every request names the client's cluster, so no node carries one out before that cluster is fixed.
 // * The doubt of an attempt is reported, whatever the later ones say.
 //
-// Not here: what doubt means for a call, and how many requests are in flight (queue.js).
+// Not here: what doubt means for a call, and how many requests are in flight (queue.ts).
 
 import { Connections } from "#platform";
 
-import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.js";
-import { REPLICA_WAIT_MAX_MS, ReadEndpoints } from "./read-endpoints.js";
-import { fromJson } from "./records.js";
-import { Reason } from "./schema.js";
-import { TokenSource } from "./token.js";
+import { HistoryChanged, InvalidRequest, NotAllowed, Overloaded, Unavailable, refusal } from "./errors.ts";
+import { Hook } from "./hook.ts";
+import type { Settings } from "./options.ts";
+import type { Sendable } from "./payload.ts";
+import type { ConnectionError, ConnectionPool, HttpResponse } from "./platform.ts";
+import { REPLICA_WAIT_MAX_MS, ReadEndpoints } from "./read-endpoints.ts";
+import { fromJson } from "./records.ts";
+import type { Outcome, Request } from "./request.ts";
+import { Reason } from "./schema.ts";
+import { TokenSource } from "./token.ts";
 
 // The most attempts of a call that reach a node: one for each of a small cluster.
 const ATTEMPTS_MAX = 3;
@@ -38,29 +43,85 @@ const UNKNOWN_CLUSTER = "unknown";
 const TOO_LARGE_FOR_PROXY =
   "is too large for a proxy (HTTP 413): send smaller requests with the same ids, or raise the proxy's limit";
 
-const listOf = (addresses) => (Array.isArray(addresses) ? [...addresses] : [addresses]);
-const isRead = (method, path) => method === "GET" || /^\/v1\/\w+\/lookup\?/.test(path);
-const isClusterId = (value) => typeof value === "string" && /^[0-9a-f]{32}$/.test(value);
+const listOf = (addresses: string | readonly string[]) => [addresses].flat();
+const isRead = ({ method, path }: Request) => method === "GET" || /^\/v1\/\w+\/lookup\?/.test(path);
+const isClusterId = (value: unknown): value is string => typeof value === "string" && /^[0-9a-f]{32}$/.test(value);
 
-// An attempt that may be followed by another one.
+/** The client's settings, with the defaults that the cluster needs. */
+type ClusterSettings = Settings & Required<Pick<Settings, "readEndpoints" | "attemptTimeoutMs" | "connectionsMax">>;
+
+interface Node {
+  readonly url: URL;
+  /** Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response. */
+  avoidedUntil: number;
+  readonly connections: ConnectionPool;
+  readonly pollConnections: ConnectionPool;
+}
+
+interface SendOptions {
+  /** The deadline, on the clock of `performance.now`. */
+  endsAt: number;
+  /** The time limit from which the deadline was computed. */
+  timeoutMs: number;
+  signal: AbortSignal;
+  isBatch: boolean;
+  /** Waits before a retry, perhaps longer than asked, but only until `signal` is aborted. */
+  pause: (milliseconds: number, signal: AbortSignal) => Promise<void>;
+}
+
+/** The state that all attempts of a request share. */
+interface Sending {
+  readonly payload: Sendable;
+  readonly timeoutMs: number;
+  readonly signal: AbortSignal;
+  /** The number of HTTP requests so far, including those that don't count towards `ATTEMPTS_MAX`. */
+  exchangeCount: number;
+}
+
+/** The body of a node's error response. */
+interface Problem {
+  reason?: string;
+  done?: string;
+  title?: string;
+  detail?: string;
+  field?: string;
+  limit?: string;
+  id?: string;
+  transaction_id?: string;
+  cluster_id?: string;
+  last_common?: string;
+  retry_after_ms?: number;
+  read_at?: unknown;
+}
+
+/** An attempt that may be followed by another one. */
 class Failed {
-  constructor(error, { inDoubt = false, reached = true, atFault = true, limit } = {}) {
-    // The call's error if this was the last attempt and nothing was done.
+  /** The call's error if this was the last attempt and nothing was done. */
+  readonly error: Error;
+  /** Whether the request may have been carried out. */
+  readonly inDoubt: boolean;
+  /** Whether there was a connection. */
+  readonly reached: boolean;
+  /** Whether other calls should avoid the node. */
+  readonly atFault: boolean;
+  /** The limit that an overloaded node names. */
+  readonly limit: string;
+
+  constructor(error: Error, { inDoubt = false, reached = true, atFault = true, limit = "" } = {}) {
     this.error = error;
-    // Whether the request may have been carried out.
     this.inDoubt = inDoubt;
-    // Whether there was a connection.
     this.reached = reached;
-    // Whether other calls should avoid the node.
     this.atFault = atFault;
-    // The limit that an overloaded node names.
     this.limit = limit;
   }
 }
 
-// A node has done nothing, because the request didn't name the node's cluster, whose id is `clusterId`.
+/** A node has done nothing, because the request didn't name the node's cluster, whose id is `clusterId`. */
 class WrongCluster {
-  constructor(clusterId, detail) {
+  readonly clusterId: string;
+  readonly detail: string;
+
+  constructor(clusterId: string, detail: string) {
     this.clusterId = clusterId;
     this.detail = detail;
   }
@@ -70,26 +131,28 @@ class WrongCluster {
 export class Absent extends InvalidRequest {}
 
 export class Cluster {
-  #nodes;
-  #readEndpoints;
-  #token;
-  #readToken;
+  readonly #nodes: Node[];
+  readonly #readEndpoints: ReadEndpoints<Node>;
+  readonly #token: TokenSource;
+  readonly #readToken: TokenSource;
   // The cluster's id is set once: by the application, or else by the first node that reports one.
-  #clusterId;
-  #settings;
+  #clusterId: string;
+  readonly #attemptTimeoutMs: number;
+  readonly #hook: Hook | undefined;
 
-  constructor(nodes, { token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints, ...tls }, settings) {
-    this.#settings = settings;
+  constructor(nodes: string | readonly string[], settings: ClusterSettings) {
+    const { token, tokenFile, readToken, readTokenFile, clusterId, readEndpoints, onAttempt } = settings;
+    this.#attemptTimeoutMs = settings.attemptTimeoutMs;
+    this.#hook = onAttempt === undefined ? undefined : new Hook(onAttempt);
     if (clusterId !== undefined && !isClusterId(clusterId)) {
       throw new InvalidRequest("clusterId", "must be 32 lowercase hexadecimal digits");
     }
     this.#clusterId = clusterId ?? UNKNOWN_CLUSTER;
-    const nodeOf = (setting, address) => ({
+    const nodeOf = (setting: string, address: string): Node => ({
       url: urlOf(setting, address),
-      // Other nodes are preferred until this time. It is 0 unless the node has failed since its last final response.
       avoidedUntil: 0,
-      connections: new Connections(tls, settings.connectionsMax),
-      pollConnections: new Connections(tls, Infinity),
+      connections: new Connections(settings, settings.connectionsMax),
+      pollConnections: new Connections(settings, Infinity),
     });
     this.#nodes = listOf(nodes).map((address) => nodeOf("nodes", address));
     this.#readEndpoints = new ReadEndpoints(listOf(readEndpoints), (address) => nodeOf("readEndpoints", address));
@@ -101,11 +164,11 @@ export class Cluster {
     if (this.#readEndpoints.nodes.length > 0) checkReadToken(this.#token.current(), this.#readToken.current());
   }
 
-  #allNodes() {
+  #allNodes(): Node[] {
     return [...this.#nodes, ...this.#readEndpoints.nodes];
   }
 
-  close() {
+  close(): void {
     for (const node of this.#allNodes()) {
       node.connections.close();
       node.pollConnections.close();
@@ -113,38 +176,38 @@ export class Cluster {
   }
 
   /**
-   * Sends a request, with retries. Resolves to `{ value, inDoubt }` or to `{ error, status, inDoubt }`. `inDoubt` tells
-   * whether a failed attempt may have been carried out. `status` is the HTTP status, which only a final error has.
-   *
-   * - `waitMs` is how long the node may wait for change events before it responds. Only a long poll has it.
-   * - `pause` waits before a retry, perhaps longer than asked, but only until `signal` is aborted.
-   * - `payload` has the body and parses the response. Its calls may change until there is a connection.
+   * Sends a payload's request, with retries. The payload's calls may change until there is a connection.
+   * `inDoubt` tells whether a failed attempt may have been carried out.
    */
-  async send({ method, path, waitMs = 0 }, { endsAt, timeoutMs, signal, isBatch, pause, payload }) {
+  async send(payload: Sendable, options: SendOptions): Promise<Outcome & { inDoubt: boolean }> {
+    const { endsAt, timeoutMs, signal, isBatch, pause } = options;
+    const { waitMs = 0 } = payload.request;
+    const sending: Sending = { payload, timeoutMs, signal, exchangeCount: 0 };
+
     // Only a voter may tell the client its cluster.
-    const mayUseReplica = isRead(method, path) && !waitMs && this.#clusterId !== UNKNOWN_CLUSTER;
+    const mayUseReplica = isRead(payload.request) && !waitMs && this.#clusterId !== UNKNOWN_CLUSTER;
     const replica = mayUseReplica ? this.#readEndpoints.nextNode() : undefined;
     if (replica) {
-      const outcome = await this.#tryReplica(replica, { method, path, waitMs, timeoutMs, payload }, endsAt, signal);
+      const outcome = await this.#tryReplica(replica, sending, endsAt);
       if (outcome) return { ...outcome, inDoubt: false };
     }
 
     // A retry without the time for a response could only put the call in doubt.
     const retriesEndAt = endsAt - Math.min(100, timeoutMs / 5);
-    const tries = new Map(this.#nodes.map((node) => [node, 0]));
+    const tries = new Map<Node, number>();
     let node = this.#pick(tries);
     let attempts = 0;
     let inDoubt = false;
     while (true) {
-      const limitMs = Math.min(this.#settings.attemptTimeoutMs + waitMs, endsAt - performance.now());
-      tries.set(node, tries.get(node) + 1);
-      const outcome = await this.#attempt(node, { method, path, waitMs, timeoutMs, payload }, limitMs, signal);
+      const limitMs = Math.min(this.#attemptTimeoutMs + waitMs, endsAt - performance.now());
+      tries.set(node, (tries.get(node) ?? 0) + 1);
+      const outcome = await this.#attempt(node, sending, limitMs);
       if (!(outcome instanceof Failed)) return { ...outcome, inDoubt };
 
       const { error, reached, atFault } = outcome;
       if (reached) attempts += 1;
       inDoubt ||= outcome.inDoubt || Connections.mayResend;
-      let pauseMs;
+      let pauseMs: number;
       if (error instanceof Overloaded) {
         // One call's repeated id can reach this limit of the tenant for the whole batch.
         // With a final status, the queue sends the calls again singly.
@@ -166,12 +229,12 @@ export class Cluster {
   }
 
   /** Makes a read's attempt at a read endpoint. Returns its outcome, or `undefined` if the voters must be asked. */
-  async #tryReplica(node, request, endsAt, signal) {
+  async #tryReplica(node: Node, sending: Sending, endsAt: number): Promise<Outcome | undefined> {
     const sentAt = performance.now();
     const limitMs = Math.min(REPLICA_WAIT_MAX_MS, (endsAt - sentAt) / 4);
-    const outcome = await this.#exchange(node, request, this.#clusterId, this.#readToken.current(), limitMs, signal);
-    if (outcome.status === 401) this.#readToken.reload();
-    if (signal.aborted) return { error: new Unavailable("no call waits for the response") };
+    const outcome = await this.#exchange(node, sending, this.#clusterId, this.#readToken.current(), limitMs);
+    if (isUnauthenticated(outcome)) this.#readToken.reload();
+    if (sending.signal.aborted) return { error: new Unavailable("no call waits for the response") };
     if (outcome instanceof Failed || outcome instanceof WrongCluster) {
       this.#readEndpoints.noteFailure(node, performance.now() - sentAt);
       return undefined;
@@ -181,20 +244,19 @@ export class Cluster {
   }
 
   /** Returns the node that was tried least often. A tie goes to the first node that is avoided least long. */
-  #pick(tries) {
+  #pick(tries: Map<Node, number>): Node {
     const now = performance.now();
-    const bestFirst = (a, b) => {
-      if (tries.get(a) !== tries.get(b)) return tries.get(a) - tries.get(b);
+    const triesOf = (node: Node) => tries.get(node) ?? 0;
+    const bestFirst = (a: Node, b: Node) => {
+      if (triesOf(a) !== triesOf(b)) return triesOf(a) - triesOf(b);
       return Math.max(a.avoidedUntil, now) - Math.max(b.avoidedUntil, now);
     };
     return [...this.#nodes].sort(bestFirst)[0];
   }
 
-  /**
-   * Sends the request to one node: again if the client learns its cluster, or has a new token. Returns `{ value }`,
-   * the final `{ error, status }`, or `Failed`.
-   */
-  async #attempt(node, request, limitMs, signal) {
+  /** Sends the request to one node: again if the client learns its cluster, or has a new token. */
+  async #attempt(node: Node, sending: Sending, limitMs: number): Promise<Outcome | Failed> {
+    const { payload, signal } = sending;
     if (node.avoidedUntil) {
       // One call tests the node; the others stay away until it has answered.
       node.avoidedUntil = Math.max(node.avoidedUntil, performance.now() + AVOIDED_FOR_MS);
@@ -203,18 +265,18 @@ export class Cluster {
     while (true) {
       const sentClusterId = this.#clusterId;
       const sentToken = this.#token.current();
-      const outcome = await this.#exchange(node, request, sentClusterId, sentToken, endsAt - performance.now(), signal);
+      const outcome = await this.#exchange(node, sending, sentClusterId, sentToken, endsAt - performance.now());
       if (outcome instanceof WrongCluster) {
         // A browser may have sent the request before, unasked, and a proxy may have passed that one to another node.
-        if (!Connections.mayResend) request.payload.unseal();
+        if (!Connections.mayResend) payload.unseal();
         if (this.#clusterId === UNKNOWN_CLUSTER) this.#clusterId = outcome.clusterId;
         const isJustLearned = sentClusterId === UNKNOWN_CLUSTER && outcome.clusterId === this.#clusterId;
         if (!isJustLearned) {
           const message = `${node.url.host}: ${outcome.detail}`;
-          request.payload.noteWrongCluster(message);
+          payload.noteWrongCluster(message);
           return new Failed(new Unavailable(message));
         }
-      } else if (outcome.status !== 401 || this.#token.reload() === sentToken) {
+      } else if (!isUnauthenticated(outcome) || this.#token.reload() === sentToken) {
         return outcome;
       }
       if (signal.aborted || performance.now() >= endsAt) {
@@ -223,10 +285,14 @@ export class Cluster {
     }
   }
 
-  /** Sends the request once. Returns what `#attempt` does, or `WrongCluster`. */
-  async #exchange(node, { method, path, waitMs, timeoutMs, payload }, clusterId, token, limitMs, signal) {
+  /** Sends the request once, and reports that to the application's hook. */
+  async #exchange(
+    node: Node, sending: Sending, clusterId: string, token: string | undefined, limitMs: number,
+  ): Promise<Outcome | Failed | WrongCluster> {
+    const { payload, timeoutMs, signal } = sending;
+    const { method, path, waitMs = 0 } = payload.request;
     const requestId = Math.random().toString(36).slice(2);
-    const headers = { ...headersWith(token), "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
+    const ownHeaders = { ...headersWith(token), "jangbu-cluster-id": clusterId, "jangbu-request-id": requestId };
     const takeBody = () => payload.seal();
     const url = new URL(path, node.url);
     // The node gives up a little earlier, so that its response arrives: it knows whether anything was done.
@@ -238,42 +304,55 @@ export class Cluster {
     const startedAt = performance.now();
     const connections = waitMs ? node.pollConnections : node.connections;
     signal.addEventListener("abort", stop);
-    let response;
+
+    // The hook runs only now that the signal has its listener, because the hook might abort the call.
+    sending.exchangeCount += 1;
+    const attempt = { url: url.origin, method, path: url.pathname, number: sending.exchangeCount, headers: {} };
+    const observation = this.#hook?.begin(attempt);
+    const headers = { ...observation?.headers, ...ownHeaders };
+    let response: HttpResponse;
     try {
       response = await connections.request(url, { method, headers, takeBody, signal: abort.signal });
       if (response.requestId && response.requestId !== requestId) {
         response.closeConnection();
         throw new Error("that of another request has arrived");
       }
-    } catch (cause) {
+    } catch (thrown) {
+      const cause = thrown as ConnectionError;
       const why = abort.signal.aborted ? "no response in time" : `no response: ${cause.message || cause.code}`;
       const error = new Unavailable(`${node.url.host}: ${why}`, { cause });
       // An attempt that was cancelled early, or had little time left after the queue, says nothing about the node.
-      const fairMs = waitMs + Math.min(this.#settings.attemptTimeoutMs, timeoutMs) / 2;
+      const fairMs = waitMs + Math.min(this.#attemptTimeoutMs, timeoutMs) / 2;
       const atFault = !abort.signal.aborted || performance.now() - startedAt >= fairMs;
       if (atFault && !cause.notSent) {
         // What has ended one connection, such as a NAT's failover, has probably ended the idle ones too.
         node.connections.closeIdle();
         node.pollConnections.closeIdle();
       }
-      return new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault });
+      const failed = new Failed(error, { inDoubt: !cause.notSent, reached: !cause.notSent, atFault });
+      // The hook doesn't get `error`, which claims that nothing was done.
+      observation?.end({ error: new Error(why, { cause }) });
+      return failed;
     } finally {
       clearTimeout(timer);
       signal.removeEventListener("abort", stop);
     }
-    return outcomeOf(node, payload.request, response);
+    const outcome = outcomeOf(node, payload.request, response);
+    observation?.end({ status: response.status });
+    return outcome;
   }
 }
 
-/**
- * Interprets a response as `{ value }`, a final `{ error, status }`, `Failed` or `WrongCluster`. After a value or a
- * final error of the node, the node is no longer avoided.
- */
-function outcomeOf(node, request, response) {
+function isUnauthenticated(outcome: Outcome | Failed | WrongCluster): boolean {
+  return "status" in outcome && outcome.status === 401;
+}
+
+/** Interprets a response. After a value or a final error of the node, the node is no longer avoided. */
+function outcomeOf(node: Node, request: Request, response: HttpResponse): Outcome | Failed | WrongCluster {
   const { status, type, text } = response;
-  let outcome;
+  let outcome: unknown;
   try {
-    const body = JSON.parse(text);
+    const body = JSON.parse(text) as Problem;
     // A 422 with results means that every event was refused.
     const isResult = status === 200 || status === 201 || (status === 422 && "results" in body);
     if (isResult) {
@@ -298,7 +377,9 @@ function outcomeOf(node, request, response) {
 }
 
 /** Returns the error that a node reports: a final one, `Failed` or `WrongCluster`. Throws for any other response. */
-function errorOf(node, { path, transactionId }, { status, type }, problem) {
+function errorOf(
+  node: Node, { path, transactionId }: Request, { status, type }: HttpResponse, problem: Problem,
+): Error | Failed | WrongCluster {
   const { reason, done, limit, field = "" } = problem;
   if (type !== "application/problem+json" || !reason || !done) throw new TypeError("not a problem of ours");
   const idInPath = /^\/v1\/(?:accounts|transfers)\/(\d+)/.exec(path)?.[1];
@@ -318,14 +399,14 @@ function errorOf(node, { path, transactionId }, { status, type }, problem) {
     if (!isClusterId(problem.cluster_id)) throw new TypeError("not a cluster id");
     return new WrongCluster(problem.cluster_id, message);
   }
-  if (reason === Reason.HISTORY_CHANGED) return new HistoryChanged(problem.last_common, message);
+  if (reason === Reason.HISTORY_CHANGED) return new HistoryChanged(problem.last_common ?? "", message);
   if (status >= 500 || status === 429 || status === 408) return new Failed(unavailable);
   if (status === 401 || status === 403) return new NotAllowed(reason, message);
   if (status === 404 && problem.read_at) return new Absent("id", message);
   return new InvalidRequest(field, message);
 }
 
-function urlOf(setting, address) {
+function urlOf(setting: string, address: string): URL {
   const text = `${address}`.includes("://") ? address : `https://${address}`;
   try {
     if (/^https?:\/\/(\[[^\]]+\]|[\p{L}\p{N}_.-]+):[1-9]\d*\/?$/u.test(text)) return new URL(text);
@@ -336,19 +417,19 @@ function urlOf(setting, address) {
 }
 
 /** Returns the random pause before the next attempt: none until each node was tried once. */
-function pauseAfter(retriesAfterFirstRound) {
+function pauseAfter(retriesAfterFirstRound: number): number {
   if (retriesAfterFirstRound < 0) return 0;
   return Math.random() * Math.min(PAUSE_MAX_MS, PAUSE_MIN_MS * 2 ** retriesAfterFirstRound);
 }
 
-function checkEncrypted(token, receivers) {
+function checkEncrypted(token: TokenSource, receivers: Node[]): void {
   if (token.current() && receivers.some(({ url }) => url.protocol === "http:")) {
     throw new InvalidRequest(token.setting, "would be sent in plain text: use https");
   }
 }
 
 /** Checks that a client with read endpoints has either two different tokens, or none. */
-function checkReadToken(token, readToken) {
+function checkReadToken(token: string | undefined, readToken: string | undefined): void {
   if (token && (!readToken || readToken === token)) {
     throw new InvalidRequest(
       "readToken",
@@ -359,7 +440,7 @@ function checkReadToken(token, readToken) {
   if (readToken && !token) throw new InvalidRequest("readToken", "is only for a client that has a token of its own");
 }
 
-function headersWith(token) {
+function headersWith(token: string | undefined): Record<string, string> {
   const headers = { Accept: "application/json", "Content-Type": "application/json" };
   return token ? { ...headers, Authorization: `Bearer ${token}` } : headers;
 }

@@ -1,65 +1,127 @@
 // Errors of a call, divided by what the caller can do next.
 
-import { AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status } from "./schema.js";
+import type { StepResult } from "./options.ts";
+import { AT_LIMIT, BURNING, CONFLICTING, IMPORT_REFUSALS, Status } from "./schema.ts";
+import { isObject, stringifiable, withoutBigints } from "./stringify.ts";
+import type { Created, Transaction } from "./types.ts";
 
 // These causes name a state that a transaction never leaves, so no attempt can succeed.
 const FINAL_STATES = [Status.TRANSACTION_POSTED, Status.TRANSACTION_VOIDED, Status.TRANSACTION_EXPIRED];
 
+/** The base of all errors of a call, divided by what the caller can do next. */
 export class JangbuError extends Error {
-  constructor(message, options) {
-    super(message, options);
-    this.name = new.target.name;
+  // Each class spells out its name, because a minifier renames classes.
+  override name = "JangbuError";
+
+  /** Returns the name, the message and the fields for `JSON.stringify`, with each bigint as a decimal string. */
+  toJSON(): unknown {
+    // A cause may be any object, even a circular one, so only its message is kept.
+    const cause = isObject(this.cause) ? this.cause.message : this.cause;
+    return withoutBigints({ ...this, message: this.message, cause });
   }
 }
 
+/** The request is malformed, and nothing was done. Correct `field`; a retry is useless. */
 export class InvalidRequest extends JangbuError {
-  constructor(field, message) {
+  override name = "InvalidRequest";
+  readonly field: string;
+
+  constructor(field: string, message: string) {
     const prefix = field && !message.startsWith(`${field}:`) ? `${field}: ` : "";
     super(`invalid request: ${prefix}${message}`);
     this.field = field;
   }
 }
 
+/**
+ * The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of
+ * docs/security.md, or `WRONG_CLUSTER` if a node belongs to another cluster than the client.
+ */
 export class NotAllowed extends JangbuError {
-  constructor(reason, message) {
+  override name = "NotAllowed";
+  readonly reason: string;
+
+  constructor(reason: string, message: string) {
     super(`not allowed (${reason}): ${message}`);
     this.reason = reason;
   }
 }
 
+/**
+ * The rules of the ledger refuse the call. `status` is the first reason, as in docs/reference/ledger.md. If the call
+ * had a list of events, `results` has a result for each.
+ */
 export class Refused extends JangbuError {
-  constructor(status, message, results = [], whatToDo = advice(status)) {
+  override name = "Refused";
+  readonly status: string;
+  readonly results: Created[];
+
+  constructor(status: string, message: string, results: Created[] = [], whatToDo = advice(status)) {
     super(`refused (${status}): ${message}; ${whatToDo}`);
     this.status = status;
-    this.results = results;
+    this.results = stringifiable(results);
   }
 }
 
+/** The ledger refuses a step of a transaction, and will refuse every repetition of this attempt. */
 export class StepRefused extends Refused {
-  constructor(result, cause) {
+  override name = "StepRefused";
+  /** The status of the step's result. */
+  override readonly status: string;
+  /** Why the step is refused. With the status `attempt_already_refused`, this is the earlier refusal's status. */
+  override readonly cause: string;
+  /** The name of the item, if the cause lies in one item. */
+  readonly item?: string;
+  /** The id of the account, if the cause lies in one account. */
+  readonly accountId?: bigint;
+  /** The `attempt` with which the step is decided again, unless the refusal is final. */
+  readonly nextAttempt?: number;
+  /** The transaction's state, unless it was never paid, held or voided. */
+  readonly state?: Transaction["state"];
+
+  constructor(result: StepResult, cause: string) {
     const { item, accountId, nextAttempt } = result.refusal ?? {};
     let message = described(result);
     if (item) message += `, item ${item}`;
     if (accountId) message += `, account ${accountId}`;
     // The message names the cause, because the status may be `exists`.
     super(cause, message, [], stepAdvice(result, cause));
-    Object.assign(this, { status: result.status, cause, item, accountId, nextAttempt, state: result.state });
+    this.status = result.status;
+    this.cause = cause;
+    this.item = item;
+    this.accountId = accountId;
+    this.nextAttempt = nextAttempt;
+    this.state = result.state;
   }
 }
 
-export class HoldEnded extends StepRefused {}
+/** A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id. */
+export class HoldEnded extends StepRefused {
+  override name = "HoldEnded";
+  declare readonly state: "voided" | "expired";
+}
 
+/**
+ * An earlier call has booked this step with other arguments, and `result` has what that call booked. This is no kind of
+ * `Refused`: an application that reported a failure would make its customer pay again.
+ * Take what was paid from `get`: the result may be that of a hold that was captured for less.
+ */
 export class AlreadyBooked extends JangbuError {
-  constructor(result) {
+  override name = "AlreadyBooked";
+  readonly result: StepResult;
+
+  constructor(result: StepResult) {
     super(`already booked with another body: ${described(result)}; don't book it again under a new id`);
     this.result = result;
   }
 }
 
-const described = ({ step, transactionId }) => `the step \`${step}\` of the transaction ${transactionId}`;
+function described({ step, transactionId }: StepResult): string {
+  return `the step \`${step}\` of the transaction ${transactionId}`;
+}
 
 /** Returns what the caller should do about a refused step. */
-function stepAdvice({ step, refusal: stored }, cause) {
+function stepAdvice({ step, refusal: stored }: StepResult, cause: string): string {
   if (step === "pay" && cause === Status.TRANSACTION_HELD) {
     return "the id belongs to an open hold, and nothing is paid: capture or void it";
   }
@@ -69,7 +131,7 @@ function stepAdvice({ step, refusal: stored }, cause) {
 }
 
 /** Returns the refusal that a node reports, without the parts of `detail` that `Refused` says itself. */
-export function refusal(status, detail) {
+export function refusal(status: string, detail: string): Refused {
   if (CONFLICTING.includes(status)) return new Refused(status, detail.split(":")[0]);
   const advised = [Status.ID_ALREADY_FAILED, Status.EXCEEDS_REFUNDABLE_AMOUNT, Status.DEBIT_ACCOUNT_FROZEN];
   if (advised.includes(status)) return new Refused(status, "the rules of the ledger refuse it");
@@ -77,7 +139,7 @@ export function refusal(status, detail) {
 }
 
 /** Returns what the caller should do about a refusal with this status. */
-function advice(status) {
+function advice(status: string): string {
   if (AT_LIMIT.includes(status)) return "when an operator has made room, repeat it with the same id";
   if (status === Status.ID_ALREADY_FAILED) {
     return "an earlier attempt with this id, perhaps the first one of this call, was refused and moved nothing: "
@@ -100,30 +162,55 @@ function advice(status) {
   return "what was refused had no effect";
 }
 
+/** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
 export class HistoryChanged extends JangbuError {
-  constructor(lastCommon, message) {
+  override name = "HistoryChanged";
+  /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
+  readonly lastCommon: string;
+
+  constructor(lastCommon: string, message: string) {
     super(`history changed: ${message}`);
     this.lastCommon = lastCommon;
   }
 }
 
+/** The cluster or the client's queue has more load than capacity, and this call did nothing. */
 export class Overloaded extends JangbuError {
-  constructor(retryAfterMs, message) {
+  override name = "Overloaded";
+  readonly retryAfterMs: number;
+  /** The reason alone, without the claim that nothing was done. */
+  readonly detail: string;
+
+  constructor(retryAfterMs: number, message: string) {
     super(`overloaded: ${message}; nothing was done by this call: retry in ${retryAfterMs} ms`);
     this.detail = message;
     this.retryAfterMs = retryAfterMs;
   }
 }
 
+/** No node could answer in time, and this call did nothing. Retry later, with the same id. */
 export class Unavailable extends JangbuError {
-  constructor(message, options) {
+  override name = "Unavailable";
+  /** The reason alone, without the claim that nothing was done. */
+  readonly detail: string;
+
+  constructor(message: string, options?: { cause?: unknown }) {
     super(`unavailable: ${message}; nothing was done by this call: retry later`, options);
     this.detail = message;
   }
 }
 
+/**
+ * The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
+ * money twice.
+ */
 export class OutcomeUnknown extends JangbuError {
-  constructor(ids, message, options) {
+  override name = "OutcomeUnknown";
+  readonly ids: bigint[];
+  /** A step has the id of its transaction, and no `ids`. */
+  readonly transactionId?: string;
+
+  constructor(ids: bigint[], message: string, options?: { cause?: unknown; transactionId?: string }) {
     super(`the outcome is unknown (${message}): repeat the call with the same id, never with a new one`, options);
     this.ids = ids;
     this.transactionId = options?.transactionId;

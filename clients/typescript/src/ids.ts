@@ -5,27 +5,30 @@
 
 import { hmacSha256, randomBytes } from "#platform";
 
-import { InvalidRequest } from "./errors.js";
-import { toWhole } from "./items.js";
+import { InvalidRequest } from "./errors.ts";
+import { toWhole } from "./items.ts";
 
 // A shorter secret could be guessed from an id whose key is known.
 const SECRET_BYTES_MIN = 16;
 const RANDOM_BITS = 80n;
 const MILLISECONDS_MAX = (1n << 48n) - 1n;
 
-const fromBigEndian = (bytes) => bytes.reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+function fromBigEndian(bytes: ArrayLike<number>): bigint {
+  return Array.from(bytes).reduce((sum, byte) => (sum << 8n) | BigInt(byte), 0n);
+}
 
+/** Generates time-ordered ids. `clock` returns milliseconds since 1970, and `randomness` returns random bytes. */
 export class IdGenerator {
-  #clock;
-  #randomness;
+  readonly #clock: () => number;
+  readonly #randomness: (count: number) => ArrayLike<number>;
   #last = 0n;
 
-  constructor(clock = Date.now, randomness = randomBytes) {
+  constructor(clock: () => number = Date.now, randomness: (count: number) => ArrayLike<number> = randomBytes) {
     this.#clock = clock;
     this.#randomness = randomness;
   }
 
-  next() {
+  next(): bigint {
     const now = BigInt(this.#clock());
     const milliseconds = now < MILLISECONDS_MAX ? now : MILLISECONDS_MAX;
     if (milliseconds > this.#last >> RANDOM_BITS) {
@@ -40,7 +43,13 @@ export class IdGenerator {
   }
 }
 
-export function accountId(secret, ledger, key) {
+/**
+ * Returns the id of the account that an application calls `key`, such as `rider:1`, in every library alike.
+ *
+ * Without the secret, no other client can predict the id and take it first. The secret must have at least 16 random
+ * bytes, and must never change. In a browser the secret would be public, so this function throws there.
+ */
+export function accountId(secret: Uint8Array, ledger: number, key: string): bigint {
   if (!(secret instanceof Uint8Array) || secret.length < SECRET_BYTES_MIN) {
     throw new InvalidRequest("secret", `must be a Uint8Array of at least ${SECRET_BYTES_MIN} bytes`);
   }

@@ -1,8 +1,15 @@
-// The types and their documentation are in index.d.ts.
-export { Client } from "./client.js";
+// The public interface of the package.
+
+export { Client } from "./client.ts";
 export {
   AlreadyBooked, HistoryChanged, HoldEnded, InvalidRequest, JangbuError, NotAllowed, OutcomeUnknown, Overloaded,
   Refused, StepRefused, Unavailable,
-} from "./errors.js";
-export { IdGenerator, accountId } from "./ids.js";
-export { ALL } from "./records.js";
+} from "./errors.ts";
+export { IdGenerator, accountId } from "./ids.ts";
+export { ALL } from "./records.ts";
+
+export type * from "./options.ts";
+export type * from "./types.ts";
+// Both modules have a `StepResult`. The public one extends the generated one.
+export type { StepResult } from "./options.ts";
+export type { Transactions } from "./transactions.ts";

@@ -2,25 +2,34 @@
 //
 // Only the type and the range of each value are checked here. A node checks whether the values fit together.
 
-import { InvalidRequest } from "./errors.js";
-import { ALL, toDecimal, toFields } from "./records.js";
+import { InvalidRequest } from "./errors.ts";
+import { ALL, toDecimal, toFields } from "./records.ts";
 
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._:-]{0,63}$/;
 
-// Each of these tables has a function `(path, value)` for each field, which returns the field's JSON or throws.
-const SOURCE = {
+/** The fields of an item's JSON that the library reads. */
+export interface ItemJson {
+  amount?: string;
+  sources?: object[];
+  splits?: object[];
+}
+
+/** A table has a function for each field, which returns the field's JSON or throws. */
+type Table = Record<string, (path: string, value: unknown) => unknown>;
+
+const SOURCE: Table = {
   account_id: toDecimal,
   max: toDecimal,
   up_to_balance: toFlag,
 };
-const SPLIT = {
+const SPLIT: Table = {
   account_id: toDecimal,
   code: toCode,
   amount: toDecimal,
   share: toShare,
   rest: toFlag,
 };
-const ITEM = {
+const ITEM: Table = {
   name: (path, name) => (name === "" ? undefined : toName(path, name)),
   amount: (path, amount) => (amount === ALL ? "all" : toDecimal(path, amount)),
   code: toCode,
@@ -30,31 +39,31 @@ const ITEM = {
 };
 
 /** Returns the JSON of a list of items. An error names the field as a node does, such as `items[1].splits[0].code`. */
-export function toItems(items) {
-  const list = toList("items", items, ITEM);
+export function toItems(items: unknown): ItemJson[] {
+  const list: ItemJson[] = toList("items", items, ITEM);
   const index = list.findIndex((item) => item.amount === undefined);
   if (index >= 0) throw new InvalidRequest(`items[${index}].amount`, "is missing");
   return list;
 }
 
 /** Returns the id of a transaction or a refund, or the name of an item. It needs no escaping in a URL. */
-export function toName(path, value) {
+export function toName(path: string, value: unknown): string {
   if (typeof value === "string" && NAME.test(value)) return value;
   throw new InvalidRequest(path, "must have 1 to 64 characters of A-Za-z0-9._:- and begin with a letter or a digit");
 }
 
 /** Returns a number, or throws unless it is an unsigned integer of at most `bits` bits. */
-export function toWhole(path, value, bits) {
-  if (Number.isInteger(value) && value >= 0 && value < 2 ** bits) return value;
+export function toWhole(path: string, value: unknown, bits: number): number {
+  if (typeof value === "number" && Number.isInteger(value) && value >= 0 && value < 2 ** bits) return value;
   throw new InvalidRequest(path, `must be a whole number from 0 to 2^${bits} - 1`);
 }
 
-function toList(path, list, table) {
+function toList(path: string, list: unknown, table: Table): object[] {
   if (!Array.isArray(list)) throw new InvalidRequest(path, "must be an array");
   return Array.from(list, (element, index) => toElement(`${path}[${index}]`, element, table));
 }
 
-function toElement(path, element, table) {
+function toElement(path: string, element: unknown, table: Table): object {
   if (typeof element !== "object" || element === null) throw new InvalidRequest(path, "must be an object");
   return toFields(element, (name, value) => {
     if (!Object.hasOwn(table, name)) throw new InvalidRequest(`${path}.${name}`, "is no field of this request");
@@ -62,17 +71,17 @@ function toElement(path, element, table) {
   });
 }
 
-function toCode(path, value) {
+function toCode(path: string, value: unknown): number {
   return toWhole(path, value, 16);
 }
 
-function toShare(path, value) {
+function toShare(path: string, value: unknown): string {
   if (typeof value !== "string") throw new InvalidRequest(path, 'must be a string such as "19/119"');
   return value;
 }
 
 /** Returns `undefined` for a flag that is false, which leaves the flag out of the request. */
-function toFlag(path, value) {
+function toFlag(path: string, value: unknown): true | undefined {
   if (typeof value !== "boolean") throw new InvalidRequest(path, "must be true or false");
   return value ? true : undefined;
 }

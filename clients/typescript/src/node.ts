@@ -1,15 +1,38 @@
 // HTTP for Node.js. `fetch` can't be used there: it takes no authority and no client certificate of its own.
 
+import { AsyncResource } from "node:async_hooks";
 import { createHmac } from "node:crypto";
 import { readFileSync, statSync } from "node:fs";
 import http from "node:http";
 import https from "node:https";
+import type { Socket } from "node:net";
+
+import type {
+  ConnectionError, ConnectionPool, HttpRequest, HttpResponse, RunInContext, TlsSettings,
+} from "./platform.ts";
 
 export { randomBytes } from "node:crypto";
 
-export const hmacSha256 = (secret, message) => createHmac("sha256", secret).update(message).digest();
+/** Captures the current stores of every `AsyncLocalStorage`, which is where tracers keep the active span. */
+export function captureContext(): RunInContext {
+  const resource = new AsyncResource("JangbuCall");
+  return (action) => resource.runInAsyncScope(action);
+}
 
-export function readTextFile(path) {
+/** Runs a function in the context in which the package was loaded, because Node.js can't make an empty context. */
+export const runOutsideCallers = captureContext();
+
+export function warn(message: string, cause: unknown): void {
+  const warning = new Error(message, { cause });
+  warning.name = "JangbuWarning";
+  process.emitWarning(warning);
+}
+
+export function hmacSha256(secret: Uint8Array, message: Uint8Array): Uint8Array {
+  return createHmac("sha256", secret).update(message).digest();
+}
+
+export function readTextFile(path: string): string {
   // Reading a pipe could block for ever.
   if (!statSync(path).isFile()) throw new Error(`${path} is no regular file`);
   return readFileSync(path, "utf8");
@@ -18,16 +41,23 @@ export function readTextFile(path) {
 const ignore = () => {};
 
 /** Returns whether the bytes begin with a SETTINGS or GOAWAY frame of HTTP/2: length, type, flags and stream 0. */
-const isHttp2 = (bytes) => /^00....0[47]0000000000/.test(bytes?.toString("hex", 0, 9));
+const isHttp2 = (bytes?: Buffer) => /^00....0[47]0000000000/.test(bytes?.toString("hex", 0, 9) ?? "");
+
+const toPem = (pem?: string | Uint8Array) => (ArrayBuffer.isView(pem) ? Buffer.from(pem) : pem);
+
+function isSocketOf(agent: http.Agent, socket: Socket): boolean {
+  return Object.values(agent.sockets).some((sockets) => sockets?.includes(socket));
+}
 
 /** The connections to one node. */
-export class Connections {
+export class Connections implements ConnectionPool {
   static mayResend = false;
-  #agents;
+  readonly #agents: Record<string, http.Agent>;
 
-  constructor({ ca, certificate, key }, connectionsMax) {
-    const agent = { keepAlive: true, noDelay: true, maxSockets: connectionsMax };
-    const tls = { ca, cert: certificate, key };
+  constructor({ ca, certificate, key }: TlsSettings, connectionsMax: number) {
+    // `autoSelectFamily` tries a name's next address if one is silent. It is the default only from Node.js 20 on.
+    const agent = { keepAlive: true, noDelay: true, autoSelectFamily: true, maxSockets: connectionsMax };
+    const tls = { ca: toPem(ca), cert: toPem(certificate), key: toPem(key) };
     this.#agents = { "http:": new http.Agent(agent), "https:": new https.Agent({ ...agent, ...tls }) };
   }
 
@@ -35,11 +65,11 @@ export class Connections {
    * Resolves to the response. If it fails with `notSent`, nothing was done; else the request may have been carried out.
    * Calls `takeBody` when there is a connection, and sends nothing before.
    */
-  request(url, { method, headers, takeBody, signal }) {
+  request(url: URL, { method, headers, takeBody, signal }: HttpRequest): Promise<HttpResponse> {
     return new Promise((resolve, reject) => {
       let isConnected = false;
       let hasResponse = false;
-      const fail = (error) => {
+      const fail = (error: ConnectionError & { rawPacket?: Buffer }) => {
         // In TLS 1.3 a node refuses the client's certificate after the handshake, and before it reads the request.
         const isRefused = /alert.*(certificate|unknown ca|handshake failure)/i.test(error.message);
         const isGrpc = isHttp2(error.rawPacket) || /alert no application protocol/.test(error.message);
@@ -49,18 +79,19 @@ export class Connections {
       };
 
       const { request } = url.protocol === "https:" ? https : http;
-      const attempt = request(url, { method, headers, agent: this.#agents[url.protocol], signal }, (response) => {
+      const agent = this.#agents[url.protocol];
+      const attempt = request(url, { method, headers, agent, signal }, (response) => {
         hasResponse = true;
         const { socket } = response;
         const closeConnection = () => socket.destroy();
-        const chunks = [];
-        response.on("data", (chunk) => chunks.push(chunk));
+        const chunks: Buffer[] = [];
+        response.on("data", (chunk: Buffer) => chunks.push(chunk));
         response.on("error", fail);
         response.on("end", () => {
           const [type] = (response.headers["content-type"] ?? "").split(";");
-          const requestId = response.headers["jangbu-request-id"];
+          const requestId = response.headers["jangbu-request-id"]?.toString();
           const text = Buffer.concat(chunks).toString();
-          resolve({ status: response.statusCode, type, requestId, text, closeConnection });
+          resolve({ status: response.statusCode ?? 0, type, requestId, text, closeConnection });
           // A node has refused the request before it read the body. The unsent rest would keep the connection busy.
           if (!attempt.writableFinished) attempt.destroy();
         });
@@ -76,7 +107,9 @@ export class Connections {
         // A write may fail after the response has ended. Without a listener, that would end the process.
         socket.off("error", ignore); // a reused socket has the listener already
         socket.on("error", ignore);
-        if (socket.connecting) {
+        // An interceptor such as nock substitutes a socket that connects only after it has the request.
+        // On such a socket, the request counts as sent from the start.
+        if (socket.connecting && isSocketOf(agent, socket)) {
           socket.once(url.protocol === "https:" ? "secureConnect" : "connect", send);
         } else {
           send();
@@ -90,13 +123,13 @@ export class Connections {
     });
   }
 
-  closeIdle() {
+  closeIdle(): void {
     for (const agent of Object.values(this.#agents)) {
-      for (const socket of Object.values(agent.freeSockets).flat()) socket.destroy();
+      for (const socket of Object.values(agent.freeSockets).flat()) socket?.destroy();
     }
   }
 
-  close() {
+  close(): void {
     for (const agent of Object.values(this.#agents)) agent.destroy();
   }
 }

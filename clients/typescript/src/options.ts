@@ -1,15 +1,8 @@
-// The types of the client and its errors. Those of the records are generated, in types.d.ts.
+// The types of the client's settings and of the calls' arguments. Those of the records are generated, in types.ts.
 
-import type {
-  Account, BalanceAt, Created, Events, NewAccount, NewTransfer, StepResult as StepResultFields, Transaction, Transfer,
-} from "./types.js";
+import type { NewTransfer, StepResult as StepResultFields } from "./types.ts";
 
-export * from "./types.js";
-
-/** The amount that posts, captures or refunds all that is left, or pays all that sources can give: 2^128 - 1. */
-export const ALL: bigint;
-
-/** What the calls below take of a transfer, beside their own fields. */
+/** What holds, posts, voids, refunds and closings take of a transfer, beside their own fields. */
 export type Details = Omit<
   NewTransfer,
   "debitAccountId" | "creditAccountId" | "amount" | "pendingId" | "originalId" | "limit" | "timeout" | "timestamp"
@@ -119,33 +112,6 @@ export interface StepResult extends StepResultFields {
   amounts: Record<string, bigint>;
 }
 
-/**
- * The transactions of one ledger. Each step is booked whole or not at all, and is safe to repeat. A step fails with
- * `StepRefused` if the ledger refuses it, and with `AlreadyBooked` if an earlier call booked it with other arguments.
- */
-export interface Transactions {
-  /** Moves the items' money at once. The id is the application's own, and is unique within the ledger. */
-  pay(transactionId: string, items: readonly Item[], options?: PostingOptions): Promise<StepResult>;
-  /** Reserves the items' money. Fails with `HoldEnded` if the transaction is voided or has expired. */
-  hold(transactionId: string, items: readonly Item[], options?: HoldOptions): Promise<StepResult>;
-  /** Posts a hold. `items` is `ALL`, or names every held item with its final amount, and may add new items. */
-  capture(transactionId: string, items: readonly Item[] | typeof ALL, options?: PostingOptions): Promise<StepResult>;
-  /** Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be. */
-  void(transactionId: string, options?: StepOptions): Promise<StepResult>;
-  /**
-   * Returns money of a payment or a capture. The refund's id is unique within the transaction. `amounts` has the amount
-   * for each item's name. `ALL`, for one amount or for all items, means all that is left.
-   */
-  refund(
-    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, options?: PostingOptions,
-  ): Promise<StepResult>;
-  /**
-   * Returns the transaction with all its steps, or `undefined` if it was never paid, held or voided. Its absence isn't
-   * final while a step may be in progress: only that step or a void resolves an unknown outcome.
-   */
-  get(transactionId: string, options?: CallOptions): Promise<Transaction | undefined>;
-}
-
 export interface EventsOptions extends CallOptions {
   /** Selects the events and chains that begin after this time. Continue a read by its cursor, never by a time. */
   after?: bigint | Date;
@@ -188,7 +154,33 @@ export interface Settings {
    * twice as high for captures, posts, voids and control transfers.
    */
   queueMax?: number;
+  /** The client calls this hook before each HTTP attempt, including retries. */
+  onAttempt?: AttemptHook;
 }
+
+/**
+ * Observes an attempt, and may add headers to it. The client doesn't await the hook. If the hook returns a function,
+ * the client calls that function once, when the attempt ends.
+ *
+ * The hook runs in the caller's asynchronous context if the request carries one call, and otherwise in no caller's.
+ */
+export type AttemptHook = (attempt: Attempt) => ((end: AttemptEnd) => void) | void;
+
+/** One HTTP request to one node. */
+export interface Attempt {
+  /** The node's URL, such as `https://seoul:7403`. */
+  readonly url: string;
+  readonly method: string;
+  /** The path, without the query. */
+  readonly path: string;
+  /** The attempt's position among the attempts of its request, from 1. */
+  readonly number: number;
+  /** The headers that the application adds, such as `traceparent`. The object is empty at first. */
+  readonly headers: Record<string, string>;
+}
+
+/** The HTTP status of an attempt's response, or the reason why there was no response. */
+export type AttemptEnd = { status: number; error?: undefined } | { status?: undefined; error: Error };
 
 export interface CallOptions {
   /** A write that is aborted after it was sent fails with `OutcomeUnknown`, anything else with the signal's reason. */
@@ -219,160 +211,4 @@ export interface QueryFilter extends Omit<AccountFilter, "side" | "control"> {
   userData128?: bigint;
   userData64?: bigint;
   userData32?: number;
-}
-
-/** A client of one cluster. All calls may fail with the errors below. */
-export class Client {
-  /** `nodes`: host:port of each node's `listen.api`; the first is preferred. `http://host:port` is plain text. */
-  constructor(nodes: string | readonly string[], settings?: Settings);
-  /** Closes the connections. Writes that were sent fail with `OutcomeUnknown`, all other calls with `Unavailable`. */
-  close(): void;
-  /** Returns a new id for an account or a transfer, above this client's earlier ones. Store it before use. */
-  nextId(): bigint;
-  /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
-  transactions(ledger: number): Transactions;
-
-  /** Creates an account, or finds that it exists. */
-  createAccount(account: NewAccount, options?: CallOptions): Promise<Created>;
-  /** Makes a transfer, or finds that it was made: when this resolves, it is in the ledger, once. */
-  createTransfer(transfer: NewTransfer, options?: CallOptions): Promise<Created>;
-  /** Creates up to 8,189 accounts with one request. If any is refused, fails with `Refused` and all results. */
-  createAccounts(accounts: readonly NewAccount[], options?: CallOptions): Promise<Created[]>;
-  /**
-   * Makes up to 8,189 transfers with one request. If any is refused, fails with `Refused` and all results: the others
-   * may be in the ledger.
-   */
-  createTransfers(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
-
-  /** Reserves an amount until it is posted or voided, or expires. */
-  hold(hold: Hold, options?: CallOptions): Promise<Created>;
-  /** Transfers what a hold has reserved, or a part of it. */
-  post(post: Post, options?: CallOptions): Promise<Created>;
-  /** Releases what a hold has reserved. */
-  void(release: Void, options?: CallOptions): Promise<Created>;
-  /** Pays back a transfer, or a part of it. All its refunds together never exceed its amount. */
-  refund(refund: Refund, options?: CallOptions): Promise<Created>;
-  /** Closes a ledger's books: no later step can be effective in the closed period. Needs the role `controller`. */
-  closePeriod(closing: Closing, options?: CallOptions): Promise<Created>;
-  /** Makes all of the transfers or none: sets `linked` on all but the last. */
-  chain(transfers: readonly NewTransfer[], options?: CallOptions): Promise<Created[]>;
-
-  /** Returns the account with its balances, or `undefined` if it doesn't exist. */
-  getAccount(id: bigint, options?: CallOptions): Promise<Account | undefined>;
-  /**
-   * Returns the account's posted balance as of a past time, inclusive, or `undefined` if the account didn't exist then.
-   * A bigint is nanoseconds since 1970.
-   */
-  getBalanceAt(id: bigint, at: Date | bigint, options?: CallOptions): Promise<BalanceAt | undefined>;
-  /**
-   * Returns the transfer, or `undefined`. Its absence isn't final while a request with this id may be in progress: only
-   * `createTransfer` resolves an unknown outcome.
-   */
-  getTransfer(id: bigint, options?: CallOptions): Promise<Transfer | undefined>;
-  /** Returns up to 8,189 accounts in the order of `ids`, without those that don't exist. */
-  lookupAccounts(ids: readonly bigint[], options?: CallOptions): Promise<Account[]>;
-  /** Returns up to 8,189 transfers in the order of `ids`, without those that don't exist. */
-  lookupTransfers(ids: readonly bigint[], options?: CallOptions): Promise<Transfer[]>;
-  /** Yields an account's statement: its transfers, each with `balanceAfter`. */
-  accountTransfers(id: bigint, filter?: AccountFilter, options?: CallOptions): AsyncGenerator<Transfer>;
-  queryAccounts(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Account>;
-  queryTransfers(filter?: QueryFilter, options?: CallOptions): AsyncGenerator<Transfer>;
-
-  /**
-   * Yields all changes of balances after `cursor` (by default from the start), in order and without gaps, and then new
-   * ones as they happen. A page comes at least every `waitMs`, perhaps without events. After an error, call this again
-   * with the last page's `cursor`, unless the error is `HistoryChanged`.
-   */
-  events(cursor?: string, options?: EventsOptions): AsyncGenerator<Events>;
-}
-
-/** Generates time-ordered ids. `clock` returns milliseconds since 1970, and `randomness` returns random bytes. */
-export class IdGenerator {
-  constructor(clock?: () => number, randomness?: (count: number) => ArrayLike<number>);
-  next(): bigint;
-}
-
-/**
- * Returns the id of the account that an application calls `key`, such as `rider:1`, in every library alike.
- *
- * Without the secret, no other client can predict the id and take it first. The secret must have at least 16 random
- * bytes, and must never change. In a browser the secret would be public, so this function throws there.
- */
-export function accountId(secret: Uint8Array, ledger: number, key: string): bigint;
-
-/** The base of all errors of a call, divided by what the caller can do next. */
-export class JangbuError extends Error {}
-
-/** The request is malformed, and nothing was done. Correct `field`; a retry is useless. */
-export class InvalidRequest extends JangbuError {
-  readonly field: string;
-}
-
-/**
- * The credentials or a limit of the cluster don't allow the call, and nothing was done. `reason` is one of
- * docs/security.md, or `WRONG_CLUSTER` if a node belongs to another cluster than the client.
- */
-export class NotAllowed extends JangbuError {
-  readonly reason: string;
-}
-
-/**
- * The rules of the ledger refuse the call. `status` is the first reason, as in docs/reference/ledger.md. If the call
- * had a list of events, `results` has a result for each.
- */
-export class Refused extends JangbuError {
-  readonly status: string;
-  readonly results: Created[];
-}
-
-/** The ledger refuses a step of a transaction, and will refuse every repetition of this attempt. */
-export class StepRefused extends Refused {
-  /** Why the step is refused. With the status `attempt_already_refused`, this is the earlier refusal's status. */
-  readonly cause: string;
-  /** The name of the item, if the cause lies in one item. */
-  readonly item?: string;
-  /** The id of the account, if the cause lies in one account. */
-  readonly accountId?: bigint;
-  /** The `attempt` with which the step is decided again, unless the refusal is final. */
-  readonly nextAttempt?: number;
-  /** The transaction's state, unless it was never paid, held or voided. */
-  readonly state?: Transaction["state"];
-}
-
-/** A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id. */
-export class HoldEnded extends StepRefused {
-  readonly state: "voided" | "expired";
-}
-
-/**
- * An earlier call has booked this step with other arguments, and `result` has what that call booked. This is no kind of
- * `Refused`: an application that reported a failure would make its customer pay again.
- * Take what was paid from `get`: the result may be that of a hold that was captured for less.
- */
-export class AlreadyBooked extends JangbuError {
-  readonly result: StepResult;
-}
-
-/** The cursor's event isn't in the cluster's history, as after a restore that lost it; a retry is useless. */
-export class HistoryChanged extends JangbuError {
-  /** The cursor of the last common event, unless an abandoned history was restored: check that you have seen it. */
-  readonly lastCommon: string;
-}
-
-/** The cluster or the client's queue has more load than capacity, and this call did nothing. */
-export class Overloaded extends JangbuError {
-  readonly retryAfterMs: number;
-}
-
-/** No node could answer in time, and this call did nothing. Retry later, with the same id. */
-export class Unavailable extends JangbuError {}
-
-/**
- * The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
- * money twice.
- */
-export class OutcomeUnknown extends JangbuError {
-  readonly ids: bigint[];
-  /** A step has the id of its transaction, and no `ids`. */
-  readonly transactionId?: string;
 }

@@ -28,7 +28,7 @@ const WAIT_DIVISOR = 10;
 /** All times are milliseconds on the clock of `performance.now`. */
 export class OverloadDetector {
   // The least length of a round, and the time after which a call is late and a request is slow.
-  #lateAfterMs;
+  readonly #lateAfterMs: number;
   // Whether even the last request that ended in time took more than a third of `lateAfterMs`.
   #wasStrained = false;
   // In how many rounds in a row the lane has fallen behind.
@@ -47,11 +47,11 @@ export class OverloadDetector {
   #servedCount = 0;
   #hasShed = false;
 
-  constructor(attemptTimeoutMs) {
+  constructor(attemptTimeoutMs: number) {
     this.#lateAfterMs = Math.max(LATE_AFTER_MS_MIN, attemptTimeoutMs / 4);
   }
 
-  reset(now) {
+  reset(now: number): void {
     this.#roundsBehind = 0;
     this.#halvings = 0;
     this.#inTimeAt = now;
@@ -60,12 +60,12 @@ export class OverloadDetector {
     this.#startRound(now);
   }
 
-  noteArrival() {
+  noteArrival(): void {
     this.#arrivedCount += 1;
   }
 
   /** Records the end of a request that left its lane at `sentAt`, and whose oldest call was made at `calledAt`. */
-  noteEnd(now, calledAt, sentAt, servedCount) {
+  noteEnd(now: number, calledAt: number, sentAt: number, servedCount: number): void {
     const tookMs = now - sentAt;
     if (now - calledAt <= this.#lateAfterMs) {
       this.#wasStrained = tookMs > this.#lateAfterMs / 3;
@@ -85,7 +85,7 @@ export class OverloadDetector {
   }
 
   /** Batches shrink long before calls end early, because the full batches of many clients would time out. */
-  #resizeBatches(tookMs) {
+  #resizeBatches(tookMs: number): void {
     // A single round may be a failover, but only an overload slows requests down before they are late.
     const isOverloaded = this.#roundsBehind > 1 || (this.#roundsBehind === 1 && this.#wasStrained);
     // If requests are fast, the limit is the distance or the client, and small batches would only lower the rate.
@@ -100,24 +100,24 @@ export class OverloadDetector {
   }
 
   /** Whether batches are small now. */
-  get hasShrunk() {
+  get hasShrunk(): boolean {
     return this.#halvings > 0;
   }
 
   /** Returns the most events of the next batch, given the size of a full batch. */
-  batchSize(fullSize) {
+  batchSize(fullSize: number): number {
     return Math.ceil(fullSize / 2 ** this.#halvings);
   }
 
   /** Returns whether a waiting call must end now. If so, the current round counts as fallen behind. */
-  sheds(now, { calledAt, timeoutMs }) {
+  sheds(now: number, { calledAt, timeoutMs }: { calledAt: number; timeoutMs: number }): boolean {
     if (!this.#isSustained(timeoutMs) || now - calledAt <= timeoutMs / WAIT_DIVISOR) return false;
     this.#hasShed = true;
     return true;
   }
 
   /** Returns whether the overload is so long and so large that calls with this time limit must fail. */
-  #isSustained(timeoutMs) {
+  #isSustained(timeoutMs: number): boolean {
     const lateForMs = this.#startedAt - this.#inTimeAt;
     // A busy client takes seconds to make a burst of calls, and serves few of them meanwhile.
     if (this.#roundsBehind < ROUNDS_BEFORE_SHEDDING || lateForMs < timeoutMs / 2) return false;
@@ -127,7 +127,7 @@ export class OverloadDetector {
     return backlogCount > (servedPerMs * timeoutMs) / BACKLOG_DIVISOR;
   }
 
-  #startRound(now) {
+  #startRound(now: number): void {
     this.#startedAt = now;
     this.#arrivedCount = 0;
     this.#servedCount = 0;

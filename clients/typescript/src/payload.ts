@@ -2,35 +2,49 @@
 //
 // A batch is sealed only when there is a connection. Until then a call can leave it, and is never sent.
 
-export class Payload {
+import type { Request } from "./request.ts";
+
+/** What a payload needs to know of a call. */
+export interface CarriedCall {
+  wrongCluster: string | undefined;
+}
+
+/** The part of a payload that its attempts use. */
+export type Sendable = Pick<Payload<CarriedCall>, "request" | "seal" | "unseal" | "noteWrongCluster">;
+
+export class Payload<Call extends CarriedCall> {
   /** The calls whose events are in the request, in order. */
-  calls;
+  calls: Call[];
   /** The request that carries the calls. Its method and its path never change. */
-  request;
-  #requestOf;
-  #body;
+  request: Request;
+  readonly #requestOf: (calls: Call[]) => Request;
+  #body: string | undefined;
   // The calls that have left since the request was made.
-  #withdrawn = new Set();
+  readonly #withdrawn = new Set<Call>();
   // How often the request was sent, without the times that a node refused it for its cluster id.
   #sentCount = 0;
 
   /** `requestOf` makes the request of a list of calls. */
-  constructor(calls, requestOf) {
+  constructor(calls: Call[], requestOf: (calls: Call[]) => Request) {
     this.#requestOf = requestOf;
-    this.#pack(calls);
+    this.calls = calls;
+    this.request = requestOf(calls);
+    this.#body = bodyOf(this.request);
   }
 
   /** Takes a call out of the request. Returns false if it is too late, because the request was sent. */
-  withdraw(call) {
+  withdraw(call: Call): boolean {
     if (this.#sentCount > 0) return false;
     this.#withdrawn.add(call);
     return true;
   }
 
   /** Returns the body to send now. From now on it stays the same. */
-  seal() {
+  seal(): string | undefined {
     if (this.#withdrawn.size > 0) {
-      this.#pack(this.calls.filter((call) => !this.#withdrawn.has(call)));
+      this.calls = this.calls.filter((call) => !this.#withdrawn.has(call));
+      this.request = this.#requestOf(this.calls);
+      this.#body = bodyOf(this.request);
       this.#withdrawn.clear();
     }
     this.#sentCount += 1;
@@ -38,18 +52,16 @@ export class Payload {
   }
 
   /** Takes back the last `seal`, because the node has refused the request for its cluster id. */
-  unseal() {
+  unseal(): void {
     this.#sentCount -= 1;
   }
 
   /** Records that a node belongs to another cluster, for the error of each call that ends without a result. */
-  noteWrongCluster(message) {
+  noteWrongCluster(message: string): void {
     for (const call of this.calls) call.wrongCluster = message;
   }
+}
 
-  #pack(calls) {
-    this.calls = calls;
-    this.request = this.#requestOf(calls);
-    this.#body = this.request.body ? JSON.stringify(this.request.body) : undefined;
-  }
+function bodyOf({ body }: Request): string | undefined {
+  return body ? JSON.stringify(body) : undefined;
 }

@@ -11,13 +11,21 @@
 // Invariants
 // * A call's result is what it would have been alone, and its events stay together in one request.
 // * A call ends by its own deadline or signal. If it ends before its request has had a connection, it is not sent.
-// * Only a new write that was never sent ends early, and only under sustained overload (overload.js).
+// * Only a new write that was never sent ends early, and only under sustained overload (overload.ts).
 // * A write in doubt never ends with an error that says that nothing was done.
+// * A request with one call runs in the context of that call's caller. A batch runs in no caller's context.
 
-import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.js";
-import { CallClass, Lane } from "./lane.js";
-import { Payload } from "./payload.js";
-import { AT_LIMIT, Reason } from "./schema.js";
+import { captureContext, runOutsideCallers } from "#platform";
+
+import type { Cluster } from "./cluster.ts";
+import { NotAllowed, OutcomeUnknown, Overloaded, Refused, Unavailable } from "./errors.ts";
+import { type Call, CallClass, type Flight, Lane } from "./lane.ts";
+import type { Settings } from "./options.ts";
+import { Payload } from "./payload.ts";
+import { type BatchKind, type Batching, type NewCall, type Outcome, type Request, SEND_ALONE } from "./request.ts";
+import { AT_LIMIT, Reason } from "./schema.ts";
+import { stringifiable } from "./stringify.ts";
+import type { Created } from "./types.ts";
 
 /** The most events or legs of a call that is batched: a larger one gains little. */
 export const BATCHED_EVENTS_MAX = 16;
@@ -25,31 +33,34 @@ export const BATCHED_EVENTS_MAX = 16;
 export const BATCH_EVENTS_MAX = 1_000;
 // The delay that the client's own `Overloaded` advises: about as long as a few full batches take.
 const RETRY_AFTER_MS = 100;
-// The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.js).
+// The HTTP statuses of a batch that may be the fault of one call. Only one kind of 429 is final (cluster.ts).
 const ONE_CALLS_FAULT = [400, 403, 409, 413, 422, 429];
 
-/** A call's `share` returns this value if the call must be sent again, in a request of its own. */
-export const SEND_ALONE = Symbol("send alone");
+export type QueueSettings = Required<
+  Pick<Settings, "attemptTimeoutMs" | "batching" | "batchesMax" | "connectionsMax" | "queueMax">
+>;
+
+type LaneFilter = (lane: Lane) => boolean;
 
 export class Queue {
-  #cluster;
-  #settings;
+  readonly #cluster: Cluster;
+  readonly #settings: QueueSettings;
   // The lane of the calls that are sent again singly, except urgent writes.
-  #resent;
+  readonly #resent: Lane;
   // All lanes. The lane for a class and a kind is added with its first call.
-  #lanes = [];
+  readonly #lanes: Lane[] = [];
   // The flights that hold a slot.
-  #inFlight = new Set();
+  readonly #inFlight = new Set<Flight>();
   // The flights that have given up their slot until their retry.
-  #paused = new Set();
+  readonly #paused = new Set<Flight>();
   // All calls that haven't ended.
-  #calls = new Set();
+  readonly #calls = new Set<Call>();
   // The calls of each abort signal. One listener serves them all, because Node.js warns of more than ten.
-  #bySignal = new Map();
+  readonly #bySignal = new Map<AbortSignal, Set<Call>>();
   #callCount = 0;
   #isClosed = false;
 
-  constructor(cluster, settings) {
+  constructor(cluster: Cluster, settings: QueueSettings) {
     this.#cluster = cluster;
     this.#settings = settings;
     // Resent calls are many and the oldest, so they would take all slots.
@@ -58,40 +69,30 @@ export class Queue {
     this.#lanes.push(this.#resent);
   }
 
-  /**
-   * Queues a call, and resolves to its result. `request` is what the call sends if it is alone, and `ids` are the ids
-   * that a write creates. `isUrgent` tells whether the call captures, posts or voids a hold, or has a control transfer
-   * such as a freeze. A call that may be batched has more properties:
-   *
-   * - `events` is what the call adds to a batch.
-   * - `batchKind` is the same object for all calls that can share a request. Its `request(events)` returns the request
-   *   of a batch, and its `eventsMax` is the most events of a batch.
-   * - `share(response, offset)` picks the call's outcome from the batch's response: `{ value }`, `{ error }` or
-   *   `SEND_ALONE`. `offset` is the position of the call's first event in the batch.
-   */
-  call({ request, ids = [], isUrgent = false, batchKind, events, share }, { timeoutMs, signal }) {
+  /** Queues a call, and resolves to its result. */
+  call<Value>(newCall: NewCall<Value>, timeoutMs: number, signal?: AbortSignal): Promise<Value> {
+    const { request, ids = [], batching } = newCall;
+    const { waitMs = 0 } = request;
     return new Promise((resolve, reject) => {
       signal?.throwIfAborted();
       if (this.#isClosed) throw new Unavailable("the client is closed");
       const calledAt = performance.now();
-      const lane = this.#laneOf(classOf({ request, ids, isUrgent }), this.#settings.batching ? batchKind : undefined);
+      const lane = this.#laneOf(classOf(newCall), this.#settings.batching ? batching?.kind : undefined);
       lane.noteArrival(calledAt);
-      const isLongPoll = request.waitMs > 0;
+      const isLongPoll = waitMs > 0;
       if (!isLongPoll && this.#isFull(lane)) {
         throw new Overloaded(RETRY_AFTER_MS, "the client's queue is full (queueMax)");
       }
 
       this.#callCount += 1;
-      const limitMs = timeoutMs + (request.waitMs ?? 0);
-      const call = {
-        request, ids, events, share, calledAt, timeoutMs, signal, resolve, reject, lane,
-        // The call's position in the order of arrival.
+      const limitMs = timeoutMs + waitMs;
+      const call: Call = {
+        request, ids, batching, calledAt, timeoutMs, signal, resolve, reject, lane,
         number: this.#callCount,
         endsAt: calledAt + limitMs,
+        runInContext: captureContext(),
         inDoubt: false,
-        // The address and the response of a node of another cluster, if an attempt has met one.
         wrongCluster: undefined,
-        // The flight that carries the call, once the call has left its lane.
         flight: undefined,
         timer: setTimeout(() => this.#leave(call), limitMs),
       };
@@ -100,7 +101,7 @@ export class Queue {
 
       if (isLongPoll) {
         // A long poll has a connection of its own.
-        this.#send([call]);
+        void this.#send([call], lane, { takesSlot: false });
       } else {
         lane.waiting.add(call);
         this.#dispatch();
@@ -108,27 +109,30 @@ export class Queue {
     });
   }
 
-  close() {
+  close(): void {
     this.#isClosed = true;
     for (const call of this.#calls) this.#leave(call);
   }
 
   /** Returns the set of a signal's calls, and starts to listen to the signal if it is new. */
-  #callsOf(signal) {
-    if (!this.#bySignal.has(signal)) {
-      this.#bySignal.set(signal, new Set());
+  #callsOf(signal: AbortSignal): Set<Call> {
+    let calls = this.#bySignal.get(signal);
+    if (!calls) {
+      calls = new Set();
+      this.#bySignal.set(signal, calls);
       signal.addEventListener("abort", this.#onAbort);
     }
-    return this.#bySignal.get(signal);
+    return calls;
   }
 
-  #onAbort = ({ target: signal }) => {
-    for (const call of this.#bySignal.get(signal)) this.#leave(call);
+  readonly #onAbort = ({ target }: Event): void => {
+    for (const call of this.#bySignal.get(target as AbortSignal) ?? []) this.#leave(call);
   };
 
   /** Returns the lane for the calls of this class and kind, and adds the lane if they are the first. */
-  #laneOf(callClass, batchKind) {
-    const fits = (known) => known.callClass === callClass && known.batchKind === batchKind && known !== this.#resent;
+  #laneOf(callClass: CallClass, batchKind: BatchKind | undefined): Lane {
+    const fits = (known: Lane) =>
+      known.callClass === callClass && known.batchKind === batchKind && known !== this.#resent;
     let lane = this.#lanes.find(fits);
     if (!lane) {
       const { batchesMax, connectionsMax, attemptTimeoutMs } = this.#settings;
@@ -139,7 +143,7 @@ export class Queue {
   }
 
   /** Returns whether one more call in this lane would exceed `queueMax`. */
-  #isFull(lane) {
+  #isFull(lane: Lane): boolean {
     // Paused requests count even while a slot is free: they leave room for new requests, which may pause too.
     let count = this.#paused.size;
     if (!this.#hasRoom(lane)) {
@@ -151,17 +155,17 @@ export class Queue {
     return count > (lane.isUrgent ? 2 * queueMax : queueMax);
   }
 
-  #hasFreeSlot() {
+  #hasFreeSlot(): boolean {
     return this.#inFlight.size < this.#settings.connectionsMax;
   }
 
   /** Returns whether another request of the lane may start. */
-  #hasRoom(lane) {
+  #hasRoom(lane: Lane): boolean {
     return this.#hasFreeSlot() && lane.inFlight.size < lane.flightsMax;
   }
 
   /** Sheds the calls of overloaded lanes. Then gives out the free slots, first to urgent writes. */
-  #dispatch() {
+  #dispatch(): void {
     const now = performance.now();
     for (const lane of this.#lanes) this.#shed(lane, now);
     this.#dispatchAmong((lane) => this.#goesFirst(lane));
@@ -169,7 +173,7 @@ export class Queue {
   }
 
   /** Ends the calls that have waited too long in an overloaded lane. */
-  #shed(lane, now) {
+  #shed(lane: Lane, now: number): void {
     while (lane.waiting.size > 0 && lane.overload.sheds(now, lane.oldestCall)) {
       const message = "calls arrive faster than the cluster serves them, so this call wasn't sent";
       this.#end(lane.oldestCall, { error: new Overloaded(RETRY_AFTER_MS, message) });
@@ -180,33 +184,33 @@ export class Queue {
    * Returns whether a lane has priority. Urgent writes have it until they hold three quarters of the slots, so that a
    * job with many posts can't starve other calls.
    */
-  #goesFirst(lane) {
+  #goesFirst(lane: Lane): boolean {
     if (!lane.isUrgent) return false;
     const urgentCount = [...this.#inFlight].filter((flight) => flight.lane.isUrgent).length;
     return urgentCount < Math.max(1, Math.floor((this.#settings.connectionsMax * 3) / 4));
   }
 
   /** Gives free slots to some lanes: first to the retries that are due, then to the oldest call. */
-  #dispatchAmong(isEligible) {
+  #dispatchAmong(isEligible: LaneFilter): void {
     while (this.#hasFreeSlot()) {
       const retry = this.#nextRetry(isEligible);
       if (retry) {
         if (retry.lane === this.#resent) retry.lane.inFlight.add(retry);
         this.#inFlight.add(retry);
-        retry.resume();
+        retry.resume?.();
         continue;
       }
 
       const lane = this.#nextLane(isEligible);
       if (!lane) return;
       const calls = this.#take(lane);
-      if (calls.length > 0) this.#send(calls, lane);
+      if (calls.length > 0) void this.#send(calls, lane, { takesSlot: true });
     }
   }
 
   /** Returns the flight that has been due for the longest time and may start, if there is any. */
-  #nextRetry(isEligible) {
-    let next;
+  #nextRetry(isEligible: LaneFilter): Flight | undefined {
+    let next: Flight | undefined;
     for (const lane of this.#lanes) {
       if (lane.due.size === 0 || !isEligible(lane)) continue;
       if (lane === this.#resent && !this.#hasRoom(lane)) continue;
@@ -217,8 +221,8 @@ export class Queue {
   }
 
   /** Returns the lane with the oldest waiting call among the eligible lanes that have room, if there is any. */
-  #nextLane(isEligible) {
-    let next;
+  #nextLane(isEligible: LaneFilter): Lane | undefined {
+    let next: Lane | undefined;
     for (const lane of this.#lanes) {
       if (lane.waiting.size === 0 || !this.#hasRoom(lane) || !isEligible(lane)) continue;
       if (!next || lane.oldestCall.number < next.oldestCall.number) next = lane;
@@ -227,8 +231,8 @@ export class Queue {
   }
 
   /** Removes and returns the calls of a lane's next request. Ends the expired and aborted calls that it meets. */
-  #take(lane) {
-    const calls = [];
+  #take(lane: Lane): Call[] {
+    const calls: Call[] = [];
     const now = performance.now();
     let eventCount = 0;
     for (const call of lane.waiting) {
@@ -238,7 +242,7 @@ export class Queue {
         continue;
       }
       if (lane.batchKind) {
-        eventCount += call.events.length;
+        eventCount += batchingOf(call).events.length;
         if (calls.length > 0 && eventCount > lane.overload.batchSize(lane.batchKind.eventsMax)) break;
       } else if (calls.length === 1) {
         break;
@@ -250,73 +254,68 @@ export class Queue {
   }
 
   /**
-   * Takes a slot, sends the calls in one request, and frees the slot. A long poll has no `lane`, and takes no slot.
+   * Takes a slot, sends the calls in one request, and frees the slot. A long poll takes no slot.
    *
    * The promise never rejects: nothing awaits it, so a rejection would end the process.
    */
-  async #send(calls, lane) {
-    const flight = {
-      // The calls that still wait for the response.
+  async #send(calls: Call[], lane: Lane, { takesSlot }: { takesSlot: boolean }): Promise<void> {
+    const flight: Flight = {
       calls: new Set(calls),
       abort: new AbortController(),
       lane,
       isBatch: calls.length > 1,
       startedAt: performance.now(),
-      // When the flight's last pause was over. `#pause` sets it.
-      dueAt: undefined,
-      // What the request carries. `#exchange` sets it.
-      payload: undefined,
-      // The function that ends the current pause. `#pause` sets it.
-      resume: undefined,
+      dueAt: 0,
     };
-    if (lane) {
+    if (takesSlot) {
       this.#inFlight.add(flight);
       lane.inFlight.add(flight);
     }
 
+    // The current context may be that of another caller, whose request has just freed the slot.
+    const runInContext = flight.isBatch ? runOutsideCallers : calls[0].runInContext;
     try {
-      await this.#exchange(calls, flight);
+      await runInContext(() => this.#exchange(calls, flight));
     } catch (cause) {
-      const error = new Unavailable(`the client failed: ${cause}`, { cause });
+      const error = new Unavailable(`the client failed: ${String(cause)}`, { cause });
       for (const call of calls) {
         call.inDoubt = true;
         if (this.#calls.has(call)) this.#end(call, { error });
       }
     }
     this.#inFlight.delete(flight);
-    lane?.inFlight.delete(flight);
+    lane.inFlight.delete(flight);
     this.#dispatch();
   }
 
   /** Sends a flight's request, with retries. Then ends each call, or queues it to be sent again singly. */
-  async #exchange(calls, flight) {
+  async #exchange(calls: Call[], flight: Flight): Promise<void> {
     for (const call of calls) call.flight = flight;
     const { lane, isBatch } = flight;
-    const batchOf = (members) => lane.batchKind.request(members.flatMap((call) => call.events));
-    const payload = new Payload(calls, isBatch ? batchOf : () => calls[0].request);
+    const payload = new Payload(calls, isBatch ? batchRequest : () => calls[0].request);
     flight.payload = payload;
 
     // The request goes on until the latest deadline of its calls.
     const { endsAt, timeoutMs } = calls.reduce((latest, call) => (call.endsAt > latest.endsAt ? call : latest));
     const { signal } = flight.abort;
     const pause = this.#pause.bind(this, flight);
-    const outcome = await this.#cluster.send(payload.request, { endsAt, timeoutMs, signal, isBatch, pause, payload });
+    const outcome = await this.#cluster.send(payload, { endsAt, timeoutMs, signal, isBatch, pause });
     for (const call of calls) call.inDoubt ||= outcome.inDoubt;
-    lane?.noteOutcome(flight, outcome);
+    lane.noteOutcome(flight, payload.calls, outcome);
 
-    if (isBatch && outcome.error && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
+    if (isBatch && outcome.status !== undefined && ONE_CALLS_FAULT.includes(outcome.status) && !signal.aborted) {
       this.#requeueSingly(flight);
       return;
     }
 
     let offset = 0;
     for (const call of payload.calls) {
-      const own = isBatch && !outcome.error ? call.share(outcome.value, offset) : outcome;
+      const own = isBatch && !outcome.error ? batchingOf(call).share(outcome.value, offset) : outcome;
       if (own !== SEND_ALONE && flight.calls.has(call)) {
         flight.calls.delete(call);
         this.#end(call, own);
       }
-      if (isBatch) offset += call.events.length;
+      if (isBatch) offset += batchingOf(call).events.length;
     }
     if (flight.calls.size > 0) this.#requeueSingly(flight);
     // A call that left while the response arrived isn't sent again.
@@ -324,13 +323,13 @@ export class Queue {
   }
 
   /** Gives up a flight's slot. Resolves when the time has passed and the flight has a slot again, or on an abort. */
-  #pause(flight, milliseconds, signal) {
+  #pause(flight: Flight, milliseconds: number, signal: AbortSignal): Promise<void> {
     return new Promise((resolve) => {
-      flight.resume = () => {
+      const resume = () => {
         clearTimeout(timer);
-        signal.removeEventListener("abort", flight.resume);
+        signal.removeEventListener("abort", resume);
         this.#paused.delete(flight);
-        flight.lane?.due.delete(flight);
+        flight.lane.due.delete(flight);
         resolve();
       };
       const onDue = () => {
@@ -338,11 +337,12 @@ export class Queue {
         flight.lane.due.add(flight);
         this.#dispatch();
       };
-      signal.addEventListener("abort", flight.resume);
+      flight.resume = resume;
+      signal.addEventListener("abort", resume);
 
       // An immediate retry keeps its slot, and a long poll has no slot to give up.
       const givesUpSlot = milliseconds > 0 && this.#inFlight.has(flight);
-      const timer = setTimeout(givesUpSlot ? onDue : flight.resume, milliseconds);
+      const timer = setTimeout(givesUpSlot ? onDue : resume, milliseconds);
       if (!givesUpSlot) return;
 
       this.#inFlight.delete(flight);
@@ -354,7 +354,7 @@ export class Queue {
   }
 
   /** Queues the remaining calls of a batch again, in a lane that sends them singly and never sheds them. */
-  #requeueSingly(flight) {
+  #requeueSingly(flight: Flight): void {
     const lane = flight.lane.isUrgent ? this.#laneOf(CallClass.URGENT_WRITES, undefined) : this.#resent;
     for (const call of flight.calls) {
       call.lane = lane;
@@ -364,7 +364,7 @@ export class Queue {
   }
 
   /** Ends a call whose deadline has passed, whose signal is aborted, or whose client is closed. */
-  #leave(call) {
+  #leave(call: Call): void {
     const { flight } = call;
     if (!flight) {
       this.#end(call, { error: new Overloaded(RETRY_AFTER_MS, "the call timed out in the client's queue") });
@@ -378,14 +378,14 @@ export class Queue {
     }
 
     // A batch that was sent goes on for the other calls, and still has this call's events.
-    const isWithdrawn = flight.payload.withdraw(call);
+    const isWithdrawn = flight.payload?.withdraw(call);
     if (!isWithdrawn) call.inDoubt = true;
     flight.calls.delete(call);
     this.#end(call, { error: new Unavailable("no response in time") });
   }
 
   /** Settles a call's promise, given the last attempt's outcome and what earlier attempts may have done. */
-  #end(call, { value, error, status }) {
+  #end(call: Call, { value, error, status }: Outcome): void {
     this.#forget(call);
     if (error) {
       call.reject(this.#finalError(call, error, status));
@@ -393,15 +393,15 @@ export class Queue {
       // A limit burns no id, so the earlier attempt may still create what this one wasn't admitted for.
       call.reject(new OutcomeUnknown(call.ids, "the cluster has reached a limit"));
     } else {
-      call.resolve(value);
+      call.resolve(stringifiable(value));
     }
   }
 
   /** Removes a call from the queue, with its timer, and with its signal's listener unless other calls need that. */
-  #forget(call) {
+  #forget(call: Call): void {
     clearTimeout(call.timer);
-    const callsOfSignal = this.#bySignal.get(call.signal);
-    if (callsOfSignal) {
+    const callsOfSignal = call.signal && this.#bySignal.get(call.signal);
+    if (call.signal && callsOfSignal) {
       callsOfSignal.delete(call);
       if (callsOfSignal.size === 0) {
         this.#bySignal.delete(call.signal);
@@ -413,7 +413,7 @@ export class Queue {
   }
 
   /** Returns the error that the caller gets. `status` is the HTTP status, if there was a final response. */
-  #finalError(call, lastError, status) {
+  #finalError(call: Call, lastError: Error, status: number | undefined): unknown {
     // A refusal by the ledger's rules resolves any doubt.
     if (lastError instanceof Refused) return lastError;
 
@@ -421,26 +421,42 @@ export class Queue {
     if (isWriteInDoubt(call)) return unknownOutcome(call, error);
     if (call.signal?.aborted) return call.signal.reason;
 
-    const isUnserved = error instanceof Unavailable || error instanceof Overloaded;
-    if (call.wrongCluster && isUnserved) return new NotAllowed(Reason.WRONG_CLUSTER, call.wrongCluster);
+    if (call.wrongCluster && isUnserved(error)) return new NotAllowed(Reason.WRONG_CLUSTER, call.wrongCluster);
     return error;
   }
 }
 
-function classOf(call) {
+function classOf(call: NewCall): CallClass {
   if (call.isUrgent) return CallClass.URGENT_WRITES;
   return isWrite(call) ? CallClass.NEW_WRITES : CallClass.OTHER_CALLS;
 }
 
-const isWrite = ({ ids, request }) => ids.length > 0 || request.isStep;
-const isWriteInDoubt = (call) => call.inDoubt && isWrite(call);
-const hasResultAtLimit = (value) => Array.isArray(value) && value.some(({ status }) => AT_LIMIT.includes(status));
+const isWrite = ({ ids = [], request }: NewCall) => ids.length > 0 || request.isStep;
+const isWriteInDoubt = (call: Call) => call.inDoubt && isWrite(call);
+const isUnserved = (error: Error) => error instanceof Unavailable || error instanceof Overloaded;
+
+function hasResultAtLimit(value: unknown): boolean {
+  return Array.isArray(value) && value.some(({ status }: Created) => AT_LIMIT.includes(status));
+}
+
+/** Returns the `batching` that every call in a lane of batches has. */
+function batchingOf({ batching }: Call): Batching {
+  if (!batching) throw new TypeError("a call that must be sent alone is in a batch");
+  return batching;
+}
+
+/** Returns the request for a batch of calls, which are all of one kind. */
+function batchRequest(calls: Call[]): Request {
+  const events = calls.flatMap((call) => batchingOf(call).events);
+  return batchingOf(calls[0]).kind.request(events);
+}
 
 /** Returns the error of a write in doubt, whose last attempt has ended with `error`. */
-function unknownOutcome({ request, ids, signal, wrongCluster }, error) {
+function unknownOutcome({ request, ids, signal, wrongCluster }: Call, error: Error): OutcomeUnknown {
   // An error with a `detail` claims that nothing was done, so it must be neither the message nor the cause.
-  let message = error.detail ?? error.message;
-  let cause = error.detail ? error.cause : error;
+  const detail = isUnserved(error) ? error.detail : undefined;
+  let message = detail ?? error.message;
+  let cause = detail ? error.cause : error;
   if (signal?.aborted) {
     message = "aborted";
     cause = signal.reason;

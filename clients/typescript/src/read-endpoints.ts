@@ -1,4 +1,4 @@
-// Chooses the connection on which a read goes to a read replica. Not here: the attempt itself (cluster.js).
+// Chooses the connection on which a read goes to a read replica. Not here: the attempt itself (cluster.ts).
 //
 // One address may be a load balancer that picks a replica for each connection. So each address stands for many nodes,
 // each with connections of its own, and reads take turns on them.
@@ -13,17 +13,17 @@ const AVOIDED_FOR_MS = 1_000;
 // most a tenth of its time on an address that hangs.
 const AVOIDANCE_FACTOR = 10;
 
-export class ReadEndpoints {
-  nodes;
+export class ReadEndpoints<Node extends { url: URL; avoidedUntil: number }> {
+  readonly nodes: Node[];
   #turn = 0;
 
   /** `nodeOf` makes a node from an address. */
-  constructor(addresses, nodeOf) {
+  constructor(addresses: string[], nodeOf: (address: string) => Node) {
     this.nodes = Array.from({ length: NODES_PER_ADDRESS }, () => addresses.map(nodeOf)).flat();
   }
 
   /** Returns the node whose turn it is, or `undefined` if the voters must serve the read. */
-  nextNode() {
+  nextNode(): Node | undefined {
     if (this.nodes.length === 0) return undefined;
     const node = this.nodes[this.#turn];
     this.#turn = (this.#turn + 1) % this.nodes.length;
@@ -31,7 +31,7 @@ export class ReadEndpoints {
   }
 
   /** Gives a node's turns to the voters for a while, after an attempt that took `tookMs`. */
-  noteFailure(failed, tookMs) {
+  noteFailure(failed: Node, tookMs: number): void {
     const now = performance.now();
     const addressAvoidedUntil = now + Math.min(tookMs, REPLICA_WAIT_MAX_MS) * AVOIDANCE_FACTOR;
     failed.avoidedUntil = now + AVOIDED_FOR_MS;

@@ -1,11 +1,29 @@
 // The JSON of the ledger's records: snake_case, with 64 and 128 bits as decimal strings; here camelCase and bigint.
 //
-// Not here: the fields, their limits and their types, which are generated (schema.js, types.d.ts).
+// Not here: the fields, their limits and their types, which are generated (schema.ts, types.ts).
 
-import { InvalidRequest } from "./errors.js";
-import { BIGINT_FIELDS, BITS, TEXT_BYTES_MAX, TIMESTAMP_FIELDS, TRANSFER } from "./schema.js";
+import { InvalidRequest } from "./errors.ts";
+import { BIGINT_FIELDS, BITS, TEXT_BYTES_MAX, TIMESTAMP_FIELDS, TRANSFER } from "./schema.ts";
+import { isObject, resultToJson } from "./stringify.ts";
 
+/** The amount that posts, captures or refunds all that is left, or pays all that sources can give: 2^128 - 1. */
 export const ALL = 2n ** 128n - 1n;
+
+/** The JSON of a new account or transfer. Only the fields that the library reads or sets are declared. */
+export interface EventJson {
+  id: string;
+  flags?: string[];
+  debit_account_id?: string;
+  credit_account_id?: string;
+  amount?: string;
+  pending_id?: string;
+  original_id?: string;
+  timeout?: number;
+  user_data_128?: string;
+  timestamp?: string;
+  limit?: string;
+  closed_until?: string;
+}
 
 // The fields and the parameters that may be given as a Date.
 const TIMES = new Set([...TIMESTAMP_FIELDS, "after", "since", "until"]);
@@ -14,7 +32,7 @@ const WIDE = new Set([...BIGINT_FIELDS, ...TIMES, "log_index"]);
 // This time is later than every timestamp, and RFC 3339 can still express it.
 const LATEST_MS = Date.UTC(9999, 0, 1);
 // The unit that a present-day time since 1970 probably has, by its number of digits. Nanoseconds have 19 digits.
-const WRONG_UNITS = { 10: "seconds", 13: "milliseconds", 16: "microseconds" };
+const WRONG_UNITS: Partial<Record<number, string>> = { 10: "seconds", 13: "milliseconds", 16: "microseconds" };
 
 const NOT_IN_REFUND = ["pending_id", "timeout", "timestamp", "limit", "closed_until"];
 /** The fields and the flags that `Client.refund` takes. */
@@ -24,12 +42,13 @@ const NOT_IN_CLOSING = ["debit_account_id", "credit_account_id"];
 /** The fields and the flags that `Client.closePeriod` takes, beside `account` and `against`. */
 export const CLOSING = { ...TRANSFER, fields: TRANSFER.fields.filter((name) => !NOT_IN_CLOSING.includes(name)) };
 
+// eslint-disable-next-line no-control-regex -- The pattern exists to find control characters.
 const CONTROL = /[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]/;
 const WITHOUT_AMOUNT = ["void_pending_transfer", "freezing", "unfreezing", "setting_limit", "closing_period"];
 
-const isAboveZero = (decimal) => decimal !== undefined && decimal !== "0";
-const snakeCase = (name) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
-const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.toUpperCase());
+const isAboveZero = (decimal?: string) => decimal !== undefined && decimal !== "0";
+const snakeCase = (name: string) => name.replace(/[A-Z]|\d+/g, (part) => `_${part.toLowerCase()}`);
+const camelCase = (name: string) => name.replace(/_([a-z0-9])/g, (_, letter: string) => letter.toUpperCase());
 
 /**
  * Returns the JSON of an account or a transfer, without the fields that are `undefined`. The JSON shares no object with
@@ -38,7 +57,7 @@ const camelCase = (name) => name.replace(/_([a-z0-9])/g, (_, letter) => letter.t
  * Throws for a value that a node would refuse, because the node would refuse the whole batch. A transfer also needs
  * `checkedTransfer`, once all of its flags are set.
  */
-export function toJson(record, known = TRANSFER) {
+export function toJson(record: unknown, known = TRANSFER): EventJson {
   const fields = toFields(record, (name, value) => {
     if (!known.fields.includes(name)) {
       const advice = name === "pending" ? '; to hold money, call hold, or pass flags: ["pending"]' : "";
@@ -47,26 +66,27 @@ export function toJson(record, known = TRANSFER) {
     if (WIDE.has(name)) return toDecimal(name, value);
     if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
     if (name === "flags") return toFlags(value, known.flags);
-    if (Number.isSafeInteger(value) && value >= 0) return value;
+    if (typeof value === "number" && Number.isSafeInteger(value) && value >= 0) return value;
     throw new InvalidRequest(name, "must be a whole number such as 5");
   });
   for (const [name, bits] of BITS) {
-    const value = BigInt(fields[name] ?? 0);
+    const value = BigInt(String(fields[name] ?? 0));
     // A Date before 1970 has become a negative value.
     if (value < 0n || value >= 1n << BigInt(bits)) {
       throw new InvalidRequest(name, `must be from 0 to 2^${bits} - 1`);
     }
   }
-  if (!fields.id) throw new InvalidRequest("id", "is missing");
-  if (fields.timestamp === "0") delete fields.timestamp;
-  if (fields.timestamp && !fields.flags?.includes("imported")) {
+  const event: Partial<EventJson> = fields;
+  if (!event.id) throw new InvalidRequest("id", "is missing");
+  if (event.timestamp === "0") delete event.timestamp;
+  if (event.timestamp && !event.flags?.includes("imported")) {
     throw new InvalidRequest("timestamp", 'is set by the ledger, unless the flags have "imported"');
   }
-  return fields;
+  return event as EventJson;
 }
 
 /** Returns the transfer, or throws if its fields don't fit its flags. */
-export function checkedTransfer(event) {
+export function checkedTransfer(event: EventJson): EventJson {
   if (!event.amount && !event.flags?.some((flag) => WITHOUT_AMOUNT.includes(flag))) {
     const advice = "set it even if it is 0 (in a post or a refund, 2^128 - 1 means all)";
     throw new InvalidRequest("amount", `is not set; ${advice}`);
@@ -98,51 +118,51 @@ export function checkedTransfer(event) {
 }
 
 /** Returns a filter as the parameters of a URL. Unknown names are left for the node to refuse. */
-export function toQuery(filter) {
-  if ("reference" in Object(filter) && filter.reference === undefined) {
+export function toQuery(filter: unknown): Record<string, string> {
+  if (isObject(filter) && "reference" in filter && filter.reference === undefined) {
     throw new InvalidRequest("reference", "is undefined, and would match every record; leave it out to mean that");
   }
   return toFields(filter, (name, value) => {
     if (TEXT_BYTES_MAX.has(name)) return toText(name, value);
     if (TIMES.has(name)) return toTime(name, value);
     // In a filter, `limit` is a count of records, and not an overdraft limit.
-    return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : value;
+    return WIDE.has(name) && name !== "limit" ? toDecimal(name, value) : String(value);
   });
 }
 
 /** Returns the defined properties of an object, with names in snake_case and values from `convert(name, value)`. */
-export function toFields(record, convert) {
-  if (typeof record !== "object" || record === null) throw new InvalidRequest("", "an object is expected");
-  const fields = new Map();
+export function toFields<Json>(record: unknown, convert: (name: string, value: unknown) => Json): Record<string, Json> {
+  if (!isObject(record)) throw new InvalidRequest("", "an object is expected");
+  const fields = new Map<string, Json>();
   for (const key of keysOf(record)) {
     const name = snakeCase(key);
     const value = record[key];
-    if (value === undefined) continue;
+    if (value === undefined || value === resultToJson) continue;
     if (fields.has(name)) throw new InvalidRequest(name, "is given in two spellings");
     fields.set(name, convert(name, value));
   }
   return Object.fromEntries(fields);
 }
 
-function toFlags(value, known) {
+function toFlags(value: unknown, known: string[]): string[] {
   if (!Array.isArray(value)) throw new InvalidRequest("flags", "must be an array of names");
-  const flags = [...new Set(value)]; // a node limits the length of the list
-  for (const flag of flags) {
-    if (known.includes(flag)) continue;
+  const flags = [...new Set<unknown>(value)]; // a node limits the length of the list
+  return flags.map((flag) => {
+    if (typeof flag === "string" && known.includes(flag)) return flag;
     throw new InvalidRequest("flags", `\`${String(flag).slice(0, 60)}\` is no flag; the flags are ${known.join(", ")}`);
-  }
-  return flags;
+  });
 }
 
 /** Returns a reference or a memo, or throws. The error doesn't quote the text, since errors are logged. */
-export function toText(name, value) {
+export function toText(name: string, value: unknown): string {
   if (typeof value !== "string") throw new InvalidRequest(name, "must be a string");
   // A URL would have U+FFFD in place of the surrogate.
   if (/\p{Surrogate}/u.test(value)) {
     throw new InvalidRequest(name, "has an unpaired surrogate, which UTF-8 can't encode");
   }
-  if (new TextEncoder().encode(value).length > TEXT_BYTES_MAX.get(name)) {
-    throw new InvalidRequest(name, `must not be longer than ${TEXT_BYTES_MAX.get(name)} bytes of UTF-8`);
+  const bytesMax = TEXT_BYTES_MAX.get(name) ?? Infinity;
+  if (new TextEncoder().encode(value).length > bytesMax) {
+    throw new InvalidRequest(name, `must not be longer than ${bytesMax} bytes of UTF-8`);
   }
   if (CONTROL.test(value)) {
     throw new InvalidRequest(name, "must not have control characters, line breaks or bidirectional controls");
@@ -151,15 +171,15 @@ export function toText(name, value) {
 }
 
 /** Refuses options that nothing reads. */
-export function refuseUnknown(options) {
+export function refuseUnknown(options: object): void {
   const names = Object.keys(options);
   if (names.length > 0) throw new InvalidRequest(names[0], "is no option");
 }
 
 /** Returns the names of an object's own and inherited properties: with the getters of its class, without methods. */
-function keysOf(record) {
-  const keys = new Set();
-  for (let owner = record; owner && Object.getPrototypeOf(owner) !== null; owner = Object.getPrototypeOf(owner)) {
+function keysOf(record: object): Set<string> {
+  const keys = new Set<string>();
+  for (let owner: unknown = record; owner && Object.getPrototypeOf(owner); owner = Object.getPrototypeOf(owner)) {
     for (const [key, { value }] of Object.entries(Object.getOwnPropertyDescriptors(owner))) {
       if (owner === record || typeof value !== "function") keys.add(key);
     }
@@ -168,39 +188,40 @@ function keysOf(record) {
 }
 
 /** Returns a time for a URL or a step. A Date is sent in RFC 3339, because the number 0 would mean no bound. */
-export function toTime(name, value) {
+export function toTime(name: string, value: unknown): string {
   const isValidDate = value instanceof Date && !Number.isNaN(value.getTime());
   if (!isValidDate) return toDecimal(name, value);
   return new Date(Math.min(Math.max(value.getTime(), 0), LATEST_MS)).toISOString();
 }
 
 /** Returns a value of 64 or 128 bits as a decimal string, for a body or a URL. Throws if the value is invalid. */
-export function toDecimal(name, value) {
+export function toDecimal(name: string, value: unknown): string {
   if (TIMES.has(name) && value instanceof Date) {
     if (Number.isNaN(value.getTime())) throw new InvalidRequest(name, "is an invalid Date");
     return (BigInt(value.getTime()) * 1_000_000n).toString();
   }
   if (TIMES.has(name)) {
     const expected = "must be a Date, or a bigint of nanoseconds since 1970";
-    if (typeof value !== "bigint") throw new InvalidRequest(name, `${expected}, and is ${value}`);
+    if (typeof value !== "bigint") throw new InvalidRequest(name, `${expected}, and is ${String(value)}`);
     // A node refuses a wrong unit too, but advises RFC 3339. An imported record may have any timestamp.
     const unit = WRONG_UNITS[String(value).length];
     if (unit && name !== "timestamp") throw new InvalidRequest(name, `${expected}, and looks like ${unit}`);
   }
   // A number may have been rounded already.
-  if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${value}`);
+  if (typeof value !== "bigint") throw new InvalidRequest(name, `must be a bigint such as 5n, and is ${String(value)}`);
   if (value < 0n || value > ALL) throw new InvalidRequest(name, "must be from 0 to 2^128 - 1");
   return value.toString();
 }
 
 /** Converts a response, or its field `name`, to camelCase and bigint. The values of unknown fields are kept. */
-export function fromJson(value, name) {
+export function fromJson(value: unknown, name = ""): unknown {
   if (Array.isArray(value)) return value.map((element) => fromJson(element));
-  if (value !== null && typeof value === "object") {
+  if (isObject(value)) {
     const fields = Object.entries(value).map(([key, field]) => [camelCase(key), fromJson(field, key)]);
     return Object.fromEntries(fields);
   }
   if (!WIDE.has(name)) return value;
-  if (!/^-?\d+$/.test(value)) throw new TypeError(`${name} is ${value}`);
-  return BigInt(value);
+  const decimal = String(value);
+  if (!/^-?\d+$/.test(decimal)) throw new TypeError(`${name} is ${decimal}`);
+  return BigInt(decimal);
 }

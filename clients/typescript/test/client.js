@@ -1,6 +1,6 @@
 // What the conformance scripts don't cover: signals, `close`, and the checks of arguments.
 //
-//     node test/client.js
+//     ./build.sh && npm test
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -8,12 +8,14 @@ import { createServer } from "node:http";
 import { json } from "node:stream/consumers";
 import { test } from "node:test";
 
-import { refusal } from "../src/errors.js";
-import { ALL, Client, OutcomeUnknown } from "../src/index.js";
-import { Queue } from "../src/queue.js";
-import { toJson } from "../src/records.js";
+import { refusal } from "#internal/errors";
+import { ALL, AlreadyBooked, Client, OutcomeUnknown, Refused, StepRefused } from "jangbu";
+import { Queue } from "#internal/queue";
+import { toJson } from "#internal/records";
 
-const payment = (id) => ({ id, debitAccountId: 1n, creditAccountId: 2n, amount: 5n, ledger: 700, code: 1 });
+import { payment } from "./fake-node.js";
+
+const logged = (value) => JSON.parse(JSON.stringify(value));
 
 /** A client of one node. `next` resolves to the node's next request, which waits until the test calls `create`. */
 async function start(t, settings) {
@@ -96,12 +98,12 @@ test("a retry waits for a place, and ends with the node's error if it gets none"
 
 test("calls sent again singly take half of the connections, also when they retry", async () => {
   const sent = [];
-  const send = ({ id }, { isBatch, signal, pause }) => isBatch
+  const send = ({ request: { id } }, { isBatch, signal, pause }) => isBatch
     ? { error: new Error("forbidden"), status: 403 }
     : new Promise((resolve) => sent.push({ id, resolve, pause: () => pause(1, signal) }));
   const queue = new Queue({ send }, { connectionsMax: 2, batchesMax: 1, queueMax: 9, batching: true });
-  const batchKind = { eventsMax: 10, request: () => ({}) };
-  const call = (id) => queue.call({ request: { id }, batchKind, events: [id] }, { timeoutMs: 1_000 }).catch(() => {});
+  const kind = { eventsMax: 10, request: () => ({}) };
+  const call = (id) => queue.call({ request: { id }, batching: { kind, events: [id] } }, 1_000).catch(() => {});
   for (const id of [1, 2, 3, 4]) call(id);
   sent[0].resolve({});
   await new Promise(setImmediate);
@@ -268,7 +270,7 @@ test("a response that switches protocols ends the attempt", { timeout: 5_000 }, 
 test("an exception while sending ends the call, not the process", async () => {
   const queue = new Queue({ send: () => assert.fail("a bug") }, { connectionsMax: 1 });
   for (const request of [{}, {}, { waitMs: 1 }]) {
-    await assert.rejects(queue.call({ request, ids: [1n] }, { timeoutMs: 1_000 }), OutcomeUnknown);
+    await assert.rejects(queue.call({ request, ids: [1n] }, 1_000), OutcomeUnknown);
   }
 });
 
@@ -308,4 +310,30 @@ test("an argument of a step that isn't understood is refused by name", async (t)
   await refuses("items[0].amount", orders.refund("a", "b", { fare: undefined }));
   await refuses("items[0].sources[0].maximum", orders.pay("a", [{ amount: 5n, sources: [{ maximum: 1n }] }]));
   await refuses("closed_until", client.createTransfer({ ...payment(1n), closedUntil: new Date() }));
+});
+
+test("JSON.stringify takes a result and each of its parts", async (t) => {
+  const { client, next } = await start(t);
+  const call = client.getTransfer(7n);
+  (await next()).respond({ transfer: { id: "7" }, refunds: [{ id: "8", amount: `${ALL}` }] });
+  const transfer = await call;
+  assert.deepEqual(transfer, { id: 7n, refunds: [{ id: 8n, amount: ALL }] });
+  assert.deepEqual(logged(transfer), { id: "7", refunds: [{ id: "8", amount: `${ALL}` }] });
+  assert.deepEqual(logged(transfer.refunds[0]), { id: "8", amount: `${ALL}` });
+  // A record that was read can be sent again.
+  assert.deepEqual(toJson(transfer.refunds[0]), { id: "8", amount: `${ALL}` });
+});
+
+test("JSON.stringify takes an error, whatever its cause is", () => {
+  const circular = new Error("cut");
+  circular.self = circular;
+  const result = { step: "pay", status: "exceeds_credits", amounts: { toJSON: 5n }, refusal: { accountId: 7n } };
+  for (const [error, fields] of [
+    [new StepRefused(result, result.status), { name: "StepRefused", accountId: "7", cause: "exceeds_credits" }],
+    [new AlreadyBooked(result), { name: "AlreadyBooked" }],
+    [new Refused("exceeds_credits", "no", [{ id: 7n }]), { results: [{ id: "7" }] }],
+    [new OutcomeUnknown([7n], "cut", { cause: circular }), { ids: ["7"], cause: "cut" }],
+  ]) {
+    assert.deepEqual(logged(error), { ...logged(error), ...fields, message: error.message });
+  }
 });

@@ -8,8 +8,8 @@ import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { ALL, Client, IdGenerator, JangbuError, StepRefused, accountId } from "../src/index.js";
-import { fromJson } from "../src/records.js";
+import { ALL, Client, IdGenerator, JangbuError, StepRefused, accountId } from "jangbu";
+import { fromJson } from "#internal/records";
 
 /** What JSON can hold: a bigint as a string. */
 const plain = (value) => JSON.parse(JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}` : each)));

@@ -1,0 +1,29 @@
+// Lets `JSON.stringify` accept results and errors. It throws for a bigint, so logging a booked payment would fail.
+
+/** Returns a deep copy of plain data, with a decimal string in place of each bigint. */
+export function withoutBigints(value: unknown): unknown {
+  if (typeof value === "bigint") return value.toString();
+  if (Array.isArray(value)) return value.map(withoutBigints);
+  // An application may have added an object with its own JSON, such as a Date.
+  if (!isObject(value) || (typeof value.toJSON === "function" && value.toJSON !== resultToJson)) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, field]) => [name, withoutBigints(field)]));
+}
+
+/** The method `toJSON` of results. */
+export function resultToJson(this: object): unknown {
+  return withoutBigints(this);
+}
+
+/** Gives each object in a result the method `toJSON`. The method isn't enumerable, so comparisons ignore it. */
+export function stringifiable<Result>(result: Result): Result {
+  if (!isObject(result) || Object.hasOwn(result, "toJSON")) return result;
+  for (const field of Object.values(result)) stringifiable(field);
+  if (!Array.isArray(result)) {
+    Object.defineProperty(result, "toJSON", { value: resultToJson, writable: true, configurable: true });
+  }
+  return result;
+}
+
+export function isObject(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null;
+}
