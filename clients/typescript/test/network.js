@@ -1,0 +1,72 @@
+// Tests how the client connects: to a name with several addresses, and while nock intercepts HTTP.
+
+import assert from "node:assert/strict";
+import { execFileSync, spawn } from "node:child_process";
+import dns from "node:dns";
+import { once } from "node:events";
+import { mkdtempSync, readFileSync, rmSync } from "node:fs";
+import https from "node:https";
+import net from "node:net";
+import { tmpdir } from "node:os";
+import { test } from "node:test";
+
+import { Client } from "jangbu";
+
+import { payment, startNode } from "./fake-node.js";
+
+const SILENT_HOST = "127.0.0.2";
+
+/** Starts a node with TLS. Resolves to its port, its requests, and a client that knows the node as `localhost`. */
+async function startWithTls(t, intercept) {
+  const directory = mkdtempSync(`${tmpdir()}/jangbu-`);
+  t.after(() => rmSync(directory, { recursive: true }));
+  const command = "req -x509 -newkey ed25519 -nodes -subj /CN=localhost -keyout key -out cert";
+  execFileSync("openssl", command.split(" "), { cwd: directory, stdio: "pipe" });
+  const [key, cert] = ["key", "cert"].map((name) => readFileSync(`${directory}/${name}`));
+  const { port, requests } = await startNode(t, intercept, https.createServer({ key, cert }));
+  const client = new Client(`localhost:${port}`, { ca: cert, attemptTimeoutMs: 10_000 });
+  t.after(() => client.close());
+  return { port, requests, client };
+}
+
+/** Makes Linux drop new connections to a port: its listener never accepts any, and its backlog is full. */
+async function silence(t, port) {
+  const program = `net.createServer().listen(${port}, "${SILENT_HOST}", 1, () => {
+    fs.writeSync(1, "listening");
+    fs.readSync(0, Buffer.alloc(1));
+    process.exit();
+  })`;
+  const listener = spawn(process.execPath, ["--eval", program]);
+  await once(listener.stdout, "data");
+  const backlog = [net.connect(port, SILENT_HOST), net.connect(port, SILENT_HOST)];
+  t.after(() => {
+    for (const socket of backlog) socket.destroy();
+    listener.kill();
+  });
+  await Promise.all(backlog.map((socket) => once(socket, "connect")));
+}
+
+test("a name's second address is reached when the first is silent", async (t) => {
+  // This is the default of Node.js 18.
+  net.setDefaultAutoSelectFamily(false);
+  const { port, client } = await startWithTls(t);
+  await silence(t, port);
+  const addresses = [SILENT_HOST, "127.0.0.1"].map((address) => ({ address, family: 4 }));
+  const lookup = t.mock.method(dns, "lookup", (name, { all }, done) => {
+    setImmediate(done, null, all ? addresses : SILENT_HOST, 4);
+  });
+  assert.equal((await client.createTransfer(payment(7n))).status, "created");
+  assert.equal(lookup.mock.callCount(), 1);
+});
+
+test("with nock loaded, calls reach nodes and mocks, and a write that was cut is in doubt", async (t) => {
+  const { default: nock } = await import("nock");
+  t.after(() => nock.restore());
+  nock("https://127.0.0.3:7403").put("/v1/transfers/7").query(true).reply(200, { id: "7", status: "exists" });
+  assert.equal((await new Client("127.0.0.3:7403").createTransfer(payment(7n))).status, "exists");
+
+  const { client, requests } = await startWithTls(t, ([id], response) => id === "9" && response.destroy());
+  for (const id of [7n, 8n]) assert.equal((await client.createTransfer(payment(id))).status, "created");
+  assert.equal(requests.length, 2);
+  await assert.rejects(client.createTransfer(payment(9n)), { name: "OutcomeUnknown" });
+});
