@@ -50,7 +50,7 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
     local copy=$work/planted-$1 report=$work/report-$1 runner
     rm -rf "$copy"
     mkdir "$copy"
-    cp -r "$1" "$copy/"
+    tar -c --exclude=node_modules "$1" | tar -x -C "$copy"
     sed -i "$3" "$copy/$1/$2"
     ! cmp -s "$1/$2" "$copy/$1/$2" || fail "the planted bug no longer fits $1/$2: $3" "update it in clients/test.sh"
     local -n command=runner_$1
@@ -133,15 +133,16 @@ scripts_typescript() {
     # With the `fetch` of browsers, which don't tell whether and how often they have sent a request, and have
     # certificates and connections of their own, and must have no secret.
     conformance/node.py --only '^(?!05|06|07|10|17|18|19|38|42|45|47|50|51|52|53|56|58|62|63|66|67|70|80|87|88|89|90|91|92)' node --conditions=browser typescript/test/vectors.js
-    node typescript/test/client.js >"$work/report" || { cat "$work/report"; exit 1; }
-    planted typescript src/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
-    # shellcheck disable=SC2016 # the template is JavaScript's
-    planted typescript src/cluster.js 's/await pause(pauseMs, signal);/& path = `${path.slice(0, -1)}0`;/' 02
-    planted typescript src/queue.js 's/offset += call.events.length/offset = 0/' 30
-    planted typescript src/client.js 's/ && !has(events.at(-1), "linked")//' 31
-    planted typescript src/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
-    planted typescript src/overload.js 's/ROUNDS_BEFORE_SHEDDING = .*/ROUNDS_BEFORE_SHEDDING = 1;/' 98
-    planted typescript src/transactions.js 's/isUrgent = key.step === "capture" ||/isUrgent =/' 96
+    npm test --prefix typescript >"$work/report" || { cat "$work/report"; exit 1; }
+    npm run --silent --prefix typescript lint
+    # The bugs are planted in the compiled files, which saves a build for each bug.
+    planted typescript dist/cjs/cluster.js 's/inDoubt ||= outcome/inDoubt = outcome/' 04
+    planted typescript dist/cjs/cluster.js 's/await pause(pauseMs, signal);/& payload.request.path += "0";/' 02
+    planted typescript dist/cjs/queue.js 's/offset += batchingOf(call).events.length/offset = 0/' 30
+    planted typescript dist/cjs/client.js 's/ && !isChainOpen//' 31
+    planted typescript dist/cjs/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
+    planted typescript dist/cjs/overload.js 's/ROUNDS_BEFORE_SHEDDING = .*/ROUNDS_BEFORE_SHEDDING = 1;/' 98
+    planted typescript dist/cjs/transactions.js 's/isUrgent = key.step === "capture" ||/isUrgent =/' 96
 }
 
 scripts_java() {
@@ -214,7 +215,7 @@ test_packages() {
     PYTHONPATH=$work/site retried conformance/service.py python3 python/examples/service.py
 
     say "TypeScript: npm package, and its types"
-    npm pack --silent --pack-destination "$work" ./typescript >/dev/null
+    npm pack --silent --ignore-scripts --pack-destination "$work" ./typescript >/dev/null
     mkdir "$work/app"
     cp typescript/examples/*.js "$work/app"
     node typescript/test/readme.js "${nodes[@]}" >"$work/app/readme.js"
@@ -276,6 +277,7 @@ check_contract() {
 if [[ $* =~ scripts|load|packages|benchmark ]]; then
     compile java/src "$work/java"
     prepare_go
+    typescript/build.sh
 fi
 for part in "$@"; do
     declare -F "test_${part#--}" >/dev/null || fail "unknown argument $part" "see the head of clients/test.sh"

@@ -115,7 +115,8 @@ write_libraries() {
     "$work/venv/bin/pip" install --quiet --disable-pip-version-check --constraint clients/requirements.txt setuptools
     "$work/venv/bin/pip" wheel --quiet --no-index --no-build-isolation --wheel-dir "$out" "$copy/python"
 
-    npm pack --silent --pack-destination "$out" "$copy/typescript"
+    # The package's script `prepack` compiles the library.
+    npm pack --loglevel=error --ignore-scripts=false --pack-destination "$out" "$copy/typescript"
 
     find "$copy/java/src/main" -name '*.java' -exec javac -encoding UTF-8 --release 17 -d "$work/jar" {} +
     install -D -m 644 -t "$work/jar/META-INF/maven/io.jangbu/jangbu" clients/java/pom.xml

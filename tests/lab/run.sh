@@ -24,7 +24,7 @@ launcher='exec'
 case " $* " in
     *" --help "* | *" -h "*) ;;
     *" compare "*) need pg_lsclusters:postgresql ;; # the cluster that the package starts is not touched
-    *" rush "*) need python3 node:nodejs javac:default-jdk-headless; install_go; launcher=as_root_with_path ;;
+    *" rush "*) need python3 node:nodejs npm javac:default-jdk-headless; install_go; launcher=as_root_with_path ;;
     *" faults "*) need ip:iproute2 nft:nftables mkfs.ext4:e2fsprogs; launcher=as_root ;;
     *" drill "*) [ "$(id -u)" -ne 0 ] || need ip:iproute2 nft:nftables ;;
 esac

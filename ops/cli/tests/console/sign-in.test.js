@@ -11,7 +11,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-import { Client } from "../../../../clients/typescript/src/index.js";
+import { Client } from "../../../../clients/typescript/dist/cjs/index.js";
 import { CLUSTER, dev, launchBrowser, test } from "../../../../tests/browser/harness.js";
 import { api } from "./books.js";
 import { inspect, WORDS } from "./pages.js";

@@ -46,7 +46,7 @@ impl Library {
             Library::Go => build_go(paths).await,
             // Without this check, Python might import an installed copy of the library.
             Library::Python => check_source(paths, "python/src/jangbu/__init__.py"),
-            Library::Typescript => check_source(paths, "typescript/src/index.js"),
+            Library::Typescript => build_typescript(paths).await,
             Library::Java => build_java(paths).await,
             Library::Rust => Ok(()),
         }
@@ -64,7 +64,7 @@ impl Library {
             }
             Library::Typescript => {
                 let mut command = Command::new("node");
-                command.env("JANGBU_LIBRARY", paths.sources.join("typescript/src/index.js"));
+                command.env("JANGBU_LIBRARY", paths.directory.join("typescript/dist/cjs/index.js"));
                 command.arg(Path::new(GENERATORS).join("rush.mjs"));
                 Some(command)
             }
@@ -107,6 +107,15 @@ async fn build_go(paths: &Paths) -> Result<(), Failure> {
     command.current_dir(&module).env("CGO_ENABLED", "0");
     command.args(["build", "-buildvcs=false", "-o", "rush", "."]);
     compile("go", command).await
+}
+
+/// Builds a copy of the library, because the lab runs as root, and must leave no files of root in the sources.
+async fn build_typescript(paths: &Paths) -> Result<(), Failure> {
+    check_source(paths, "typescript/build.sh")?;
+    let mut copy = Command::new("cp");
+    copy.arg("-R").arg(paths.sources.join("typescript")).arg(&paths.directory);
+    compile("cp", copy).await?;
+    compile("typescript/build.sh", Command::new(paths.directory.join("typescript/build.sh"))).await
 }
 
 async fn build_java(paths: &Paths) -> Result<(), Failure> {
