@@ -149,7 +149,12 @@ impl Parameters {
 
     /// Returns a parameter as a boolean, or `false` if it isn't given.
     pub fn flag(&mut self, name: &'static str) -> Result<bool, Malformed> {
-        let parse = |text: &str| text.parse::<bool>().map_err(|_| "is neither true nor false".to_owned());
+        // PHP writes a boolean in a query as 1 or 0, and so do the clients that are generated for it.
+        let parse = |text: &str| match text {
+            "true" | "1" => Ok(true),
+            "false" | "0" => Ok(false),
+            _ => Err("is neither true nor false".to_owned()),
+        };
         Ok(self.parse(name, parse)?.unwrap_or_default())
     }
 
@@ -344,6 +349,14 @@ mod tests {
         assert_eq!(refused("limit="), "limit");
         assert_eq!(refused("reversed"), "reversed");
         assert_eq!(refused("since=2026-01-01"), "since");
+    }
+
+    #[test]
+    fn a_boolean_is_a_word_or_a_digit() {
+        let flag = |text: &str| parameters(&format!("/v1/transfers?reversed={text}")).flag("reversed").ok();
+        assert_eq!(["true", "1"].map(flag), [Some(true); 2]);
+        assert_eq!(["false", "0"].map(flag), [Some(false); 2]);
+        assert_eq!(["", "2", "yes"].map(flag), [None; 3]);
     }
 
     #[test]
