@@ -5,7 +5,7 @@
 
 * A node names the parameters, fields and flags that its code reads when it refuses an unknown one: they are the
   document's.
-* Answers have no field that the document lacks.
+* Answers have no field, and no value of an `x-extensible-enum`, that the document lacks.
 * schemathesis makes requests from the document, valid and invalid, and checks the responses against it. Each route must
   answer one with 2xx, and with records in its list: an empty list fits any schema.
 """
@@ -38,6 +38,9 @@ BEYOND_SCHEMAS = re.compile(
     r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
     r"|^steps\[\d+\]\.(items|all|refund_id|imported): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
     r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until|imported\.timestamp): "
+    # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
+    r"|must not have control characters|must be true, or be left out|must not be set together with"
+    r"|unless `all` is set|a split needs `amount`"
 )
 
 
@@ -99,17 +102,19 @@ def check_names():
 
 
 def check_fields(value, schema):
-    """The document itself must allow unknown fields in answers, so that later versions can add some."""
+    """The document itself must allow unknown fields and values in answers, so that later versions can add some."""
     schema = resolved(schema)
     if isinstance(value, list):
         for item in value:
             check_fields(item, schema["items"])
     elif isinstance(value, dict):
-        parts = [resolved(part)["properties"] for part in schema.get("allOf") or schema.get("anyOf") or [schema]]
+        parts = [resolved(part)["properties"] for part in schema.get("allOf") or [schema]]
         fields = {name: field for part in parts for name, field in part.items()}
         for name, item in value.items():
             assert name in fields, f"the document lacks the field {name}"
             check_fields(item, fields[name])
+    elif "x-extensible-enum" in schema:
+        assert value in schema["x-extensible-enum"], f"the document lacks the value {value}"
 
 
 @schemathesis.check

@@ -1,6 +1,7 @@
 """Generates the libraries' records, flags, statuses and error reasons from the OpenAPI document.
 
 `model.py` reads the document. Each language has a back end, whose function `files` returns the text of its files.
+`portability.py` first checks that the document also suits general OpenAPI generators.
 """
 
 import argparse
@@ -11,6 +12,7 @@ from pathlib import Path
 import go
 import java
 import model
+import portability
 import python
 import typescript
 
@@ -24,7 +26,9 @@ def main() -> None:
     parser.add_argument("--check", action="store_true", help="write nothing, and fail if a generated file is stale")
     arguments = parser.parse_args()
 
-    api = model.read_api(json.loads(DOCUMENT.read_bytes()))
+    document = json.loads(DOCUMENT.read_bytes())
+    portability.check(document)
+    api = model.read_api(document)
     stale = {}
     for files in BACK_ENDS:
         for name, text in files(api).items():

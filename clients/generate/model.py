@@ -254,7 +254,8 @@ def read_type(schemas: Json, schema: Json) -> Type:
     if json_type == "boolean":
         return Type(Kind.BOOLEAN)
     if json_type == "string":
-        return Type(Kind.STRING, bytes_max=schema.get("maxLength"), choices=tuple(schema.get("enum", ())))
+        choices = schema.get("enum") or schema.get("x-extensible-enum", ())
+        return Type(Kind.STRING, bytes_max=schema.get("maxLength"), choices=tuple(choices))
     sys.exit(f"the generator has no type for the schema {schema}: add it to clients/generate/model.py")
 
 

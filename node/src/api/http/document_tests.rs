@@ -18,7 +18,8 @@ use super::problem::NOT_FOUND;
 #[track_caller]
 fn assert_lists(path: &str, expected: impl IntoIterator<Item = &'static str>) {
     let document: Value = serde_json::from_str(include_str!("openapi.json")).expect("the document is JSON");
-    let list = document.pointer(&format!("/components/schemas/{path}/enum")).and_then(Value::as_array);
+    let schema = document.pointer(&format!("/components/schemas/{path}")).expect("the schema exists");
+    let list = schema["enum"].as_array().or(schema["x-extensible-enum"].as_array());
     let documented: BTreeSet<&str> = list.expect("the schema is an enum").iter().filter_map(Value::as_str).collect();
     let expected: BTreeSet<&str> = expected.into_iter().collect();
 
@@ -51,6 +52,7 @@ fn the_document_lists_every_status() {
 #[test]
 fn the_document_lists_the_steps_states_and_roles_of_transactions() {
     assert_lists("StepKind", StepKind::ALL.map(StepKind::name));
+    assert_lists("NewStep/properties/step", StepKind::ALL.map(StepKind::name));
     assert_lists("TransactionState", TransactionState::ALL.map(TransactionState::name));
     assert_lists("Leg/properties/role", LegRole::ALL.map(LegRole::name));
 }
@@ -76,6 +78,7 @@ fn the_document_groups_the_other_statuses_as_the_node_does() {
 #[test]
 fn the_document_lists_every_flag() {
     assert_lists("TransferFlag", TransferFlags::ALL.names());
+    assert_lists("Transfer/properties/flags/items", TransferFlags::ALL.names());
     assert_lists("Account/properties/flags/items", AccountFlags::ALL.names());
     assert_lists("NewAccount/properties/flags/items", AccountFlags::ALL.without(AccountFlags::FROZEN).names());
 }
