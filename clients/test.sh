@@ -10,6 +10,7 @@
 #     --recipes    the code of docs/guides/recipes
 #     --contract   the OpenAPI document against a node, with schemathesis
 #     --proxy      payments through nginx, with the configuration of ops/deploy
+#     --generated  only on request: PHP and Ruby clients, generated from the OpenAPI document, call every route
 #     --benchmark  only on request: the libraries' table of docs/figures.md; 8 minutes, on a quiet machine.
 #                  LIBRARIES="Java Go" measures only those.
 set -euo pipefail
@@ -271,6 +272,11 @@ test_contract() {
 check_contract() {
     # Its generated requests name any ledger.
     (cd "$work" && JANGBU_TOKEN=$(cat token-of-all) "$clients/conformance/contract.py")
+}
+
+test_generated() {
+    say "clients that are generated from the OpenAPI document"
+    retried on_cluster conformance/generated/run.sh
 }
 
 [ $# -gt 0 ] || set -- --scripts --recipes --contract --proxy --load --packages
