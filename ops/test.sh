@@ -8,6 +8,7 @@
 #       docs       the site and its links, the tutorial, the README's shell example, and the programs' help
 #       cluster    end-to-end tests with real processes; as root also partitions, and full and hanging disks
 #       clients    the libraries for Python, TypeScript, Java and Go, the recipes, and the OpenAPI document
+#       ecosystems PHP and Ruby clients from the OpenAPI document; the TypeScript package under Jest, tsc and a bundler
 #       events     the publisher with its sinks, the transparency log, fraud detection, and their guides
 #       migration  `jangbu migrate` and `jangbu reconcile`, on a temporary PostgreSQL
 #       console    the console, in a browser
@@ -16,10 +17,10 @@
 #       sim        every scenario of the simulation, and four minutes of seeds
 #       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
 #       compose    the commands of compose.yaml in the image, without a Docker engine; as root
-#   ops/test.sh all        what CI runs: the default and all of these but vouchers, budget, kubernetes and compose
+#   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
 #   ops/test.sh nightly    kubernetes, compose and long; hours, as root
-#   ops/test.sh long       vouchers, budget, advisories, all faults, fuzzing, planted bugs, and fresh seeds with
-#                          openraft's assertions; hours, as root
+#   ops/test.sh long       ecosystems, migration, console, vouchers, budget, advisories, all faults, fuzzing, planted
+#                          bugs, and fresh seeds with openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
@@ -80,6 +81,12 @@ suite_clients() {
     stage "libraries" clients/test.sh
 }
 
+suite_ecosystems() {
+    build_for "all programs" --bins
+    stage "generated clients" clients/test.sh --generated
+    stage "the TypeScript package" clients/typescript/test/package.sh
+}
+
 suite_events() {
     build_for "all programs" --bins
     stage "unit tests of these programs" rust_tests --bin=jangbu-{publish,tlog,fraud}
@@ -128,7 +135,7 @@ suite_compose() {
 
 suite_all() {
     local suite
-    for suite in default lint docs cluster clients events migration console sim; do "suite_$suite"; done
+    for suite in default lint docs cluster clients events sim; do "suite_$suite"; done
 }
 
 suite_nightly() {
@@ -140,6 +147,9 @@ suite_nightly() {
 # The public workflow runs this suite in a container, and tests Kubernetes and Compose in a job of their own.
 suite_long() {
     local first=$((RANDOM * 100000))
+    suite_ecosystems
+    suite_migration
+    suite_console
     suite_vouchers
     suite_budget
     stage "security advisories" deny advisories
