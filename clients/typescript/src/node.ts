@@ -49,10 +49,16 @@ function isSocketOf(agent: http.Agent, socket: Socket): boolean {
   return Object.values(agent.sockets).some((sockets) => sockets?.includes(socket));
 }
 
+// Node.js gives up an address when it tries a name's next address. The short wait gets past several silent addresses,
+// and the long wait lets a distant address answer. After a failure to connect, the other wait is used.
+const ADDRESS_WAIT_SHORT_MS = 250;
+const ADDRESS_WAIT_LONG_MS = 1_000;
+
 /** The connections to one node. */
 export class Connections implements ConnectionPool {
   static mayResend = false;
   readonly #agents: Record<string, http.Agent>;
+  #addressWaitMs = ADDRESS_WAIT_SHORT_MS;
 
   constructor({ ca, certificate, key }: TlsSettings, connectionsMax: number) {
     // `autoSelectFamily` tries a name's next address if one is silent. It is the default only from Node.js 20 on.
@@ -67,6 +73,7 @@ export class Connections implements ConnectionPool {
    */
   request(url: URL, { method, headers, takeBody, signal }: HttpRequest): Promise<HttpResponse> {
     return new Promise((resolve, reject) => {
+      const addressWaitMs = this.#addressWaitMs;
       let isConnected = false;
       let hasResponse = false;
       const fail = (error: ConnectionError & { rawPacket?: Buffer }) => {
@@ -75,12 +82,16 @@ export class Connections implements ConnectionPool {
         const isGrpc = isHttp2(error.rawPacket) || /alert no application protocol/.test(error.message);
         if (isGrpc) error.message = "this is the gRPC port; use the node's listen.api";
         error.notSent = !isConnected || isRefused || isGrpc;
+        if (!isConnected) {
+          this.#addressWaitMs = addressWaitMs === ADDRESS_WAIT_SHORT_MS ? ADDRESS_WAIT_LONG_MS : ADDRESS_WAIT_SHORT_MS;
+        }
         reject(error);
       };
 
       const { request } = url.protocol === "https:" ? https : http;
       const agent = this.#agents[url.protocol];
-      const attempt = request(url, { method, headers, agent, signal }, (response) => {
+      const options = { method, headers, agent, signal, autoSelectFamilyAttemptTimeout: addressWaitMs };
+      const attempt = request(url, options, (response) => {
         hasResponse = true;
         const { socket } = response;
         const closeConnection = () => socket.destroy();

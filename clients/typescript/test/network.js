@@ -59,6 +59,19 @@ test("a name's second address is reached when the first is silent", async (t) =>
   assert.equal(lookup.mock.callCount(), 1);
 });
 
+test("after a failure to connect, an address gets more time to answer", async (t) => {
+  const { client } = await startWithTls(t);
+  // The first connection is refused, because nothing listens at its address.
+  const hosts = ["127.0.0.3", "127.0.0.1"];
+  t.mock.method(dns, "lookup", (name, options, done) => {
+    setImmediate(done, null, [{ address: hosts.shift(), family: 4 }]);
+  });
+  const connect = t.mock.method(net.Socket.prototype, "connect");
+  assert.equal((await client.createTransfer(payment(7n))).status, "created");
+  const waitsMs = connect.mock.calls.map((call) => call.arguments[0].autoSelectFamilyAttemptTimeout);
+  assert.deepEqual(waitsMs, [250, 1_000]);
+});
+
 test("with nock loaded, calls reach nodes and mocks, and a write that was cut is in doubt", async (t) => {
   const { default: nock } = await import("nock");
   t.after(() => nock.restore());
