@@ -13,6 +13,12 @@ export class JangbuError extends Error {
   // Each class spells out its name, because a minifier renames classes.
   override name = "JangbuError";
 
+  constructor(message?: string, options?: { cause?: unknown }) {
+    super(message, options);
+    // Jest's workers copy an error without its prototype, and then pass the copy to `JSON.stringify`.
+    Object.defineProperty(this, "toJSON", { value: this.toJSON.bind(this), configurable: true, writable: true });
+  }
+
   /** Returns the name, the message and the fields for `JSON.stringify`, with each bigint as a decimal string. */
   toJSON(): unknown {
     // A cause may be any object, even a circular one, so only its message is kept.

@@ -187,16 +187,21 @@ function keysOf(record: object): Set<string> {
   return new Set([...Object.keys(record), ...keys]);
 }
 
+/** Returns whether a value is a Date. `instanceof` would miss a Date from outside a sandbox such as Jest's. */
+function isDate(value: unknown): value is Date {
+  return Object.prototype.toString.call(value) === "[object Date]";
+}
+
 /** Returns a time for a URL or a step. A Date is sent in RFC 3339, because the number 0 would mean no bound. */
 export function toTime(name: string, value: unknown): string {
-  const isValidDate = value instanceof Date && !Number.isNaN(value.getTime());
+  const isValidDate = isDate(value) && !Number.isNaN(value.getTime());
   if (!isValidDate) return toDecimal(name, value);
   return new Date(Math.min(Math.max(value.getTime(), 0), LATEST_MS)).toISOString();
 }
 
 /** Returns a value of 64 or 128 bits as a decimal string, for a body or a URL. Throws if the value is invalid. */
 export function toDecimal(name: string, value: unknown): string {
-  if (TIMES.has(name) && value instanceof Date) {
+  if (TIMES.has(name) && isDate(value)) {
     if (Number.isNaN(value.getTime())) throw new InvalidRequest(name, "is an invalid Date");
     return (BigInt(value.getTime()) * 1_000_000n).toString();
   }
