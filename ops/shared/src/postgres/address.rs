@@ -45,12 +45,13 @@ impl<'a> Address<'a> {
         let mut parameters = Vec::new();
         while !text.trim().is_empty() {
             let (key, rest) = text.split_once('=')?;
-            // The library would ignore everything after an empty key.
-            if key.trim().is_empty() {
+            // The library would ignore everything after an empty key, and could take a malformed key for a URL.
+            let key = key.trim();
+            if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_') {
                 return None;
             }
             let (value, rest) = split_after_value(rest.trim_start());
-            parameters.push((key.trim(), value));
+            parameters.push((key, value));
             text = rest;
         }
         Some(Address { url: None, parameters })
