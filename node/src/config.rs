@@ -1008,6 +1008,13 @@ mod tests {
     }
 
     #[test]
+    fn a_peers_last_address_has_time_to_connect_on_every_network() {
+        for network in [Network::Loopback, Network::Metro, Network::Continent] {
+            assert!(network.timings().connect_timeout >= 2 * jangbu_transport::ALL_ADDRESSES_WITHIN, "{network:?}");
+        }
+    }
+
+    #[test]
     fn elections_leave_room_for_heartbeats_on_every_network() {
         for network in [Network::Loopback, Network::Metro, Network::Continent] {
             let timings = network.timings();

@@ -11,7 +11,7 @@ import unittest
 from base64 import b64encode
 from urllib.parse import parse_qs, urlsplit
 
-from harness import World, run
+from harness import World, run, wait_for
 
 needs_own_hosts_file = unittest.skipIf(
     subprocess.run(["unshare", "--mount", "true"], capture_output=True).returncode, "only root may replace /etc/hosts"
@@ -34,6 +34,9 @@ class Case(unittest.TestCase):
         environment = os.environ | self.environment | environment
         done = run(*self.wrapper, "jangbu", *words, code=code, cwd=self.world.directory, env=environment)
         return done.stdout + done.stderr
+
+    def wait_until_printed(self, process, text):
+        wait_for(text, lambda: process.check_running() or text in process.output())
 
     def serve(self, respond, scheme="https"):
         """Serves HTTP with at most TLS 1.2, and returns the URL.

@@ -7,6 +7,20 @@ import ssl
 from harness import PATIENCE_S, free_port, metrics, run, wait_for
 from surroundings import Case, needs_own_hosts_file
 
+NODE_WITH_A_NAME = """
+node_id = {id}
+data_center = "site-{id}"
+data_dir = "{directory}/data-{id}"
+network = "loopback"
+listen.client = "127.0.0.3:{client}"
+listen.peer = "127.0.0.3:{peer}"
+listen.http = "127.0.0.3:{http}"
+advertise.client = "ledger.test:{client}"
+advertise.peer = "ledger.test:{peer}"
+tls.mode = "off"
+tls.off_beyond_loopback = true
+"""
+
 
 class Ports(Case):
     def test_each_port_completes_a_handshake_of_tls_1_3_and_refuses_tls_1_2(self):
@@ -31,14 +45,19 @@ class Ports(Case):
             self.assertEqual(run(*curl, "--write-out", "%{http_version} %{http_code}", *request).stdout, "2 403")
 
     @needs_own_hosts_file
-    def test_the_second_address_of_a_name_is_reached_while_the_first_is_silent(self):
-        port = free_port()
-        start = ["dev", "start", "--dir", "second", "--nodes", 1, "--plain", "--timeout", "60s"]
-        self.addCleanup(self.jangbu, "dev", "stop", "--dir", "second")
-        self.jangbu(*start, "--set", f"listen.client=127.0.0.3:{port}")
-        self.silence("127.0.0.2", port)
+    def test_nodes_and_commands_reach_the_second_address_of_a_name_while_the_first_is_silent(self):
         self.use_hosts_file("127.0.0.2 ledger.test\n127.0.0.3 ledger.test\n")
-        self.jangbu("account", "create", "--id", 1, "--ledger", 1, "--code", 1, "--endpoints", f"ledger.test:{port}")
+        nodes = [dict(id=node_id, client=free_port(), peer=free_port(), http=free_port()) for node_id in (1, 2, 3)]
+        for node in nodes:
+            self.silence("127.0.0.2", node["client"])
+            self.silence("127.0.0.2", node["peer"])
+            config = self.world.directory / f"node-{node['id']}.toml"
+            config.write_text(NODE_WITH_A_NAME.format(directory=self.world.directory, **node))
+            self.wait_until_printed(self.world.spawn(*self.wrapper, "jangbud", "--config", config), "serving")
+
+        cluster = ["--endpoints", f"ledger.test:{nodes[0]['client']}", "--timeout", "60s"]
+        self.jangbu("cluster", "init", ",".join(f"ledger.test:{node['peer']}" for node in nodes), *cluster)
+        self.jangbu("account", "create", "--id", 1, "--ledger", 1, "--code", 1, *cluster)
 
 
 class Tokens(Case):
@@ -50,9 +69,6 @@ class Tokens(Case):
 
     def metric(self, name):
         return metrics(int(self.listen["http"].split(":")[1]))[f'jangbu_{name}{{node="1"}}']
-
-    def wait_until_printed(self, backup, text):
-        wait_for(text, lambda: backup.check_running() or text in backup.output())
 
     def test_a_continuous_backup_waits_for_a_new_token_and_the_nodes_show_that(self):
         self.supply_token("first")

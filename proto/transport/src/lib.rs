@@ -70,7 +70,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 pub use call_stream::{Call, CallStream, OpenStream, Requests};
 pub use channel::{Channel, channel};
 pub use handshake_error::HandshakeRefused;
-pub use tcp::{TcpTransport, connect_tcp, is_loopback};
+pub use tcp::{ALL_ADDRESSES_WITHIN, TcpTransport, connect_tcp, is_loopback};
 pub use tls::{
     CertificateFiles, CertificateInfo, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles, TlsTransport,
 };

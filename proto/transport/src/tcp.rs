@@ -17,9 +17,9 @@ use tokio::{
 
 use crate::{Io, Transport};
 
-/// The time within which all addresses of a name are tried. It leaves the last address half of the default
-/// `connect_timeout`. With two addresses, the second follows after the 250 ms that RFC 8305 recommends.
-const ALL_ADDRESSES_WITHIN: Duration = Duration::from_millis(500);
+/// The time within which all addresses of a name are tried. A `connect_timeout` must be at least twice as long, so that
+/// the last address has time for its handshake. The shortest one, between the nodes of one machine, is 250 ms.
+pub const ALL_ADDRESSES_WITHIN: Duration = Duration::from_millis(120);
 
 /// The transport over the operating system's TCP, in plain text.
 #[derive(Debug, Clone, Copy, Default)]
