@@ -44,6 +44,11 @@ class Buckets(Case):
             self.jangbu(*BACKUP, AWS_METADATA_ENDPOINT=self.serve(respond, scheme))
         self.assertEqual(set(tunnels), {self.address})
 
+    def test_a_firewalls_page_instead_of_credentials_is_an_error(self):
+        del self.environment["AWS_ACCESS_KEY_ID"], self.environment["AWS_SECRET_ACCESS_KEY"]
+        firewall = self.serve(lambda *_: (200, b"<html>\nblocked\n</html>", {}), "http")
+        self.assertIn("endpoint for credentials", self.jangbu(*BACKUP, code=1, AWS_METADATA_ENDPOINT=firewall))
+
     def test_a_malformed_variable_is_named_but_not_quoted(self):
         (self.world.directory / "token-with-line-break").write_text("hidden\n")
         for name, value in [
@@ -54,6 +59,8 @@ class Buckets(Case):
             ("AWS_ENDPOINT_URL_S3", "https://127.0.0.1:99999"),
             ("AWS_ENDPOINT_URL_STS", "http://127.0.0.1:1"),
             ("AWS_ACCESS_KEY_ID", "hidden\n"),
+            ("AWS_ACCESS_KEY_ID", "\ufeffhidden"),
+            ("AWS_PROXY_URL", "http://user:hidden@127.0.0.1:1"),
             ("AWS_SECRET_ACCESS_KEY", "hidden\r"),
             ("AWS_SESSION_TOKEN", "hidden\udcff"),
             ("AWS_REGION", "eu central"),

@@ -9,6 +9,7 @@
 //!
 //! Not here: the checks of the environment variables (`s3/variables.rs`).
 
+mod credentials;
 mod variables;
 
 use std::{io, sync::Arc, time::Duration};
@@ -23,7 +24,7 @@ use object_store::{
     path,
 };
 
-use self::variables::Variable;
+use self::{credentials::CheckedCredentials, variables::Variable};
 use super::{Storage, unusable};
 use crate::{
     failure::Failure,
@@ -62,6 +63,10 @@ pub(super) fn bucket(location: &str) -> Result<Storage, Failure> {
     if variables::wants_checksums()? {
         builder = builder.with_checksum_algorithm(Checksum::SHA256);
     }
+
+    // Only a store that was built tells where its credentials come from.
+    let credentials = CheckedCredentials(build(&builder, &variables)?.credentials().clone());
+    let builder = builder.with_credentials(Arc::new(credentials));
     Ok(Storage::Bucket { store: Arc::new(build(&builder, &variables)?), prefix })
 }
 

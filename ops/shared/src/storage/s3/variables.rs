@@ -8,7 +8,7 @@
 
 use std::{env, fs};
 
-use http::{HeaderValue, Uri};
+use http::Uri;
 use object_store::aws::AmazonS3ConfigKey as Key;
 
 use crate::{failure::Failure, http_client::parse_url};
@@ -25,6 +25,9 @@ pub(super) struct Variable {
 
 /// Returns the variables that are set. Fails if one is malformed.
 pub(super) fn read() -> Result<Vec<Variable>, Failure> {
+    if !in_lower_case("AWS_PROXY_URL").is_empty() {
+        return Err(invalid("AWS_PROXY_URL", "isn't supported: name the proxy in HTTPS_PROXY"));
+    }
     let allows_http = allows_http()?;
     let mut variables = Vec::new();
     for (name, value) in env::vars_os() {
@@ -68,11 +71,9 @@ impl Variable {
         if value.len() > VALUE_BYTES_MAX {
             return Err("is longer than 8 KiB");
         }
-        if value != value.trim() || value.contains(char::is_control) {
-            return Err("has a line break, a control character, or a space at its start or end");
-        }
-        if value.contains(char::REPLACEMENT_CHARACTER) {
-            return Err("is not valid UTF-8");
+        let is_file = matches!(self.key, Key::WebIdentityTokenFile | Key::ContainerAuthorizationTokenFile);
+        if value != value.trim() || !(is_file || is_printable_ascii(value.as_bytes())) {
+            return Err("has a line break, a character that isn't printable ASCII, or a space at its start or end");
         }
 
         match self.key {
@@ -108,12 +109,17 @@ fn is_path(text: &str) -> bool {
 /// Checks a file whose whole content is sent as a header.
 fn check_token_file(path: &str) -> Result<(), &'static str> {
     match fs::read(path) {
-        Ok(token) if HeaderValue::from_bytes(&token).is_err() => {
-            Err("names a file with a line break or a control character")
+        Ok(token) if !is_printable_ascii(&token) => {
+            Err("names a file with a line break, or with a character that isn't printable ASCII")
         }
         // If the file is needed and can't be read, `object_store` reports that.
         _ => Ok(()),
     }
+}
+
+/// Returns whether a text can be sent in a header.
+pub(super) fn is_printable_ascii(text: &[u8]) -> bool {
+    text.iter().all(|byte| (b' '..=b'~').contains(byte))
 }
 
 /// Returns whether a region's or a bucket's name can be a part of a host name.
