@@ -7,9 +7,17 @@
 //!
 //! Not here: what TLS verifies (`tls_settings.rs`).
 
-use std::{env, io, net::IpAddr, time::Duration};
+use std::{
+    env, io,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
-use tokio::{net::lookup_host, time::timeout};
+use tokio::{net::lookup_host, sync::Semaphore, time::timeout};
 use tokio_postgres::{
     Client, Config, SimpleQueryMessage,
     config::{Host, SslMode, TargetSessionAttrs},
@@ -26,6 +34,14 @@ use crate::failure::{Failure, Kind};
 
 /// How long one server may take to open a session, unless the address has a `connect_timeout`.
 const CONNECT_LIMIT: Duration = Duration::from_secs(10);
+
+/// The most sessions that may be opening at one server. A session that hangs at its start, as behind a lock on the
+/// catalog, takes one of the server's connections even after its client has given up.
+const OPENING_SESSIONS_MAX: usize = 3;
+
+/// How long a session that hangs at its start counts as opening. Without this limit, a proxy that neither responds nor
+/// closes would keep a program from its database for ever.
+const OPENING_LIMIT: Duration = Duration::from_secs(10 * 60);
 
 const DEFAULT_PORT: u16 = 5432;
 
@@ -66,6 +82,10 @@ pub struct Servers {
     application_name: String,
     /// The sessions' `statement_timeout`, where zero means no limit.
     statement_timeout: Duration,
+    /// For each host, the permits to open a session.
+    opening_permits: Vec<Arc<Semaphore>>,
+    /// Whether the files of certificates and keys have been valid at some time.
+    has_loaded_tls: AtomicBool,
 }
 
 /// What a server allows a new session.
@@ -120,6 +140,8 @@ impl Servers {
             asks_for_primary,
             application_name: "jangbu".into(),
             statement_timeout: Duration::ZERO,
+            opening_permits: (0..count).map(|_| Arc::new(Semaphore::new(OPENING_SESSIONS_MAX))).collect(),
+            has_loaded_tls: AtomicBool::new(false),
         })
     }
 
@@ -157,13 +179,12 @@ impl Servers {
         let needs_primary = role == Role::Primary || self.asks_for_primary || needs_writes || count > 1;
         let limit = self.config.get_connect_timeout().copied().unwrap_or(CONNECT_LIMIT);
 
-        // The files are read for each session, so that a renewed certificate needs no restart.
-        let tls = MakeRustlsConnect::new(self.tls.load(self.config.get_ssl_mode())?);
+        let tls = self.load_tls()?;
 
         let mut read_only = Vec::new();
         let mut reasons = Vec::new();
         for index in 0..count {
-            let reason = match timeout(limit, open_session(self.config_of(index), tls.clone())).await {
+            let reason = match timeout(limit, self.open_at(index, tls.clone())).await {
                 Ok(Ok((client, State::Writable))) => return Ok((index, client)),
                 Ok(Ok((_, State::Standby))) if needs_primary => {
                     "PostgreSQL: the server is a standby, and the primary is needed".into()
@@ -193,6 +214,42 @@ impl Servers {
             Failure::new(Kind::Unavailable, reasons.join("; "))
                 .advise("check that the primary runs, and that the database's address names it")
         })
+    }
+
+    /// Reads the files of certificates and keys. That is done for each session, so that a renewal needs no restart.
+    fn load_tls(&self) -> Result<MakeRustlsConnect, Failure> {
+        match self.tls.load(self.config.get_ssl_mode()) {
+            Ok(config) => {
+                self.has_loaded_tls.store(true, Ordering::Relaxed);
+                Ok(MakeRustlsConnect::new(config))
+            }
+            // A renewal replaces the files one after the other, so a later attempt can succeed.
+            Err(failure) if self.has_loaded_tls.load(Ordering::Relaxed) => {
+                Err(Failure { kind: Kind::Unavailable, ..failure })
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Opens a session with one of the hosts. If the caller gives up, the attempt goes on, and keeps its permit until the
+    /// server responds.
+    async fn open_at(&self, index: usize, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
+        let unavailable = |why: &str| Failure::new(Kind::Unavailable, format!("PostgreSQL: {why}"));
+        let Ok(permit) = self.opening_permits[index].clone().try_acquire_owned() else {
+            return Err(unavailable("no response to earlier attempts to connect; is a table of the catalog locked?"));
+        };
+        let mut config = self.config_of(index);
+        if let Err(error) = choose_ip_address(&mut config).await {
+            return Err(unavailable(&format!("error connecting to server: {error}")));
+        }
+        let opening = tokio::spawn(async move {
+            let _permit = permit;
+            timeout(OPENING_LIMIT, open_session(config, tls)).await
+        });
+        match opening.await {
+            Ok(Ok(opened)) => opened,
+            Ok(Err(_)) | Err(_) => Err(unavailable("no response")),
+        }
     }
 
     /// Returns the configuration for one of the hosts. The library's own search for a primary can't be used: it takes a
@@ -231,6 +288,7 @@ impl Servers {
             .ssl_mode(all.get_ssl_mode())
             .ssl_negotiation(all.get_ssl_negotiation())
             .channel_binding(all.get_channel_binding())
+            .connect_timeout(2 * CONNECT_LIMIT)
             .keepalives_idle(CONNECT_LIMIT)
             .keepalives_interval(CONNECT_LIMIT)
             .keepalives_retries(3)
@@ -240,10 +298,7 @@ impl Servers {
 }
 
 /// Connects to one server, checks the session's settings, and finds out whether the server takes writes.
-async fn open_session(mut config: Config, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
-    if let Err(error) = choose_ip_address(&mut config).await {
-        return Err(Failure::new(Kind::Unavailable, format!("PostgreSQL: error connecting to server: {error}")));
-    }
+async fn open_session(config: Config, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
     let (client, connection) = config.connect(tls).await.map_err(startup_failure)?;
     // The connection's error is also that of the next call. The task ends when the client is dropped.
     tokio::spawn(connection);
