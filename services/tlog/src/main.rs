@@ -285,7 +285,7 @@ impl Repeat {
 
     /// Repeats `round` until it has caught up, and prints each checkpoint that it stores.
     ///
-    /// With `--every`, pauses then and starts again, and waits out outages.
+    /// With `--every`, pauses then and starts again, and waits out outages and expired credentials.
     async fn rounds(
         self,
         metrics: &Metrics,
@@ -296,7 +296,7 @@ impl Repeat {
         loop {
             let outcome = match round().await {
                 Ok(outcome) => outcome,
-                Err(failure) if failure.kind == Kind::Unavailable && runs_for_ever => {
+                Err(failure) if runs_for_ever && (failure.kind == Kind::Unavailable || failure.is_unauthenticated) => {
                     backoff.failed(&failure.message).await;
                     continue;
                 }

@@ -202,6 +202,8 @@ impl Arguments {
         // The record resets the metric of the backup's lag.
         if is_current {
             archiver.record_in_cluster(&source).await?;
+        } else {
+            output::note("warning: the backup was waiting when it ended, so it may lack the cluster's newest changes");
         }
         // Only a signal ends `--follow`: that is success.
         if !self.follow {
