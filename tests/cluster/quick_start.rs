@@ -327,7 +327,8 @@ fn dev_commands_print_the_addresses_in_use_also_after_a_restart() {
         TcpStream::connect(&api).expect("the node listens there");
     };
     let (old_port, new_port) = (first + 4, first + 5);
-    dev.exits(WELL, &format!("start --nodes 1 --port {first} --set listen.api=0.0.0.0:{old_port}"));
+    let listeners = format!("--set listen.client=0.0.0.0:{first} --set listen.api=0.0.0.0:{old_port}");
+    dev.exits(WELL, &format!("start --nodes 1 --port {first} {listeners}"));
     assert_api_port(old_port);
 
     // An edit has no effect until the node restarts.

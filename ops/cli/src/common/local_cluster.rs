@@ -363,6 +363,14 @@ impl LocalCluster {
             set(&mut config, key, value);
         }
 
+        // A node that listens on all interfaces must be told at which address it is reached.
+        for (port, reachable) in [("client", &node.client), ("peer", &node.peer)] {
+            let address_in = |section: &str| config.get(section)?.get(port)?.as_str();
+            if address_in("listen") != Some(reachable.as_str()) && address_in("advertise").is_none() {
+                set(&mut config, &format!("advertise.{port}"), reachable);
+            }
+        }
+
         fs::create_dir_all(&data_dir).during(|| data_dir.display().to_string())?;
         let path = self.config_path(node);
         atomic_file::replace(&path, config.to_string().as_bytes(), 0o644).during(|| path.display().to_string())
