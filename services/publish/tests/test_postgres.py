@@ -6,10 +6,11 @@ import signal
 import tomllib
 import unittest
 from datetime import datetime
+from types import SimpleNamespace
 
 import shop
 from books import Books
-from harness import metrics, run, wait_for
+from harness import free_port, metrics, run, wait_for
 from postgresql import Postgres, Proxy, Session, postgres
 from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
 
@@ -29,6 +30,10 @@ accounts.{MERCHANT} = "O'Hara 가게"
 
 def nanoseconds(time):
     return int(datetime.fromisoformat(time).timestamp()) * 10**9
+
+
+def sink_failures(metrics_port):
+    return metrics(metrics_port).get('jangbu_publish_failures_total{side="sink"}', 0)
 
 
 class Case(unittest.TestCase):
@@ -495,6 +500,36 @@ class Hangs(Case):
         self.books.sql(f"{function} 'BEGIN RETURN NULL; END'")
         publisher.finish()
         self.books.verify()
+
+    def test_sessions_that_hang_at_their_start_do_not_pile_up(self):
+        administrator = SimpleNamespace(
+            address=postgres().address(self.books.name, "postgres"), enter_context=self.enterContext
+        )
+        blocker = Session(administrator)
+        blocker("BEGIN; LOCK pg_class")
+        port = free_port()
+        url = self.books.url() + "&connect_timeout=1"
+        publisher = self.books.start("--once", "--metrics-listen", f"127.0.0.1:{port}", url=url)
+        wait_for("five attempts", lambda: sink_failures(port) >= 5)
+        sessions = run("ps", "--ppid", postgres().process.child.pid, "-ww", "-o", "args").stdout
+        self.assertEqual(sessions.count(f"owner {self.books.name} 127.0.0.1"), 3, sessions)
+        blocker("ROLLBACK")
+        publisher.finish()
+
+    def test_a_certificate_file_that_is_being_renewed_at_a_reconnection_is_awaited(self):
+        certificate = (postgres().directory / "server-ca.crt").read_text()
+        file = self.books.directory / "renewed.crt"
+        file.write_text(certificate)
+        port = free_port()
+        publisher = self.books.start("--metrics-listen", f"127.0.0.1:{port}", PGSSLROOTCERT=str(file))
+        self.wait_for_output(publisher, "publishing")
+        [first_session] = self.sessions()
+
+        file.write_text("")
+        self.books.sql(f"SELECT pg_terminate_backend({first_session})")
+        wait_for("three attempts", lambda: publisher.check_running() or sink_failures(port) >= 3)
+        file.write_text(certificate)
+        wait_for("a new session", self.sessions)
 
     def test_a_command_that_is_killed_behind_a_lock_leaves_no_session(self):
         blocker = Session(self.books)
