@@ -115,8 +115,8 @@ impl Credentials {
         Ok(Some(Arc::new(RenewingTransport { tls, credentials })))
     }
 
-    /// Returns the file in which a new token can arrive while the program runs. A pipe doesn't count, because it is read
-    /// only once.
+    /// Returns the file in which a new token can arrive while the program runs. A pipe doesn't count, because it is
+    /// read only once.
     pub fn renewable_token_file(&self) -> Option<PathBuf> {
         if self.token.is_some() || self.precedence.is_token_file_overridden {
             return None;

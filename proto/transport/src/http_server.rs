@@ -66,8 +66,8 @@ pub struct RequestBody {
     incoming: Incoming,
     client: ConnectionInfo,
     timeout: Duration,
-    /// How much of the body is read if the request is refused. It is `None` if the client sends no body until the server
-    /// asks for it (`expect: 100-continue`).
+    /// How much of the body is read if the request is refused. It is `None` if the client sends no body until the
+    /// server asks for it (`expect: 100-continue`).
     discard_bytes_max: Option<u64>,
 }
 
@@ -105,8 +105,8 @@ impl RequestBody {
 
     /// Reads and drops the body of a refused request, within limits of bytes and time.
     ///
-    /// A connection or an HTTP/2 stream that is closed with unread bytes is reset. Many clients, such as curl 7.88, then
-    /// report the reset instead of the refusal.
+    /// A connection or an HTTP/2 stream that is closed with unread bytes is reset. Many clients, such as curl 7.88,
+    /// then report the reset instead of the refusal.
     pub async fn discard(self) {
         let Self { mut incoming, discard_bytes_max, .. } = self;
         let Some(bytes_max) = discard_bytes_max else { return };

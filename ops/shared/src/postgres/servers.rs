@@ -231,8 +231,8 @@ impl Servers {
         }
     }
 
-    /// Opens a session with one of the hosts. If the caller gives up, the attempt goes on, and keeps its permit until the
-    /// server responds.
+    /// Opens a session with one of the hosts. If the caller gives up, the attempt goes on, and keeps its permit until
+    /// the server responds.
     async fn open_at(&self, index: usize, tls: MakeRustlsConnect) -> Result<(Client, State), Failure> {
         let unavailable = |why: &str| Failure::new(Kind::Unavailable, format!("PostgreSQL: {why}"));
         let Ok(permit) = self.opening_permits[index].clone().try_acquire_owned() else {

@@ -276,7 +276,7 @@ impl Arguments {
 
 /// Decides whether the backup waits for a new token, and reports the wait.
 struct TokenWait {
-    /// The file in which a new token can arrive. It is `None` without `--follow`, because a script waits for such a run.
+    /// The file in which a new token can arrive. It is `None` without `--follow`, because a script awaits such a run.
     file: Option<PathBuf>,
     reported_at: Option<Instant>,
 }
