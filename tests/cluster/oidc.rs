@@ -223,8 +223,8 @@ async fn keys_arrive_and_are_rotated_without_a_restart() {
 async fn a_metric_shows_when_usable_keys_were_last_fetched() {
     let fixture = Fixture::start(1, None).await;
     let has_line = |wanted: &str| metrics(&fixture.cluster.node(1).addresses.http).lines().any(|line| line == wanted);
-    let shows =
-        |at_s: u64| has_line(&format!("jangbu_oidc_keys_fetched_timestamp_seconds{{provider=\"corp\"}} {at_s}"));
+    let series = r#"jangbu_oidc_keys_fetched_timestamp_seconds{node="1",provider="corp"}"#;
+    let shows = |at_s: u64| has_line(&format!("{series} {at_s}"));
     assert!(shows(0));
 
     fixture.publish(&[&Signer::new("a")]);
@@ -234,7 +234,8 @@ async fn a_metric_shows_when_usable_keys_were_last_fetched() {
     }
 
     fs::write(&fixture.keys_file, "<html>").unwrap();
-    until("the damage is noticed", async || has_line("jangbu_oidc_key_files_unusable 1").then_some(())).await;
+    let unusable = r#"jangbu_oidc_key_files_unusable{node="1"} 1"#;
+    until("the damage is noticed", async || has_line(unusable).then_some(())).await;
     assert!(shows(2_000));
 }
 
