@@ -36,8 +36,8 @@ BEYOND_SCHEMAS = re.compile(
     r"|is not allowed in the step|are not allowed in a hold|is allowed only in|must not be zero in a refund"
     r"|items\[\d+\]\.(code|to): is missing|must have at least one source|is that of an earlier item"
     r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
-    r"|^steps\[\d+\]\.(items|all|refund_id|imported): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
-    r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until|imported\.timestamp): "
+    r"|^steps\[\d+\]\.(items|all|refund_id): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
+    r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until): "
     # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
     r"|must not have control characters|must be true, or be left out|must not be set together with"
     r"|unless `all` is set|a split needs `amount`"

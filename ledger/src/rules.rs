@@ -77,11 +77,10 @@ impl Books {
     /// the step's first nanosecond plus `i`.
     pub fn create_steps(&mut self, time: u64, steps: &[Step], outcomes: &mut Vec<StepOutcome>) {
         let nanoseconds = steps.len() * LEGS_MAX;
-        let is_request_imported = steps.first().is_some_and(|step| step.imported.is_some());
         self.begin_request(time, nanoseconds);
         for (index, step) in steps.iter().enumerate() {
             let first = log_time(time, nanoseconds, index * LEGS_MAX);
-            outcomes.push(step::run(self, step, step::StepTime { first, request: time, is_request_imported }));
+            outcomes.push(step::run(self, step, step::StepTime { first }));
         }
         self.end_request(time);
     }

@@ -293,17 +293,7 @@ statuses! {
         SourcesInsufficient = 2_014 "sources_insufficient" Refused,
         SplitsExceedAmount = 2_015 "splits_exceed_amount" Refused,
         TooManyLegs = 2_016 "too_many_legs" Refused,
-        ImportedEventExpected = 56 "imported_event_expected" Refused,
-        ImportedEventNotExpected = 57 "imported_event_not_expected" Refused,
-        ImportedEventTimestampOutOfRange = 58 "imported_event_timestamp_out_of_range" Refused,
-        ImportedEventTimestampMustNotAdvance = 59 "imported_event_timestamp_must_not_advance" Refused,
-        ImportedEventTimestampMustNotRegress = 60 "imported_event_timestamp_must_not_regress" Refused,
         AccountsMustBeDifferent = 12 "accounts_must_be_different" Refused,
-        ImportedEventTimestampMustPostdateDebitAccount = 61 "imported_event_timestamp_must_postdate_debit_account"
-            Refused,
-        ImportedEventTimestampMustPostdateCreditAccount = 62 "imported_event_timestamp_must_postdate_credit_account"
-            Refused,
-        ImportedEventTimeoutMustBeZero = 63 "imported_event_timeout_must_be_zero" Refused,
         DebitAccountAlreadyClosed = 65 "debit_account_already_closed" Refused,
         CreditAccountAlreadyClosed = 66 "credit_account_already_closed" Refused,
         DebitAccountFrozen = 1_009 "debit_account_frozen" Refused,

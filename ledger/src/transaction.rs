@@ -33,7 +33,7 @@ pub use outcome::{
     BookedStep, ItemTotal, LegRange, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup,
     TransactionState, item_amounts,
 };
-pub use step::{Action, Imported, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step};
+pub use step::{Action, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step};
 pub use validation::InvalidStep;
 
 /// The most legs of one step. Each step uses up this many nanoseconds of log time, whatever it books.

@@ -50,7 +50,6 @@ fn the_page_of_transactions_is_up_to_date() {
     page.check(&[
         ("step-results", statuses::of_booked_or_repeated_steps(&page)),
         ("stored-refusals", statuses::of_refused_steps(&page)),
-        ("import-refusals", statuses::of_refused_imports(&page)),
         ("cluster-limits", statuses::of_steps_at_a_limit(&page)),
     ]);
 }

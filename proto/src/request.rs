@@ -79,9 +79,6 @@ impl Priority {
 
     /// Returns the priority of a request that has only this step.
     pub fn of_step(step: &Step) -> Self {
-        if step.imported.is_some() {
-            return Self::Import;
-        }
         // A capture with sources may draw money that isn't held. Each new item has sources.
         match step.action {
             Action::Capture { .. } | Action::Void if !step.has_sources() => Self::PostOrVoid,
@@ -129,8 +126,7 @@ impl PackedRequest {
         Ok(RequestView { operation, events_count, packed }.into())
     }
 
-    /// Packs the steps of transactions. Fails, naming the field, unless there are 1 to 127 valid steps, which are all
-    /// imported or none.
+    /// Packs the steps of transactions. Fails, naming the field, unless there are 1 to 127 valid steps.
     pub fn of_steps(steps: &[Step]) -> Result<Self, Malformed> {
         Ok(summarize_steps(steps, Packed::of_steps(steps)?))
     }
@@ -275,7 +271,7 @@ fn weight_of(step: &Step) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{AccountId, Fingerprint, Imported, Item, ItemAmount, Name, Selection, Source};
+    use jangbu_ledger::{AccountId, Item, ItemAmount, Name, Selection, Source};
 
     use super::*;
 
@@ -312,12 +308,10 @@ mod tests {
         let priority = |step| PackedRequest::of_steps(&[step]).unwrap().priority;
         let capture = |sources_count| step(1, Action::Capture { items: Selection::Listed(items(sources_count)) });
         let refund = Action::Refund { refund_id: "case-4".parse().unwrap(), items: Selection::All };
-        let imported = Some(Imported { timestamp: 1, fingerprint: Fingerprint::default() });
         assert_eq!(priority(step(1, Action::Void)), Priority::PostOrVoid);
         assert_eq!(priority(capture(0)), Priority::PostOrVoid);
         assert_eq!(priority(capture(1)), Priority::Start);
         assert_eq!(priority(step(1, refund)), Priority::Start);
-        assert_eq!(priority(Step { imported, ..capture(0) }), Priority::Import);
     }
 
     fn request(transfers: &[(TransferFlags, u32)]) -> PackedRequest {

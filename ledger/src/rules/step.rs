@@ -12,8 +12,7 @@
 //! * The legs of a hold are all open or all ended.
 //! * Each leg's refunded sum follows from its item's refunded sum alone.
 //! * No step becomes effective in a closed period.
-//! * No answer to a step depends on the records of another ledger. Only the timestamp of an imported step must follow
-//!   those of all ledgers, as that of an imported transfer must.
+//! * No answer to a step depends on the records of another ledger.
 
 mod booking;
 mod legs;
@@ -172,7 +171,7 @@ fn decide(
 /// Checks a step's effective time and its transaction's progress, and returns the legs that it would book.
 fn plan_legs(books: &Books, step: &Step, progress: Progress, time: StepTime) -> Result<Vec<PlannedLeg>, Fault> {
     let effective_at = time.effective_at(step);
-    refuse_if!(effective_at > time.first_recorded(step), Status::EffectiveAtInFuture.into());
+    refuse_if!(effective_at > time.first, Status::EffectiveAtInFuture.into());
     let is_closed = books.closed_until(step.ledger).is_some_and(|closed_until| effective_at <= closed_until);
     refuse_if!(is_closed, Status::PeriodClosed.into());
 

@@ -4,7 +4,7 @@
 //! and `x`. `[x]` is a count in one byte, and that many `x`.
 //!
 //! ```text
-//! step      attempt u16, { timestamp u64, fingerprint }?, body
+//! step      attempt u16, body
 //! body      version u8 = 1, ledger u32, transaction_id, effective_at u64?, text, kind u8, and by kind:
 //!             1 pay      [item]
 //!             2 hold     [item], timeout u32
@@ -32,8 +32,8 @@ use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
 
 use super::{
-    Action, Fingerprint, Imported, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem,
-    Selection, Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, TransactionState,
+    Action, Fingerprint, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem, Selection,
+    Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, TransactionState,
 };
 use crate::{AccountId, Amount, EventNumber, Invalid, StepStatus, Text};
 
@@ -43,12 +43,9 @@ const LEG_VERSION: u8 = 1;
 const TRUNCATED: Invalid = Invalid { field: "bytes", reason: "are truncated" };
 
 impl Step {
-    /// Returns the first 16 bytes of the SHA-256 of all fields but `attempt`. An imported step keeps the fingerprint
-    /// that it had. The step must be [valid](Step::validate).
+    /// Returns the first 16 bytes of the SHA-256 of all fields but `attempt`. The step must be
+    /// [valid](Step::validate).
     pub fn fingerprint(&self) -> Fingerprint {
-        if let Some(imported) = self.imported {
-            return imported.fingerprint;
-        }
         let mut body = Vec::with_capacity(256);
         self.encode_body(&mut body);
         let hash = Sha256::digest(&body);
@@ -58,7 +55,6 @@ impl Step {
     /// Appends the step as the log holds it, in less than 10 KiB. The step must be [valid](Step::validate).
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.attempt.put(out);
-        self.imported.put(out);
         self.encode_body(out);
     }
 
@@ -87,7 +83,6 @@ impl Step {
     /// Takes what `encode` wrote from the front of `bytes`, and validates it.
     pub fn decode(bytes: &mut &[u8]) -> Result<Step, InvalidStep> {
         let attempt = take(bytes)?;
-        let imported = take(bytes)?;
         if u8::take(bytes)? != BODY_VERSION {
             return Err(unknown("version").into());
         }
@@ -103,7 +98,7 @@ impl Step {
             StepKind::Refund => Action::Refund { refund_id: take(bytes)?, items: take(bytes)? },
         };
 
-        let step = Step { ledger, transaction_id, action, attempt, effective_at, text, imported };
+        let step = Step { ledger, transaction_id, action, attempt, effective_at, text };
         step.validate()?;
         Ok(step)
     }
@@ -173,7 +168,6 @@ macro_rules! structs {
     )+};
 }
 structs! {
-    Imported { timestamp, fingerprint }
     Item { name, amount, code, to, sources, splits }
     Source { account_id, max, up_to_balance }
     Split { account_id, code, portion }

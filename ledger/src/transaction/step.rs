@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Fingerprint, LEGS_MAX, Name, StepKey, StepKind};
+use super::{LEGS_MAX, Name, StepKey, StepKind};
 use crate::{AccountId, Amount, Text};
 
 /// One request of a transaction: its payment, hold, capture or void, or one of its refunds.
@@ -23,7 +23,6 @@ pub struct Step {
     pub effective_at: Option<u64>,
     /// The reference and the memo that each leg gets.
     pub text: Text,
-    pub imported: Option<Imported>,
 }
 
 /// What a step does.
@@ -111,18 +110,10 @@ pub struct RefundItem {
     pub amount: ItemAmount,
 }
 
-/// What a step keeps when it is imported from an export, so that it gets its old legs, and an old retry finds it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Imported {
-    /// The timestamp of the step's first leg.
-    pub timestamp: u64,
-    pub fingerprint: Fingerprint,
-}
-
 impl Step {
     /// Creates the first attempt of a step, without text, that is effective when it is booked.
     pub fn new(ledger: u32, transaction_id: Name, action: Action) -> Step {
-        Step { ledger, transaction_id, action, attempt: 1, effective_at: None, text: Text::NONE, imported: None }
+        Step { ledger, transaction_id, action, attempt: 1, effective_at: None, text: Text::NONE }
     }
 
     pub fn kind(&self) -> StepKind {

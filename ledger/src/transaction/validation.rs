@@ -47,7 +47,7 @@ impl Step {
         require(!self.transaction_id.is_empty(), "transaction_id", "must not be empty")?;
         require(self.attempt != 0, "attempt", "must be from 1 to 65,535")?;
         require(self.text.leg().is_none(), "text", "must not be that of a leg")?;
-        self.validate_times()?;
+        self.validate_effective_at()?;
 
         match &self.action {
             Action::Void | Action::Capture { items: Selection::All } => Ok(()),
@@ -56,18 +56,13 @@ impl Step {
         }
     }
 
-    fn validate_times(&self) -> Result<(), InvalidStep> {
-        const OUT_OF_RANGE: &str = "must be from 1 to 2^63 - 1";
-        if let Some(imported) = self.imported {
-            require((1..=TIMESTAMP_MAX).contains(&imported.timestamp), "imported.timestamp", OUT_OF_RANGE)?;
-        }
-
+    fn validate_effective_at(&self) -> Result<(), InvalidStep> {
         let Some(effective_at) = self.effective_at else { return Ok(()) };
         let posts_money = !matches!(self.kind(), StepKind::Hold | StepKind::Void);
         require(posts_money, "effective_at", "is allowed only in a payment, a capture or a refund")?;
-        let is_plausible = effective_at >= EFFECTIVE_TIME_MIN || self.imported.is_some();
+        let is_plausible = effective_at >= EFFECTIVE_TIME_MIN;
         require(is_plausible, "effective_at", "is before March 1973; its unit is nanoseconds since the Unix epoch")?;
-        require((1..=TIMESTAMP_MAX).contains(&effective_at), "effective_at", OUT_OF_RANGE)
+        require(effective_at <= TIMESTAMP_MAX, "effective_at", "must be from 1 to 2^63 - 1")
     }
 
     fn validate_items(&self) -> Result<(), InvalidStep> {

@@ -5,7 +5,7 @@
 //! step refund ID REFUND_ID [ITEM.. | all] [FIELD=VALUE..]
 //!
 //! ITEM    "NAME AMOUNT|all [from ACCOUNT [max N] [up_to_balance]].. [to ACCOUNT] [split ACCOUNT N|N/D|rest].."
-//! FIELD   ledger, attempt, timeout, effective_at, reference, imported (the first leg's timestamp)
+//! FIELD   ledger, attempt, timeout, effective_at, reference
 //! ```
 //!
 //! The ledger and all codes are 1 by default. `skip` in the place of `step` skips the step instead of executing it.
@@ -13,8 +13,8 @@
 use std::fmt::Write as _;
 
 use jangbu_ledger::{
-    AccountId, Action, Imported, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step,
-    StepKind, StepOutcome, StepRecord, StepStatus, Text, TransactionState, TransferFlags,
+    AccountId, Action, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step, StepKind,
+    StepOutcome, StepRecord, StepStatus, Text, TransactionState, TransferFlags,
 };
 
 use super::{Result, SECOND, Script, Words, amount, amount_name, id, name, time};
@@ -82,9 +82,6 @@ impl Words<'_> {
         step.attempt = self.0.take_key("attempt").map_or(Ok(1), str::parse)?;
         step.effective_at = self.0.take_key("effective_at").map(time).transpose()?;
         step.text = Text::new(self.0.take_key("reference").unwrap_or_default(), "")?;
-        if let Some(timestamp) = self.0.take_key("imported") {
-            step.imported = Some(Imported { timestamp: time(timestamp)?, fingerprint: step.fingerprint() });
-        }
         Ok(step)
     }
 

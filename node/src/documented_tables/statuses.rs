@@ -43,32 +43,24 @@ pub(super) fn of_events_at_a_limit() -> String {
 }
 
 pub(super) fn of_booked_or_repeated_steps(page: &Page) -> String {
-    explained(page, STEP_TITLES, BOOKED_OR_REPEATED)
+    explained(page, BOOKED_OR_REPEATED)
 }
 
 pub(super) fn of_refused_steps(page: &Page) -> String {
-    explained(page, STEP_TITLES, stored_refusals().filter(|status| !is_of_import(*status)))
-}
-
-pub(super) fn of_refused_imports(page: &Page) -> String {
-    explained(page, &["number", "status", "what to do"], stored_refusals().filter(|status| is_of_import(*status)))
+    explained(page, stored_refusals())
 }
 
 pub(super) fn of_steps_at_a_limit(page: &Page) -> String {
-    explained(page, STEP_TITLES, [StepStatus::QuotaExceeded, StepStatus::LowDiskSpace])
+    explained(page, [StepStatus::QuotaExceeded, StepStatus::LowDiskSpace])
 }
 
 fn stored_refusals() -> impl Iterator<Item = StepStatus> {
     StepStatus::ALL.iter().copied().filter(|status| !BOOKED_OR_REPEATED.contains(status))
 }
 
-fn is_of_import(status: StepStatus) -> bool {
-    status.name().starts_with("imported_")
-}
-
 /// Returns a table of `statuses`, each with the explanation that it has in `page`. Panics if a status has none.
-fn explained(page: &Page, titles: &[&str], statuses: impl IntoIterator<Item = StepStatus>) -> String {
-    let mut text = header(titles);
+fn explained(page: &Page, statuses: impl IntoIterator<Item = StepStatus>) -> String {
+    let mut text = header(STEP_TITLES);
     for status in statuses {
         let start = format!("| {} | `{status}` |", status.code());
         let Some(line) = page.text.lines().find(|line| line.starts_with(&start)) else {

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Invariants
-//! * Bytes that pass the check hold 1 to [`STEPS_MAX`] valid steps, which are all imported or none.
+//! * Bytes that pass the check hold 1 to [`STEPS_MAX`] valid steps.
 
 use bytes::Bytes;
 use jangbu_ledger::{InvalidStep, STEPS_MAX, Step};
@@ -50,16 +50,10 @@ impl Packed {
     }
 }
 
-/// Checks the number of steps, and that all or none are imported. In a mixed request, an imported leg could take the
-/// timestamp, and so the id, of a later leg.
+/// Checks the number of steps.
 fn check_list(steps: &[Step]) -> Result<(), Malformed> {
     if !(1..=STEPS_MAX).contains(&steps.len()) {
         return Err(Malformed::new("steps", format!("holds {}; 1 to {STEPS_MAX} are allowed", steps.len())));
-    }
-    let is_imported = steps[0].imported.is_some();
-    if let Some(index) = steps.iter().position(|step| step.imported.is_some() != is_imported) {
-        let reason = "must be set in all steps of a request, or in none";
-        return Err(Malformed::new(format!("steps[{index}].imported"), reason));
     }
     Ok(())
 }
@@ -70,7 +64,7 @@ fn malformed_step(index: usize, invalid: InvalidStep) -> Malformed {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{Action, Fingerprint, Imported, StepOutcome, StepStatus, TransactionState, Transfer};
+    use jangbu_ledger::{Action, StepOutcome, StepStatus, TransactionState, Transfer};
 
     use super::*;
     use crate::batch::{Batch, BatchBuilder, EventResult, Operation, Replies, RepliesBuilder};
@@ -110,11 +104,9 @@ mod tests {
     #[test]
     fn an_invalid_list_of_steps_is_refused_by_the_field() {
         let refused = |steps: &[Step]| Packed::of_steps(steps).unwrap_err().field;
-        let imported = Some(Imported { timestamp: 1, fingerprint: Fingerprint::default() });
         assert_eq!(refused(&[]), "steps");
         assert_eq!(refused(&vec![void("a"); STEPS_MAX + 1]), "steps");
         assert_eq!(refused(&[void("a"), void("")]), "steps[1].transaction_id");
-        assert_eq!(refused(&[void("a"), Step { imported, ..void("b") }]), "steps[1].imported");
     }
 
     #[test]

@@ -5,14 +5,13 @@
 //!
 //! Not here: unknown fields and the lengths of lists (`codec/steps.rs`), replies (`transaction.rs`).
 
-use bytes::Bytes;
 use jangbu_ledger::{
-    AccountId, Action, Amount, Imported, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step, Text,
+    AccountId, Action, Amount, Item, ItemAmount, Portion, RefundItem, Selection, Source, Split, Step, Text,
 };
 
 use super::{
     number::{optional_u128, u16_from_wire, u128_from_wire, u128_to_wire, uint128},
-    record::{fingerprint_from_wire, name_from_wire},
+    record::name_from_wire,
     reply::read_list,
 };
 use crate::{
@@ -43,7 +42,6 @@ impl TryFrom<&v1::Step> for Step {
             attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
             effective_at: wire.effective_at,
             text: Text::new(&wire.reference, &wire.memo)?,
-            imported: wire.imported.as_ref().map(read_imported).transpose()?,
         })
     }
 }
@@ -75,11 +73,6 @@ pub(crate) fn selection<T>(items: Vec<T>, all: bool) -> Result<Selection<T>, Mal
         (true, false) => Err(Malformed::new("items", "must have at least one item, unless `all` is set")),
         (false, true) => Err(Malformed::new("all", "must not be set together with `items`")),
     }
-}
-
-fn read_imported(wire: &step::Imported) -> Result<Imported, Malformed> {
-    let fingerprint = fingerprint_from_wire("imported.fingerprint", &wire.fingerprint)?;
-    Ok(Imported { timestamp: wire.timestamp, fingerprint })
 }
 
 fn read_item(wire: &v1::Item) -> Result<Item, Malformed> {
@@ -136,10 +129,6 @@ pub(crate) fn portion(amount: Option<u128>, share: Option<v1::Share>, rest: bool
 
 impl From<&Step> for v1::Step {
     fn from(step: &Step) -> v1::Step {
-        let imported = step.imported.map(|imported| step::Imported {
-            timestamp: imported.timestamp,
-            fingerprint: Bytes::copy_from_slice(&imported.fingerprint.0),
-        });
         v1::Step {
             ledger: step.ledger,
             transaction_id: step.transaction_id.as_str().to_owned(),
@@ -148,7 +137,6 @@ impl From<&Step> for v1::Step {
             effective_at: step.effective_at,
             reference: step.text.reference().to_owned(),
             memo: step.text.memo().to_owned(),
-            imported,
         }
     }
 }

@@ -10,8 +10,8 @@ mod tests;
 mod tree;
 
 use jangbu_ledger::{
-    AccountId, Action, Amount, Imported, Item, ItemAmount, Name, RefundItem, STEPS_MAX, Selection, Source, Split, Step,
-    StepKind, Text,
+    AccountId, Action, Amount, Item, ItemAmount, Name, RefundItem, STEPS_MAX, Selection, Source, Split, Step, StepKind,
+    Text,
 };
 use serde::Deserializer;
 
@@ -46,7 +46,6 @@ const LISTED_STEP_FIELDS: &[&str] = &[
     "attempt",
     "reference",
     "memo",
-    "imported",
 ];
 
 /// The fields that only some kinds of steps may have, each with those kinds.
@@ -61,11 +60,9 @@ impl StepRoute {
     /// Returns the fields that the body of this route can have.
     fn fields(&self) -> &'static [&'static str] {
         match self {
-            Self::PayOrHold => &["items", "hold", "effective_at", "attempt", "reference", "memo", "imported"],
-            Self::Capture | Self::Refund(_) => {
-                &["items", "all", "effective_at", "attempt", "reference", "memo", "imported"]
-            }
-            Self::Void => &["attempt", "reference", "memo", "imported"],
+            Self::PayOrHold => &["items", "hold", "effective_at", "attempt", "reference", "memo"],
+            Self::Capture | Self::Refund(_) => &["items", "all", "effective_at", "attempt", "reference", "memo"],
+            Self::Void => &["attempt", "reference", "memo"],
         }
     }
 }
@@ -127,7 +124,6 @@ fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
         step.attempt = attempt;
     }
     step.effective_at = fields.optional("effective_at", |value| value.time())?;
-    step.imported = fields.nested("imported", read_imported)?;
 
     let reference = fields.optional("reference", |value| value.text().map(str::to_owned))?;
     let memo = fields.optional("memo", |value| value.text().map(str::to_owned))?;
@@ -165,14 +161,6 @@ fn read_selection<T>(
         return Err(Malformed::new("items", "must have 1 to 64 items"));
     }
     convert::selection(items, is_chosen(fields, "all")?)
-}
-
-fn read_imported(tree: &Tree<'_>) -> Result<Imported, Malformed> {
-    let fields = tree.object(&["timestamp", "fingerprint"])?;
-    Ok(Imported {
-        timestamp: fields.required("timestamp", |value| value.decimal_string())?,
-        fingerprint: fields.required("fingerprint", |value| value.text()?.parse().map_err(str::to_owned))?,
-    })
 }
 
 fn read_item(tree: &Tree<'_>) -> Result<Item, Malformed> {

@@ -1,8 +1,8 @@
 //! Steps of transactions, decided by the ledger's rules. A panic there would stop every replica.
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Action, Amount, Books, EFFECTIVE_TIME_MIN, Fingerprint, HashKey, Imported, Item,
-    ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step, StepRecord, StepStatus,
+    Account, AccountFlags, AccountId, Action, Amount, Books, EFFECTIVE_TIME_MIN, HashKey, Item, ItemAmount, LEGS_MAX,
+    Name, Portion, RefundItem, Selection, Source, Split, Step, StepRecord, StepStatus,
 };
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 
@@ -85,10 +85,8 @@ fn step(choices: &mut Unstructured, now: u64) -> Result<Step> {
     let mut step = Step::new(1, name(choices)?, action);
     step.attempt = *choices.choose(&[1, 2, 3, u16::MAX])?;
     let time = now.saturating_add_signed(choices.int_in_range(-128..=127)?);
-    match choices.int_in_range(0..=7)? {
-        1 => step.effective_at = Some(time),
-        2 => step.imported = Some(Imported { timestamp: time, fingerprint: Fingerprint::default() }),
-        _ => {}
+    if choices.ratio(1, 8)? {
+        step.effective_at = Some(time);
     }
     Ok(step)
 }

@@ -146,8 +146,7 @@ impl Item for Step {
     }
 
     fn can_be_batched(steps: &[Self]) -> bool {
-        // A request's steps are all imported, or none is.
-        matches!(steps, [step] if step.imported.is_none())
+        steps.len() == 1
     }
 
     fn send(client: &Client, _: Kind, steps: &[Self]) -> impl Future<Output = Outcome<Self::Reply>> + Send {

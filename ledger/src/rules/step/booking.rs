@@ -7,8 +7,8 @@
 use alloc::vec::Vec;
 
 use super::legs::{Effect, Fault, PlannedLeg};
-use crate::rules::event::Event as _;
-use crate::rules::{create_transfer, imported, refuse_if};
+use crate::rules::event::{Event as _, EventTime};
+use crate::rules::{create_transfer, refuse_if};
 use crate::{
     AccountId, Books, CreateTransferStatus, Fingerprint, LEGS_MAX, Leg, LegRange, Step, StepStatus, Transfer,
     TransferFlags, TransferId,
@@ -19,10 +19,6 @@ use crate::{
 pub(in crate::rules) struct StepTime {
     /// The log time of the step's first leg.
     pub(in crate::rules) first: u64,
-    /// The last nanosecond of the step's request.
-    pub(in crate::rules) request: u64,
-    /// Whether the request's first step is imported. Then all its steps must be, and otherwise none may be.
-    pub(in crate::rules) is_request_imported: bool,
 }
 
 impl StepTime {
@@ -30,13 +26,8 @@ impl StepTime {
         self.first + LEGS_MAX as u64 - 1
     }
 
-    /// Returns the timestamp of the first leg's record: the old one for an imported step, and otherwise the log time.
-    pub(super) fn first_recorded(self, step: &Step) -> u64 {
-        step.imported.map_or(self.first, |imported| imported.timestamp)
-    }
-
     pub(super) fn effective_at(self, step: &Step) -> u64 {
-        step.effective_at.unwrap_or(self.first_recorded(step))
+        step.effective_at.unwrap_or(self.first)
     }
 }
 
@@ -77,7 +68,7 @@ pub(super) fn book(
 
 /// Returns a leg as the transfer that a caller would send to get the same effect.
 fn transfer_of(step: &Step, planned: &PlannedLeg, leg: Leg, time: StepTime) -> Transfer {
-    let timestamp = time.first_recorded(step) + u64::from(leg.index);
+    let timestamp = time.first + u64::from(leg.index);
     let id = TransferId::of_leg(timestamp);
     let flagged = |flags| Transfer { id, amount: planned.amount, flags, ..Transfer::default() };
     let mut transfer = match planned.effect {
@@ -95,21 +86,13 @@ fn transfer_of(step: &Step, planned: &PlannedLeg, leg: Leg, time: StepTime) -> T
     if !leg.is_last() {
         transfer.flags = transfer.flags.with(TransferFlags::LINKED);
     }
-    if step.imported.is_some() {
-        transfer.flags = transfer.flags.with(TransferFlags::IMPORTED);
-        transfer.timestamp = timestamp;
-    }
     transfer.text = step.text.with_leg(leg).expect("a valid step has valid legs");
     transfer
 }
 
 fn book_leg(books: &mut Books, transfer: &Transfer, index: u8, time: StepTime) -> Result<(), CreateTransferStatus> {
     let log_time = time.first + u64::from(index);
-    let event_time = imported::event_time(transfer, time.is_request_imported, time.request, log_time)?;
-    // An imported leg with a used timestamp also has a used id. This check refuses it before any rule sees that id.
-    if time.is_request_imported {
-        imported::check_transfer_order(books, event_time.recorded)?;
-    }
+    let event_time = EventTime { log: log_time, recorded: log_time };
     let resolved = transfer.look_up(books);
     create_transfer::create_new(books, transfer, resolved, event_time)
 }

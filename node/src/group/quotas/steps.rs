@@ -8,7 +8,6 @@
 //!   must be the first attempt, because each further attempt could store one more refusal. A capture's splits must fit
 //!   into the space that its request has reserved for them.
 //! * After a refused step, no new step of the same transaction is admitted. It could otherwise use up its attempt.
-//! * After a refused imported step, no new step is admitted, because imported timestamps must increase.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +31,6 @@ enum Effect {
 pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) -> Result<Refused, StoreError> {
     let mut refused = Refused::default();
     let mut refused_transactions: BTreeMap<StepKey, Limit> = BTreeMap::new();
-    let mut refused_import: Option<Limit> = None;
     // Each attempt of a key is decided once, so a duplicate within the request takes no more room.
     let mut admitted = BTreeSet::new();
 
@@ -43,7 +41,7 @@ pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) 
         }
 
         let transaction = step.key().opening();
-        let admission = match refused_import.or(refused_transactions.get(&transaction).copied()) {
+        let admission = match refused_transactions.get(&transaction).copied() {
             Some(limit) => Err(limit),
             None => take_room(&mut room, step, effect),
         };
@@ -53,9 +51,6 @@ pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) 
         };
         refused.insert(index, limit);
         refused_transactions.insert(transaction, limit);
-        if step.imported.is_some() {
-            refused_import = Some(limit);
-        }
     }
     Ok(refused)
 }

@@ -1,6 +1,6 @@
 //! Steps are read as they are written, and each malformed field is refused by its path.
 
-use jangbu_ledger::{Fingerprint, Portion};
+use jangbu_ledger::Portion;
 
 use super::*;
 
@@ -27,10 +27,8 @@ fn listed(fields: &str, count: usize) -> Result<Vec<Step>, Malformed> {
 
 #[test]
 fn every_field_of_a_payment_is_read() {
-    let fingerprint = Fingerprint([7; 16]);
     let fields = format!(
-        r#""items": [{ITEM}], "attempt": 2, "effective_at": "1970-01-01T00:00:01Z", "reference": "A-17", "memo": "m",
-        "imported": {{"timestamp": "5", "fingerprint": "{fingerprint}"}}"#
+        r#""items": [{ITEM}], "attempt": 2, "effective_at": "2001-09-09T01:46:40Z", "reference": "A-17", "memo": "m""#
     );
     let split = |account, code, portion| Split { account_id: AccountId(account), code, portion };
     let item = Item {
@@ -50,9 +48,8 @@ fn every_field_of_a_payment_is_read() {
     };
     let expected = Step {
         attempt: 2,
-        effective_at: Some(1_000_000_000),
+        effective_at: Some(1_000_000_000_000_000_000),
         text: Text::new("A-17", "m").unwrap(),
-        imported: Some(Imported { timestamp: 5, fingerprint }),
         ..Step::new(978, named("ride-17"), Action::Pay { items: vec![item] })
     };
     assert_eq!(one(StepRoute::PayOrHold, &format!("{{{fields}}}")), Ok(expected.clone()));
