@@ -246,6 +246,8 @@ type StepRefusal struct {
 	Item string `json:"item,omitzero"`
 	// The account, if the cause lies in one account.
 	AccountID ID `json:"account_id,omitzero"`
+	// The step because of which a group of linked steps was refused: its position in the group, from 0.
+	StepIndex int `json:"step_index,omitzero"`
 }
 
 // StepResult is the result of one step of a transaction.

@@ -221,6 +221,7 @@ const (
 	StatusSkipped                                         Status = "skipped"
 	StatusSourcesInsufficient                             Status = "sources_insufficient"
 	StatusSplitsExceedAmount                              Status = "splits_exceed_amount"
+	StatusStepAlreadyBooked                               Status = "step_already_booked"
 	StatusTimeoutReservedForPendingTransfer               Status = "timeout_reserved_for_pending_transfer"
 	StatusTimestampMustBeZero                             Status = "timestamp_must_be_zero"
 	StatusTooManyLegs                                     Status = "too_many_legs"

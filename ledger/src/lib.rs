@@ -75,8 +75,9 @@ pub use step_index::{StepEntry, StepIndex};
 pub use text::Text;
 pub use transaction::{
     Action, BookedStep, EFFECTIVE_TIME_MIN, Fingerprint, InvalidStep, Item, ItemAmount, ItemTotal, LEGS_MAX, Leg,
-    LegRange, LegRole, Name, Portion, RefundItem, STEPS_MAX, Selection, Source, Split, Step, StepKey, StepKind,
-    StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup, TransactionState, item_amounts,
+    LegRange, LegRole, Name, Portion, RefundItem, STEPS_MAX, Selection, Source, Split, Step, StepGroup, StepKey,
+    StepKind, StepOutcome, StepRecord, StepRefusal, StepResult, Transaction, TransactionLookup, TransactionState,
+    item_amounts,
 };
 pub use transfer::{Transfer, TransferFlags, TransferId};
 pub use usage::{Counts, Usage};

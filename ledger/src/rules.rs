@@ -12,6 +12,7 @@
 //!     refund            the return of an earlier transfer
 //!     control           a freeze, an overdraft limit, or the closing of a period
 //! step              a step of a transaction, which books its legs by the rules of transfers
+//!   group             linked steps, which are booked all or none
 //! expire            pending transfers that timed out
 //! ```
 //!
@@ -26,7 +27,8 @@
 use alloc::vec::Vec;
 
 use crate::{
-    Account, Books, CreateAccountStatus, CreateResult, CreateTransferStatus, LEGS_MAX, Step, StepOutcome, Transfer,
+    Account, Books, CreateAccountStatus, CreateResult, CreateTransferStatus, LEGS_MAX, Step, StepGroup, StepOutcome,
+    Transfer,
 };
 
 mod control;
@@ -70,26 +72,36 @@ impl Books {
         self.end_request(time);
     }
 
-    /// Executes a request of independent steps, and adds one outcome for each step to `outcomes`, in order. Each step
-    /// must be [valid](Step::validate).
+    /// Executes a request of steps, and adds one outcome for each step to `outcomes`, in order. The request must be
+    /// [valid](Step::validate_request).
     ///
-    /// Each step takes [`LEGS_MAX`] nanoseconds of log time, and the last step ends at `time`. Leg `i` of a step gets
-    /// the step's first nanosecond plus `i`.
+    /// Each step takes [`LEGS_MAX`] nanoseconds of log time, and the last step ends at `time`. Leg `i` of a lone step,
+    /// or of a whole group, gets its first nanosecond plus `i`.
     pub fn create_steps(&mut self, time: u64, steps: &[Step], outcomes: &mut Vec<StepOutcome>) {
         let nanoseconds = steps.len() * LEGS_MAX;
         self.begin_request(time, nanoseconds);
-        for (index, step) in steps.iter().enumerate() {
-            let first = log_time(time, nanoseconds, index * LEGS_MAX);
-            outcomes.push(step::run(self, step, step::StepTime { first }));
+        let mut used = 0;
+        for group in StepGroup::all_of(steps) {
+            let first = log_time(time, nanoseconds, used);
+            used += group.members().len() * LEGS_MAX;
+            let group_time = step::StepTime { first, last: log_time(time, nanoseconds, used - 1) };
+            match group.members() {
+                [step] => outcomes.push(step::run(self, step, group_time)),
+                _ => step::group::run(self, group, group_time, outcomes),
+            }
         }
         self.end_request(time);
     }
 
-    /// Stores the refusal `skipped` for steps that are not executed, so that a retry can't execute them later. An
-    /// attempt that has an answer keeps it. The store has loaded what the disk has under each step's own key.
+    /// Stores the refusal `skipped` for steps and groups that are not executed, so that a retry can't execute them
+    /// later. An attempt that has an answer keeps it. The store has loaded what the disk has under the key of each step
+    /// and of each group.
     pub fn skip_steps(&mut self, steps: &[Step]) {
-        for step in steps {
-            step::skip(self, step);
+        for group in StepGroup::all_of(steps) {
+            match group.members() {
+                [step] => step::skip(self, step),
+                _ => step::group::skip(self, group),
+            }
         }
     }
 

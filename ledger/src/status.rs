@@ -276,6 +276,7 @@ statuses! {
     StepStatus {
         ExistsWithDifferentBody = 2_000 "exists_with_different_body" Differs("body"),
         Exists = 46 "exists" Same,
+        StepAlreadyBooked = 2_017 "step_already_booked" Refused,
         AttemptAlreadyRefused = 2_001 "attempt_already_refused" Refused,
         Skipped = 2_002 "skipped" Refused,
         EffectiveAtInFuture = 2_003 "effective_at_in_future" Refused,

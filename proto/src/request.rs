@@ -126,7 +126,7 @@ impl PackedRequest {
         Ok(RequestView { operation, events_count, packed }.into())
     }
 
-    /// Packs the steps of transactions. Fails, naming the field, unless there are 1 to 127 valid steps.
+    /// Packs the steps of transactions. Fails, naming the field, unless they are [valid](Step::validate_request).
     pub fn of_steps(steps: &[Step]) -> Result<Self, Malformed> {
         Ok(summarize_steps(steps, Packed::of_steps(steps)?))
     }

@@ -245,7 +245,7 @@ impl StateMachine {
         for skipped in &mut self.scratch.transfers {
             *skipped = Transfer { id: skipped.id, ..Transfer::default() };
         }
-        let own_keys = StepLookup::of_keys(&self.shared.read(), self.scratch.steps.iter().map(Step::key));
+        let own_keys = StepLookup::of_skipped(&self.shared.read(), &self.scratch.steps);
         self.load_steps(own_keys).await?;
 
         let lookup = self.disk_lookup();

@@ -7,7 +7,7 @@
 //! | refund          | first leg | legs and sums   | legs and sums  | first leg |
 //!
 //! A key without legs yields its latest refusal. A key is left out if memory has its record, or if the filters rule it
-//! out, so a new payment reads no disk.
+//! out, so a new payment reads no disk. A group of linked steps also needs its own key.
 //!
 //! Invariants
 //! * All keys of an entry are read together, and each of them once.
@@ -17,7 +17,7 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_ledger::{Amount, Books, EventNumber, Step, StepKey, StepKind, TransferFlags};
+use jangbu_ledger::{Amount, Books, EventNumber, Step, StepGroup, StepKey, StepKind, TransferFlags};
 use jangbu_raft_log::error::StoreError;
 
 use crate::{
@@ -55,6 +55,14 @@ impl StepLookup {
         for step in steps {
             lookup.add_step(state, step);
         }
+        lookup.add_groups(state, steps);
+        lookup
+    }
+
+    /// Determines, from memory alone, what must be loaded before these steps can be skipped.
+    pub(crate) fn of_skipped(state: &ReplicaState, steps: &[Step]) -> StepLookup {
+        let mut lookup = StepLookup::of_keys(state, steps.iter().map(Step::key));
+        lookup.add_groups(state, steps);
         lookup
     }
 
@@ -84,6 +92,12 @@ impl StepLookup {
         if self.on_disk.contains_key(&opening) {
             self.add_key(state, &key.capture(), of_capture);
             self.add_key(state, &key.void(), Need::FirstLeg);
+        }
+    }
+
+    fn add_groups(&mut self, state: &ReplicaState, steps: &[Step]) {
+        for group in StepGroup::all_of(steps).filter(|group| !group.is_lone_step()) {
+            self.add_key(state, &group.key(), Need::FirstLeg);
         }
     }
 

@@ -187,6 +187,7 @@ impl Transactions {
             attempt: self.attempt,
             effective_at: self.effective_at,
             text: self.text.clone(),
+            linked: false,
         };
         let kind = step.kind();
         let result = self.client.create_steps(&[step]).await?.pop().expect("each step has a result");

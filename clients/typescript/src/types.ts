@@ -299,6 +299,8 @@ export interface StepRefusal {
   item?: string;
   /** The account, if the cause lies in one account. */
   accountId?: bigint;
+  /** The step because of which a group of linked steps was refused: its position in the group, from 0. */
+  stepIndex?: number;
 }
 
 /** The result of one step of a transaction. */

@@ -2,6 +2,7 @@
 //!
 //! Before a step is decided, the store loads what the disk has under these keys:
 //! * the step's own key, and the key of the transaction's payment or hold;
+//! * if the step is in a group: the group's key;
 //! * if the disk has a hold: the keys of the capture and of the void.
 //!
 //! For a refund, the store also loads the refunded sum of each leg of a payment or capture that is on disk. It may

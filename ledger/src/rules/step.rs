@@ -13,8 +13,11 @@
 //! * Each leg's refunded sum follows from its item's refunded sum alone.
 //! * No step becomes effective in a closed period.
 //! * No answer to a step depends on the records of another ledger.
+//!
+//! Not here: steps that are linked to others (`group.rs`).
 
 mod booking;
+pub(super) mod group;
 mod legs;
 mod plan;
 mod refund;
@@ -89,7 +92,7 @@ impl Progress {
     }
 }
 
-/// Answers one step: from what its key has stored, or else by deciding on it now.
+/// Answers a lone step: from what its key has stored, or else by deciding on it now.
 pub(super) fn run(books: &mut Books, step: &Step, time: StepTime) -> StepOutcome {
     let key = step.key();
     let fingerprint = step.fingerprint();
@@ -97,7 +100,7 @@ pub(super) fn run(books: &mut Books, step: &Step, time: StepTime) -> StepOutcome
         Some((status, record)) => (status, Some(record)),
         None => decide(books, step, &key, fingerprint, time),
     };
-    let state = Progress::of(books, &key, time.last()).state();
+    let state = Progress::of(books, &key, time.last).state();
     StepOutcome { status, state, record }
 }
 
@@ -116,12 +119,8 @@ fn stored_answer(books: &Books, key: &StepKey, attempt: u16, fingerprint: Finger
     let attempt = u32::from(attempt);
     let record = books.find_step(key)?;
     let status = match record {
-        StepRecord::Booked(legs) => {
-            // All voids of a transaction have the same effect, so one with another text is a repetition too.
-            let first_leg = leg_of(books.transfer_at(legs.first));
-            let is_same = first_leg.fingerprint == Some(fingerprint) || first_leg.step == StepKind::Void;
-            if is_same { Status::Exists } else { Status::ExistsWithDifferentBody }
-        }
+        StepRecord::Booked(legs) if is_repetition(books, *legs, fingerprint) => Status::Exists,
+        StepRecord::Booked(_) => Status::ExistsWithDifferentBody,
         StepRecord::Refused(refusal) if attempt > refusal.attempt => return None,
         StepRecord::Refused(refusal) => {
             let is_same = attempt == refusal.attempt && fingerprint == refusal.fingerprint;
@@ -129,6 +128,13 @@ fn stored_answer(books: &Books, key: &StepKey, attempt: u16, fingerprint: Finger
         }
     };
     Some((status, record.clone()))
+}
+
+/// Returns whether a step with this fingerprint asks for what its key has booked as `legs`.
+fn is_repetition(books: &Books, legs: LegRange, fingerprint: Fingerprint) -> bool {
+    // All voids of a transaction have the same effect, so one with another text is a repetition too.
+    let first_leg = leg_of(books.transfer_at(legs.first));
+    first_leg.fingerprint == Some(fingerprint) || first_leg.step == StepKind::Void
 }
 
 /// Decides on a new attempt of a step, and stores the decision. Returns the status, and the key's new record.
@@ -139,8 +145,7 @@ fn decide(
     fingerprint: Fingerprint,
     time: StepTime,
 ) -> (Status, Option<StepRecord>) {
-    // The step's last nanosecond counts, so that a hold can't expire between two legs of its capture.
-    let progress = Progress::of(books, key, time.last());
+    let progress = Progress::of(books, key, time.last);
 
     // A void also succeeds if nothing is held, so a caller that doesn't know the outcome of its hold can give up.
     match (step.kind(), progress) {
@@ -153,19 +158,31 @@ fn decide(
         _ => {}
     }
 
-    let booked =
-        plan_legs(books, step, progress, time).and_then(|legs| booking::book(books, step, fingerprint, legs, time));
-    let (status, record) = match booked {
+    let booked = booking::as_one_chain(books, |books| {
+        let legs = plan_legs(books, step, progress, time)?;
+        booking::book(books, step, fingerprint, legs, time)
+    });
+    match booked {
         Ok(legs) => {
-            if step.kind() == StepKind::Refund {
-                books.index_refund_step(key, legs.first);
-            }
-            (Status::Created, StepRecord::Booked(legs))
+            record_legs(books, step, legs);
+            (Status::Created, Some(StepRecord::Booked(legs)))
         }
-        Err(fault) => (fault.cause, StepRecord::Refused(fault.into_refusal(step.attempt.into(), fingerprint))),
-    };
-    books.record_step(key.clone(), record.clone());
-    (status, Some(record))
+        Err(fault) => {
+            let status = fault.cause;
+            let record = StepRecord::Refused(fault.into_refusal(step.attempt.into(), fingerprint));
+            books.record_step(key.clone(), record.clone());
+            (status, Some(record))
+        }
+    }
+}
+
+/// Stores the place of a step's legs under its key. This can't be undone, so the legs' chain must have been kept.
+fn record_legs(books: &mut Books, step: &Step, legs: LegRange) {
+    let key = step.key();
+    if step.kind() == StepKind::Refund {
+        books.index_refund_step(&key, legs.first);
+    }
+    books.record_step(key, StepRecord::Booked(legs));
 }
 
 /// Checks a step's effective time and its transaction's progress, and returns the legs that it would book.

@@ -4,7 +4,7 @@
 //! and `x`. `[x]` is a count in one byte, and that many `x`.
 //!
 //! ```text
-//! step      attempt u16, body
+//! step      attempt u16, linked u8, body
 //! body      version u8 = 1, ledger u32, transaction_id, effective_at u64?, text, kind u8, and by kind:
 //!             1 pay      [item]
 //!             2 hold     [item], timeout u32
@@ -18,7 +18,7 @@
 //! leg       version u8 = 1, transaction_id, step u8, refund_id, item, role u8, index u8, count u8, effective_at u64,
 //!           fingerprint?
 //! key       ledger u32, transaction_id, kind u8, refund_id
-//! refusal   attempt u32, fingerprint, cause u32, item?, account_id u128?
+//! refusal   attempt u32, fingerprint, cause u32, step_index u8?, item?, account_id u128?
 //! outcome   status u32, state u8?, { 0, first event u64, count u8 | 1, refusal }?
 //! ```
 //!
@@ -29,11 +29,9 @@
 
 use alloc::vec::Vec;
 
-use sha2::{Digest as _, Sha256};
-
 use super::{
     Action, Fingerprint, InvalidStep, Item, ItemAmount, Leg, LegRange, LegRole, Name, Portion, RefundItem, Selection,
-    Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, TransactionState,
+    Source, Split, Step, StepKey, StepKind, StepOutcome, StepRecord, StepRefusal, TransactionState, key::KeyKind,
 };
 use crate::{AccountId, Amount, EventNumber, Invalid, StepStatus, Text};
 
@@ -43,18 +41,18 @@ const LEG_VERSION: u8 = 1;
 const TRUNCATED: Invalid = Invalid { field: "bytes", reason: "are truncated" };
 
 impl Step {
-    /// Returns the first 16 bytes of the SHA-256 of all fields but `attempt`. The step must be
+    /// Returns the first 16 bytes of the SHA-256 of all fields but `attempt` and `linked`. The step must be
     /// [valid](Step::validate).
     pub fn fingerprint(&self) -> Fingerprint {
         let mut body = Vec::with_capacity(256);
         self.encode_body(&mut body);
-        let hash = Sha256::digest(&body);
-        Fingerprint(*hash.first_chunk().expect("a SHA-256 has 32 bytes"))
+        Fingerprint::of(&body)
     }
 
     /// Appends the step as the log holds it, in less than 10 KiB. The step must be [valid](Step::validate).
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.attempt.put(out);
+        self.linked.put(out);
         self.encode_body(out);
     }
 
@@ -83,6 +81,7 @@ impl Step {
     /// Takes what `encode` wrote from the front of `bytes`, and validates it.
     pub fn decode(bytes: &mut &[u8]) -> Result<Step, InvalidStep> {
         let attempt = take(bytes)?;
+        let linked = take(bytes)?;
         if u8::take(bytes)? != BODY_VERSION {
             return Err(unknown("version").into());
         }
@@ -98,7 +97,7 @@ impl Step {
             StepKind::Refund => Action::Refund { refund_id: take(bytes)?, items: take(bytes)? },
         };
 
-        let step = Step { ledger, transaction_id, action, attempt, effective_at, text };
+        let step = Step { ledger, transaction_id, action, attempt, effective_at, text, linked };
         step.validate()?;
         Ok(step)
     }
@@ -175,7 +174,7 @@ structs! {
     Leg { transaction_id, step, refund_id, item, role, index, count, effective_at, fingerprint }
     LegRange { first, count }
     StepKey { ledger, transaction_id, kind, refund_id }
-    StepRefusal { attempt, fingerprint, cause, item, account_id }
+    StepRefusal { attempt, fingerprint, cause, step_index, item, account_id }
     StepOutcome { status, state, record }
 }
 
@@ -203,6 +202,7 @@ conversions! {
     Amount: |amount: Amount| amount.0, Amount;
     EventNumber: |number: EventNumber| number.0, EventNumber;
     Fingerprint: |fingerprint: Fingerprint| fingerprint.0, Fingerprint;
+    KeyKind: KeyKind::code, KeyKind::from_code;
     LegRole: LegRole::code, LegRole::from_code;
     StepKind: StepKind::code, StepKind::from_code;
     StepStatus: StepStatus::code, StepStatus::from_any_code;

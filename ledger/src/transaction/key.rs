@@ -2,6 +2,8 @@
 
 use core::{fmt, str::FromStr};
 
+use sha2::{Digest as _, Sha256};
+
 use super::Name;
 
 /// The kinds of steps. The number is the stored value, and the wire value.
@@ -41,23 +43,52 @@ impl StepKind {
     }
 }
 
+/// What a key stands for. The number is the stored value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[repr(u8)]
+pub(super) enum KeyKind {
+    /// The transaction's payment or hold.
+    Opening = 1,
+    Capture = 3,
+    Void = 4,
+    Refund = 5,
+    /// A group of linked steps. Such a key can have refusals, but never legs.
+    Group = 6,
+}
+
+impl KeyKind {
+    pub(super) const fn code(self) -> u8 {
+        self as u8
+    }
+
+    pub(super) fn from_code(code: u8) -> Option<KeyKind> {
+        let all = [KeyKind::Opening, KeyKind::Capture, KeyKind::Void, KeyKind::Refund, KeyKind::Group];
+        all.into_iter().find(|kind| kind.code() == code)
+    }
+}
+
 /// The idempotency key of a step. At most one step with a key is ever booked.
 ///
-/// A transaction begins with either a payment or a hold, so these two share one key: the *opening* key.
+/// A transaction begins with either a payment or a hold, so these two share one key: the *opening* key. A group of
+/// linked steps has [a key of its own](crate::StepGroup::key), beside those of its members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StepKey {
     pub ledger: u32,
     pub transaction_id: Name,
-    /// The opening key has the kind `Pay`, also for a hold.
-    pub(super) kind: StepKind,
-    /// The refund's id is empty in the keys of other steps.
+    pub(super) kind: KeyKind,
+    /// The refund's id is empty in the keys of other steps. A group has the hash of its members' keys here.
     pub(super) refund_id: Name,
 }
 
 impl StepKey {
     /// Creates the key of a step. `refund_id` must be empty unless the step is a refund.
     pub fn new(ledger: u32, transaction_id: Name, kind: StepKind, refund_id: Name) -> StepKey {
-        let kind = if kind == StepKind::Hold { StepKind::Pay } else { kind };
+        let kind = match kind {
+            StepKind::Pay | StepKind::Hold => KeyKind::Opening,
+            StepKind::Capture => KeyKind::Capture,
+            StepKind::Void => KeyKind::Void,
+            StepKind::Refund => KeyKind::Refund,
+        };
         StepKey { ledger, transaction_id, kind, refund_id }
     }
 
@@ -85,6 +116,14 @@ impl StepKey {
 /// hexadecimal digits. [`Step::fingerprint`](crate::Step::fingerprint) computes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Fingerprint(pub [u8; 16]);
+
+impl Fingerprint {
+    /// Returns the first 16 bytes of the SHA-256 of `body`.
+    pub(super) fn of(body: &[u8]) -> Fingerprint {
+        let hash = Sha256::digest(body);
+        Fingerprint(*hash.first_chunk().expect("a SHA-256 has 32 bytes"))
+    }
+}
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -69,13 +69,17 @@ pub enum StepRecord {
     Refused(StepRefusal),
 }
 
-/// The refusal of one attempt of a step. It is stored, so that no attempt up to this one can take effect later.
+/// The refusal of one attempt of a step, or of a group of linked steps. It is stored, so that no attempt up to this one
+/// can take effect later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepRefusal {
     /// The attempt that was refused, or [`StepRefusal::ALL_ATTEMPTS`].
     pub attempt: u32,
     pub fingerprint: Fingerprint,
     pub cause: StepStatus,
+    /// The member because of which a group was refused, from 0. An outcome counts the members in the order of its
+    /// request. A stored refusal counts them in the order of their keys, because a retry may order them otherwise.
+    pub step_index: Option<u8>,
     /// The item because of which the step was refused, if the cause lies in one item.
     pub item: Option<Name>,
     /// The account because of which the step was refused, if the cause lies in one account.
@@ -104,6 +108,7 @@ pub struct StepOutcome {
     /// The transaction's state after the step. A transaction has none until it is paid, held or voided.
     pub state: Option<TransactionState>,
     /// What the step's key has after the step. It has nothing after a void that succeeded without releasing anything.
+    /// A member of a group has its own legs or the group's refusal here, and never a refusal of its own key.
     pub record: Option<StepRecord>,
 }
 

@@ -23,6 +23,8 @@ pub struct Step {
     pub effective_at: Option<u64>,
     /// The reference and the memo that each leg gets.
     pub text: Text,
+    /// Whether the next step of the request is in the same [group](crate::StepGroup), which is booked all or none.
+    pub linked: bool,
 }
 
 /// What a step does.
@@ -113,7 +115,7 @@ pub struct RefundItem {
 impl Step {
     /// Creates the first attempt of a step, without text, that is effective when it is booked.
     pub fn new(ledger: u32, transaction_id: Name, action: Action) -> Step {
-        Step { ledger, transaction_id, action, attempt: 1, effective_at: None, text: Text::NONE }
+        Step { ledger, transaction_id, action, attempt: 1, effective_at: None, text: Text::NONE, linked: false }
     }
 
     pub fn kind(&self) -> StepKind {

@@ -5,15 +5,15 @@ use alloc::{format, string::String};
 use core::fmt;
 
 use super::{
-    Action, EFFECTIVE_TIME_MIN, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step,
-    StepKind,
+    Action, EFFECTIVE_TIME_MIN, Item, ItemAmount, LEGS_MAX, Name, Portion, RefundItem, STEPS_MAX, Selection, Source,
+    Split, Step, StepGroup, StepKind,
 };
 use crate::{AccountId, Amount, Invalid, TIMESTAMP_MAX};
 
 /// The reason why a step is malformed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidStep {
-    /// The path of the field within the step, such as `items[1].splits[0].share`.
+    /// The path of the field within the step or the request, such as `items[1].splits[0].share`.
     pub field: String,
     /// What is wrong with the field, to be read after the field's name.
     pub reason: &'static str,
@@ -41,6 +41,20 @@ impl fmt::Display for InvalidStep {
 impl core::error::Error for InvalidStep {}
 
 impl Step {
+    /// Fails unless `steps` are 1 to [`STEPS_MAX`] valid steps in valid groups. The error names the first wrong step
+    /// and its field, such as `steps[1].attempt`.
+    pub fn validate_request(steps: &[Step]) -> Result<(), InvalidStep> {
+        require((1..=STEPS_MAX).contains(&steps.len()), "steps", "must have 1 to 127 steps")?;
+        let mut index = 0;
+        for group in StepGroup::all_of(steps) {
+            for position in 0..group.members().len() {
+                validate_member(group, position).map_err(|invalid| invalid.within("steps", index))?;
+                index += 1;
+            }
+        }
+        Ok(())
+    }
+
     /// Fails, naming the first wrong field, if the step is malformed.
     pub fn validate(&self) -> Result<(), InvalidStep> {
         require(self.ledger != 0, "ledger", "must not be zero")?;
@@ -74,6 +88,26 @@ impl Step {
         }
         Ok(())
     }
+}
+
+/// Checks the member of a group at `position`, by itself and against the members before it.
+fn validate_member(group: StepGroup<'_>, position: usize) -> Result<(), InvalidStep> {
+    let members = group.members();
+    let step = &members[position];
+    step.validate()?;
+    require(step.attempt == group.attempt(), "attempt", "must be the same in all steps that are linked")?;
+
+    // A member never depends on another member's record, so the records can be stored when the whole group is booked.
+    let is_same_transaction = |other: &Step| other.ledger == step.ledger && other.transaction_id == step.transaction_id;
+    let is_new = !members[..position].iter().any(is_same_transaction);
+    require(
+        is_new,
+        "transaction_id",
+        "is that of an earlier step; only steps of different transactions can be linked",
+    )?;
+
+    let is_followed = position + 1 < members.len();
+    require(is_followed || !step.linked, "linked", "must not be set in the last step, as it links a step to the next")
 }
 
 /// Checks that there are 1 to [`LEGS_MAX`] items, and that their names differ.

@@ -10,8 +10,13 @@ use super::{Page, header, mark, row};
 const STEP_TITLES: &[&str] = &["number", "status", "meaning", "what to do"];
 
 /// The statuses of a step that is booked now, or was decided earlier. The rules' other statuses are stored refusals.
-const BOOKED_OR_REPEATED: [StepStatus; 4] =
-    [StepStatus::Created, StepStatus::Exists, StepStatus::ExistsWithDifferentBody, StepStatus::AttemptAlreadyRefused];
+const BOOKED_OR_REPEATED: [StepStatus; 5] = [
+    StepStatus::Created,
+    StepStatus::Exists,
+    StepStatus::ExistsWithDifferentBody,
+    StepStatus::StepAlreadyBooked,
+    StepStatus::AttemptAlreadyRefused,
+];
 
 pub(super) fn of_accounts() -> String {
     let mut text = header(&["number", "status"]);

@@ -38,7 +38,7 @@ pub struct CreatedSteps {
 }
 
 impl LedgerService {
-    /// Books 1 to 127 independent steps. Blocks on a quorum, on this replica's progress, and perhaps on the disk.
+    /// Books 1 to 127 steps. Blocks on a quorum, on this replica's progress, and perhaps on the disk.
     pub async fn create_steps(&self, call: &CallContext, steps: &[Step]) -> Result<CreatedSteps, CallError> {
         let mut request = PackedRequest::of_steps(steps)?;
         call.caller.check_roles(request.roles)?;

@@ -6,10 +6,11 @@
 //! ```
 //!
 //! Invariants
-//! * Bytes that pass the check hold 1 to [`STEPS_MAX`] valid steps.
+//! * Bytes that pass the check hold a [valid](Step::validate_request) request. So no group reaches into the next
+//!   request, which may be another caller's.
 
 use bytes::Bytes;
-use jangbu_ledger::{InvalidStep, STEPS_MAX, Step};
+use jangbu_ledger::{InvalidStep, Step};
 
 use super::Packed;
 use crate::Malformed;
@@ -17,10 +18,9 @@ use crate::Malformed;
 impl Packed {
     /// Packs the steps of a request. Fails, naming the field, unless they are a valid request.
     pub(crate) fn of_steps(steps: &[Step]) -> Result<Packed, Malformed> {
-        check_list(steps)?;
+        Step::validate_request(steps)?;
         let mut bytes = vec![steps.len() as u8];
-        for (index, step) in steps.iter().enumerate() {
-            step.validate().map_err(|invalid| malformed_step(index, invalid))?;
+        for step in steps {
             step.encode(&mut bytes);
         }
         Ok(Packed { records: Bytes::new(), texts: bytes.into() })
@@ -45,17 +45,9 @@ impl Packed {
         if !bytes.is_empty() {
             return Err(Malformed::new("steps", format!("have {} extra bytes at their end", bytes.len())));
         }
-        check_list(&steps)?;
+        Step::validate_request(&steps)?;
         Ok(steps)
     }
-}
-
-/// Checks the number of steps.
-fn check_list(steps: &[Step]) -> Result<(), Malformed> {
-    if !(1..=STEPS_MAX).contains(&steps.len()) {
-        return Err(Malformed::new("steps", format!("holds {}; 1 to {STEPS_MAX} are allowed", steps.len())));
-    }
-    Ok(())
 }
 
 fn malformed_step(index: usize, invalid: InvalidStep) -> Malformed {
@@ -64,7 +56,7 @@ fn malformed_step(index: usize, invalid: InvalidStep) -> Malformed {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_ledger::{Action, StepOutcome, StepStatus, TransactionState, Transfer};
+    use jangbu_ledger::{Action, STEPS_MAX, StepOutcome, StepStatus, TransactionState, Transfer};
 
     use super::*;
     use crate::batch::{Batch, BatchBuilder, EventResult, Operation, Replies, RepliesBuilder};
@@ -107,6 +99,12 @@ mod tests {
         assert_eq!(refused(&[]), "steps");
         assert_eq!(refused(&vec![void("a"); STEPS_MAX + 1]), "steps");
         assert_eq!(refused(&[void("a"), void("")]), "steps[1].transaction_id");
+
+        let linked = |id| Step { linked: true, ..void(id) };
+        assert_eq!(refused(&[void("a"), linked("b")]), "steps[1].linked");
+        assert_eq!(refused(&[void("a"), linked("b"), Step { attempt: 2, ..void("c") }]), "steps[2].attempt");
+        assert_eq!(refused(&[linked("a"), linked("b"), void("a")]), "steps[2].transaction_id");
+        assert!(Packed::of_steps(&[linked("a"), Step { ledger: 2, ..void("a") }, void("a")]).is_ok());
     }
 
     #[test]

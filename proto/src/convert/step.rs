@@ -42,6 +42,7 @@ impl TryFrom<&v1::Step> for Step {
             attempt: u16_from_wire("attempt", wire.attempt.unwrap_or(1))?,
             effective_at: wire.effective_at,
             text: Text::new(&wire.reference, &wire.memo)?,
+            linked: wire.linked,
         })
     }
 }
@@ -137,6 +138,7 @@ impl From<&Step> for v1::Step {
             effective_at: step.effective_at,
             reference: step.text.reference().to_owned(),
             memo: step.text.memo().to_owned(),
+            linked: step.linked,
         }
     }
 }

@@ -55,6 +55,7 @@ impl From<&StepRefusal> for v1::StepRefusal {
             cause: refusal.cause.code(),
             attempt: refusal.attempt,
             next_attempt: refusal.next_attempt().map(u32::from),
+            step_index: refusal.step_index.map(u32::from),
             item: refusal.item.as_ref().map(Name::to_string),
             account_id: refusal.account_id.map(|id| uint128(id.0)),
             fingerprint: Bytes::copy_from_slice(&refusal.fingerprint.0),
@@ -66,10 +67,12 @@ impl TryFrom<&v1::StepRefusal> for StepRefusal {
     type Error = Malformed;
 
     fn try_from(wire: &v1::StepRefusal) -> Result<StepRefusal, Malformed> {
+        let step_index = wire.step_index.map(u8::try_from).transpose();
         Ok(StepRefusal {
             attempt: wire.attempt,
             fingerprint: fingerprint_from_wire("refusal.fingerprint", &wire.fingerprint)?,
             cause: StepStatus::from_any_code(wire.cause),
+            step_index: step_index.map_err(|_| Malformed::new("refusal.step_index", "is too large"))?,
             item: wire.item.as_deref().map(|item| name_from_wire("refusal.item", item)).transpose()?,
             account_id: optional_u128(wire.account_id).map(AccountId),
         })

@@ -46,6 +46,7 @@ const LISTED_STEP_FIELDS: &[&str] = &[
     "attempt",
     "reference",
     "memo",
+    "linked",
 ];
 
 /// The fields that only some kinds of steps may have, each with those kinds.
@@ -124,6 +125,7 @@ fn complete(mut step: Step, fields: &Object<'_>) -> Result<Step, Malformed> {
         step.attempt = attempt;
     }
     step.effective_at = fields.optional("effective_at", |value| value.time())?;
+    step.linked = fields.optional("linked", |value| value.boolean())?.unwrap_or(false);
 
     let reference = fields.optional("reference", |value| value.text().map(str::to_owned))?;
     let memo = fields.optional("memo", |value| value.text().map(str::to_owned))?;

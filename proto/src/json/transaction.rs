@@ -67,6 +67,8 @@ pub struct StepRefusalView {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_attempt: Option<u16>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub step_index: Option<u8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub item: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account_id: Option<String>,
@@ -78,6 +80,7 @@ impl From<&StepRefusal> for StepRefusalView {
             cause: refusal.cause.name(),
             attempt: if refusal.is_final() { None } else { Some(refusal.attempt) },
             next_attempt: refusal.next_attempt(),
+            step_index: refusal.step_index,
             item: refusal.item.as_ref().map(Name::to_string),
             account_id: refusal.account_id.map(|id| id.to_string()),
         }

@@ -323,6 +323,8 @@ class StepRefusal(_codec.Record):
     item: str | None = None
     #: The account, if the cause lies in one account.
     account_id: int | None = None
+    #: The step because of which a group of linked steps was refused: its position in the group, from 0.
+    step_index: int | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
         "cause": str,
@@ -330,6 +332,7 @@ class StepRefusal(_codec.Record):
         "next_attempt": int,
         "item": str,
         "account_id": int,
+        "step_index": int,
     }
 
 

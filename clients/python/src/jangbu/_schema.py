@@ -213,6 +213,7 @@ class Status:
     SKIPPED = "skipped"
     SOURCES_INSUFFICIENT = "sources_insufficient"
     SPLITS_EXCEED_AMOUNT = "splits_exceed_amount"
+    STEP_ALREADY_BOOKED = "step_already_booked"
     TIMEOUT_RESERVED_FOR_PENDING_TRANSFER = "timeout_reserved_for_pending_transfer"
     TIMESTAMP_MUST_BE_ZERO = "timestamp_must_be_zero"
     TOO_MANY_LEGS = "too_many_legs"

@@ -57,8 +57,9 @@ impl StepBatchers {
 
 /// Steps of transactions. Most applications use these calls through [`Client::transactions`].
 impl Client {
-    /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) independent steps, and waits for a quorum. Returns a result for each
-    /// step, in order. Concurrent calls that have one step each are batched.
+    /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) steps, and waits for a quorum. Returns a result for each step, in
+    /// order. The steps are independent, unless they are [linked](Step::linked). Concurrent calls that have one step
+    /// each are batched.
     ///
     /// Check each result: a refusal by the ledger's rules isn't an error. [`StepError::of`](crate::StepError::of) says
     /// what a result means.
@@ -75,8 +76,9 @@ impl Client {
         &self,
         steps: &[Step],
     ) -> Result<(AppliedAt, Vec<StepResult>), ClientError> {
-        // A malformed step would make the node refuse the other calls of its batch too.
-        validate(steps).map_err(ClientError::InvalidRequest)?;
+        // A malformed step would make the node refuse the other calls of its batch too, and a last step that is linked
+        // would join another caller's step.
+        Step::validate_request(steps).map_err(|invalid| ClientError::InvalidRequest(invalid.into()))?;
 
         let mut timer = RetryTimer::start(self.retry_timeout);
         loop {
@@ -119,15 +121,6 @@ impl Client {
         };
         self.read("GetTransaction", send, |reply| (reply.read_at, decode_lookup(&reply))).await
     }
-}
-
-fn validate(steps: &[Step]) -> Result<(), Malformed> {
-    for (index, step) in steps.iter().enumerate() {
-        if let Err(invalid) = step.validate() {
-            return Err(Malformed::new(invalid.field, invalid.reason).within(&format!("steps[{index}]")));
-        }
-    }
-    Ok(())
 }
 
 /// Returns whether a step takes no money but what is held. An overloaded node admits such steps for longest.

@@ -1,7 +1,7 @@
-//! Books the planned legs of a step as one linked chain, by the rules of ordinary transfers.
+//! Books the planned legs of a step by the rules of ordinary transfers, within a linked chain.
 //!
 //! Invariants
-//! * If one leg is refused, the legs before it are undone.
+//! * If one leg is refused, the legs before it in its chain are undone.
 //! * A leg's id follows from its timestamp. Timestamps are unique, and no caller can use such an id, so it is unused.
 
 use alloc::vec::Vec;
@@ -14,24 +14,37 @@ use crate::{
     TransferFlags, TransferId,
 };
 
-/// The log time of a step: [`LEGS_MAX`] nanoseconds, one for each leg that the step may book.
+/// The log time of a step or of a group: [`LEGS_MAX`] nanoseconds for each step, one for each leg that it may book.
 #[derive(Clone, Copy)]
 pub(in crate::rules) struct StepTime {
-    /// The log time of the step's first leg.
+    /// The log time of the first leg.
     pub(in crate::rules) first: u64,
+    /// The last nanosecond of a lone step, or of a member's whole group. Holds are judged at this time, so that none
+    /// can expire between two legs of a chain.
+    pub(in crate::rules) last: u64,
 }
 
 impl StepTime {
-    pub(super) fn last(self) -> u64 {
-        self.first + LEGS_MAX as u64 - 1
-    }
-
     pub(super) fn effective_at(self, step: &Step) -> u64 {
         step.effective_at.unwrap_or(self.first)
     }
 }
 
-/// Books all `legs` of a step, or none. Returns their place in the journal.
+/// Runs `book_legs` as one chain: if it fails, all legs that it has booked are undone.
+pub(super) fn as_one_chain<T, E>(
+    books: &mut Books,
+    book_legs: impl FnOnce(&mut Books) -> Result<T, E>,
+) -> Result<T, E> {
+    let savepoint = books.open_chain();
+    let booked = book_legs(books);
+    match booked {
+        Ok(_) => books.keep_chain(),
+        Err(_) => books.undo_chain(savepoint),
+    }
+    booked
+}
+
+/// Books the `legs` of a step, within [`as_one_chain`]. Returns their place in the journal.
 pub(super) fn book(
     books: &mut Books,
     step: &Step,
@@ -42,7 +55,6 @@ pub(super) fn book(
     refuse_if!(legs.len() > LEGS_MAX, StepStatus::TooManyLegs.into());
     let range = LegRange { first: books.next_event(), count: legs.len() as u8 };
 
-    let savepoint = books.open_chain();
     for (index, planned) in (0..range.count).zip(&legs) {
         let leg = Leg {
             transaction_id: step.transaction_id.clone(),
@@ -57,12 +69,10 @@ pub(super) fn book(
         };
         let transfer = transfer_of(step, planned, leg, time);
         if let Err(status) = book_leg(books, &transfer, index, time) {
-            books.undo_chain(savepoint);
             let cause = StepStatus::from_any_code(status.code());
             return Err(Fault::in_item(cause, &planned.item, account_at_fault(status, &transfer)));
         }
     }
-    books.keep_chain();
     Ok(range)
 }
 
@@ -83,7 +93,7 @@ fn transfer_of(step: &Step, planned: &PlannedLeg, leg: Leg, time: StepTime) -> T
     transfer.credit_account_id = planned.credit;
     transfer.ledger = step.ledger;
     transfer.code = planned.code;
-    if !leg.is_last() {
+    if step.linked || !leg.is_last() {
         transfer.flags = transfer.flags.with(TransferFlags::LINKED);
     }
     transfer.text = step.text.with_leg(leg).expect("a valid step has valid legs");

@@ -110,7 +110,14 @@ impl Fault {
     }
 
     pub(super) fn into_refusal(self, attempt: u32, fingerprint: Fingerprint) -> StepRefusal {
-        StepRefusal { attempt, fingerprint, cause: self.cause, item: self.item, account_id: self.account_id }
+        StepRefusal {
+            attempt,
+            fingerprint,
+            cause: self.cause,
+            step_index: None,
+            item: self.item,
+            account_id: self.account_id,
+        }
     }
 }
 

@@ -10,7 +10,7 @@ use http::{
     HeaderValue, Response, StatusCode,
     header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE},
 };
-use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, StepResult, StepStatus, TransactionState};
+use jangbu_ledger::{CreateAccountStatus, CreateTransferStatus, Name, Step, StepResult, StepStatus, TransactionState};
 use jangbu_proto::{
     Malformed,
     reason::{self, IDS_MAX},
@@ -141,6 +141,24 @@ fn step_explanation(result: &StepResult) -> String {
     detail
 }
 
+/// Explains why the group of linked steps at the start of `results` had no effect.
+fn group_explanation(results: &[StepResult]) -> String {
+    let first = &results[0];
+    match first.status {
+        StepStatus::ExistsWithDifferentBody => {
+            "all linked steps were booked earlier, at least one with another body: see `results`".to_owned()
+        }
+        StepStatus::StepAlreadyBooked => {
+            let index = results.iter().position(StepResult::is_booked).unwrap_or_default();
+            format!("another request has booked steps[{index}], so its group can never be booked: see `results`")
+        }
+        _ => {
+            let index = first.refusal.as_ref().and_then(|refusal| refusal.step_index).unwrap_or_default();
+            format!("steps[{index}], with the steps that are linked to it: {}", step_explanation(first))
+        }
+    }
+}
+
 impl Problem {
     fn new(status: StatusCode, reason: &'static str, detail: impl Into<String>, done: Done) -> Self {
         Self {
@@ -195,19 +213,29 @@ impl Problem {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, cause.status.name(), detail, Done::NotByThisCall)
     }
 
-    /// Returns the problem for a step that had no effect: 409 if its key or attempt is used, and 422 otherwise.
+    /// Returns the problem for a step that had no effect.
     pub fn step_refused(result: &StepResult) -> Self {
-        let code = match result.status {
-            StepStatus::ExistsWithDifferentBody | StepStatus::AttemptAlreadyRefused => StatusCode::CONFLICT,
-            _ => StatusCode::UNPROCESSABLE_ENTITY,
-        };
-        Self::new(code, result.status.name(), step_explanation(result), Done::NotByThisCall)
+        Self::of_step_status(result.status, step_explanation(result))
     }
 
-    /// Returns the problem for a request in which no step had an effect. The first step's status becomes its reason.
-    pub fn all_steps_refused(first: &StepResult) -> Self {
-        let detail = format!("no step had an effect; steps[0]: {}", step_explanation(first));
-        Self::new(StatusCode::UNPROCESSABLE_ENTITY, first.status.name(), detail, Done::NotByThisCall)
+    /// Returns the problem for a request in which no step had an effect. It explains the first step or group.
+    pub fn all_steps_refused(steps: &[Step], results: &[StepResult]) -> Self {
+        let explanation = match steps[0].linked {
+            true => group_explanation(results),
+            false => format!("steps[0]: {}", step_explanation(&results[0])),
+        };
+        Self::of_step_status(results[0].status, format!("no step had an effect; {explanation}"))
+    }
+
+    /// Returns a problem with 409 if a key or an attempt is used already, and with 422 otherwise.
+    fn of_step_status(status: StepStatus, detail: String) -> Self {
+        let code = match status {
+            StepStatus::ExistsWithDifferentBody | StepStatus::StepAlreadyBooked | StepStatus::AttemptAlreadyRefused => {
+                StatusCode::CONFLICT
+            }
+            _ => StatusCode::UNPROCESSABLE_ENTITY,
+        };
+        Self::new(code, status.name(), detail, Done::NotByThisCall)
     }
 
     pub fn transaction_not_found(ledger: u32, transaction_id: &Name) -> Self {

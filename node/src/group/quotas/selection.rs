@@ -142,6 +142,7 @@ pub(super) enum Disk {
 }
 
 /// What a request may still create.
+#[derive(Clone)]
 pub(super) struct Room {
     resource: Resource,
     pub(super) disk: Disk,
@@ -160,6 +161,7 @@ pub(super) struct Room {
 }
 
 /// The room that one event has taken.
+#[derive(Clone)]
 struct Taken {
     ledger: u32,
     id: u128,
@@ -330,7 +332,7 @@ impl Refused {
                 for index in self.0.keys().rev() {
                     steps.remove(*index);
                 }
-                *request = PackedRequest::of_steps(&steps).expect("a part of a valid request is valid");
+                *request = PackedRequest::of_steps(&steps).expect("whole groups of a valid request are valid");
                 return;
             }
         };
@@ -346,7 +348,7 @@ impl Refused {
     /// Inserts a result for each refused step among the `results` of the steps that were proposed.
     pub fn insert_results(&self, results: &mut Vec<StepResult>) {
         for (index, limit) in &self.0 {
-            let status = match limit.expect("a step is in no chain") {
+            let status = match limit.expect("each refused step has its limit") {
                 Limit::Quota(..) => StepStatus::QuotaExceeded,
                 Limit::DiskSpace => StepStatus::LowDiskSpace,
             };

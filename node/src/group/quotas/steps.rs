@@ -8,15 +8,17 @@
 //!   must be the first attempt, because each further attempt could store one more refusal. A capture's splits must fit
 //!   into the space that its request has reserved for them.
 //! * After a refused step, no new step of the same transaction is admitted. It could otherwise use up its attempt.
+//! * A group of linked steps is admitted or refused as a whole, and a refused group takes no room. Without one member,
+//!   the member before it would be linked to an unrelated step. While disk space is low, no new group is admitted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_ledger::{Action, Step, StepKey, StepKind, StepRecord};
+use jangbu_ledger::{Action, Step, StepGroup, StepKey, StepKind, StepRecord};
 use jangbu_raft_store::{StateReader, StoreError};
 
 use super::selection::{Disk, Limit, Refused, Room};
 
-/// What a step would add to the state, judged by what this replica has stored of its transaction.
+/// What a step or a group would add to the state, judged by what this replica has stored of its transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Effect {
     /// The step gets an answer that is stored already.
@@ -34,23 +36,34 @@ pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) 
     // Each attempt of a key is decided once, so a duplicate within the request takes no more room.
     let mut admitted = BTreeSet::new();
 
-    for (index, step) in steps.iter().enumerate() {
-        let effect = effect_of(state, step).await?;
-        if effect == Effect::None || admitted.contains(&(step.key(), step.attempt)) {
+    let groups: Vec<StepGroup<'_>> = StepGroup::all_of(steps).collect();
+    let mut next_index = 0;
+    for group in groups {
+        let indexes = next_index..next_index + group.members().len();
+        next_index = indexes.end;
+
+        let effect = match group.members() {
+            [step] => effect_of(state, step).await?,
+            _ => effect_of_group(state, group).await?,
+        };
+        let attempt = (group.key(), group.attempt());
+        if effect == Effect::None || admitted.contains(&attempt) {
             continue;
         }
 
-        let transaction = step.key().opening();
-        let admission = match refused_transactions.get(&transaction).copied() {
-            Some(limit) => Err(limit),
-            None => take_room(&mut room, step, effect),
+        let earlier_limit = group.members().iter().find_map(|step| refused_transactions.get(&step.key().opening()));
+        let admission = match earlier_limit {
+            Some(limit) => Err(*limit),
+            None => take_room_for_all(&mut room, group, effect),
         };
         let Err(limit) = admission else {
-            admitted.insert((step.key(), step.attempt));
+            admitted.insert(attempt);
             continue;
         };
-        refused.insert(index, limit);
-        refused_transactions.insert(transaction, limit);
+        for index in indexes {
+            refused.insert(index, limit);
+            refused_transactions.insert(steps[index].key().opening(), limit);
+        }
     }
     Ok(refused)
 }
@@ -62,6 +75,16 @@ pub(super) fn capture_splits_count(steps: &[Step]) -> u64 {
 
 fn splits_count(step: &Step) -> u64 {
     step.items().iter().map(|item| item.splits.len() as u64).sum()
+}
+
+/// Takes the room for all members of a group, or for none.
+fn take_room_for_all(room: &mut Room, group: StepGroup<'_>, effect: Effect) -> Result<(), Limit> {
+    let mut left = room.clone();
+    for step in group.members() {
+        take_room(&mut left, step, effect)?;
+    }
+    *room = left;
+    Ok(())
 }
 
 fn take_room(room: &mut Room, step: &Step, effect: Effect) -> Result<(), Limit> {
@@ -77,7 +100,20 @@ fn take_room(room: &mut Room, step: &Step, effect: Effect) -> Result<(), Limit> 
     }
 }
 
-/// Looks a step's key up, and for a capture or a void also the transaction's other keys. Blocks on the disk.
+/// Looks up the keys of a group's members, and its own key. Blocks on the disk.
+async fn effect_of_group(state: &StateReader, group: StepGroup<'_>) -> Result<Effect, StoreError> {
+    let member_keys: Vec<StepKey> = group.members().iter().map(Step::key).collect();
+    let member_records = state.step_records(member_keys).await?;
+    if member_records.iter().any(|record| matches!(record, Some(StepRecord::Booked(_)))) {
+        return Ok(Effect::None);
+    }
+    match state.step_records(vec![group.key()]).await?.remove(0) {
+        Some(StepRecord::Refused(refusal)) if u32::from(group.attempt()) <= refusal.attempt => Ok(Effect::None),
+        _ => Ok(Effect::New),
+    }
+}
+
+/// Looks a lone step's key up, and for a capture or a void also the transaction's other keys. Blocks on the disk.
 async fn effect_of(state: &StateReader, step: &Step) -> Result<Effect, StoreError> {
     let key = step.key();
     match state.step_records(vec![key.clone()]).await?.remove(0) {

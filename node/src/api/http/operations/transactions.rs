@@ -105,7 +105,7 @@ pub(super) async fn create_steps(service: &LedgerService, call: &CallContext, bo
     if view.refused_count < steps.len() {
         return Ok(ok(&view));
     }
-    Ok(Problem::all_steps_refused(&created.results[0]).with(&view).into_response())
+    Ok(Problem::all_steps_refused(&steps, &created.results).with(&view).into_response())
 }
 
 /// Responds with a page of a transaction, or with 404 and the latest refusal under its id.

@@ -110,6 +110,7 @@ final class Status {
     static final String SKIPPED = "skipped";
     static final String SOURCES_INSUFFICIENT = "sources_insufficient";
     static final String SPLITS_EXCEED_AMOUNT = "splits_exceed_amount";
+    static final String STEP_ALREADY_BOOKED = "step_already_booked";
     static final String TIMEOUT_RESERVED_FOR_PENDING_TRANSFER = "timeout_reserved_for_pending_transfer";
     static final String TIMESTAMP_MUST_BE_ZERO = "timestamp_must_be_zero";
     static final String TOO_MANY_LEGS = "too_many_legs";

@@ -13,10 +13,13 @@ import java.math.BigInteger;
  * @param nextAttempt The attempt to send to have the step decided again. It is absent if no attempt is left.
  * @param item The name of the item, if the cause lies in one item.
  * @param accountId The account, if the cause lies in one account.
+ * @param stepIndex The step because of which a group of linked steps was refused: its position in the group, from
+ *     0.
  */
 public record StepRefusal(
         String cause,
         int attempt,
         int nextAttempt,
         String item,
-        BigInteger accountId) {}
+        BigInteger accountId,
+        int stepIndex) {}

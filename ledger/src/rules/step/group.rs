@@ -1,0 +1,147 @@
+//! Decides on a group of two or more linked steps, its members. The first row that matches gives the answer:
+//!
+//! | found                                                        | status                       |
+//! |--------------------------------------------------------------|------------------------------|
+//! | all members have legs, with the same bodies                  | `exists`                     |
+//! | all members have legs, and a body differs                    | `exists_with_different_body` |
+//! | only some members have legs                                  | `step_already_booked`        |
+//! | the group's key has a refusal of this attempt and body       | the same refusal             |
+//! | it has another refusal of this attempt, or of a higher one   | `attempt_already_refused`    |
+//! | anything else                                                | the group is decided now     |
+//!
+//! In the first three rows the group can never be booked, so nothing needs to be stored.
+//!
+//! Invariants
+//! * All members book legs, or none does. So a void that finds no open hold refuses its group, although it would
+//!   succeed alone. Otherwise two groups could both replace one expired hold.
+//! * A refusal is stored only under the group's key. Lone steps and other groups are answered as if a refused group had
+//!   never been sent, and a group ignores their refusals.
+//! * The legs of all members form one chain, with consecutive timestamps.
+
+use alloc::vec::Vec;
+
+use super::legs::Fault;
+use super::{Progress, StepTime, booking, is_repetition, plan_legs, record_legs};
+use crate::{Books, LegRange, Step, StepGroup, StepOutcome, StepRecord, StepRefusal, StepStatus as Status};
+
+/// The part of an outcome that all members share.
+struct Answer {
+    status: Status,
+    /// The group's refusal, as it is stored.
+    refusal: Option<StepRefusal>,
+}
+
+/// Answers a group from what is stored, or else by deciding on it now. Adds one outcome for each member.
+pub(in crate::rules) fn run(books: &mut Books, group: StepGroup<'_>, time: StepTime, outcomes: &mut Vec<StepOutcome>) {
+    let answer = match stored_answer(books, group) {
+        Some(answer) => answer,
+        None => decide(books, group, time),
+    };
+    let refusal = answer.refusal.map(|refusal| in_request_order(group, refusal));
+
+    for step in group.members() {
+        let record = match &refusal {
+            Some(refusal) => Some(StepRecord::Refused(refusal.clone())),
+            None => legs_of(books, step).map(StepRecord::Booked),
+        };
+        let state = Progress::of(books, &step.key(), time.last).state();
+        outcomes.push(StepOutcome { status: answer.status, state, record });
+    }
+}
+
+/// Stores a refusal for a group that isn't executed, unless that attempt has an answer already.
+pub(in crate::rules) fn skip(books: &mut Books, group: StepGroup<'_>) {
+    if stored_answer(books, group).is_none() {
+        let refusal = Fault::from(Status::Skipped).into_refusal(group.attempt().into(), group.fingerprint());
+        books.record_step(group.key(), StepRecord::Refused(refusal));
+    }
+}
+
+/// Returns the answer that follows from what is stored, unless the attempt is a new one that must be decided.
+fn stored_answer(books: &Books, group: StepGroup<'_>) -> Option<Answer> {
+    if let Some(status) = status_of_booked_members(books, group) {
+        return Some(Answer { status, refusal: None });
+    }
+    match super::stored_answer(books, &group.key(), group.attempt(), group.fingerprint())? {
+        (status, StepRecord::Refused(refusal)) => Some(Answer { status, refusal: Some(refusal) }),
+        (_, StepRecord::Booked(_)) => unreachable!("a group's key has only refusals"),
+    }
+}
+
+/// Returns the group's status if any member has legs, whether it was booked alone or in any group.
+fn status_of_booked_members(books: &Books, group: StepGroup<'_>) -> Option<Status> {
+    let mut booked_count = 0;
+    let mut has_same_bodies = true;
+    for step in group.members() {
+        if let Some(legs) = legs_of(books, step) {
+            booked_count += 1;
+            has_same_bodies &= is_repetition(books, legs, step.fingerprint());
+        }
+    }
+
+    if booked_count == 0 {
+        None
+    } else if booked_count < group.members().len() {
+        Some(Status::StepAlreadyBooked)
+    } else if has_same_bodies {
+        Some(Status::Exists)
+    } else {
+        Some(Status::ExistsWithDifferentBody)
+    }
+}
+
+fn legs_of(books: &Books, step: &Step) -> Option<LegRange> {
+    match books.find_step(&step.key())? {
+        StepRecord::Booked(legs) => Some(*legs),
+        StepRecord::Refused(_) => None,
+    }
+}
+
+/// Decides on a new attempt of a group, and stores the decision.
+fn decide(books: &mut Books, group: StepGroup<'_>, time: StepTime) -> Answer {
+    match booking::as_one_chain(books, |books| book_members(books, group, time)) {
+        Ok(booked) => {
+            for (step, legs) in group.members().iter().zip(booked) {
+                record_legs(books, step, legs);
+            }
+            Answer { status: Status::Created, refusal: None }
+        }
+        Err(refusal) => {
+            books.record_step(group.key(), StepRecord::Refused(refusal.clone()));
+            Answer { status: refusal.cause, refusal: Some(refusal) }
+        }
+    }
+}
+
+/// Books the members in order, each with the balances that the earlier members leave. Returns the place of each
+/// member's legs, or the refusal of the first member that fails.
+fn book_members(books: &mut Books, group: StepGroup<'_>, mut time: StepTime) -> Result<Vec<LegRange>, StepRefusal> {
+    let mut booked = Vec::with_capacity(group.members().len());
+    for step in group.members() {
+        let legs = book_member(books, step, time).map_err(|fault| refusal_because_of(group, step, fault))?;
+        time.first += u64::from(legs.count);
+        booked.push(legs);
+    }
+    Ok(booked)
+}
+
+fn book_member(books: &mut Books, step: &Step, time: StepTime) -> Result<LegRange, Fault> {
+    let progress = Progress::of(books, &step.key(), time.last);
+    let legs = plan_legs(books, step, progress, time)?;
+    booking::book(books, step, step.fingerprint(), legs, time)
+}
+
+/// Returns the refusal to store for a group in which `step` has failed.
+fn refusal_because_of(group: StepGroup<'_>, step: &Step, fault: Fault) -> StepRefusal {
+    let sorted_index = group.sorted_keys().binary_search(&step.key()).expect("the step is a member");
+    let refusal = fault.into_refusal(group.attempt().into(), group.fingerprint());
+    StepRefusal { step_index: Some(sorted_index as u8), ..refusal }
+}
+
+/// Returns a stored refusal with the index that its failed member has in this request's group.
+fn in_request_order(group: StepGroup<'_>, stored: StepRefusal) -> StepRefusal {
+    let Some(sorted_index) = stored.step_index else { return stored };
+    let failed = &group.sorted_keys()[usize::from(sorted_index)];
+    let index = group.members().iter().position(|step| step.key() == *failed).expect("the key is a member's");
+    StepRefusal { step_index: Some(index as u8), ..stored }
+}
