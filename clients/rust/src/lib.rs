@@ -11,6 +11,7 @@
 //! |---|---|
 //! | [`Client`] | the operations of the ledger; tries another node if one fails, and batches concurrent calls |
 //! | [`Transactions`] | pays, holds, captures, voids and refunds a whole order under the application's own id |
+//! | [`Steps`] | builds steps, of which [`Client::together`] books several, all or none |
 //! | [`Pages`] | all results of a query, as a stream of pages |
 //! | [`Page`] | a part of a query's results, and the filter of the next part |
 //! | [`EventStream`] | an event stream: the change events, page by page, as they happen |
@@ -82,4 +83,4 @@ pub use observer::{AttemptHook, AttemptOutcome, AttemptReport};
 pub use page::{Page, Timestamped};
 pub use retry_timer::RetryTimer;
 pub use session::SessionToken;
-pub use transactions::{StepError, Transactions};
+pub use transactions::{GroupError, StepError, Steps, Transactions};

@@ -1,18 +1,23 @@
 //! Books the steps of transactions one by one, and turns each result that needs the caller's attention into an error.
 //!
 //! Invariants
-//! * A step that has moved money is never reported as refused.
+//! * A lone step that has moved money is never reported as refused.
 //! * A hold that has ended is never reported as a success, and a hold that isn't captured never as a payment.
 //! * Only the caller raises a step's attempt.
 //!
-//! Not here: retries and batches (`client/steps.rs`), and the rules (`docs/reference/transactions.md`).
+//! Not here: retries and batches (`client/steps.rs`), linked steps (`transactions/group.rs`), and the rules
+//! (`docs/reference/transactions.md`).
+
+mod group;
+mod steps;
 
 use jangbu_ledger::{
-    AccountId, Action, Item, Name, RefundItem, Selection, Step, StepKind, StepResult, StepStatus, Text, Transaction,
+    AccountId, Item, Name, RefundItem, Selection, Step, StepKind, StepResult, StepStatus, Text, Transaction,
     TransactionLookup, TransactionState,
 };
 use jangbu_proto::Malformed;
 
+pub use self::{group::GroupError, steps::Steps};
 use crate::{Client, ClientError};
 
 /// The transactions of one ledger. It is cheap to clone, and has the settings of the client that made it.
@@ -52,10 +57,7 @@ use crate::{Client, ClientError};
 #[derive(Clone)]
 pub struct Transactions {
     client: Client,
-    ledger: u32,
-    attempt: u16,
-    effective_at: Option<u64>,
-    text: Text,
+    steps: Steps,
 }
 
 /// The reason why a step didn't end as its caller asked.
@@ -101,14 +103,14 @@ pub enum StepError {
 impl Client {
     /// Returns the calls that book and read the transactions of `ledger`.
     pub fn transactions(&self, ledger: u32) -> Transactions {
-        Transactions { client: self.clone(), ledger, attempt: 1, effective_at: None, text: Text::NONE }
+        Transactions { client: self.clone(), steps: Steps::new(ledger) }
     }
 }
 
 impl Transactions {
     /// Moves the money of all items at once, or none of it.
     pub async fn pay(&self, transaction_id: &str, items: impl Into<Vec<Item>>) -> Result<StepResult, StepError> {
-        self.book(transaction_id, Action::Pay { items: items.into() }).await
+        self.book(self.steps.pay(transaction_id, items)?).await
     }
 
     /// Reserves the money of the items, which must have no splits. With a timeout of 0, the hold never expires.
@@ -118,17 +120,17 @@ impl Transactions {
         items: impl Into<Vec<Item>>,
         timeout_seconds: u32,
     ) -> Result<StepResult, StepError> {
-        self.book(transaction_id, Action::Hold { items: items.into(), timeout: timeout_seconds }).await
+        self.book(self.steps.hold(transaction_id, items, timeout_seconds)?).await
     }
 
     /// Posts a hold, and releases what it doesn't use. A list must name every held item, and may add new items.
     pub async fn capture(&self, transaction_id: &str, items: Selection<Item>) -> Result<StepResult, StepError> {
-        self.book(transaction_id, Action::Capture { items }).await
+        self.book(self.steps.capture(transaction_id, items)?).await
     }
 
     /// Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be.
     pub async fn void(&self, transaction_id: &str) -> Result<StepResult, StepError> {
-        self.book(transaction_id, Action::Void).await
+        self.book(self.steps.void(transaction_id)?).await
     }
 
     /// Returns money of a payment or capture. Each refund of a transaction needs a `refund_id` of its own.
@@ -138,8 +140,7 @@ impl Transactions {
         refund_id: &str,
         items: Selection<RefundItem>,
     ) -> Result<StepResult, StepError> {
-        let refund_id = parse_name("refund_id", refund_id)?;
-        self.book(transaction_id, Action::Refund { refund_id, items }).await
+        self.book(self.steps.refund(transaction_id, refund_id, items)?).await
     }
 
     /// Returns a transaction with all its steps, or `None` if it is neither paid, held nor voided. Each page of steps
@@ -149,7 +150,7 @@ impl Transactions {
         let mut steps = Vec::new();
         let mut cursor = None;
         loop {
-            let page = match self.client.get_transaction(self.ledger, &transaction_id, cursor).await?.value {
+            let page = match self.client.get_transaction(self.steps.ledger, &transaction_id, cursor).await?.value {
                 TransactionLookup::Found(page) => page,
                 _ if cursor.is_none() => return Ok(None),
                 _ => return Err(ClientError::unavailable("a later page came from a node that lacks the transaction")),
@@ -165,30 +166,21 @@ impl Transactions {
 
     /// Returns a clone whose steps have this attempt instead of 1. Pass the `next_attempt` of a refusal.
     pub fn with_attempt(&self, attempt: u16) -> Self {
-        Self { attempt, ..self.clone() }
+        Self { client: self.client.clone(), steps: self.steps.with_attempt(attempt) }
     }
 
     /// Returns a clone whose steps give each of their legs this reference and memo.
     pub fn with_text(&self, text: Text) -> Self {
-        Self { text, ..self.clone() }
+        Self { client: self.client.clone(), steps: self.steps.with_text(text) }
     }
 
     /// Returns a clone whose steps count in reports at this past time, in nanoseconds since the Unix epoch. A hold or a
     /// void with such a time fails with [`ClientError::InvalidRequest`].
     pub fn with_effective_at(&self, effective_at: u64) -> Self {
-        Self { effective_at: Some(effective_at), ..self.clone() }
+        Self { client: self.client.clone(), steps: self.steps.with_effective_at(effective_at) }
     }
 
-    async fn book(&self, transaction_id: &str, action: Action) -> Result<StepResult, StepError> {
-        let step = Step {
-            ledger: self.ledger,
-            transaction_id: parse_name("transaction_id", transaction_id)?,
-            action,
-            attempt: self.attempt,
-            effective_at: self.effective_at,
-            text: self.text.clone(),
-            linked: false,
-        };
+    async fn book(&self, step: Step) -> Result<StepResult, StepError> {
         let kind = step.kind();
         let result = self.client.create_steps(&[step]).await?.pop().expect("each step has a result");
         match StepError::of(kind, &result) {
@@ -201,6 +193,10 @@ impl Transactions {
 impl StepError {
     /// Returns the error that `result` means for a step of this kind, or `None` if the step has succeeded.
     pub fn of(kind: StepKind, result: &StepResult) -> Option<StepError> {
+        // Such a step may have legs, but its group has not succeeded, and never will.
+        if result.status == StepStatus::StepAlreadyBooked {
+            return Some(StepError::refusal_in(result));
+        }
         // The state comes first, because a caller takes `exists` and `AlreadyBooked` for paid or reserved money.
         if matches!(kind, StepKind::Pay | StepKind::Hold)
             && let Some(state @ (TransactionState::Voided | TransactionState::Expired)) = result.state
@@ -226,16 +222,19 @@ impl StepError {
         if let Some(limit) = crate::reason::of_not_admitted(result.status.code()) {
             return Some(StepError::Client(ClientError::at_limit(limit)));
         }
+        Some(StepError::refusal_in(result))
+    }
 
+    fn refusal_in(result: &StepResult) -> StepError {
         let refusal = result.refusal.as_ref();
-        Some(StepError::Refused {
+        StepError::Refused {
             status: result.status,
             cause: refusal.map_or(result.status, |refusal| refusal.cause),
             item: refusal.and_then(|refusal| refusal.item.clone()),
             account_id: refusal.and_then(|refusal| refusal.account_id),
             next_attempt: refusal.and_then(|refusal| refusal.next_attempt()),
             state: result.state,
-        })
+        }
     }
 }
 
@@ -252,6 +251,9 @@ fn describe_refusal(status: StepStatus, cause: StepStatus, item: Option<&Name>, 
     }
     if status == StepStatus::ExistsWithDifferentBody {
         text += "; the id belongs to an open hold, and nothing is paid: capture or void it";
+    }
+    if status == StepStatus::StepAlreadyBooked {
+        text += "; another call has booked a part of the group, so the group can never be booked";
     }
     text
 }

@@ -160,3 +160,45 @@ async fn a_payment_under_a_voided_id_fails_as_a_hold_does() {
         assert_eq!(orders.pay(id, [fare(5)]).await, Err(StepError::HoldEnded(TransactionState::Voided)));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_group_reports_the_step_at_fault_with_all_results() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.client();
+    let orders = client.transactions(1);
+    let ship_a_part = |steps: Steps| {
+        let hold_the_rest = steps.hold("rest", [fare(2)], 0).unwrap();
+        [hold_the_rest, steps.capture("order", Selection::All).unwrap()]
+    };
+    let steps = Steps::new(1);
+
+    let refused = client.together(ship_a_part(steps.clone())).await.unwrap_err();
+    assert_eq!(refused.step_index, Some(1));
+    assert!(matches!(
+        refused.error,
+        StepError::Refused { cause: StepStatus::TransactionNotFound, next_attempt: Some(2), .. }
+    ));
+
+    orders.hold("order", [fare(3)], 0).await.unwrap();
+    let booked = client.together(ship_a_part(steps.with_attempt(2))).await.unwrap();
+    assert_eq!(booked[1].state, Some(TransactionState::Posted));
+
+    let regrouped = [steps.pay("tip", [fare(1)]).unwrap(), steps.capture("order", Selection::All).unwrap()];
+    let partly_booked = client.together(regrouped).await.unwrap_err();
+    assert_eq!(partly_booked.step_index, Some(1));
+    assert!(matches!(partly_booked.error, StepError::Refused { cause: StepStatus::StepAlreadyBooked, .. }));
+
+    orders.void("rest").await.unwrap();
+    let ended = client.together(ship_a_part(steps)).await.unwrap_err();
+    assert_eq!(ended.error, StepError::HoldEnded(TransactionState::Voided));
+    assert_eq!(ended.results[1].legs, booked[1].legs);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_last_step_that_is_linked_never_joins_another_callers_step() {
+    let cluster = Cluster::start(1).await;
+    let open_group = [Step { linked: true, ..Steps::new(1).void("order").unwrap() }];
+    let error = cluster.client().create_steps(&open_group).await.unwrap_err();
+    assert!(error.to_string().contains("steps[0].linked"), "{error}");
+    assert!(cluster.nodes[0].received().is_empty());
+}

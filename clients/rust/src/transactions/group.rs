@@ -1,0 +1,100 @@
+//! Books several steps as one group, all or none, and says what the group's results mean.
+//!
+//! Invariants
+//! * An error has all results, because other steps than the one that it names may have moved money.
+//! * A group of which only a part is booked is never reported as [`StepError::AlreadyBooked`], which callers take for
+//!   paid.
+
+use std::fmt;
+
+use jangbu_ledger::{Step, StepResult, StepStatus};
+
+use super::StepError;
+use crate::{Client, ClientError};
+
+/// The reason why a group of linked steps didn't end as its caller asked.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupError {
+    /// What went wrong. It describes the step `step_index`, if that is set.
+    ///
+    /// The cause `step_already_booked` means that other calls have booked some steps, and that the group can never be
+    /// booked.
+    pub error: StepError,
+    /// The position of the step in which the error lies, from 0.
+    pub step_index: Option<usize>,
+    /// The result of each step, in order. There are none with [`StepError::Client`].
+    pub results: Vec<StepResult>,
+}
+
+impl Client {
+    /// Books 1 to [`STEPS_MAX`](crate::STEPS_MAX) steps, all or none, and waits for a quorum. Returns a result for each
+    /// step, in order.
+    ///
+    /// The steps must belong to different transactions, which may be in different ledgers. Each step sees the balances
+    /// that the earlier steps leave. Repeating the call with the same steps is always safe.
+    ///
+    /// ```no_run
+    /// use jangbu_client::{Client, Item, Steps};
+    ///
+    /// # async fn example(client: Client, three_nights: Item) -> Result<(), Box<dyn std::error::Error>> {
+    /// // Raises a hold. If the new hold is refused, the old one stays open.
+    /// let eur = Steps::new(978);
+    /// client.together([eur.void("stay-7:1")?, eur.hold("stay-7:2", [three_nights], 3_600)?]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub async fn together(&self, steps: impl Into<Vec<Step>>) -> Result<Vec<StepResult>, GroupError> {
+        let mut steps = steps.into();
+        let steps_count = steps.len();
+        for (index, step) in steps.iter_mut().enumerate() {
+            step.linked = index + 1 < steps_count;
+        }
+
+        let results = self.create_steps(&steps).await?;
+        let step_index = step_at_fault(&steps, &results);
+        // All results have the group's status, so the first one serves if no single step is at fault.
+        let index = step_index.unwrap_or(0);
+        match StepError::of(steps[index].kind(), &results[index]) {
+            Some(error) => Err(GroupError { error, step_index, results }),
+            None => Ok(results),
+        }
+    }
+}
+
+/// Returns the position of the step that needs the caller's attention, if a single step does.
+fn step_at_fault(steps: &[Step], results: &[StepResult]) -> Option<usize> {
+    if let Some(refusal) = &results[0].refusal {
+        return refusal.step_index.map(usize::from).filter(|index| *index < steps.len());
+    }
+    if results[0].status == StepStatus::StepAlreadyBooked {
+        return results.iter().position(StepResult::is_booked);
+    }
+
+    // All steps are booked. But a hold may have ended since, or a payment's id may be that of an open hold.
+    let errors: Vec<_> = steps.iter().zip(results).map(|(step, result)| StepError::of(step.kind(), result)).collect();
+    let ended = errors.iter().position(|error| matches!(error, Some(StepError::HoldEnded(_))));
+    let unpaid = errors.iter().position(|error| matches!(error, Some(StepError::Refused { .. })));
+    ended.or(unpaid)
+}
+
+impl From<ClientError> for GroupError {
+    fn from(error: ClientError) -> GroupError {
+        GroupError { error: error.into(), step_index: None, results: Vec::new() }
+    }
+}
+
+impl fmt::Display for GroupError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(index) = self.step_index {
+            write!(f, "steps[{index}]: ")?;
+        }
+        write!(f, "{}", self.error)?;
+        let booked_count = self.results.iter().filter(|result| result.is_booked()).count();
+        if booked_count > 0 {
+            write!(f, "; of the group's {} steps, earlier calls have booked {booked_count}", self.results.len())?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for GroupError {}

@@ -1,0 +1,88 @@
+//! Builds the steps of transactions, without sending them.
+
+use jangbu_ledger::{Action, Item, RefundItem, Selection, Step, Text};
+
+use super::parse_name;
+use crate::ClientError;
+
+/// Builds steps of one ledger, for [`Client::together`](crate::Client::together).
+///
+/// The methods take the arguments of those of [`Transactions`](crate::Transactions), which describes each step. They
+/// fail with [`ClientError::InvalidRequest`] if an id is not a valid [`Name`](crate::Name).
+#[derive(Clone, Debug)]
+pub struct Steps {
+    pub(super) ledger: u32,
+    attempt: u16,
+    effective_at: Option<u64>,
+    text: Text,
+}
+
+impl Steps {
+    /// Creates a builder of first attempts, without text, that are effective when they are booked.
+    pub fn new(ledger: u32) -> Steps {
+        Steps { ledger, attempt: 1, effective_at: None, text: Text::NONE }
+    }
+
+    /// Builds a payment.
+    pub fn pay(&self, transaction_id: &str, items: impl Into<Vec<Item>>) -> Result<Step, ClientError> {
+        self.build(transaction_id, Action::Pay { items: items.into() })
+    }
+
+    /// Builds a hold. With a timeout of 0, the hold never expires.
+    pub fn hold(
+        &self,
+        transaction_id: &str,
+        items: impl Into<Vec<Item>>,
+        timeout_seconds: u32,
+    ) -> Result<Step, ClientError> {
+        self.build(transaction_id, Action::Hold { items: items.into(), timeout: timeout_seconds })
+    }
+
+    /// Builds a capture.
+    pub fn capture(&self, transaction_id: &str, items: Selection<Item>) -> Result<Step, ClientError> {
+        self.build(transaction_id, Action::Capture { items })
+    }
+
+    /// Builds a void. In a group, a void succeeds only if it finds an open hold.
+    pub fn void(&self, transaction_id: &str) -> Result<Step, ClientError> {
+        self.build(transaction_id, Action::Void)
+    }
+
+    /// Builds a refund.
+    pub fn refund(
+        &self,
+        transaction_id: &str,
+        refund_id: &str,
+        items: Selection<RefundItem>,
+    ) -> Result<Step, ClientError> {
+        let refund_id = parse_name("refund_id", refund_id)?;
+        self.build(transaction_id, Action::Refund { refund_id, items })
+    }
+
+    /// Returns a clone whose steps have this attempt instead of 1. All steps of a group must have the same attempt.
+    pub fn with_attempt(&self, attempt: u16) -> Self {
+        Self { attempt, ..self.clone() }
+    }
+
+    /// Returns a clone whose steps give each of their legs this reference and memo.
+    pub fn with_text(&self, text: Text) -> Self {
+        Self { text, ..self.clone() }
+    }
+
+    /// Returns a clone whose steps count in reports at this past time, in nanoseconds since the Unix epoch.
+    pub fn with_effective_at(&self, effective_at: u64) -> Self {
+        Self { effective_at: Some(effective_at), ..self.clone() }
+    }
+
+    fn build(&self, transaction_id: &str, action: Action) -> Result<Step, ClientError> {
+        Ok(Step {
+            ledger: self.ledger,
+            transaction_id: parse_name("transaction_id", transaction_id)?,
+            action,
+            attempt: self.attempt,
+            effective_at: self.effective_at,
+            text: self.text.clone(),
+            linked: false,
+        })
+    }
+}
