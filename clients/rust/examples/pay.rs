@@ -10,8 +10,8 @@
 use std::{env, sync::Arc};
 
 use jangbu_client::{
-    Account, AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, CreateTransferStatus, TcpTransport,
-    Text, TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferId,
+    Account, AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, Item, ItemAmount, Source,
+    StepError, TcpTransport, TlsCredentials, TlsFiles, TlsTransport,
 };
 
 #[tokio::main]
@@ -25,21 +25,19 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let account = |id| Account { id: AccountId(id), ledger: 700, code: 1, ..Account::default() };
     client.create_accounts(&[account(1), account(2)]).await?;
 
-    let payment = Transfer {
-        // Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.
-        id: TransferId(client.next_id()),
-        debit_account_id: AccountId(1),
-        credit_account_id: AccountId(2),
-        amount: Amount(50_000),
-        ledger: 700,
-        code: 1,
-        text: Text::new("order-1042", "Two coffees")?, // a reference to find it by, and a memo
-        ..Transfer::default()
+    let coffee = Item {
+        name: "coffee".parse()?,
+        amount: ItemAmount::Exactly(Amount(5_000)),
+        code: Some(1),
+        sources: vec![Source::new(AccountId(1))],
+        to: Some(AccountId(2)),
+        splits: Vec::new(),
     };
-    let created = client.create_transfers(&[payment]).await?;
-    match created.results[0].status {
-        CreateTransferStatus::Created | CreateTransferStatus::Exists => println!("paid"),
-        refused => println!("refused: {refused}"),
+    // The id is your own. A second run finds the order paid, and moves no money.
+    match client.transactions(700).pay("order-1042", [coffee]).await {
+        Ok(_) => println!("paid"),
+        Err(StepError::Refused { cause, .. }) => println!("refused: {cause}"),
+        Err(error) => return Err(error.into()),
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 use std::{env, sync::Arc, time::Duration};
 
 use jangbu_client::{
-    AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, ClientError, CreateTransferStatus,
-    TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transfer, TransferId,
+    AccountId, Amount, CertificateFiles, Client, ClientAuth, ClientConfig, Item, ItemAmount, Source, StepError,
+    TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transactions,
 };
 
 #[tokio::main]
@@ -14,36 +14,34 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let tls = TlsTransport::to_hosts(Arc::new(TcpTransport), TlsCredentials::open(files, ClientAuth::Optional, None)?);
     let config = ClientConfig { transport: Arc::new(tls), ..ClientConfig::default() };
     let client = Client::connect(env::args().skip(1), config)?;
-    let payment = Transfer {
-        id: TransferId(client.next_id()),
-        debit_account_id: AccountId(1),
-        credit_account_id: AccountId(2),
-        amount: Amount(50_000),
-        ledger: 700,
-        code: 1,
-        ..Transfer::default()
+
+    let coffee = Item {
+        name: "coffee".parse()?,
+        amount: ItemAmount::Exactly(Amount(5_000)),
+        code: Some(1),
+        sources: vec![Source::new(AccountId(1))],
+        to: Some(AccountId(2)),
+        splits: Vec::new(),
     };
-    println!("{}", if pay(&client, payment).await? { "paid" } else { "not paid" });
+    pay(&client.transactions(700), "order-1044", coffee).await?;
+    println!("paid");
     Ok(())
 }
 
-/// Returns whether the payment was made. An error means that it certainly was not, and never will be.
-async fn pay(client: &Client, payment: Transfer) -> Result<bool, ClientError> {
+/// Repeats a payment until its outcome is known. An error means that this payment has moved no money, and never will.
+async fn pay(orders: &Transactions, order_id: &str, item: Item) -> Result<(), StepError> {
     let mut in_doubt = false;
     loop {
-        match client.create_transfers(std::slice::from_ref(&payment)).await {
-            Ok(created) => {
-                let status = created.results[0].status;
-                return Ok(matches!(status, CreateTransferStatus::Created | CreateTransferStatus::Exists));
-            }
-            Err(error) if error.nothing_was_done() && !in_doubt => return Err(error),
-            // From the first unknown outcome on, only a result resolves the payment: a later error says nothing of the
-            // first attempt.
-            Err(error) => {
+        match orders.pay(order_id, [item.clone()]).await {
+            Ok(_) => return Ok(()),
+            // From the first unknown outcome on, only the ledger's answer resolves the payment: a later error says
+            // nothing of the first request.
+            Err(StepError::Client(error)) if in_doubt || !error.nothing_was_done() => {
                 in_doubt = true;
                 println!("{error}");
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
+            Err(error) => return Err(error),
         }
     }
 }

@@ -4,8 +4,8 @@
 #![doc = include_str!("../examples/pay.rs")]
 //! ```
 //!
-//! The directory `examples/` also has `hold_and_post.rs` and `resolve_unknown_outcome.rs`. Without a [`TlsTransport`]
-//! in [`ClientConfig::transport`], a client uses plain text.
+//! The directory `examples/` also has `hold_and_capture.rs` and `resolve_unknown_outcome.rs`. Without a
+//! [`TlsTransport`] in [`ClientConfig::transport`], a client uses plain text.
 //!
 //! | | |
 //! |---|---|
