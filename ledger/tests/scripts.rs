@@ -23,7 +23,7 @@ use goldenscript::{Argument, Command, Context};
 use jangbu_ledger::{
     Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Books,
     CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, HashKey, IdState, JournalEvent, RecordKind,
-    Slot, Text, Transfer, TransferFlags, TransferId,
+    Slot, Step, Text, Transfer, TransferFlags, TransferId,
 };
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -103,6 +103,8 @@ enum AskedEvent {
 struct Script {
     books: Books,
     request: Request,
+    /// The steps that wait for the last step of their group.
+    linked_steps: Vec<Step>,
     /// The time of the next request, if it was given.
     next_time: Option<u64>,
     events_shown: u64,
@@ -127,7 +129,7 @@ impl Script {
     fn new() -> Script {
         let mut books = Books::new(HashKey::new(SECRET));
         books.advance(SECOND);
-        Script { books, request: Request::None, next_time: None, events_shown: 0 }
+        Script { books, request: Request::None, linked_steps: Vec::new(), next_time: None, events_shown: 0 }
     }
 
     fn run(&mut self, command: &Command, context: &Context) -> Result<String> {
@@ -160,8 +162,13 @@ impl Script {
             }
             // step pay T "fare 5 from A to B": see `script_commands/steps.rs`.
             "step" => self.step(words.step()?)?,
+            "linked" => {
+                self.linked_steps.push(Step { linked: true, ..words.step()? });
+                String::new()
+            }
             "skip" => {
-                self.books.skip_steps(&[words.step()?]);
+                let steps = self.end_group(words.step()?);
+                self.books.skip_steps(&steps);
                 String::new()
             }
             // request .. send: the events in between are one request.

@@ -9,6 +9,7 @@
 //! ```
 //!
 //! The ledger and all codes are 1 by default. `skip` in the place of `step` skips the step instead of executing it.
+//! `linked` in the place of `step` links the step to the next one, with which it is then executed or skipped.
 
 use std::fmt::Write as _;
 
@@ -20,19 +21,35 @@ use jangbu_ledger::{
 use super::{Result, SECOND, Script, Words, amount, amount_name, id, name, time};
 
 impl Script {
-    pub(super) fn step(&mut self, step: Step) -> Result<String> {
-        if let Err(invalid) = step.validate() {
-            return Ok(format!("{} is malformed: {invalid}", step.transaction_id));
-        }
-        let mut bytes = Vec::new();
-        step.encode(&mut bytes);
-        assert_eq!(Step::decode(&mut &bytes[..])?, step);
+    /// Returns the waiting linked steps, followed by `last`.
+    pub(super) fn end_group(&mut self, last: Step) -> Vec<Step> {
+        self.linked_steps.push(last);
+        std::mem::take(&mut self.linked_steps)
+    }
 
-        let time = self.next_time.take().unwrap_or(self.books.head().last_timestamp + LEGS_MAX as u64);
+    pub(super) fn step(&mut self, last: Step) -> Result<String> {
+        if let Err(invalid) = last.validate() {
+            return Ok(format!("{} is malformed: {invalid}", last.transaction_id));
+        }
+        let steps = self.end_group(last);
+        Step::validate_request(&steps)?;
+        for step in &steps {
+            let mut bytes = Vec::new();
+            step.encode(&mut bytes);
+            assert_eq!(Step::decode(&mut &bytes[..])?, *step);
+        }
+
+        let nanoseconds = (steps.len() * LEGS_MAX) as u64;
+        let time = self.next_time.take().unwrap_or(self.books.head().last_timestamp + nanoseconds);
         let mut outcomes = Vec::new();
-        self.books.create_steps(time, std::slice::from_ref(&step), &mut outcomes);
+        self.books.create_steps(time, &steps, &mut outcomes);
         self.check_invariants();
-        self.show_outcome(&step, &outcomes[0])
+
+        let mut shown = Vec::new();
+        for (step, outcome) in steps.iter().zip(&outcomes) {
+            shown.push(self.show_outcome(step, outcome)?);
+        }
+        Ok(shown.join("\n"))
     }
 
     /// Shows the status, the transaction's state, and the refusal or the new legs.
@@ -43,6 +60,9 @@ impl Script {
             Some(StepRecord::Refused(refusal)) => {
                 if refusal.cause != outcome.status {
                     write!(output, " cause={}", refusal.cause)?;
+                }
+                if let Some(index) = refusal.step_index {
+                    write!(output, " step_index={index}")?;
                 }
                 if let Some(item) = &refusal.item {
                     write!(output, " item={item}")?;
@@ -58,7 +78,7 @@ impl Script {
                 for number in legs.numbers() {
                     let transfer = &self.books.recent_event(number).ok_or("a leg is missing")?.transfer;
                     let leg = transfer.text.leg().ok_or("a step's transfer is no leg")?;
-                    assert_eq!(transfer.flags.contains(TransferFlags::LINKED), !leg.is_last());
+                    assert_eq!(transfer.flags.contains(TransferFlags::LINKED), step.linked || !leg.is_last());
                     let debit = name(transfer.debit_account_id.0);
                     let credit = name(transfer.credit_account_id.0);
                     write!(output, "\n  {}: {debit} to {credit} {}", leg.item, amount_name(transfer.amount))?;

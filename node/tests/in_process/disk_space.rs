@@ -30,7 +30,7 @@ use crate::{
     harness::{Cluster, PATIENCE, payment, reason, slow_elections, until},
     quotas::{Outcome, hold, post},
     service::{call, group_with, open_accounts},
-    transactions::{legs_of_one, step},
+    transactions::{legs_of_one, linked, step},
 };
 
 const MARGIN_BYTES: u64 = 1 << 20;
@@ -182,6 +182,7 @@ async fn on_a_low_disk_a_step_can_only_end_a_hold_or_be_repeated() {
     for new in [open("new", "pay"), void("new"), void("paid"), refund, step("a", "capture", legs_of_one(1))] {
         assert!(is_refused_for_disk_space(&cluster.steps(1, &[new]).await));
     }
+    assert!(is_refused_for_disk_space(&cluster.steps(1, &[linked(void("a")), void("b")]).await));
     let steps = [step("a", "capture", json!({"all": true})), open("new", "hold"), void("b")];
     assert_eq!(cluster.steps(1, &steps).await.unwrap(), ["created", "low_disk_space", "created"]);
 

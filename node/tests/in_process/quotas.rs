@@ -20,7 +20,7 @@ use tonic::{Code, Request};
 
 use crate::{
     harness::{Cluster, intercepted, payment, reason, slow_elections, uint, until},
-    transactions::{legs_of_one, step},
+    transactions::{legs_of_one, linked, step},
 };
 
 /// The names of the statuses, or the reason of the error.
@@ -147,6 +147,30 @@ async fn a_hold_counts_its_sources_against_the_quota_and_its_retry_counts_nothin
 
     let statuses = cluster.steps(1, &[hold("b", 2), capture("b")]).await;
     assert_eq!(statuses.unwrap(), ["created", "created"], "the quota has used up no attempt");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_quota_refuses_a_whole_group_which_then_takes_no_room() {
+    let cluster = Cluster::with_accounts(1).await;
+    cluster.set_quota(Resource::Pendings, Some(1), 2).await;
+    let hold = |id| {
+        let mut body = legs_of_one(1);
+        body["hold"] = json!({"timeout": 3_600});
+        step(id, "hold", body)
+    };
+    let void = |id| step(id, "void", json!({}));
+    let refused_by_the_rules = [linked(hold("x")), void("absent")];
+    assert_eq!(cluster.steps(1, &refused_by_the_rules).await.unwrap(), ["transaction_not_found"; 2]);
+
+    let two_groups = [linked(hold("a")), linked(hold("b")), hold("c"), linked(hold("d")), hold("e")];
+    let statuses = cluster.steps(1, &two_groups).await.unwrap();
+    assert_eq!(statuses, ["quota_exceeded", "quota_exceeded", "quota_exceeded", "created", "created"]);
+    assert_eq!(cluster.steps(1, &[linked(void("d")), hold("f")]).await.unwrap_err(), QUOTA_EXCEEDED);
+
+    // A group that has an answer gets it, although the quota is used up.
+    assert_eq!(cluster.steps(1, &two_groups[3..]).await.unwrap(), ["exists"; 2]);
+    assert_eq!(cluster.steps(1, &[linked(hold("a")), hold("e")]).await.unwrap(), ["step_already_booked"; 2]);
+    assert_eq!(cluster.steps(1, &refused_by_the_rules).await.unwrap(), ["transaction_not_found"; 2]);
 }
 
 /// Holds back the disk reads of a state machine while it has a queue.

@@ -24,6 +24,10 @@ pub fn step(transaction_id: &str, kind: &str, body: Value) -> Step {
     read_steps(list.to_string().as_bytes()).expect("the step is valid").remove(0)
 }
 
+pub fn linked(step: Step) -> Step {
+    Step { linked: true, ..step }
+}
+
 fn listed(transaction_id: &str, kind: &str, mut body: Value) -> Value {
     body["ledger"] = json!(1);
     body["transaction_id"] = json!(transaction_id);
@@ -215,4 +219,40 @@ async fn a_closed_period_refuses_a_backdated_step() {
     let backdated = |id, time| Step { effective_at: Some(time), ..step(id, "pay", legs_of_one(1)) };
     let statuses = cluster.steps(1, &[backdated("a", end), backdated("b", end + 1)]).await;
     assert_eq!(statuses.unwrap(), ["period_closed", "created"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn linked_steps_share_their_answer_through_a_follower_by_both_protocols() {
+    let cluster = Cluster::with_accounts(3).await;
+    let follower = cluster.a_follower().await;
+    let post =
+        async |steps: Value| cluster.http(follower, "POST", "/v1/transactions", Some(&json!({"steps": steps}))).await;
+    let mut new_hold = listed("new", "hold", legs_of_one(2));
+    new_hold["linked"] = json!(true);
+    let void = listed("old", "void", json!({}));
+
+    let unfinished = post(json!([void, new_hold])).await;
+    assert_eq!(unfinished.status, 400);
+    assert_eq!(unfinished.body["field"], "steps[1].linked");
+
+    let refused = post(json!([new_hold, void])).await;
+    let refusal = json!({"cause": "transaction_not_found", "attempt": 1, "next_attempt": 2, "step_index": 1});
+    assert_eq!(refused.status, 422);
+    assert_eq!(column(&refused.body["results"], "refusal"), json!([refusal, refusal]));
+
+    let raise = [linked(step("new", "hold", legs_of_one(2))), step("old", "void", json!({}))];
+    assert_eq!(cluster.steps(follower, &[step("old", "hold", legs_of_one(1))]).await.unwrap(), ["created"]);
+    let repeated = cluster.step_results(follower, &raise).await.unwrap();
+    assert_eq!(json!(StepResultView::new(&raise[0], &repeated[0]).refusal), refusal);
+    let next_attempt = raise.map(|step| Step { attempt: 2, ..step });
+    assert_eq!(cluster.steps(follower, &next_attempt).await.unwrap(), ["created"; 2]);
+
+    let events = cluster.http(follower, "GET", "/v1/events", None).await.body;
+    let continues = events["events"].as_array().unwrap().iter().map(|event| event["continues"] == true);
+    assert_eq!(Vec::from_iter(continues), [false, true, true, false], "the old hold, and then the group as one chain");
+
+    let regrouped = post(json!([new_hold, listed("tip", "pay", legs_of_one(1))])).await;
+    assert_eq!(regrouped.status, 409);
+    assert_eq!(regrouped.body["reason"], "step_already_booked");
+    assert_eq!(column(&regrouped.body["results"], "booked"), json!([true, false]));
 }

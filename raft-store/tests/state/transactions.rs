@@ -224,6 +224,23 @@ fn a_skipped_step_never_runs_and_a_booked_one_stands() {
     assert_eq!(statuses, [StepStatus::Exists, StepStatus::Skipped, StepStatus::Created]);
 }
 
+#[test]
+fn the_refusal_of_a_group_outlives_flushes_and_skips() {
+    let mut replica = replica_with(StateConfig::default());
+    let refused = [Step { linked: true, ..pay(1, 2) }, capture(2)];
+    let never_run = [Step { linked: true, ..pay(1, 2) }, pay(3, 2)];
+    assert_eq!(send(&mut replica, &refused), [StepStatus::TransactionNotFound; 2]);
+    book(&mut replica, &[hold(2, 1)]);
+    flush(&mut replica);
+    replica.apply_body(skipped(&steps_body(SECOND, &refused)).unwrap());
+    replica.apply_body(skipped(&steps_body(SECOND, &never_run)).unwrap());
+    flush(&mut replica);
+
+    assert_eq!(send(&mut replica, &refused), [StepStatus::TransactionNotFound; 2]);
+    assert_eq!(send(&mut replica, &never_run), [StepStatus::Skipped; 2]);
+    book(&mut replica, &refused.map(|step| Step { attempt: 2, ..step }));
+}
+
 /// Reads all pages of a transaction.
 fn pages_of(replica: &mut Replica, id: usize) -> Vec<Transaction> {
     let mut pages = Vec::new();

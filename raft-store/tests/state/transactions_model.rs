@@ -61,6 +61,7 @@ struct Trial {
     model: Model,
     time: u64,
     sent: Vec<Step>,
+    sent_groups: Vec<[Step; 2]>,
     seen_statuses: BTreeSet<u32>,
 }
 
@@ -73,6 +74,7 @@ impl Trial {
             model: Model { books: Books::new(HashKey::new(MODEL_SECRET)) },
             time: START,
             sent: Vec::new(),
+            sent_groups: Vec::new(),
             seen_statuses: BTreeSet::new(),
         };
         for ledger in [1, 2] {
@@ -141,8 +143,26 @@ impl Trial {
             let step = self.step();
             self.sent.push(step);
         }
-        let body = steps_body(self.time, &self.sent[first..]);
+        let mut steps = self.sent[first..].to_vec();
+        steps.extend(self.group().into_iter().flatten());
+        let body = steps_body(self.time, &steps);
         if kind == 4 { skipped(&body).unwrap() } else { body }
+    }
+
+    /// Returns two linked steps: a group that was sent, or a new one, unless both steps are of one transaction.
+    fn group(&mut self) -> Option<[Step; 2]> {
+        if !self.sent_groups.is_empty() && self.dice.one_in(2) {
+            let index = self.dice.below(self.sent_groups.len() as u64) as usize;
+            return Some(self.sent_groups[index].clone());
+        }
+        let first = self.step();
+        let second = Step { attempt: first.attempt, ..self.step() };
+        self.sent.extend([first.clone(), second.clone()]);
+
+        let group = [Step { linked: true, ..first }, second];
+        Step::validate_request(&group).ok()?;
+        self.sent_groups.push(group.clone());
+        Some(group)
     }
 
     /// Returns a step that was sent, most often a recent one.
@@ -298,6 +318,7 @@ impl Trial {
             StepStatus::ExceedsRefundableAmount,
             StepStatus::PeriodClosed,
             StepStatus::Skipped,
+            StepStatus::StepAlreadyBooked,
         ] {
             assert!(self.seen_statuses.contains(&status.code()), "no step got {status:?}");
         }

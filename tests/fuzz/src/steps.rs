@@ -1,13 +1,14 @@
-//! Steps of transactions, decided by the ledger's rules. A panic there would stop every replica.
+//! Steps of transactions, alone and linked, decided by the ledger's rules. A panic there would stop every replica.
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Action, Amount, Books, EFFECTIVE_TIME_MIN, HashKey, Item, ItemAmount, LEGS_MAX,
-    Name, Portion, RefundItem, Selection, Source, Split, Step, StepRecord, StepStatus,
+    Account, AccountFlags, AccountId, Action, Amount, Books, EFFECTIVE_TIME_MIN, EventNumber, HashKey, Item,
+    ItemAmount, LEGS_MAX, Name, Portion, RefundItem, Selection, Source, Split, Step, StepRecord, StepStatus,
+    TransferFlags,
 };
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 
-/// The accounts have the ids from 1 to this number. The last one is in another ledger.
-const ACCOUNTS_COUNT: u8 = 7;
+/// The accounts have the ids from 1 to this number. The last two are in another ledger.
+const ACCOUNTS_COUNT: u8 = 8;
 const SECOND: u64 = 1_000_000_000;
 
 /// Reads the bytes twice: as steps in the log's encoding, and as the choices of a generator whose steps mostly name
@@ -15,17 +16,16 @@ const SECOND: u64 = 1_000_000_000;
 pub fn transaction_steps(bytes: &[u8]) {
     let mut books = books_with_accounts();
     let mut encoded = bytes;
-    while let Ok(step) = Step::decode(&mut encoded) {
-        apply(&mut books, &step);
+    let decoded: Vec<Step> = std::iter::from_fn(|| Step::decode(&mut encoded).ok()).collect();
+    for group in decoded.split_inclusive(|step| !step.linked) {
+        apply(&mut books, group);
     }
 
     let mut choices = Unstructured::new(bytes);
     while !choices.is_empty() {
         let now = books.head().last_timestamp;
-        let Ok(step) = step(&mut choices, now) else { return };
-        if step.validate().is_ok() {
-            apply(&mut books, &step);
-        }
+        let Ok(group) = group(&mut choices, now) else { return };
+        apply(&mut books, &group);
         match choices.int_in_range(0..=15) {
             Ok(1) => books.advance(now + SECOND),
             Ok(2) => _ = books.expire(now + SECOND, 1),
@@ -41,7 +41,7 @@ fn books_with_accounts() -> Books {
             6 => AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
             _ => AccountFlags::NONE,
         };
-        let ledger = if id == ACCOUNTS_COUNT { 2 } else { 1 };
+        let ledger = if id >= ACCOUNTS_COUNT - 1 { 2 } else { 1 };
         Account { id: AccountId(id.into()), ledger, code: 1, flags, ..Account::default() }
     };
     let accounts: Vec<_> = (1..=ACCOUNTS_COUNT).map(account).collect();
@@ -50,26 +50,50 @@ fn books_with_accounts() -> Books {
     books
 }
 
-/// Sends a step twice. It must book all its legs once or none, and leave the books in balance.
-fn apply(books: &mut Books, step: &Step) {
-    let mut bytes = Vec::new();
-    step.encode(&mut bytes);
-    assert_eq!(Step::decode(&mut &bytes[..]).as_ref(), Ok(step));
+/// Sends a lone step or a group twice, unless it is malformed. It must book all its legs once, as one chain, or none,
+/// and leave the books in balance.
+fn apply(books: &mut Books, group: &[Step]) {
+    let request = [group, group].concat();
+    if Step::validate_request(&request).is_err() {
+        return;
+    }
+    for step in group {
+        let mut bytes = Vec::new();
+        step.encode(&mut bytes);
+        assert_eq!(Step::decode(&mut &bytes[..]).as_ref(), Ok(step));
+    }
 
     let before = books.head();
     let mut outcomes = Vec::new();
-    books.create_steps(before.last_timestamp + 2 * LEGS_MAX as u64, &[step.clone(), step.clone()], &mut outcomes);
-    assert_eq!(outcomes[0].record, outcomes[1].record);
+    books.create_steps(before.last_timestamp + (request.len() * LEGS_MAX) as u64, &request, &mut outcomes);
 
-    let booked_count = match (outcomes[0].status, &outcomes[0].record) {
-        (StepStatus::Unknown(code), _) => panic!("the planner made a leg that was refused with the status {code}"),
-        (StepStatus::Created, Some(StepRecord::Booked(legs))) => u64::from(legs.count),
-        _ => 0,
-    };
+    let mut booked_count = 0;
+    for (outcome, repeated) in outcomes.iter().zip(&outcomes[group.len()..]) {
+        assert_eq!(outcome.status, outcomes[0].status);
+        assert_eq!(outcome.record, repeated.record);
+        match (outcome.status, &outcome.record) {
+            (StepStatus::Unknown(code), _) => panic!("the planner made a leg that was refused with the status {code}"),
+            (StepStatus::Created, Some(StepRecord::Booked(legs))) => booked_count += u64::from(legs.count),
+            (StepStatus::Created, _) => assert_eq!(group.len(), 1, "only a lone void succeeds without legs"),
+            _ => {}
+        }
+    }
+    for index in 0..booked_count {
+        let event = books.recent_event(EventNumber(before.next_event.0 + index)).expect("each leg is an event");
+        assert_eq!(event.transfer.timestamp, before.last_timestamp + 1 + index);
+        assert_eq!(event.transfer.flags.contains(TransferFlags::LINKED), index + 1 < booked_count);
+    }
     assert_eq!(books.head().next_event.0, before.next_event.0 + booked_count);
     assert!(booked_count > 0 || books.head().digest.accounts == before.digest.accounts);
     assert!(books.totals().values().all(|totals| totals.balance()));
     assert_eq!(books.accounts_over_limit(), 0);
+}
+
+/// Chooses a lone step, or up to three linked steps.
+fn group(choices: &mut Unstructured, now: u64) -> Result<Vec<Step>> {
+    let count = *choices.choose(&[1, 1, 2, 3])?;
+    let attempt = *choices.choose(&[1, 2, 3, u16::MAX])?;
+    (1..=count).map(|number| Ok(Step { attempt, linked: number < count, ..step(choices, now)? })).collect()
 }
 
 fn step(choices: &mut Unstructured, now: u64) -> Result<Step> {
@@ -82,8 +106,8 @@ fn step(choices: &mut Unstructured, now: u64) -> Result<Step> {
         5 => Action::Refund { refund_id: name(choices)?, items: Selection::Listed(list(choices, refund_item)?) },
         _ => Action::Refund { refund_id: name(choices)?, items: Selection::All },
     };
-    let mut step = Step::new(1, name(choices)?, action);
-    step.attempt = *choices.choose(&[1, 2, 3, u16::MAX])?;
+    let ledger = *choices.choose(&[1, 1, 1, 2])?;
+    let mut step = Step::new(ledger, name(choices)?, action);
     let time = now.saturating_add_signed(choices.int_in_range(-128..=127)?);
     if choices.ratio(1, 8)? {
         step.effective_at = Some(time);
