@@ -1301,17 +1301,6 @@ class Back(Case):
         bank.migrate("back", code=7)
         self.assertEqual(bank.sql("SELECT id FROM payments WHERE id > 100"), ["101"])
 
-    def test_a_chain_that_goes_on_in_another_ledger_is_warned_of(self):
-        bank = self.write_blocked_bank()
-        for id in (50, 51):
-            bank.jangbu("account", "create", "--id", id, "--ledger", 840, "--code", 1)
-        rows = f"101,2,3,100,{LEDGER},1,linked\n102,50,51,1,840,1,\n"
-        (bank.directory / "rows.csv").write_text(
-            f"id,debit_account_id,credit_account_id,amount,ledger,code,flags\n{rows}"
-        )
-        bank.jangbu("import", "rows.csv", "--format", "csv")
-        self.assertIn("only a part of the chain of transfer 101", bank.migrate("back", "--finish").stderr)
-
     def test_a_new_child_table_is_write_blocked_by_the_statements_in_the_error(self):
         bank = self.write_blocked_bank()
         bank.sql(

@@ -6,7 +6,9 @@
 //! * A statement commits only if the query of transfers then returns the payment.
 //! * `--finish` succeeds only if the ledger had no change that the source lacks when the write block was gone.
 //! * A change without a statement for its kind stops the command. Neither its chain nor anything after it is applied.
-//! * All that comes back of a linked chain is applied in one transaction.
+//! * A linked chain, such as the legs of a group of steps, is applied in one transaction. If a part of it can't come
+//!   back, the command stops before the chain, and so does each later run.
+//! * The events of all ledgers are read, because nothing in a chain's last transfer shows that it ends a chain.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -53,6 +55,9 @@ const REPAIR: &str = "the write block exists: correct [back], and the rows after
 const NOT_APPLIED: &str = "it was rolled back: correct the statement or the source, and run the command again. If the source \
     can't take the record, see --accept in docs/reference/migration.md";
 
+const PARTIAL_CHAIN: &str = "nothing of the chain was applied, and the write block exists. Let the source take the \
+    whole chain, or reverse it and list all of it in --accept: see this message in docs/reference/migration.md";
+
 #[derive(Debug, Args)]
 #[group(id = "back")]
 #[command(after_help = "Examples:
@@ -64,7 +69,8 @@ const NOT_APPLIED: &str = "it was rolled back: correct the statement or the sour
 [back] in migrate.toml has a statement for each kind of change that the application makes: transfer, refund,
 pending, post, void, expiry, control. Its parameters are text: $1 id, $2 debit account, $3 credit account,
 $4 amount, $5 pending id, $6 the change event as JSON. For `account`: $1 id, $2 the new account as JSON.
-A change without a statement stops it with exit code 7, and so does a restore that lost events.")]
+A change without a statement stops it with exit code 7, and so does a restore that lost events.
+So does a linked chain or group of which only a part would come back. The credential must cover all ledgers.")]
 pub struct Arguments {
     /// The migration's file.
     config: PathBuf,
@@ -247,6 +253,9 @@ impl<'a> Back<'a> {
         let reader = postgres.connect_to_primary().await?;
         write_block::require_no_creation(&reader).await?;
         let Some(position) = write_block::existing(&reader, &migration.write_block).await? else { return Ok(None) };
+        if !target.sees_all_ledgers().await? {
+            return Err(hidden_ledgers());
+        }
         let writer = postgres.connect_to_write().await?;
         let statements = prepare(&writer, migration).await?;
         let has_account_uuids = has_uuids(&reader, &postgres.accounts).await?;
@@ -261,7 +270,7 @@ impl<'a> Back<'a> {
 
         // An outage is reported to the operator at once, and `persist` then starts again.
         let client = target.client.with_retry_timeout(Duration::ZERO);
-        let events = client.follow(ChangeEventsFilter { limit: PAGE, ..target::events(&ledgers, position.cursor) });
+        let events = client.follow(ChangeEventsFilter { limit: PAGE, ..ChangeEventsFilter::after(position.cursor) });
         Ok(Some(Back {
             writer,
             target,
@@ -291,6 +300,10 @@ impl<'a> Back<'a> {
                     _ => failure,
                 })?;
             events.extend(page.events);
+            // A token file is read again when it changes, so the credential may have become narrower since the start.
+            if self.position.cursor.next_number() + (events.len() as u64) < page.cursor.next_number() {
+                return Err(hidden_ledgers());
+            }
             if events.last().is_none_or(|last| !last.continues) {
                 return Ok(ChangeEvents { events, ..page });
             }
@@ -304,34 +317,54 @@ impl<'a> Back<'a> {
             && !self.accepted.contains(&source_comparison::extra(&self.extract, transfer))
     }
 
-    /// Warns of each chain of which the source gets only a part.
-    fn warn_of_partial_chains(&self, events: &[ChangeEvent]) {
-        // The node has left out the rest of this event's chain.
-        let has_hidden_rest = |event: &ChangeEvent| {
-            !event.continues && event.kind.records_transfer() && event.transfer.flags.contains(TransferFlags::LINKED)
-        };
-        for chain in events.split_inclusive(|event| !event.continues) {
-            let Some(applied) = chain.iter().find(|event| self.comes_back(event)) else { continue };
-            if chain.iter().any(|event| !self.comes_back(event) || has_hidden_rest(event)) {
-                output::note(format!(
-                    "warning: only a part of the chain of transfer {} comes back: the rest is in a ledger that the source \
-                     lacks, or is listed by --accept",
-                    applied.transfer.id
-                ));
-            }
-        }
+    /// Returns whether the source has an event's transfer already, because it was booked on one side by hand.
+    fn is_in_source(&self, event: &ChangeEvent) -> bool {
+        event.kind.records_transfer() && self.extract.find(event.transfer.id).is_some()
     }
 
-    /// Ends a page before the first chain that needs a statement which `[back]` lacks. Returns the error for that
-    /// chain.
-    fn end_before_missing_statement(&self, page: &mut ChangeEvents) -> Option<Failure> {
-        let lacks_statement = |event| self.comes_back(event) && !self.statements.contains_key(&change_of(event));
-        let index = page.events.iter().position(lacks_statement)?;
-        let failure = no_statement(change_of(&page.events[index]), page.events[index].transfer.id.0);
-        let last_chain_end = page.events[..index].iter().rposition(|event| !event.continues);
-        page.events.truncate(last_chain_end.map_or(0, |last| last + 1));
-        page.cursor = page.events.last().map_or(self.position.cursor, ChangeEvent::cursor);
-        Some(failure)
+    /// Fails if one event of a chain would be applied, and another one left out.
+    fn require_whole(&self, chain: &[ChangeEvent]) -> Result<(), Failure> {
+        let Some(applied) = chain.iter().find(|event| self.comes_back(event) && !self.is_in_source(event)) else {
+            return Ok(());
+        };
+        let Some(left_out) = chain.iter().find(|event| !self.comes_back(event)) else { return Ok(()) };
+
+        let ledger = left_out.transfer.ledger;
+        let cause = if self.ledgers.contains(&ledger) {
+            "which --accept leaves out".to_owned()
+        } else {
+            format!("of ledger {ledger}, in which the source has no account")
+        };
+        let message = format!(
+            "only a part of a chain would come back: transfer {} is linked to transfer {}, {cause}",
+            applied.transfer.id, left_out.transfer.id
+        );
+        Err(Failure::new(Kind::Conflict, message).advise(PARTIAL_CHAIN))
+    }
+
+    /// Fails if a chain needs a statement that `[back]` lacks.
+    fn require_statements(&self, chain: &[ChangeEvent]) -> Result<(), Failure> {
+        for event in chain {
+            let change = change_of(event);
+            if self.comes_back(event) && !self.statements.contains_key(&change) {
+                return Err(no_statement(change, event.transfer.id.0));
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a page before the first chain that can't be applied. Returns the error for that chain.
+    fn end_before_refused_chain(&self, page: &mut ChangeEvents) -> Option<Failure> {
+        let mut kept_count = 0;
+        for chain in page.events.split_inclusive(|event| !event.continues) {
+            if let Err(failure) = self.require_whole(chain).and_then(|()| self.require_statements(chain)) {
+                page.events.truncate(kept_count);
+                page.cursor = page.events.last().map_or(self.position.cursor, ChangeEvent::cursor);
+                return Some(failure);
+            }
+            kept_count += chain.len();
+        }
+        None
     }
 
     /// Returns the accounts up to a log time that the source lacks, as they were created. Blocks on a quorum.
@@ -370,8 +403,7 @@ impl<'a> Back<'a> {
     /// Returns whether there are more.
     async fn apply_page(&mut self) -> Result<bool, Failure> {
         let mut page = self.read_whole_chains().await?;
-        let missing_statement = self.end_before_missing_statement(&mut page);
-        self.warn_of_partial_chains(&page.events);
+        let refusal = self.end_before_refused_chain(&mut page);
         page.events.retain(|event| self.comes_back(event));
         let events = &page.events;
         let log_time = target::now(self.target).await?.0.log_time;
@@ -385,9 +417,7 @@ impl<'a> Back<'a> {
             self.extract.account_keys.insert(account.id, key);
         }
         for event in events {
-            // A transfer that the source has already was missing at the cut-over, and was booked in the ledger by hand.
-            let is_in_source = event.kind.records_transfer() && self.extract.find(event.transfer.id).is_some();
-            if !is_in_source {
+            if !self.is_in_source(event) {
                 self.apply_event(event).await?;
             }
         }
@@ -397,7 +427,7 @@ impl<'a> Back<'a> {
 
         let applied = Applied { accounts: accounts.len(), events: events.len(), cursor: next.cursor.to_string() };
         self.show_progress(&applied)?;
-        match missing_statement {
+        match refusal {
             Some(failure) => Err(failure),
             None => Ok(page.has_more),
         }
@@ -607,6 +637,11 @@ fn no_statement(change: Change, id: u128) -> Failure {
     let name = change.name();
     Failure::new(Kind::Conflict, format!("[back] has no statement `{name}`, which id {id} needs"))
         .advise(format!("add `{name} = \"…\"`, and run the command again: it continues here"))
+}
+
+fn hidden_ledgers() -> Failure {
+    let message = "the credential doesn't cover all ledgers, so it can't see whether a linked chain comes back whole";
+    Failure::new(Kind::Denied, message).advise("use a credential with the role reader for all ledgers")
 }
 
 fn id_text(id: u128, is_uuid: bool) -> String {
