@@ -300,7 +300,7 @@ async fn transactions_their_refusals_and_closings_are_restored_from_the_snapshot
     let again = restored(&bank).await;
     for written in [in_snapshot, in_log] {
         written.assert_refusals_stand(&again).await;
-        written.assert_goes_on(&again, Clone::clone).await;
+        written.assert_goes_on(&again).await;
     }
 }
 

@@ -1,9 +1,10 @@
-//! Export and import: an export is consistent as of one moment, and an empty cluster imports it with the same balances.
+//! An export is consistent as of one moment, and its rows are the cluster's records.
 
 pub(crate) mod transactions;
 
-use std::{fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
+use jangbu_archive::export::columns::{Kind, Row};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, Text, Transfer, TransferFlags,
     TransferId,
@@ -12,13 +13,13 @@ use jangbu_tests::{Cluster, Consistency, NodeClient, Settings, Signal, Workload,
 use serde_json::Value;
 
 use crate::backup::{code, json};
-use crate::cli::{CONFLICT, DENIED, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
+use crate::cli::{CONFLICT, UNAVAILABLE, WELL, exits, told};
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: jangbu_tests::Sizes::Small, tls: true };
 const PATIENCE: Duration = Duration::from_secs(10);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_export_under_load_is_consistent_and_imports_with_the_same_balances() {
+async fn an_export_under_load_is_consistent_and_has_the_records_of_the_cluster() {
     let bank = Cluster::start_with(Settings::default()).await;
     write_all_kinds_of_books(&bank).await;
     let workload = Workload::start(&bank).await;
@@ -52,37 +53,12 @@ async fn an_export_under_load_is_consistent_and_imports_with_the_same_balances()
         );
         let refused = exits(CONFLICT, &bank, &["export", &out]);
         assert!(String::from_utf8_lossy(&refused.stderr).contains(&format!("{out} exists already")), "{refused:?}");
-        if format == "parquet" {
-            let refused = exits(USAGE, &bank, &["import", &out, "--format", "export"]);
-            assert!(String::from_utf8_lossy(&refused.stderr).contains("export again as CSV"), "{refused:?}");
-            continue;
-        }
-        // It keeps its timestamps: only an empty cluster can take it.
-        let inhabited = Cluster::start_with(ONE).await;
-        create_accounts(&inhabited, &[account(999, AccountFlags::NONE)]).await;
-        exits(CONFLICT, &inhabited, &["import", &out, "--format", "export"]);
-        drop(inhabited);
-
-        let copy = Cluster::start_with(ONE).await;
-        let dry = told(&copy, &["import", &out, "--format", "export", "--dry-run"]);
-        assert_eq!((dry["dry_run"].as_bool(), &dry["balances_digest"]), (Some(true), &Value::Null));
-        let imported = told(&copy, &["import", &out, "--format", "export", "--batch", "500"]);
-        assert_eq!(imported["balances_digest"], exported["balances_digest"], "{imported}");
-        let all = exported["transfers_count"].as_u64().map(|transfers| transfers + 1);
-        assert_eq!(imported["transfers_created"].as_u64(), all, "and one that voids what had expired: {imported}");
-        let again = told(&copy, &["import", &out, "--format", "export"]);
-        assert_eq!((again["transfers_created"].as_u64(), again["transfers_already_there"].as_u64()), (Some(0), all));
-
-        let second = export(&copy, &["export", &path(&format!("{format}-again")), "--format", "csv"]);
-        assert_eq!(second["balances_digest"], exported["balances_digest"], "exported again: {second}");
-        assert_ne!(second["state_digest"], exported["state_digest"], "its history says that it was imported");
-        exits(WELL, &copy, &["verify"]);
-        assert_same_state(&bank, &copy).await;
     }
+    assert_all_kinds_are_exported(&bank, &directory.join("csv")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_incomplete_or_altered_export_is_refused() {
+async fn an_incomplete_export_never_has_its_final_name() {
     let mut bank = Cluster::start_with(ONE).await;
     let workload = Workload::start(&bank).await;
     workload.until_progress(1_000, "so that there is something to read").await;
@@ -113,25 +89,6 @@ async fn an_incomplete_or_altered_export_is_refused() {
     exits(WELL, &bank, &["export", &out_text]);
     assert!(!work.exists());
 
-    let import = ["import", &out_text, "--format", "export", "--dry-run"];
-    code(WELL, &import);
-    for table in ["accounts.csv", "transfers.csv", "expiries.csv", "postings.csv"] {
-        let whole = fs::read(out.join(table)).expect("it was written");
-        damage::flip(&out.join(table), whole.len() as u64 / 2);
-        let (_, refused) = code(UNHEALTHY, &import);
-        assert!(refused.contains(table) && refused.contains("was changed or damaged since the export"), "{refused}");
-        fs::write(out.join(table), &whole).expect("it was there");
-    }
-    let (_, refused) = code(USAGE, &[&import[..], &["--scale", "2"]].concat());
-    assert!(refused.contains("the options for reading CSV don't apply"), "{refused}");
-    let manifest = fs::read_to_string(out.join("manifest.json")).expect("it was written");
-    let older = manifest.replace(r#""format_version": 5"#, r#""format_version": 3"#);
-    fs::write(out.join("manifest.json"), older).expect("it was there");
-    let (_, refused) = code(CONFLICT, &import);
-    assert!(refused.contains("has format_version 3, and this binary reads 5"), "{refused}");
-    fs::remove_file(out.join("manifest.json")).expect("it was written");
-    let (_, refused) = code(USAGE, &import);
-    assert!(refused.contains("manifest.json") && refused.contains("has completed"), "{refused}");
     bank.node_mut(1).kill();
     code(
         UNAVAILABLE,
@@ -141,7 +98,7 @@ async fn an_incomplete_or_altered_export_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn text_limits_freezes_and_refunds_are_imported_exactly_and_only_by_a_controller() {
+async fn text_limits_freezes_and_refunds_are_exported_exactly() {
     let bank = Cluster::start_with(ONE).await;
     write_wallet(&bank, 100).await;
     let directory = bank.node(1).data.with_file_name("out");
@@ -150,24 +107,9 @@ async fn text_limits_freezes_and_refunds_are_imported_exactly_and_only_by_a_cont
     let transfers = fs::read_to_string(directory.join("transfers.csv")).expect("it was written");
     assert!(transfers.contains(r#",'-HUSH-110,"'=HUSH(""사과""); '@a,b ""#), "{transfers}");
 
-    let copy = Cluster::start_with(ONE).await;
-    let import = ["import", &out, "--format", "export"];
-    let refused = String::from_utf8_lossy(&exits(DENIED, &copy, &import).stderr).into_owned();
-    assert!(refused.contains("nothing was imported") && refused.contains("controller"), "{refused}");
-    assert!(wallet(&copy, 100).await.0.is_empty());
-    let certs = copy.certs.as_ref().expect("it is secured");
-    let files = certs.client("importer", "writer,controller", "all");
-    let [ca, cert, key] =
-        [certs.dir.join("client-authority.crt"), files.certificate, files.key].map(|path| path.display().to_string());
-    let import = [&import[..], &["--ca", &ca, "--cert", &cert, "--key", &key]].concat();
-    exits(WELL, &copy, &import);
-    assert_eq!(told(&copy, &import)["transfers_created"], 0);
-
-    let (mut accounts, mut transfers) = wallet(&bank, 100).await;
-    accounts.iter_mut().for_each(|account| account.flags = account.flags.with(AccountFlags::IMPORTED));
-    transfers.iter_mut().for_each(|transfer| transfer.flags = transfer.flags.with(TransferFlags::IMPORTED));
-    assert_eq!(wallet(&copy, 100).await, (accounts, transfers));
-    assert_wallet_rules_hold(&copy, 100).await;
+    let records = wallet(&bank, 100).await;
+    assert_exported(&directory, &records.0);
+    assert_exported(&directory, &records.1);
 }
 
 /// Creates accounts and transfers with ids from `base` on, all with text that contains `HUSH`. The first account ends
@@ -218,12 +160,59 @@ pub(crate) async fn assert_wallet_rules_hold(cluster: &Cluster, base: u128) {
     exits(WELL, cluster, &["verify", "--audit"]);
 }
 
+/// Exports the cluster, and checks the manifest's checksums.
 fn export(cluster: &Cluster, arguments: &[&str]) -> Value {
     let told = told(cluster, arguments);
     let manifest = fs::read(Path::new(arguments[1]).join("manifest.json")).expect("it was written");
     let manifest: Value = serde_json::from_slice(&manifest).expect("JSON");
     assert_eq!(told["balances_digest"], manifest["balances_digest"]);
+    for file in manifest["files"].as_array().expect("a list") {
+        let path = Path::new(arguments[1]).join(file["name"].as_str().expect("text"));
+        let printed = Command::new("sha256sum").arg(path).output().expect("sha256sum is there").stdout;
+        assert!(printed.starts_with(file["sha256"].as_str().expect("text").as_bytes()), "{file}");
+    }
     told
+}
+
+/// Reads a table of a CSV export. Each row maps the names of the columns to its cells, which are still escaped.
+pub(crate) fn read_table(directory: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
+    let file = fs::read_to_string(directory.join(format!("{table}.csv"))).expect("it was written");
+    let mut lines = file.lines().map(cells);
+    let names = lines.next().expect("there is a header");
+    lines.map(|row| names.iter().cloned().zip(row).collect()).collect()
+}
+
+fn cells(line: &str) -> Vec<String> {
+    let mut is_quoted = false;
+    let is_separator = |character: char| {
+        if character == '"' {
+            is_quoted = !is_quoted;
+        }
+        character == ',' && !is_quoted
+    };
+    line.split(is_separator).map(str::to_owned).collect()
+}
+
+/// Checks that a CSV export has these accounts or transfers. Text is compared without the quotes that escape it.
+fn assert_exported<R: Row>(directory: &Path, records: &[R]) {
+    assert!(!records.is_empty());
+    let rows = read_table(directory, R::TABLE);
+    let unquoted = |text: &str| text.replace(['"', '\''], "");
+    for record in records {
+        let id = (R::COLUMNS[0].get)(record).to_string();
+        let row = rows.iter().find(|row| row["id"] == id).expect("each record has a row");
+        for column in R::COLUMNS {
+            let number = (column.get)(record);
+            let expected = match column.kind {
+                Kind::Flags(to_text) => to_text(number),
+                _ => number.to_string(),
+            };
+            assert_eq!(row[column.name], expected, "{} of {id}", column.name);
+        }
+        for column in R::TEXT_COLUMNS {
+            assert_eq!(unquoted(&row[column.name]), unquoted(&(column.get)(record)), "{} of {id}", column.name);
+        }
+    }
 }
 
 const LEDGER: u32 = 7;
@@ -319,29 +308,17 @@ async fn write_all_kinds_of_books(bank: &Cluster) {
     create(bank, &[Transfer { id: TransferId(24), ..broke }]).await;
 }
 
-/// Checks every account and transfer, as far as an import can carry it.
-async fn assert_same_state(bank: &Cluster, copy: &Cluster) {
+/// Compares the records of `write_all_kinds_of_books` with their rows in a CSV export.
+async fn assert_all_kinds_are_exported(bank: &Cluster, directory: &Path) {
     let ids: Vec<AccountId> = (101..=107).map(AccountId).collect();
-    let accounts = async |cluster: &Cluster| {
-        cluster.client(1).accounts(&ids, Consistency::Linearizable).await.expect("it serves").1
-    };
-    let (old, new) = (accounts(bank).await, accounts(copy).await);
-    assert_eq!(old.len(), ids.len());
-    for (old, new) in old.iter().zip(&new) {
-        assert_eq!(*new, Account { flags: old.flags.with(AccountFlags::IMPORTED), ..old.clone() });
-    }
-    assert!(new[4].flags.contains(AccountFlags::CLOSED) && new[5].flags.contains(AccountFlags::CLOSED));
-    assert!(!new[6].flags.contains(AccountFlags::CLOSED), "it was opened again");
+    let accounts = bank.client(1).accounts(&ids, Consistency::Linearizable).await.expect("it serves").1;
+    assert_eq!(accounts.len(), ids.len());
+    assert_exported(directory, &accounts);
+
     let ids: Vec<TransferId> = (1..=24).map(TransferId).collect();
-    let transfers = async |cluster: &Cluster| {
-        cluster.client(1).transfers(&ids, Consistency::Linearizable).await.expect("it serves").1
-    };
-    let (old, new) = (transfers(bank).await, transfers(copy).await);
-    assert_eq!(old.len(), 16, "all that weren't refused or never asked for");
-    for (old, new) in old.iter().zip(&new) {
-        assert_eq!(*new, Transfer { flags: old.flags.with(TransferFlags::IMPORTED), timeout: 0, ..old.clone() });
-    }
-    // A late duplicate moves nothing, also one of what has expired.
-    let expired = Transfer { timeout: 1, ..transfer(11, 103, 104, 300, TransferFlags::PENDING) };
-    assert_eq!(statuses(copy, &[expired]).await, [CreateTransferStatus::ExistsWithDifferentFlags.code()]);
+    let transfers = bank.client(1).transfers(&ids, Consistency::Linearizable).await.expect("it serves").1;
+    assert_eq!(transfers.len(), 16, "all that weren't refused or never asked for");
+    assert_exported(directory, &transfers);
+
+    assert_eq!(read_table(directory, "expiries")[0]["pending_id"], "11");
 }

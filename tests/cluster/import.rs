@@ -1,6 +1,6 @@
 //! `jangbu import` of CSV files: it creates all rows or none, keeps their dates, and can be repeated.
 //!
-//! Not here: the import of an export (`export.rs`), and what needs no cluster (`ops/cli/tests/command.rs`).
+//! Not here: what needs no cluster (`ops/cli/tests/command.rs`).
 
 use std::{fs, process::Output};
 

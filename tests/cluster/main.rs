@@ -30,7 +30,7 @@
 //!     interrupted_commands   an interrupted command ends at once, leaves nothing half-made, and can be repeated
 //!     interrupted_changes    … also while a change is under way whose outcome it doesn't know
 //!     backup                 a restored backup has the digest that it had, or is refused by name
-//!     export                 an export is consistent as of one moment, and imports with the same balances
+//!     export                 an export is consistent as of one moment, and has the cluster's records
 //!     import                 an import of CSV creates all rows or none, keeps their dates, and can be repeated
 //!     tlog                   the transparency log works in a bucket, and a full audit finds an altered old event
 //!     balances               balances as of a time are exact while writes go on

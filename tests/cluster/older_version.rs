@@ -1,7 +1,9 @@
-//! Files that each released version wrote are read as before: its data directory, configurations, backups, export and
+//! Files that each released version wrote are read as before: its data directory, configurations, backups and
 //! transparency log, its transactions, a publisher's cursor and the records of a migration.
 //!
-//! They lie in `tests/fixtures`, whose README says what is in them.
+//! An export has the columns that each released version wrote.
+//!
+//! The files lie in `tests/fixtures`, whose README says what is in them.
 
 use std::{
     fs,
@@ -12,7 +14,8 @@ use jangbu_tests::{Cluster, Settings, Sizes, jangbu};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, USAGE, WELL, exits, told};
+use crate::cli::{CONFLICT, UNAVAILABLE, UNHEALTHY, WELL, exits, told};
+use crate::export::read_table;
 
 const ONE: Settings = Settings { nodes_count: 1, sizes: Sizes::Small, tls: false };
 
@@ -76,14 +79,13 @@ async fn the_backups_of_an_older_binary_are_restored() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_export_of_an_older_binary_is_imported() {
+async fn an_export_keeps_the_columns_and_values_of_an_older_binary() {
     for old in Fixture::all() {
-        let cluster = Cluster::start_with(ONE).await;
-        let imported = parse(&old.ask(WELL, &cluster, "jangbu import export-csv --format export -o json"));
-        assert_eq!(imported["balances_digest"], old.json("export-csv/manifest.json")["balances_digest"], "{imported}");
-
-        let refused = old.ask(USAGE, &cluster, "jangbu import export-parquet --format export");
-        assert!(String::from_utf8_lossy(&refused.stderr).contains("export again as CSV"), "{refused:?}");
+        run(WELL, &mut old.command("jangbu export export-now --from backup"));
+        for table in ["accounts", "transfers", "expiries", "postings"] {
+            let rows = |export: &str| serde_json::json!(read_table(&old.0.path().join(export), table));
+            assert_includes(&rows("export-now"), &rows("export-csv"));
+        }
     }
 }
 

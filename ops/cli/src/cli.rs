@@ -108,7 +108,7 @@ pub enum Command {
     ClosePeriod(close_period::Arguments),
     /// List or follow change events, in order and without gaps.
     Events(events::Arguments),
-    /// Import accounts and transfers from CSV or an export.
+    /// Import accounts and transfers from CSV.
     Import(import::Arguments),
     /// Move a live ledger from PostgreSQL or CSV: assess, run, cutover, back.
     #[command(subcommand)]

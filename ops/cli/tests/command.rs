@@ -178,6 +178,14 @@ fn an_invalid_row_stops_an_import_before_it_begins() {
     assert!(stdout(&output).contains("line 2: amount: `0.5` has more than 0 decimal places"), "{}", stdout(&output));
 }
 
+#[test]
+fn importing_an_export_is_refused_with_the_advice_to_restore() {
+    let output = jangbu(&["import", "books", "--format", "export", "--endpoints", UNREACHABLE]);
+    assert_eq!(exit_code(&output), 2);
+    let error = stderr(&output);
+    assert!(error.contains("--format") && error.contains("jangbu backup restore"), "{error}");
+}
+
 /// The statement and the command are read from the help text, so that they stay true.
 #[test]
 fn the_bank_statement_of_the_help_text_is_loaded_by_its_command() {

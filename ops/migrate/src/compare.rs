@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use jangbu_archive::{
-    export::columns::{Column, Kind, Record},
+    export::columns::{Column, Kind, Row},
     import::extract::Extract,
 };
 use jangbu_ledger::{Account, AccountFlags, AccountId, Transfer, TransferFlags, TransferId};
@@ -54,7 +54,7 @@ pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Fie
 
 /// Returns the fields that differ, among those that the source has columns for (`stated`) and those that are compared
 /// even without a column (`implied`).
-fn fields<R: Record>(
+fn fields<R: Row>(
     extract: &Extract,
     ledger: u32,
     row: &R,
@@ -67,7 +67,7 @@ fn fields<R: Record>(
     };
     let show = |column: &Column<R>, record: &R| match (column.kind, (column.get)(record)) {
         (Kind::Amount, amount) => money(i128::try_from(amount).ok(), extract.scale_of_ledger(ledger)),
-        (Kind::Flags(names), flags) => (names.to_text)(flags),
+        (Kind::Flags(to_text), flags) => to_text(flags),
         (_, id) if column.name.ends_with("account_id") => account_key(extract, AccountId(id)),
         (_, number) => number.to_string(),
     };

@@ -1,4 +1,4 @@
-//! `jangbu import`: creates accounts and transfers from CSV files or from an export, and compares the balances.
+//! `jangbu import`: creates accounts and transfers from CSV files, and compares the balances.
 //!
 //! ```text
 //!     archive/src/import   CSV to an extract: the rows, and what is wrong with them
@@ -7,7 +7,6 @@
 //!     controls             whether the credential may create the control transfers among the rows
 //!     run                  creates what is planned, through failovers
 //!     report               the result
-//!     from_export          a directory of `jangbu export`
 //! ```
 //!
 //! `jangbu migrate` uses the same steps.
@@ -17,7 +16,6 @@
 //! * An import can be interrupted and repeated: ids come from the file, so nothing is created twice.
 
 pub mod controls;
-pub mod from_export;
 pub mod plan;
 pub mod rehearsal;
 pub mod report;
@@ -25,7 +23,7 @@ pub mod run;
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use jangbu_client::Client;
 use jangbu_shared::{failure::Failure, output, progress, text};
 
@@ -40,8 +38,6 @@ use crate::{
 #[command(after_help = "Examples:
   jangbu import payments.csv --format csv --accounts accounts.csv --scale 2 --dry-run
   jangbu import payments.csv --format csv --map id=nr --map amount=betrag --amounts 1.234,56
-  # a directory of `jangbu export` (CSV), into an empty cluster
-  jangbu import books --format export
 
 CSV columns of transfers: id debit_account_id credit_account_id amount ledger code
   optional:               pending_id original_id limit user_data_128 user_data_64 user_data_32 timeout flags
@@ -70,18 +66,18 @@ Every row is tried with the ledger's rules first. Nothing is created if one is i
 doesn't add up to its balance (3) or would be refused (7). An end balance that differs is exit code 3.
 An interrupted import can be repeated: what exists already is skipped.")]
 pub struct Arguments {
-    /// The CSV file, or the directory of an export.
+    /// The CSV file of transfers.
     pub file: PathBuf,
-    /// The format of the input.
-    #[arg(long, value_enum)]
+    /// The format of the input: csv.
+    #[arg(long, value_parser = format)]
     pub format: Format,
     /// Only check the rows: on the cluster's accounts or, if no cluster is named, as in an empty cluster.
     #[arg(long)]
     pub dry_run: bool,
-    /// csv: a file of accounts to create first.
+    /// A file of accounts to create first.
     #[arg(long, value_name = "FILE")]
     pub accounts: Option<PathBuf>,
-    /// csv: gives every row the time of its creation. Needed if the cluster has records that are later than the rows.
+    /// Gives every row the time of its creation. Needed if the cluster has records that are later than the rows.
     #[arg(long)]
     pub no_dates: bool,
     /// Events per request, 1 to 8189.
@@ -94,12 +90,18 @@ pub struct Arguments {
     pub reading: ReadingOptions,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
     /// Comma-separated values with a header line.
     Csv,
-    /// A directory written by `jangbu export` as CSV: into an empty cluster, with the original timestamps.
-    Export,
+}
+
+fn format(text: &str) -> Result<Format, &'static str> {
+    match text {
+        "csv" => Ok(Format::Csv),
+        "export" => Err("an export can't be imported; to copy a cluster, use `jangbu backup restore`"),
+        _ => Err("must be csv"),
+    }
 }
 
 impl Arguments {
@@ -118,9 +120,6 @@ impl Arguments {
     }
 
     pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
-        if self.format == Format::Export {
-            return self.run_export(global).await;
-        }
         let report = self.report_of(global).await?;
         output::show(global.output(), &report, Report::text)?;
         report.check()
@@ -128,16 +127,6 @@ impl Arguments {
 
     fn client(&self, global: &dyn GlobalOptions) -> Result<Client, Failure> {
         Ok(global.client()?.with_retry_timeout(self.retry_timeout))
-    }
-
-    async fn run_export(&self, global: &dyn GlobalOptions) -> Result<(), Failure> {
-        if self.accounts.is_some() || self.no_dates || self.reading != ReadingOptions::default() {
-            let message = "--accounts, --no-dates and the options for reading CSV don't apply to an export";
-            return Err(Failure::usage(message).advise("leave them out"));
-        }
-        let client = if self.dry_run { None } else { Some(self.client(global)?) };
-        let options = from_export::Options { directory: &self.file, batch: self.batch as usize };
-        from_export::run(&options, client.as_ref(), global.output()).await
     }
 
     /// Plans the import of CSV files. Unless this is a dry run or the plan has problems, creates the rows and compares

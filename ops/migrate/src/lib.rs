@@ -1,7 +1,7 @@
 //! The commands of `jangbu` that bring another system's records into the ledger, and compare the two.
 //!
 //! ```text
-//!     import              `jangbu import`: from CSV files or an export
+//!     import              `jangbu import`: from CSV files
 //!     migrate             `jangbu migrate`: from a source that stays in use, by the steps of `import`
 //!     reconcile           `jangbu reconcile`: compares the ledger with a source or a bank's statement
 //! ```

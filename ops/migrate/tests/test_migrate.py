@@ -509,13 +509,9 @@ class Import(Case):
             f"id,debit_account_id,credit_account_id,amount,ledger,code,memo\n{rows}"
         )
         (bank.directory / "accounts.csv").write_text(f"id,ledger,code\n1,{LEDGER},1\n2,{LEDGER},1\n")
-        of_csv = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")[
-            "loaded"
-        ]
-        bank.export()
-        of_export = self.import_losing_a_response(self.bank(), bank.directory / "export", "--format", "export")
-        counts = [(report["transfers_created"], report["transfers_already_there"]) for report in (of_csv, of_export)]
-        self.assertEqual(counts, [(100, 0), (100, 0)])
+        report = self.import_losing_a_response(bank, "rows.csv", "--format", "csv", "--accounts", "accounts.csv")
+        self.assertEqual(report["loaded"]["transfers_created"], 100)
+        self.assertEqual(report["loaded"]["transfers_already_there"], 0)
 
 
 class Run(Case):

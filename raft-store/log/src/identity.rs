@@ -174,7 +174,7 @@ fn read(vfs: &dyn Vfs, path: &Path) -> Result<Identity, StoreError> {
     if version != FORMAT_VERSION {
         let reason = format!(
             "this data directory has format {version}, and this binary reads only format {FORMAT_VERSION}. Run the binary \
-             that wrote it; `jangbu export` and `jangbu import` move its ledgers to a new cluster"
+             that wrote it, and don't change or remove the directory"
         );
         return Err(refused(path, reason));
     }

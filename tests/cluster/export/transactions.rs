@@ -1,4 +1,4 @@
-//! Transactions keep their legs, and can go on, after an export and an import. The tests of backups use the same books.
+//! An export has the legs of transactions. The tests of backups use the same books.
 
 use jangbu_client::{Client, ClientConfig};
 use jangbu_ledger::{
@@ -7,49 +7,27 @@ use jangbu_ledger::{
 };
 use jangbu_tests::{Cluster, DEADLINE, until};
 
-use super::{ONE, account, create, create_accounts, export, transfer};
+use super::{ONE, account, assert_exported, create, create_accounts, export, read_table, transfer};
 use crate::backup::code;
-use crate::cli::{CONFLICT, DENIED, WELL, exits, told};
+use crate::cli::{CONFLICT, WELL, exits};
 
 /// A time in 2020, at which a payment is effective, and up to which the books are then closed.
 const PAST: u64 = 1_600_000_000_000_000_000;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn transactions_are_imported_with_their_legs_and_old_retries_exist() {
+async fn transactions_are_exported_as_their_legs_which_no_import_accepts() {
     let bank = Cluster::start_with(ONE).await;
     let written = write(&bank, 7).await;
-    let out = bank.node(1).data.with_file_name("out").display().to_string();
-    let exported = export(&bank, &["export", &out]);
+    let directory = bank.node(1).data.with_file_name("out");
+    let out = directory.display().to_string();
+    export(&bank, &["export", &out]);
+    let legs: Vec<Transfer> = written.booked.into_iter().flat_map(|(_, legs)| legs).collect();
+    assert_exported(&directory, &legs);
+    assert_eq!(read_table(&directory, "expiries").len(), 2, "the expired hold has two legs");
 
-    let copy = Cluster::start_with(ONE).await;
     let transfers = format!("{out}/transfers.csv");
     let raw = code(CONFLICT, &["import", &transfers, "--format", "csv", "--dry-run"]);
     assert!(format!("{raw:?}").contains("id_is_reserved"), "{raw:?}");
-    let import = ["import", &out, "--format", "export"];
-    exits(WELL, &copy, &[&import[..], &["--dry-run"]].concat());
-    exits(DENIED, &copy, &import);
-
-    // The first two steps have refusals, as after an import while the cluster's clock was behind.
-    let client = connect(&copy, "shop");
-    for (step, _) in &written.booked[..2] {
-        assert_eq!(status(&client, step).await, StepStatus::AccountNotFound);
-    }
-
-    let certs = copy.certs.as_ref().expect("it is secured");
-    let files = certs.client("importer", "writer,controller", "all");
-    let paths = [certs.dir.join("client-authority.crt"), files.certificate, files.key];
-    let [ca, cert, key] = paths.map(|path| path.display().to_string());
-    let import = [&import[..], &["--ca", &ca, "--cert", &cert, "--key", &key]].concat();
-    let imported = told(&copy, &import);
-    assert_eq!(imported["balances_digest"], exported["balances_digest"], "{imported}");
-    let rows_count = exported["transfers_count"].as_u64().expect("a number");
-    assert_eq!(imported["transfers_created"], rows_count + 2, "two voids replace the expiries: {imported}");
-    let again = told(&copy, &[&import[..], &["--batch", "2"]].concat());
-    assert_eq!(again["transfers_already_there"], rows_count + 2, "{again}");
-
-    let as_imported =
-        |leg: &Transfer| Transfer { flags: leg.flags.with(TransferFlags::IMPORTED), timeout: 0, ..leg.clone() };
-    written.assert_goes_on(&copy, as_imported).await;
 }
 
 /// The transactions of one ledger.
@@ -112,13 +90,13 @@ pub(crate) async fn write(cluster: &Cluster, ledger: u32) -> Written {
 
 impl Written {
     /// Checks that retries get the old legs, that the open hold and the rest of a payment are there, and that the
-    /// period is closed. `expected` returns a leg as this cluster must have it.
-    pub(crate) async fn assert_goes_on(&self, cluster: &Cluster, expected: impl Fn(&Transfer) -> Transfer) {
+    /// period is closed.
+    pub(crate) async fn assert_goes_on(&self, cluster: &Cluster) {
         let client = connect(cluster, &format!("retries-{}", self.ledger));
         for (step, legs) in &self.booked {
             let retried = client.create_steps(std::slice::from_ref(step)).await.unwrap().remove(0);
             assert_eq!(retried.status, StepStatus::Exists, "{step:?}");
-            assert_eq!(retried.legs, Vec::from_iter(legs.iter().map(&expected)));
+            assert_eq!(retried.legs, *legs);
         }
         assert_eq!(status(&client, &self.step("expired", Action::Void)).await, StepStatus::Exists);
 
@@ -133,7 +111,7 @@ impl Written {
         exits(WELL, cluster, &["verify", "--audit"]);
     }
 
-    /// Checks what only a backup keeps: a stored refusal, and a void that came before its payment.
+    /// Checks the records that have no legs: a stored refusal, and a void that came before its payment.
     pub(crate) async fn assert_refusals_stand(&self, cluster: &Cluster) {
         let client = connect(cluster, &format!("refusals-{}", self.ledger));
         assert_eq!(status(&client, &self.early_refund()).await, StepStatus::TransactionNotFound);

@@ -14,7 +14,6 @@
 //! log_recovery        recovery after a crash, from reused segments with chosen bodies
 //! snapshot_manifest   the manifest of a snapshot
 //! import_csv          files that users import
-//! exported            tables of an export, taken back
 //! transaction_steps   steps of transactions, decoded, planned and booked
 //! ```
 //!
@@ -22,7 +21,6 @@
 //! `tests/cluster/malformed_requests.rs`.
 
 mod early_refusal;
-mod export;
 mod import;
 mod json;
 mod jwt;
@@ -32,7 +30,6 @@ mod steps;
 mod wire;
 
 pub use early_refusal::early_refusal;
-pub use export::exported;
 pub use import::import_csv;
 pub use json::http_json;
 pub use jwt::jwt;

@@ -1,7 +1,7 @@
 //! The manifest of an export: which cluster and log entry it is of, its files, and their sums. Written last.
 //!
 //! Invariants
-//! * The sums can be recomputed from the tables; an import does so before it creates anything.
+//! * The sums can be recomputed from the tables.
 //! * The digest of balances can be computed by anyone who has the accounts: it contains no internal field.
 //! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
@@ -11,14 +11,14 @@ use std::{collections::BTreeMap, fs, path::Path};
 
 use aws_lc_rs::digest::{Context, SHA256};
 use jangbu_ledger::{Account, Sum, Totals, Transfer};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::{
     columns::Expiry,
     table::{Format, Written},
 };
 use crate::{
-    failure::{During as _, Failure, Kind},
+    failure::{During as _, Failure},
     text,
 };
 
@@ -26,9 +26,9 @@ pub const FILE_NAME: &str = "manifest.json";
 
 pub const FORMAT_VERSION: u32 = 5;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Manifest {
-    /// The [`FORMAT_VERSION`] of the binary that wrote the export. A binary with another one refuses the export.
+    /// The [`FORMAT_VERSION`] of the binary that wrote the export.
     pub format_version: u32,
     pub format: Format,
     pub cluster_id: String,
@@ -51,7 +51,7 @@ pub struct Manifest {
 }
 
 /// Counts and sums over the rows of the tables.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Sums {
     pub accounts_count: u64,
     pub transfers_count: u64,
@@ -63,7 +63,7 @@ pub struct Sums {
 }
 
 /// The counts and sums of one ledger. The sums are decimal text, because they can exceed 128 bits.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LedgerSums {
     pub ledger: u32,
     pub accounts_count: u64,
@@ -82,29 +82,6 @@ impl Manifest {
         let json = serde_json::to_string_pretty(self).map_err(std::io::Error::other)?;
         fs::write(&path, json + "\n").during(|| path.display().to_string())?;
         fs::File::open(&path).and_then(|file| file.sync_all()).during(|| path.display().to_string())
-    }
-
-    /// Reads the manifest of the export in `directory`, and refuses another format version.
-    pub fn read(directory: &Path) -> Result<Manifest, Failure> {
-        let path = directory.join(FILE_NAME);
-        let bytes = fs::read(&path).map_err(|error| {
-            Failure::unreadable(&path, &error).advise("name a directory that `jangbu export` has completed")
-        })?;
-        let manifest: Manifest = serde_json::from_slice(&bytes).map_err(|error| {
-            Failure::usage(format!("{}: {error}", path.display()))
-                .advise("the manifest was changed or damaged: export again")
-        })?;
-        if manifest.format_version != FORMAT_VERSION {
-            let message = format!(
-                "{} has format_version {}, and this binary reads {FORMAT_VERSION}",
-                path.display(),
-                manifest.format_version
-            );
-            return Err(
-                Failure::new(Kind::Conflict, message).advise("import it with the version of jangbu that wrote it")
-            );
-        }
-        Ok(manifest)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The exported table of postings, which has the columns of the SQL copy's. An import doesn't read its rows.
+//! The exported table of postings, which has the columns of the SQL copy's.
 //!
 //! Not here: which transfers make postings (`ops/shared/src/posting.rs`).
 

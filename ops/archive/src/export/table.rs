@@ -2,29 +2,28 @@
 //!
 //! Invariants
 //! * Memory holds some thousands of rows, however long the table.
-//! * A row that can't be read is refused with file, row and field.
 //!
-//! Not here: what the columns are (`columns.rs`).
+//! Not here: what the columns are (`columns.rs`). Only other programs read an export.
 
 pub mod csv;
 pub mod parquet;
 
 use std::{
     fs::File,
-    io::{self, BufWriter, Read as _, Write},
+    io::{self, BufWriter, Write},
     path::{Path, PathBuf},
 };
 
 use aws_lc_rs::digest::{Context, SHA256};
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 
 use super::columns::Row;
 use crate::{
-    failure::{During as _, Failure, Kind},
+    failure::{During as _, Failure},
     text,
 };
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Format {
     Csv,
@@ -64,7 +63,7 @@ pub trait Sink<R> {
 }
 
 /// A complete file, as the manifest lists it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Written {
     pub name: String,
     pub rows_count: u64,
@@ -120,148 +119,128 @@ impl Write for Output {
     }
 }
 
-/// Compares a file with its recorded checksum.
-pub fn check(directory: &Path, written: &Written) -> Result<(), Failure> {
-    let path = directory.join(&written.name);
-    let mut file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
-    let mut sha256 = Context::new(&SHA256);
-    let mut buffer = vec![0; 1 << 20];
-    loop {
-        match file.read(&mut buffer).during(|| path.display().to_string())? {
-            0 => break,
-            count => sha256.update(&buffer[..count]),
-        }
-    }
-
-    let found = text::hex(sha256.finish().as_ref());
-    if found == written.sha256 {
-        return Ok(());
-    }
-    Err(Failure::new(
-        Kind::Unhealthy,
-        format!("{} was changed or damaged since the export: its checksum is {found}", path.display()),
-    )
-    .advise("copy or export it again; to import files of your own, use --format csv"))
-}
-
-/// Returns the failure for a row that can't be read.
-pub fn malformed(path: &Path, row: u64, field: &str, why: &str) -> Failure {
-    Failure::usage(format!("{}, row {row}: {field}: {why}", path.display())).advise(
-        "rows are counted from 1, below the header; export again, or correct the file and import it with --format csv",
-    )
-}
-
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::FileExt as _;
-
     use ::parquet::{
         file::reader::{FileReader as _, SerializedFileReader},
         record::Field,
     };
-    use jangbu_ledger::{Account, AccountId, Amount, Fingerprint, Leg, LegRole, StepKind, Text, Transfer, TransferId};
-
-    use super::*;
-    use crate::export::columns::{
-        Expiry, Kind as ColumnKind, Record,
-        tests::{filled, record_of},
+    use jangbu_ledger::{
+        Account, AccountFlags, AccountId, Amount, Fingerprint, Leg, LegRole, StepKind, Text, Transfer, TransferFlags,
+        TransferId,
     };
 
-    struct Directory(PathBuf);
+    use super::*;
+    use crate::export::columns::Expiry;
 
-    impl Directory {
-        fn new(name: &str) -> Directory {
-            let path = std::env::temp_dir().join(format!("jangbu-table-{name}-{}", std::process::id()));
-            std::fs::create_dir_all(&path).unwrap();
-            Directory(path)
-        }
-    }
-
-    impl Drop for Directory {
-        fn drop(&mut self) {
-            std::fs::remove_dir_all(&self.0).unwrap();
-        }
-    }
-
-    fn write<R: Record>(format: Format, directory: &Path, rows: &[R]) -> Result<Written, Failure> {
+    fn write<R: Row>(format: Format, directory: &Path, rows: &[R]) -> Result<PathBuf, Failure> {
         let mut sink = format.create::<R>(directory)?;
         rows.iter().try_for_each(|row| sink.push(row))?;
-        sink.finish()
+        let written = sink.finish()?;
+        assert_eq!(written.rows_count, rows.len() as u64);
+        Ok(directory.join(written.name))
     }
 
-    fn read<R: Record>(format: Format, directory: &Path) -> Result<Vec<R>, Failure> {
-        match format {
-            Format::Csv => csv::Reader::open(directory)?.collect(),
-            Format::Parquet => Ok(read_parquet(&directory.join(format.file_of::<R>()))),
+    /// Writes a table, and returns each row of its file as the cells joined by commas.
+    fn lines<R: Row>(format: Format, rows: &[R]) -> Result<Vec<String>, Failure> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = write(format, directory.path(), rows)?;
+        if format == Format::Parquet {
+            return Ok(parquet_lines::<R>(&path));
+        }
+        let file = std::fs::read_to_string(path).unwrap();
+        let mut lines = file.lines().map(str::to_owned);
+        assert_eq!(lines.next(), Some(R::column_names().join(",")));
+        Ok(lines.collect())
+    }
+
+    /// Reads a file with the library's own reader, as other tools do.
+    fn parquet_lines<R: Row>(path: &Path) -> Vec<String> {
+        let file = SerializedFileReader::new(File::open(path).unwrap()).unwrap();
+        let mut lines = Vec::new();
+        for row in file.get_row_iter(None).unwrap() {
+            let row = row.unwrap();
+            assert!(row.get_column_iter().map(|(name, _)| name.as_str()).eq(R::column_names()));
+            let cells: Vec<String> = row.get_column_iter().map(|(_, field)| parquet_cell(field)).collect();
+            lines.push(cells.join(","));
+        }
+        lines
+    }
+
+    fn parquet_cell(field: &Field) -> String {
+        match field {
+            Field::Null => String::new(),
+            Field::Str(text) => text.clone(),
+            Field::Decimal(decimal) => u128::from_be_bytes(decimal.data().try_into().unwrap()).to_string(),
+            Field::ULong(_) | Field::UInt(_) | Field::UShort(_) | Field::UByte(_) => field.to_string(),
+            _ => panic!("no column has the type of {field:?}"),
         }
     }
 
-    /// By the library's own reader, as other tools read it.
-    fn read_parquet<R: Record>(path: &Path) -> Vec<R> {
-        let file = SerializedFileReader::new(File::open(path).unwrap()).unwrap();
-        let wide = |bytes: &[u8]| u128::from_be_bytes(bytes.try_into().unwrap());
-        let read = |row: ::parquet::record::Row| {
-            let mut numbers = Vec::new();
-            for (column, (name, field)) in R::COLUMNS.iter().zip(row.get_column_iter()) {
-                assert_eq!(column.name, name);
-                let number = match (column.kind, field) {
-                    (ColumnKind::Id, Field::Str(digits)) => digits.parse().unwrap(),
-                    (ColumnKind::Amount, Field::Decimal(decimal)) => wide(decimal.data()),
-                    (ColumnKind::Number(64), Field::ULong(number)) => (*number).into(),
-                    (ColumnKind::Number(32), Field::UInt(number)) => (*number).into(),
-                    (ColumnKind::Number(16), Field::UShort(number)) => (*number).into(),
-                    (ColumnKind::Number(8), Field::UByte(number)) => (*number).into(),
-                    (ColumnKind::Flags(names), Field::Str(text)) => (names.from_text)(text).unwrap(),
-                    (_, field) => panic!("{name}: {field:?}"),
-                };
-                numbers.push(number);
-            }
-            assert!(row.get_column_iter().map(|(name, _)| name.as_str()).eq(R::column_names()));
-            let texts = row.get_column_iter().skip(R::COLUMNS.len()).map(|(name, field)| match field {
-                Field::Str(text) => text.clone(),
-                Field::Null => String::new(),
-                field => panic!("{name}: {field:?}"),
-            });
-            R::from_cells(&numbers, &Vec::from_iter(texts)).unwrap()
-        };
-        file.get_row_iter(None).unwrap().map(|row| read(row.unwrap())).collect()
-    }
-
-    /// More than a row group holds, with the least and the greatest of every column.
-    fn rows<R: Record>() -> Vec<R> {
-        let mut rows: Vec<R> = (0..140_000).map(filled).collect();
-        let greatest = record_of(|_, kind| match kind {
-            ColumnKind::Amount => 10u128.pow(38) - 1,
-            // All that have names.
-            ColumnKind::Flags(_) => 0b11_1111,
-            kind => kind.max(),
-        });
-        rows.extend([R::default(), greatest]);
-        rows
+    fn assert_lines_in_both_formats<R: Row>(rows: &[R], expected: &[&str]) {
+        for format in Format::ALL {
+            assert_eq!(lines(format, rows).unwrap(), expected, "{format:?}");
+        }
     }
 
     #[test]
-    fn tables_round_trip_in_both_formats() {
-        fn round<R: Record + PartialEq + std::fmt::Debug>(format: Format, directory: &Path) {
-            for rows in [Vec::new(), rows::<R>()] {
-                let written = write(format, directory, &rows).unwrap();
-                assert_eq!((written.rows_count, &*written.name), (rows.len() as u64, &*format.file_of::<R>()));
-                check(directory, &written).unwrap();
-                assert!(read::<R>(format, directory).unwrap() == rows, "{}", written.name);
-                std::fs::remove_file(directory.join(written.name)).unwrap();
+    fn a_table_can_be_empty_or_longer_than_a_row_group() {
+        for count in [0, 140_000u64] {
+            let rows = Vec::from_iter((0..count).map(|timestamp| Expiry { pending_id: TransferId(7), timestamp }));
+            let expected = Vec::from_iter((0..count).map(|timestamp| format!("7,{timestamp}")));
+            for format in Format::ALL {
+                assert!(lines(format, &rows).unwrap() == expected, "{count} rows as {format:?}");
             }
         }
-        for format in Format::ALL {
-            let directory = Directory::new(format.name());
-            round::<Account>(format, &directory.0);
-            round::<Transfer>(format, &directory.0);
-            round::<Expiry>(format, &directory.0);
-        }
+    }
+
+    #[test]
+    fn each_field_of_an_account_has_a_column_that_holds_its_greatest_value() {
+        let account = Account {
+            id: AccountId(u128::MAX),
+            debits_pending: Amount(1),
+            debits_posted: Amount(2),
+            credits_pending: Amount(3),
+            credits_posted: Amount(4),
+            user_data_128: 5,
+            user_data_64: u64::MAX,
+            user_data_32: u32::MAX,
+            ledger: 6,
+            code: u16::MAX,
+            flags: AccountFlags::HISTORY.with(AccountFlags::CLOSED),
+            timestamp: 7,
+            limit: Amount(10u128.pow(38) - 1),
+            text: Text::new("r", "사과").unwrap(),
+            ..Account::default()
+        };
+        let expected = "340282366920938463463374607431768211455,1,2,3,4,5,18446744073709551615,4294967295,6,65535,\
+            history|closed,7,99999999999999999999999999999999999999,r,사과";
+        assert_lines_in_both_formats(&[account], &[expected]);
+    }
+
+    #[test]
+    fn each_field_of_a_transfer_has_a_column() {
+        let transfer = Transfer {
+            id: TransferId(1),
+            debit_account_id: AccountId(2),
+            credit_account_id: AccountId(3),
+            amount: Amount(4),
+            pending_id: TransferId(5),
+            user_data_128: 6,
+            user_data_64: 7,
+            user_data_32: 8,
+            timeout: 9,
+            ledger: 10,
+            code: 11,
+            flags: TransferFlags::LINKED,
+            timestamp: 12,
+            ..Transfer::default()
+        };
+        assert_lines_in_both_formats(&[transfer], &["1,2,3,4,5,6,7,8,9,10,11,linked,12,0,0,0,12,0,0,,,,,,,,"]);
     }
 
     #[test]
     fn an_original_a_limit_a_closing_and_a_leg_have_columns_of_their_own() {
-        let directory = Directory::new("shared");
         let leg = Leg {
             transaction_id: "ride-17".parse().unwrap(),
             step: StepKind::Refund,
@@ -279,90 +258,26 @@ mod tests {
             Transfer::closing_period(TransferId(9), AccountId(1), AccountId(2), 33),
             Transfer { text: Text::new("r", "m").unwrap().with_leg(leg).unwrap(), ..Transfer::default() },
         ];
-        for format in Format::ALL {
-            write(format, &directory.0, &rows).unwrap();
-            assert_eq!(read::<Transfer>(format, &directory.0).unwrap(), rows);
-        }
-        let file = std::fs::read_to_string(directory.0.join("transfers.csv")).unwrap();
-        let lines = Vec::from_iter(file.lines().skip(1));
         let expected = [
             "7,0,0,5,0,0,0,0,0,0,0,refund,0,6,0,0,0,0,0,,,,,,,,",
             "8,1,2,0,0,0,0,0,0,0,0,setting_limit,0,0,9,0,0,0,0,,,,,,,,",
             "9,1,2,0,0,0,0,0,0,0,0,closing_period,0,0,0,33,0,0,0,,,,,,,,",
             "0,0,0,0,0,0,0,0,0,0,0,,0,0,0,0,44,0,3,r,m,ride-17,refund,case-4,fare,split,0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a",
         ];
-        assert_eq!(lines, expected);
+        assert_lines_in_both_formats(&rows, &expected);
     }
 
     #[test]
     fn a_transfer_that_once_set_the_greatest_limit_does_not_prevent_a_parquet_export() {
-        let directory = Directory::new("unlimited");
         let rows = [Transfer::setting_limit(TransferId(8), AccountId(1), AccountId(2), Amount::MAX)];
-        write(Format::Parquet, &directory.0, &rows).unwrap();
-        assert_eq!(read::<Transfer>(Format::Parquet, &directory.0).unwrap(), rows);
+        assert!(lines(Format::Parquet, &rows).unwrap()[0].contains(&u128::MAX.to_string()));
     }
 
     #[test]
     fn an_amount_beyond_38_digits_needs_csv() {
-        let directory = Directory::new("wide");
         let rows = [Transfer { amount: Amount::MAX, ..Transfer::default() }];
-        let refused = write(Format::Parquet, &directory.0, &rows).unwrap_err();
+        let refused = lines(Format::Parquet, &rows).unwrap_err();
         assert!(refused.message.contains("row 1 of transfers: amount"), "{refused}");
-        write(Format::Csv, &directory.0, &rows).unwrap();
-        assert_eq!(read::<Transfer>(Format::Csv, &directory.0).unwrap(), rows);
-    }
-
-    #[test]
-    fn a_row_that_cannot_be_read_is_named_with_its_field() {
-        let directory = Directory::new("bad");
-        let good = "7,1,2,30,0,0,0,0,0,700,1,pending|linked,5,0,0,0,5,0,0,A-x,apples,,,,,,";
-        write::<Transfer>(Format::Csv, &directory.0, &[]).unwrap();
-        let path = directory.0.join("transfers.csv");
-        let header = std::fs::read_to_string(&path).unwrap();
-        for (row, message) in [
-            (good.replace("30", "-3"), "amount: `-3` is no number"),
-            (good.replace("30", ""), "amount: `` is no number"),
-            (good.replace("700", "4294967296"), "ledger: 4294967296 is more than 4294967295"),
-            (good.replace("pending", "held"), "flags: `held` is no flag"),
-            (
-                good.replacen('7', "340282366920938463463374607431768211456", 1),
-                "id: `340282366920938463463374607431768211456`",
-            ),
-            (good.replace("apples", "a\tb"), "memo: must not have control characters"),
-            (good.replace("d,5,0,0", "d,5,9,0"), "original_id: needs the flag `refund`"),
-            (good.replace("d,5,0,0", "d,5,0,9"), "limit: needs the flag `setting_limit`"),
-            (good.replace("30,0", "30,9").replace("pending", "refund"), "pending_id: must be 0 in a refund"),
-            (good.replace("0,5,0,0,A", "4,5,0,0,A"), "closed_until: needs the flag `closing_period`"),
-            (good.replace("5,0,0,A", "4,0,0,A"), "effective_at: must be the timestamp"),
-            (good.replace("apples,", "apples,ride-17"), "step: must be pay, hold"),
-            ("7,1,2".into(), "line:"),
-        ] {
-            std::fs::write(&path, format!("{header}{good}\n{row}\n")).unwrap();
-            let refused = read::<Transfer>(Format::Csv, &directory.0).unwrap_err();
-            assert!(refused.message.contains(&format!("transfers.csv, row 2: {message}")), "{refused}");
-        }
-        std::fs::write(&path, header.replace("amount", "sum")).unwrap();
-        let refused = read::<Transfer>(Format::Csv, &directory.0).unwrap_err();
-        assert!(refused.message.contains("the columns are not id,debit_account_id"), "{refused}");
-    }
-
-    #[test]
-    fn a_csv_file_with_any_bit_flipped_is_read_or_refused() {
-        let directory = Directory::new("flipped");
-        write(Format::Csv, &directory.0, &(0..3).map(filled::<Expiry>).collect::<Vec<_>>()).unwrap();
-        let path = directory.0.join("expiries.csv");
-        let bytes = std::fs::read(&path).unwrap();
-        let file = File::options().write(true).open(&path).unwrap();
-        let mut refused = 0;
-        for bit in 0..bytes.len() * 8 {
-            let (byte, place) = (bytes[bit / 8], bit as u64 / 8);
-            file.write_all_at(&[byte ^ 1 << (bit % 8)], place).unwrap();
-            if let Err(failure) = read::<Expiry>(Format::Csv, &directory.0) {
-                assert!(failure.message.contains("expiries.csv") && failure.advice.is_some(), "{failure}");
-                refused += 1;
-            }
-            file.write_all_at(&[byte], place).unwrap();
-        }
-        assert!(refused > bytes.len(), "only {refused} of {} were refused", bytes.len() * 8);
+        assert!(lines(Format::Csv, &rows).unwrap()[0].contains(&u128::MAX.to_string()));
     }
 }

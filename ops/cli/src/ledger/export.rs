@@ -12,7 +12,7 @@
 //!   removed after an interruption or by the next export.
 //! * Memory doesn't grow with the number of transfers.
 //!
-//! Not here: importing (`ops/migrate/src/import/from_export.rs`), restoring a cluster (`recovery/backup`).
+//! Not here: restoring a cluster, which needs a backup (`recovery/backup`).
 
 pub mod state_copy;
 
@@ -59,8 +59,6 @@ use crate::{
   jangbu export books-2026-11 --format parquet
   # a backup, as of then
   jangbu export books --from /mnt/backup/bank --time 2026-11-23T09:00:00Z
-  # imports a CSV export into an empty cluster
-  jangbu import books --format export
 
 Writes accounts, transfers, expiries, postings and manifest.json. For totals, add up postings: transfers also has holds
 and voids. Needs the role operator for all ledgers, and disk space beside OUT for a copy of the state. An interrupted
@@ -69,7 +67,7 @@ pub struct Arguments {
     /// The directory to write. It must not exist, or be empty; it can't be a link or a mount point.
     #[arg(value_name = "OUT")]
     pub out: PathBuf,
-    /// csv, which can be imported again, or parquet.
+    /// The format of the tables: csv or parquet.
     #[arg(long, value_name = "FORMAT", value_parser = format, default_value = "csv")]
     pub format: Format,
     /// Export from a backup instead of the running cluster: a directory, or s3://BUCKET/PREFIX.

@@ -225,7 +225,7 @@ fn independent(transfers: &[Transfer], may_expire: impl Fn(TransferId) -> bool) 
 }
 
 /// Sends one request and returns its results. Fails if a transfer wasn't admitted. Blocks on a quorum.
-pub async fn create_transfers(
+async fn create_transfers(
     target: Target<'_>,
     transfers: &[Transfer],
 ) -> Result<Vec<CreateResult<CreateTransferStatus>>, Failure> {
@@ -236,7 +236,7 @@ pub async fn create_transfers(
 
 /// Fails if an event wasn't admitted: transfers that depend on it would burn their ids, and the import couldn't be
 /// repeated.
-pub fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
+fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Failure> {
     match statuses.find_map(reason::of_not_admitted) {
         Some(limit) => Err(connection::failure(ClientError::at_limit(limit))),
         None => Ok(()),
@@ -244,7 +244,7 @@ pub fn stop_at_limit(mut statuses: impl Iterator<Item = u32>) -> Result<(), Fail
 }
 
 /// Records the bar's position for the message that is printed if the command is interrupted.
-pub fn record_progress(bar: &ProgressBar) {
+fn record_progress(bar: &ProgressBar) {
     let what = bar.message();
     let there = text::grouped(bar.position());
     let all = text::grouped(bar.length().unwrap_or(0));
@@ -252,19 +252,19 @@ pub fn record_progress(bar: &ProgressBar) {
 }
 
 /// Groups events into requests of at most `batch` events, without splitting chains.
-pub struct Requests<I, E> {
+struct Requests<I, E> {
     events: I,
     buffer: Vec<E>,
     batch: usize,
 }
 
 impl<E, I: Iterator<Item = Result<E, Failure>>> Requests<I, E> {
-    pub fn new(events: I, batch: usize) -> Requests<I, E> {
+    fn new(events: I, batch: usize) -> Requests<I, E> {
         Requests { events, buffer: Vec::new(), batch }
     }
 
     /// Returns the events of the next request, or `None` after the last. Fails if a chain is longer than a request.
-    pub fn next(&mut self, is_linked: impl Fn(&E) -> bool) -> Result<Option<Vec<E>>, Failure> {
+    fn next(&mut self, is_linked: impl Fn(&E) -> bool) -> Result<Option<Vec<E>>, Failure> {
         // Reading one event more than a request holds shows whether this request is the last.
         while self.buffer.len() <= self.batch {
             match self.events.next() {

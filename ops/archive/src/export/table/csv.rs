@@ -1,21 +1,13 @@
-//! Writes and reads exported tables as CSV: a header line, numbers in decimal, flags by name joined by `|`,
+//! Writes exported tables as CSV: a header line, numbers in decimal, flags by name joined by `|`,
 //! times as RFC 3339 in UTC, text as `text::csv_cell` escapes it.
 
-use std::{
-    fmt::Write as _,
-    fs::File,
-    io::Write as _,
-    marker::PhantomData,
-    path::{Path, PathBuf},
-};
+use std::{fmt::Write as _, io::Write as _};
 
-use csv::{ByteRecord, ReaderBuilder};
-use jangbu_ledger::Invalid;
 use jangbu_shared::time_zone;
 
-use super::{Format, Output, Sink, Written, malformed};
+use super::{Output, Sink, Written};
 use crate::{
-    export::columns::{Kind, Record, Row},
+    export::columns::{Kind, Row},
     failure::Failure,
     text,
 };
@@ -54,7 +46,7 @@ impl<R: Row> Sink<R> for Writer {
             // Writing to a String can't fail. Most numbers are small, and u64 is formatted faster.
             let _ = match (column.kind, u64::try_from(number)) {
                 (Kind::Flags(_), Ok(0)) => Ok(()),
-                (Kind::Flags(names), _) => self.line.write_str(&(names.to_text)(number)),
+                (Kind::Flags(to_text), _) => self.line.write_str(&to_text(number)),
                 (Kind::Time, _) => self.line.write_str(&time_text(number as u64)),
                 (Kind::Boolean, _) => write!(self.line, "{}", number != 0),
                 (Kind::Amount, _) if row.has_negative_amount() => write!(self.line, "-{number}"),
@@ -78,81 +70,4 @@ impl<R: Row> Sink<R> for Writer {
 /// Formats a time with exactly six decimals, so that the texts sort as the times do.
 fn time_text(nanoseconds: u64) -> String {
     format!("{:.6}", time_zone::instant(nanoseconds))
-}
-
-/// An iterator over the rows of an exported table.
-pub struct Reader<R> {
-    path: PathBuf,
-    records: csv::Reader<File>,
-    record: ByteRecord,
-    /// The number of the row that was read last, counted from 1 below the header.
-    row: u64,
-    row_type: PhantomData<R>,
-}
-
-impl<R: Record> Reader<R> {
-    /// Opens the table of `R` in `directory`, and checks that its header has exactly the expected columns.
-    pub fn open(directory: &Path) -> Result<Reader<R>, Failure> {
-        let path = directory.join(Format::Csv.file_of::<R>());
-        let file = File::open(&path).map_err(|error| Failure::unreadable(&path, &error))?;
-        let mut records = ReaderBuilder::new().buffer_capacity(1 << 20).from_reader(file);
-        let header = records.byte_headers().map_err(|error| malformed(&path, 0, "header", &error.to_string()))?;
-        let expected = R::column_names();
-        if !header.iter().eq(expected.iter().map(|name| name.as_bytes())) {
-            return Err(malformed(&path, 0, "header", &format!("the columns are not {}", expected.join(","))));
-        }
-        Ok(Reader { path, records, record: ByteRecord::new(), row: 0, row_type: PhantomData })
-    }
-
-    /// Reads and parses the next row. Returns `None` at the end of the file.
-    fn read(&mut self) -> Result<Option<R>, Failure> {
-        self.row += 1;
-        let read = self.records.read_byte_record(&mut self.record);
-        let has_row = read.map_err(|error| malformed(&self.path, self.row, "line", &error.to_string()))?;
-        if !has_row {
-            return Ok(None);
-        }
-
-        let mut numbers = Vec::with_capacity(R::COLUMNS.len());
-        for (column, field) in R::COLUMNS.iter().zip(&self.record) {
-            let number = parse(column.kind, field).map_err(|why| malformed(&self.path, self.row, column.name, &why))?;
-            numbers.push(number);
-        }
-        let mut texts = Vec::with_capacity(R::TEXT_COLUMNS.len());
-        for (index, column) in R::TEXT_COLUMNS.iter().enumerate() {
-            texts.push(self.text(index, column.name)?);
-        }
-        let refused = |invalid: Invalid| malformed(&self.path, self.row, invalid.field, invalid.reason);
-        R::from_cells(&numbers, &texts).map(Some).map_err(refused)
-    }
-
-    /// Returns the unescaped cell of the text column with this index in `TEXT_COLUMNS`. An error calls it `name`.
-    fn text(&self, index: usize, name: &str) -> Result<String, Failure> {
-        let cell = std::str::from_utf8(&self.record[R::COLUMNS.len() + index]);
-        cell.map(text::from_csv_cell).map_err(|_| malformed(&self.path, self.row, name, "is not UTF-8"))
-    }
-}
-
-impl<R: Record> Iterator for Reader<R> {
-    type Item = Result<R, Failure>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        self.read().transpose()
-    }
-}
-
-/// Parses the cell of a numeric column, and checks that the number fits the column's kind.
-fn parse(kind: Kind, field: &[u8]) -> Result<u128, String> {
-    let text = std::str::from_utf8(field).map_err(|error| error.to_string())?;
-    let number = match kind {
-        Kind::Flags(names) => (names.from_text)(text)?,
-        _ if text.bytes().all(|byte| byte.is_ascii_digit()) => {
-            text.parse().map_err(|_| format!("`{text}` is no number from 0 to {}", kind.max()))?
-        }
-        _ => return Err(format!("`{text}` is no number")),
-    };
-    if number > kind.max() {
-        return Err(format!("{number} is more than {}", kind.max()));
-    }
-    Ok(number)
 }

@@ -14,9 +14,6 @@
 //!
 //! Invariants
 //! * An amount of more than 38 digits is refused, as no reader's decimal holds it; CSV does.
-//!
-//! Not here: reading. The library trusts what a file says of itself, which an untrusted file can abuse. Exports
-//! are imported as CSV.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -163,8 +160,8 @@ fn write_column<R: Row>(
         Kind::Number(_) => write_values::<Int32Type>(writer, numbers.map(|number| number as i32)),
         Kind::Time => write_values::<Int64Type>(writer, numbers.map(|nanoseconds| (nanoseconds / 1_000) as i64)),
         Kind::Boolean => write_values::<BoolType>(writer, numbers.map(|number| number != 0)),
-        Kind::Flags(names) => {
-            write_values::<ByteArrayType>(writer, numbers.map(|number| (names.to_text)(number).into_bytes().into()))
+        Kind::Flags(to_text) => {
+            write_values::<ByteArrayType>(writer, numbers.map(|number| to_text(number).into_bytes().into()))
         }
     }
 }
