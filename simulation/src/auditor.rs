@@ -129,7 +129,7 @@ enum Happening {
         timestamp: u64,
         effect: usize,
     },
-    /// The legs of a step that belong to no response, by the index of their first change event.
+    /// The legs of a lone step or a group that belong to no response, by the index of their first change event.
     UnansweredStep {
         timestamp: u64,
         event: usize,

@@ -15,7 +15,7 @@ use jangbu_client::{
 use jangbu_ledger as product;
 use jangbu_ledger::CreateResult;
 use jangbu_proto::convert::CreateStatus;
-pub use transactions::{labelled_step, step_out, step_result_in};
+pub use transactions::{labelled_step, linked_steps, step_out, step_result_in};
 use transactions::{leg_in, lookup_in, name_out};
 
 use crate::auditor::{

@@ -185,7 +185,7 @@ impl<'a> Cluster<'a> {
         // A crowd's load is a multiple of the measured capacity, of which a consumer would take a varying share.
         if self.plan.crowd.is_none() {
             let config = self.caller_config(consumer::NUMBER, &mut rng);
-            self.caller(config.host(), consumer::consumer(self.recorder.clone(), config));
+            self.caller(config.host(), consumer::consumer(self.recorder.clone(), config, self.plan.links_steps()));
         }
         if self.plan.reaches_quota {
             let config = self.caller_config(quota::NUMBER, &mut rng);

@@ -6,6 +6,8 @@
 //! To add a mark: a constant with its line in [`TABLE`], and a `recorder.mark` where it happens, or a line in [`seen`]
 //! or [`look_back`] if it shows in a node's status or in the responses.
 
+mod groups;
+
 use std::collections::BTreeMap;
 
 use crate::{
@@ -119,6 +121,16 @@ marks! {
     HOLD_EXPIRED = "a hold of several legs expired" within 30;
     SPLIT_REFUNDED = "a split returned its share of a refund" within 30;
     PERIOD_CLOSED = "a step was refused for a closed period" within 30;
+    HOLD_RAISED = "a group replaced a hold with another" within 60;
+    REST_HELD = "a group captured a hold and placed another" within 60;
+    GROUP_IN_TWO_LEDGERS = "a group booked the same id in two ledgers" within 60;
+    GROUP_REFUNDED = "a group booked a refund" within 60;
+    GROUP_UNDONE = "a group was refused after its first member had booked legs" within 60;
+    GROUP_PARTLY_BOOKED = "a group came after some of its members were booked" within 60;
+    GROUP_ATTEMPT_LATE = "a group came after the refusal of its attempt or a higher one" within 60;
+    GROUP_ATTEMPT_BOOKED = "a later attempt of a group was booked" within 100;
+    GROUP_MET_EXPIRY = "a group was refused for an expired hold" within 100;
+    MEMBER_BOOKED_ALONE = "a member of a refused group was booked alone" within 60;
     SKIPPED_RETRIED = "a step of a skipped entry was retried" within NEVER;
 }
 
@@ -180,7 +192,7 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
         matches!(call.answer, Answer::Written { .. }) && call.answered_ns > call.invoked_ns + 500_000_000
     };
     let events = |is_so: fn(&ChangeEvent) -> bool| books.events.iter().filter(|event| is_so(event)).count() as u64;
-    vec![
+    let mut counts = vec![
         (&OVERLOADED, refused("overloaded")),
         (&LIMITED, refused("more calls than this node")),
         (&ACKNOWLEDGED_LATE, history.iter().filter(is_late).count() as u64),
@@ -205,7 +217,9 @@ pub fn look_back(history: &[Call], books: &Books, leaders: &[u64]) -> Vec<(&'sta
         (&PERIOD_CLOSED, count_steps(history, |_, result| result.status == codes::step::PERIOD_CLOSED)),
         (&HOLD_EXPIRED, events(is_expiry_of_second_leg)),
         (&SPLIT_REFUNDED, events(is_refund_of_split)),
-    ]
+    ];
+    counts.extend(groups::look_back(history));
+    counts
 }
 
 fn count_steps(history: &[Call], is_so: fn(&Step, &StepResult) -> bool) -> u64 {

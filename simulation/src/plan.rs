@@ -119,6 +119,11 @@ impl ClientPlan {
     pub fn transacting(think_ms: u64) -> ClientPlan {
         ClientPlan { habits: vec![Habit::Transact], think_ms, events_max: 4 }
     }
+
+    /// Creates a client that only works on transactions, and links steps in half of its requests.
+    pub fn linking(think_ms: u64) -> ClientPlan {
+        ClientPlan { habits: vec![Habit::Transact, Habit::Link], ..ClientPlan::transacting(think_ms) }
+    }
 }
 
 /// A habit of a client.
@@ -154,6 +159,14 @@ pub enum Habit {
     Refund,
     /// Sends the steps of transactions and reads them, between top-ups, freezes and closings, in ledgers of its own.
     Transact,
+    /// Sends groups of linked steps on the transactions of `Transact`, and repeats, reorders and regroups them.
+    Link,
+}
+
+impl Habit {
+    pub fn sends_steps(self) -> bool {
+        matches!(self, Habit::Transact | Habit::Link)
+    }
 }
 
 pub const HABITS: &[Habit] = &[
@@ -174,6 +187,7 @@ pub const HABITS: &[Habit] = &[
     Habit::Control,
     Habit::Refund,
     Habit::Transact,
+    Habit::Link,
 ];
 
 /// The node that a fault affects, resolved when the fault begins.
@@ -238,6 +252,11 @@ impl Plan {
         }
     }
 
+    /// Returns whether a client sends groups of linked steps.
+    pub fn links_steps(&self) -> bool {
+        self.clients.iter().any(|client| client.habits.contains(&Habit::Link))
+    }
+
     /// A plan with one kind of fault, three times; once if it makes a node lose synced data.
     pub fn alone(seed: u64, name: &str) -> Plan {
         let mut rng = Rng::new(seed, "alone");
@@ -248,7 +267,7 @@ impl Plan {
         plan.tuning.segment_bytes = 32 << 10;
         // So that a replica which was away is served from the disk.
         plan.tuning.cache_bytes = 8 << 10;
-        plan.clients.push(ClientPlan::transacting(80));
+        plan.clients.push(ClientPlan::linking(80));
         for at_ms in [1_000, 4_500, 8_000] {
             let kind = Kind::draw(name, nodes, &mut rng);
             let again = !(kind.loses_memory() || matches!(kind, Kind::Replace { .. }) || kind.grows());

@@ -569,6 +569,27 @@ const STORIES: &[Story] = &[
         },
     },
     Story {
+        name: "linked-steps",
+        story: "Clients send groups of linked steps, and repeat, reorder and regroup them after their legs and \
+                refusals were flushed. A follower needs a snapshot, the leader crashes and all power fails. Each group \
+                books all its members as one chain, or none, and its refusal binds no other group and no lone step.",
+        plan: |seed| {
+            let mut plan = Plan { clients: vec![ClientPlan::linking(25); 5], ..needs_snapshots(seed, 9_000) };
+            plan.tuning.flush_events = 20;
+            plan.tuning.snapshot_after_log_bytes = 32 << 10;
+            plan.tuning.cached_pendings_max = Some(15);
+            plan.with(500, 4_000, Kind::Kill { node: Target::Follower(0) })
+                .with(5_500, 500, Kind::Kill { node: Target::Leader })
+                .with(7_000, 300, Kind::PowerCut)
+                .reaching(&marks::SNAPSHOT_INSTALLED)
+                .reaching(&marks::GROUP_IN_TWO_LEDGERS)
+                .reaching(&marks::GROUP_UNDONE)
+                .reaching(&marks::GROUP_PARTLY_BOOKED)
+                .reaching(&marks::GROUP_ATTEMPT_LATE)
+                .reaching(&marks::MEMBER_BOOKED_ALONE)
+        },
+    },
+    Story {
         name: "quota-reached",
         story: "A ledger reaches its quota of accounts, and then the leader crashes and all power fails. Before and \
                 after, new accounts are refused and leave no trace, and accounts that exist are still found.",

@@ -11,6 +11,7 @@ mod transactions;
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 
+pub(crate) use self::items::LEDGERS as TRANSACTION_LEDGERS;
 use crate::{
     auditor::records::{account_flags as af, transfer_flags as tf, *},
     plan::{ClientPlan, Habit, Tuning},
@@ -138,11 +139,7 @@ impl Workload {
                     self.held.pop_front();
                 }
             }
-            Op::CreateSteps(steps) => {
-                for (step, result) in steps.iter().zip(step_results) {
-                    self.transactions.learn_step(step, result);
-                }
-            }
+            Op::CreateSteps(steps) => self.transactions.learn_steps(steps, step_results),
             Op::CreateAccounts(events) if *events == items::accounts() => self.transactions.has_accounts = true,
             Op::CreateAccounts(events) => self.opened.extend(made.map(|index| events[index].id)),
             _ => {}
@@ -191,6 +188,7 @@ impl Generator {
             Habit::Refund => self.many_or_chains(Self::refund),
             // The other habits neither repeat nor vary these requests, so they stay as dense as without them.
             Habit::Transact => return self.around_transactions(),
+            Habit::Link => return (self.request_with_groups(), level),
             Habit::Balance => self.many(Self::balancing),
             Habit::Close => self.many(Self::closing),
             Habit::Import => self.imports(),
@@ -733,11 +731,16 @@ mod tests {
 
     fn compare_steps(books: &mut product::Books, model: &mut Model, time: u64, steps: &[Step]) -> Vec<StepResult> {
         let sent = Vec::from_iter(steps.iter().map(step_out));
-        sent.iter().for_each(|step| step.validate().unwrap());
+        product::Step::validate_request(&sent).unwrap();
         let mut outcomes = Vec::new();
         books.create_steps(time, &sent, &mut outcomes);
 
-        let mut results = Vec::new();
+        let mut expected: Vec<StepResult> = Vec::new();
+        for members in groups_of(steps) {
+            let now = time + 1 - steps_time_ns(&steps[expected.len()..]);
+            expected.extend(model.create_group(now, members));
+        }
+        assert_eq!(outcomes.len(), expected.len());
         for (index, product::StepOutcome { status, state, record }) in outcomes.into_iter().enumerate() {
             let mut actual = product::StepResult { status, state, legs: Vec::new(), refusal: None };
             match record {
@@ -747,11 +750,9 @@ mod tests {
                 Some(product::StepRecord::Refused(refusal)) => actual.refusal = Some(refusal),
                 None => {}
             }
-            let expected = model.create_step(time + 1 - ((steps.len() - index) * LEGS_MAX) as u64, &steps[index]);
-            assert_eq!(step_result_in(&actual), expected, "{:?}", steps[index]);
-            results.push(expected);
+            assert_eq!(step_result_in(&actual), expected[index], "step {index} of {steps:?}");
         }
-        results
+        expected
     }
 
     fn expire(books: &mut product::Books, model: &mut Model, time: u64) {
@@ -768,14 +769,15 @@ mod tests {
         let mut statuses = BTreeSet::new();
         for seed in 0..30 {
             compare(seed, &[Habit::Transact], 300, &mut statuses);
+            compare(seed, &[Habit::Transact, Habit::Link], 300, &mut statuses);
         }
-        assert_eq!(statuses.range(2_000..CREATED).count(), 16, "all that only steps have, but `skipped`: {statuses:?}");
+        assert_eq!(statuses.range(2_000..CREATED).count(), 17, "all that only steps have, but `skipped`: {statuses:?}");
     }
 
     #[test]
     fn the_rules_and_the_auditor_agree_on_every_result() {
         let mut statuses = BTreeSet::new();
-        let habits = Vec::from_iter(HABITS.iter().copied().filter(|habit| *habit != Habit::Transact));
+        let habits = Vec::from_iter(HABITS.iter().copied().filter(|habit| !habit.sends_steps()));
         for seed in 0..60 {
             compare(seed, &habits, 400, &mut statuses);
         }

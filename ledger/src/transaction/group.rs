@@ -70,7 +70,7 @@ impl<'a> StepGroup<'a> {
     }
 
     /// Returns the hash of the members' fingerprints, in the order of the request.
-    pub(crate) fn fingerprint(self) -> Fingerprint {
+    pub fn fingerprint(self) -> Fingerprint {
         let fingerprints: Vec<u8> = self.members.iter().flat_map(|step| step.fingerprint().0).collect();
         Fingerprint::of(&fingerprints)
     }

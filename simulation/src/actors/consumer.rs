@@ -17,6 +17,7 @@ use crate::{
     invariants::each_event_arrives_once,
     random::Rng,
     recorder::{Consumed, Phase, Recorder},
+    workload::TRANSACTION_LEDGERS,
 };
 
 /// The consumer's number among the clients.
@@ -28,11 +29,16 @@ const PAUSE_MS_MAX: u64 = 100;
 const CONSISTENCIES: [Consistency; 3] =
     [Consistency::Linearizable, Consistency::BoundedStaleness(Duration::from_millis(500)), Consistency::Local];
 
-/// Follows the change events until the load ends.
-pub async fn consumer(recorder: Recorder, mut config: CallerConfig) {
+/// Follows the change events until the load ends. `has_groups` says whether clients link steps in this run.
+pub async fn consumer(recorder: Recorder, mut config: CallerConfig, has_groups: bool) {
     let mut rng = Rng::new(config.seed, "consumer");
     // Ledger 2 has few events, so its long polls last.
-    recorder.data().consumed = Some(Consumed { ledger: *rng.pick(&[0, 0, 1, 2]), ..Consumed::default() });
+    let mut ledger = *rng.pick(&[0, 0, 1, 2]);
+    if has_groups && rng.percent(50) {
+        // A consumer of one ledger sees only its part of a group, and `continues` must end with that part.
+        ledger = *rng.pick(&TRANSACTION_LEDGERS);
+    }
+    recorder.data().consumed = Some(Consumed { ledger, ..Consumed::default() });
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(20)).await;
     }

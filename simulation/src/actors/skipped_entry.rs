@@ -1,4 +1,4 @@
-//! Leaves a skipped entry in the logs of a stopped cluster, and then retries the payment that the entry holds.
+//! Leaves a skipped entry in the logs of a stopped cluster, and then retries the payments that the entry holds.
 //!
 //! No known request stops the replicas, so there is none for `jangbu skip-entry` to find. This actor writes what that
 //! command would leave: an entry at the end of the log that is marked as skipped, and that no replica has applied.
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 use super::{ask, client_address, client_config, small_payment};
 use crate::{
     auditor::{codes, records::*},
-    client_adapter::{labelled_step, step_out},
+    client_adapter::{labelled_step, linked_steps, step_out},
     environment::{Pace, SimBlocking},
     marks,
     random::Rng,
@@ -39,16 +39,18 @@ pub struct StoppedLog {
     pub disk: Arc<dyn Vfs>,
 }
 
-/// Appends a skipped payment to `logs`, which are a majority and end with the entry `last`. Once the nodes are back,
-/// checks that the payment's retry is refused.
+/// Appends a skipped request to `logs`, which are a majority and end with the entry `last`. The request has a lone
+/// payment and a group. Once the nodes are back, checks that the retries of both are refused.
 pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>, last: LogId) {
     recorder.data().callers_running += 1;
     let config = client_config(seed, "retry of a skipped step", Duration::from_secs(5), 100);
     let client =
         Client::connect(logs.iter().map(|log| client_address(log.node)), config).expect("the addresses are valid");
 
-    let step = payment(last.index as Name);
-    let entry = skipped_entry(LogId { index: last.index + 1, ..last }, &step);
+    let first_name = 3 * last.index as Name;
+    let mut sent = vec![payment(first_name)];
+    sent.extend(linked_steps(&[payment(first_name + 1), payment(first_name + 2)]));
+    let entry = skipped_entry(LogId { index: last.index + 1, ..last }, &sent);
     for StoppedLog { setup, disk, .. } in logs {
         let blocking = Arc::new(SimBlocking::new(Pace::new(Rng::new(seed, "skipping"))));
         let mut log = LogStore::open(setup, disk, blocking, Fatal::default()).await.expect("the log is intact");
@@ -56,16 +58,16 @@ pub async fn skip_and_retry(recorder: Recorder, seed: u64, logs: Vec<StoppedLog>
         log.synced().await.expect("the disk works");
     }
 
-    let status = loop {
-        let op = Op::CreateSteps(vec![step.clone()]);
+    let results = loop {
+        let op = Op::CreateSteps(sent.clone());
         if let Answer::Written { steps, .. } = ask(&recorder, &client, NUMBER, op, Level::Linearizable, true).await {
-            break steps[0].status;
+            break steps;
         }
         sleep(Duration::from_millis(100)).await;
     };
     recorder.mark(&marks::SKIPPED_RETRIED);
-    if status != codes::step::SKIPPED {
-        let text = format!("the retry of a skipped step got {}", codes::step_status_name(status));
+    if let Some(result) = results.iter().find(|result| result.status != codes::step::SKIPPED) {
+        let text = format!("the retry of a skipped step got {}", codes::step_status_name(result.status));
         recorder.violation("a_skipped_step_never_runs", text);
     }
     recorder.data().callers_running -= 1;
@@ -86,8 +88,9 @@ fn payment(name: Name) -> Step {
     labelled_step(TransactionId { ledger, name }, 1, body)
 }
 
-fn skipped_entry(log_id: LogId, step: &Step) -> Entry {
-    let request = PackedRequest::of_steps(&[step_out(step)]).expect("the step is valid");
+fn skipped_entry(log_id: LogId, steps: &[Step]) -> Entry {
+    let steps = Vec::from_iter(steps.iter().map(step_out));
+    let request = PackedRequest::of_steps(&steps).expect("the steps are valid");
     let mut builder = BatchBuilder::new();
     builder.push(request.operation, &request.packed);
     let body = batch::skipped(&builder.finish(EPOCH_NS + now_ns())).expect("the batch has a request");

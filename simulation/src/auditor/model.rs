@@ -8,6 +8,7 @@
 
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
+mod groups;
 mod legs;
 mod transactions;
 
@@ -75,6 +76,7 @@ pub struct Model {
     expiries: BTreeSet<(u64, usize)>,
     burnt: HashSet<u128>,
     transactions: BTreeMap<TransactionId, transactions::Transaction>,
+    refused_groups: BTreeMap<GroupKey, groups::RefusedGroup>,
     /// The transfers that have closed a period, of all ledgers.
     closings: Vec<Transfer>,
     last_account_timestamp: u64,
@@ -805,13 +807,14 @@ impl Model {
     }
 
     /// Returns whether no chain reaches from an earlier event to the event at `index`, which may be the next to come.
-    /// The legs of a step count as a chain, and so do the expiries of a hold's legs.
+    /// The legs of a step or a group count as a chain, and so do the expiries of a hold's legs.
     fn begins_chain(&self, index: usize) -> bool {
         let Some(before) = self.entries[..index].last() else { return true };
-        match before.transfer.leg {
-            Some(leg) => leg.index + 1 == leg.count,
-            None => before.kind == EXPIRED || before.transfer.flags & tf::LINKED == 0,
+        if before.kind == EXPIRED {
+            // The last leg of a hold may be linked to the next member of its group, which doesn't expire with it.
+            return before.transfer.leg.is_none_or(|leg| leg.index + 1 == leg.count);
         }
+        before.transfer.flags & tf::LINKED == 0
     }
 
     fn next_chain_from(&self, index: usize) -> usize {

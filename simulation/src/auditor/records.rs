@@ -238,7 +238,7 @@ impl Op {
     /// Returns the nanoseconds of log time that a request takes.
     pub fn log_time_ns(&self) -> u64 {
         match self {
-            Op::CreateSteps(steps) => (steps.len() * LEGS_MAX) as u64,
+            Op::CreateSteps(steps) => steps_time_ns(steps),
             _ => self.events_count() as u64,
         }
     }

@@ -1,11 +1,11 @@
 //! Replays the steps of transactions, and the reads of transactions.
 //!
-//! The steps of a request are independent, so each is replayed alone. An attempt whose response was lost shows in one
-//! of two ways:
-//! * If it was booked, its legs are in the final state. The step with their key and fingerprint is replayed at their
-//!   time, and must book exactly these legs.
-//! * If it was refused, or was a void that found nothing, only a later response shows it. That response is believed if
-//!   a call with that very step can have had an unanswered attempt by then.
+//! The groups of a request are independent, so each is replayed alone. Here a lone step counts as a group with one
+//! member. An attempt whose response was lost shows in one of two ways:
+//! * If it was booked, its legs are one chain in the final state. The group with their keys and fingerprints is
+//!   replayed at their time, and must book exactly these legs.
+//! * If it was refused, or was a lone void that found nothing, only a later response shows it. That response is
+//!   believed if a call with that very group can have had an unanswered attempt by then.
 //!
 //! Not here: lost responses to accounts and transfers (`unacknowledged.rs`).
 
@@ -13,15 +13,15 @@ use std::collections::BTreeMap;
 
 use super::{Happening, Judge, codes, describe_rows, records::*};
 
-/// Every step that was sent, with the index of its call, by key and then by the start of the call.
-pub(super) type SentSteps<'a> = BTreeMap<StepKey, Vec<(usize, &'a Step)>>;
+/// Every group that was sent, with the index of its call, by key and then by the start of the call.
+pub(super) type SentSteps<'a> = BTreeMap<GroupKey, Vec<(usize, &'a [Step])>>;
 
 pub(super) fn sent_steps(history: &[Call]) -> SentSteps<'_> {
     let mut sent = SentSteps::new();
     for (call, Call { op, .. }) in history.iter().enumerate() {
         let Op::CreateSteps(steps) = op else { continue };
-        for step in steps {
-            sent.entry(step.key()).or_default().push((call, step));
+        for members in groups_of(steps) {
+            sent.entry(group_key(members)).or_default().push((call, members));
         }
     }
     for steps in sent.values_mut() {
@@ -37,20 +37,31 @@ impl<'a> Judge<'a> {
             let text = format!("{} steps were sent, {} results returned", steps.len(), results.len());
             return self.violate("one_result_per_event", Some(call), text);
         }
-        for (index, (step, result)) in steps.iter().zip(results).enumerate() {
-            if let Some(refusal) = result.refusal {
-                self.believe_refused(call, step.key(), refusal);
-            }
-            if result.state == Some(TransactionState::Voided) && result.status != CREATED {
-                self.believe_given_up(call, step.transaction);
-            }
+        let mut first = 0;
+        for members in groups_of(steps) {
+            let now = timestamp + 1 - steps_time_ns(&steps[first..]);
+            self.replay_group(now, call, members, &results[first..first + members.len()]);
+            first += members.len();
+        }
+    }
 
-            let now = timestamp + 1 - ((steps.len() - index) * LEGS_MAX) as u64;
-            let expected = self.model.create_step(now, step);
-            if *result != expected {
-                let text = format!("step {index} at log time {now}: {}; {step:?}", describe_result(result, &expected));
-                self.violate("every_result_is_right", Some(call), text);
+    /// Replays an answered group, whose first nanosecond is `now`.
+    fn replay_group(&mut self, now: u64, call: usize, members: &[Step], results: &[StepResult]) {
+        if let Some(refusal) = results[0].refusal {
+            let keys = Vec::from_iter(members.iter().map(Step::key));
+            self.believe_refused(call, &keys, refusal);
+        }
+        for (member, result) in members.iter().zip(results) {
+            if result.state == Some(TransactionState::Voided) && result.status != CREATED {
+                self.believe_given_up(call, member.transaction);
             }
+        }
+
+        let expected = self.model.create_group(now, members);
+        if let Some(index) = (0..members.len()).find(|&index| results[index] != expected[index]) {
+            let difference = describe_result(&results[index], &expected[index]);
+            let text = format!("step {index} of those at log time {now}: {difference}; {members:?}");
+            self.violate("every_result_is_right", Some(call), text);
         }
     }
 
@@ -58,7 +69,7 @@ impl<'a> Judge<'a> {
     pub(super) fn expected_transaction(&mut self, now: u64, call: usize, id: TransactionId, found: &Rows) -> Rows {
         match found {
             Rows::Transaction(TransactionLookup::Refused(refusal)) => {
-                self.believe_refused(call, id.key(StepKind::Pay), *refusal);
+                self.believe_refused(call, &[id.key(StepKind::Pay)], *refusal);
             }
             Rows::Transaction(TransactionLookup::Found { state: TransactionState::Voided, .. }) => {
                 self.believe_given_up(call, id);
@@ -68,7 +79,7 @@ impl<'a> Judge<'a> {
         Rows::Transaction(self.model.transaction(now, id))
     }
 
-    /// Finds the booked steps that no response covers. `writes` are the answered writes, by log time.
+    /// Finds the booked groups that no response covers. `writes` are the answered writes, by log time.
     pub(super) fn find_unanswered_steps(&self, writes: &[(u64, usize)]) -> Vec<Happening> {
         let is_answered = |at: u64| {
             let next = writes.get(writes.partition_point(|(timestamp, _)| *timestamp < at));
@@ -77,57 +88,67 @@ impl<'a> Judge<'a> {
         let mut found = Vec::new();
         for (event, ChangeEvent { timestamp, kind, transfer, .. }) in self.books.events.iter().enumerate() {
             let begins_step = *kind != EXPIRED && transfer.leg.is_some_and(|leg| leg.index == 0);
-            if begins_step && !is_answered(*timestamp) {
+            let begins_chain = event == 0 || !self.books.events[event - 1].continues;
+            if begins_step && begins_chain && !is_answered(*timestamp) {
                 found.push(Happening::UnansweredStep { timestamp: *timestamp, event });
             }
         }
         found
     }
 
-    /// Finds the call behind the legs that begin at the change event `first`, and replays its step.
+    /// Finds the call behind the chain of legs that begins at the change event `first`, and replays its group.
     pub(super) fn replay_unanswered_step(&mut self, now: u64, first: usize) {
-        let events = &self.books.events[first..];
-        let leg = events[0].transfer.leg.expect("the event begins a step");
-        let stored = Vec::from_iter(events.iter().take(leg.count.into()).map(|event| event.transfer));
+        let mut chains = self.books.events[first..].split_inclusive(|event| !event.continues);
+        let chain = chains.next().expect("the event begins a chain");
+        let stored = Vec::from_iter(chain.iter().map(|event| event.transfer));
+        let first_legs = Vec::from_iter(stored.iter().filter_map(|transfer| transfer.leg).filter(|leg| leg.index == 0));
+        let keys = Vec::from_iter(first_legs.iter().map(Leg::key));
+        let has_stored_bodies = |members: &[Step]| {
+            let sent = members.iter().map(|member| Some(member.fingerprint));
+            sent.eq(first_legs.iter().map(|leg| leg.fingerprint))
+        };
 
-        let mut candidates = self.unanswered_attempts(leg.key(), u64::MAX);
-        candidates.retain(|(_, step)| Some(step.fingerprint) == leg.fingerprint);
-        let Some(&(call, step)) = candidates.first() else {
-            let text = format!("{leg:?} was booked at {now}; no call can have had an attempt that was still undecided");
+        let candidates = self.unanswered_attempts(&keys, u64::MAX);
+        let Some(&(call, members)) = candidates.iter().find(|(_, members)| has_stored_bodies(members)) else {
+            let text = format!("{keys:?} was booked at {now}; no call can have had an attempt that was undecided");
             return self.violate("no_phantom", None, text);
         };
-        let expected = self.model.create_step(now, step);
-        if stored != expected.legs {
-            let text = format!("the legs at log time {now}: {}; {step:?}", describe_rows(&stored, &expected.legs));
+        let results = self.model.create_group(now, members);
+        let expected = Vec::from_iter(results.into_iter().flat_map(|result| result.legs));
+        if stored != expected {
+            let text = format!("the legs at log time {now}: {}; {members:?}", describe_rows(&stored, &expected));
             self.violate("the_state_matches_the_responses", Some(call), text);
         }
         self.silent.push((now, call));
     }
 
-    /// Accepts a refusal that the response to `call` shows, if an unanswered attempt may have stored it.
-    fn believe_refused(&mut self, call: usize, key: StepKey, refusal: Refusal) {
-        let Refusal::Attempt { attempt, fingerprint, cause } = refusal else { return };
-        let candidates = self.unanswered_attempts(key, self.history[call].answered_ns);
-        let refused = candidates.iter().find(|(_, step)| step.attempt == attempt && step.fingerprint == fingerprint);
-        if let Some((_, step)) = refused {
-            self.model.assume_refused(step, cause);
+    /// Accepts a refusal that the response to `call` shows, if an unanswered attempt may have stored it. `keys` and the
+    /// refusal's index have the order of `call`, which may differ from the order of the unanswered attempt.
+    fn believe_refused(&mut self, call: usize, keys: &[StepKey], refusal: Refusal) {
+        let Refusal::Attempt { attempt, fingerprint, cause, step_index } = refusal else { return };
+        let is_refused = |step: &Step| step.attempt == attempt && step.refusal_fingerprint() == fingerprint;
+        let candidates = self.unanswered_attempts(keys, self.history[call].answered_ns);
+        if let Some((_, members)) = candidates.iter().find(|(_, members)| is_refused(&members[0])) {
+            let at_fault = step_index.and_then(|index| keys.get(usize::from(index)));
+            self.model.store_refusal(members, cause, at_fault.copied());
         }
     }
 
-    /// Accepts the state `voided` that the response to `call` shows, if an unanswered void may have come first.
+    /// Accepts the state `voided` that the response to `call` shows, if an unanswered lone void may have come first.
     fn believe_given_up(&mut self, call: usize, id: TransactionId) {
-        if !self.unanswered_attempts(id.key(StepKind::Void), self.history[call].answered_ns).is_empty() {
+        if !self.unanswered_attempts(&[id.key(StepKind::Void)], self.history[call].answered_ns).is_empty() {
             self.model.assume_given_up(id);
         }
     }
 
-    /// Returns the steps with this key that the model hasn't decided, and that may have been applied without a
-    /// response by the simulated time `until_ns`.
-    fn unanswered_attempts(&self, key: StepKey, until_ns: u64) -> Vec<(usize, &'a Step)> {
+    /// Returns the groups with exactly these keys that the model hasn't decided, and that may have been applied without
+    /// a response by the simulated time `until_ns`.
+    fn unanswered_attempts(&self, keys: &[StepKey], until_ns: u64) -> Vec<(usize, &'a [Step])> {
+        let key: GroupKey = keys.iter().copied().collect();
         let mut attempts = self.sent_steps.get(&key).cloned().unwrap_or_default();
-        attempts.retain(|&(call, step)| {
+        attempts.retain(|&(call, members)| {
             let call = &self.history[call];
-            call.invoked_ns <= until_ns && call.may_have_unanswered_attempt() && self.model.is_undecided(step)
+            call.invoked_ns <= until_ns && call.may_have_unanswered_attempt() && self.model.is_undecided(members)
         });
         attempts
     }

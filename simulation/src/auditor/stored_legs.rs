@@ -15,10 +15,10 @@ use super::{
 /// Returns the first violation, if there is one.
 pub(super) fn check(events: &[ChangeEvent]) -> Option<Violation> {
     let mut journal = Journal::default();
-    for group in events.split_inclusive(|event| !event.continues) {
-        if let Err(invariant) = journal.add(group) {
+    for chain in events.split_inclusive(|event| !event.continues) {
+        if let Err(invariant) = journal.add_chain(chain) {
             let text =
-                format!("the {} change events from {} on: {:?}", group.len(), group[0].number, group[0].transfer);
+                format!("the {} change events from {} on: {:?}", chain.len(), chain[0].number, chain[0].transfer);
             return Some(Violation { invariant, text, call: None });
         }
     }
@@ -35,20 +35,34 @@ struct Journal {
 }
 
 impl Journal {
-    /// Adds the events of one chain, step or expiry. The error is the name of the invariant that they violate.
-    fn add(&mut self, group: &[ChangeEvent]) -> Result<(), &'static str> {
-        let transfers = Vec::from_iter(group.iter().map(|event| event.transfer));
+    /// Adds the events that `continues` joins. The error is the name of the invariant that they violate.
+    fn add_chain(&mut self, chain: &[ChangeEvent]) -> Result<(), &'static str> {
+        if chain[0].kind == EXPIRED || chain[0].transfer.leg.is_none() {
+            return self.add(chain);
+        }
+        let ends_step = |event: &ChangeEvent| event.transfer.leg.is_some_and(|leg| leg.index + 1 == leg.count);
+        for step in chain.split_inclusive(ends_step) {
+            self.add(step)?;
+        }
+        let has_only_legs = chain.iter().all(|event| event.kind != EXPIRED && event.transfer.leg.is_some());
+        let is_consecutive = chain.windows(2).all(|pair| pair[0].timestamp + 1 == pair[1].timestamp);
+        require(has_only_legs && is_consecutive, "a_group_is_one_chain")
+    }
+
+    /// Adds the events of one step, one expiry, or one chain of plain transfers.
+    fn add(&mut self, events: &[ChangeEvent]) -> Result<(), &'static str> {
+        let transfers = Vec::from_iter(events.iter().map(|event| event.transfer));
         for closing in transfers.iter().filter(|transfer| transfer.flags & tf::CLOSING_PERIOD != 0) {
             self.closed_until.insert(closing.ledger, closing.user_data_64);
         }
         let Some(first) = transfers.iter().find_map(|transfer| transfer.leg) else { return Ok(()) };
         let ids = BTreeSet::from_iter(transfers.iter().map(|transfer| transfer.id));
-        if group[0].kind == EXPIRED {
-            require(is_whole(group, first), "a_hold_ends_whole")?;
+        if events[0].kind == EXPIRED {
+            require(is_whole(events, first), "a_hold_ends_whole")?;
             return self.end_hold(first.transaction, ids);
         }
 
-        require(is_whole(group, first), "a_step_is_whole")?;
+        require(is_whole(events, first), "a_step_is_whole")?;
         require(self.booked.insert(first.key()), "a_key_has_one_effect")?;
         let closed_until = self.closed_until.get(&first.transaction.ledger);
         require(closed_until.is_none_or(|until| first.effective_at > *until), "a_closed_period_stays")?;
@@ -74,12 +88,12 @@ impl Journal {
 }
 
 /// Returns whether the events are about all legs of one step, in order, and follow each other by one nanosecond.
-fn is_whole(group: &[ChangeEvent], first: Leg) -> bool {
+fn is_whole(events: &[ChangeEvent], first: Leg) -> bool {
     let is_in_place = |(event, index): (&ChangeEvent, u8)| {
         let is_next_leg = event.transfer.leg.is_some_and(|leg| leg.key() == first.key() && leg.index == index);
-        is_next_leg && event.timestamp == group[0].timestamp + u64::from(index)
+        is_next_leg && event.timestamp == events[0].timestamp + u64::from(index)
     };
-    group.len() == usize::from(first.count) && group.iter().zip(0..).all(is_in_place)
+    events.len() == usize::from(first.count) && events.iter().zip(0..).all(is_in_place)
 }
 
 fn require(holds: bool, invariant: &'static str) -> Result<(), &'static str> {

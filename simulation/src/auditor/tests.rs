@@ -1,5 +1,6 @@
 //! Hand-written histories: for each invariant, one that keeps it and one that violates it.
 
+mod groups;
 mod transactions;
 
 use super::{

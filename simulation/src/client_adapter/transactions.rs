@@ -7,8 +7,27 @@ use crate::auditor::{records::*, text::spell_name};
 
 /// Creates a step, labelled with the fingerprint that the product will store for it.
 pub fn labelled_step(transaction: TransactionId, attempt: u32, body: Body) -> Step {
-    let step = Step { transaction, attempt, body, fingerprint: 0 };
+    let step = Step { transaction, attempt, body, fingerprint: 0, linked: false, group_fingerprint: None };
     Step { fingerprint: fingerprint_in(step_out(&step).fingerprint()), ..step }
+}
+
+/// Links lone steps into a group, labelled with the fingerprint that the product will store for its refusal. A single
+/// step stays a lone step.
+pub fn linked_steps(members: &[Step]) -> Vec<Step> {
+    let mut steps = members.to_vec();
+    if members.len() == 1 {
+        return steps;
+    }
+    for step in &mut steps[..members.len() - 1] {
+        step.linked = true;
+    }
+    let sent = Vec::from_iter(steps.iter().map(step_out));
+    let group = product::StepGroup::all_of(&sent).next().expect("the steps are one group");
+    let fingerprint = fingerprint_in(group.fingerprint());
+    for step in &mut steps {
+        step.group_fingerprint = Some(fingerprint);
+    }
+    steps
 }
 
 pub fn step_out(step: &Step) -> product::Step {
@@ -28,6 +47,7 @@ pub fn step_out(step: &Step) -> product::Step {
     };
     product::Step {
         attempt: step.attempt.try_into().expect("clients make few attempts"),
+        linked: step.linked,
         effective_at: step.body.effective_at,
         text: text_out(step.body.text),
         ..product::Step::new(step.transaction.ledger, name_out(step.transaction.name), action)
@@ -130,7 +150,12 @@ fn refusal_in(refusal: &product::StepRefusal) -> Refusal {
     if refusal.is_final() {
         return Refusal::Final { cause };
     }
-    Refusal::Attempt { attempt: refusal.attempt, fingerprint: fingerprint_in(refusal.fingerprint), cause }
+    Refusal::Attempt {
+        attempt: refusal.attempt,
+        fingerprint: fingerprint_in(refusal.fingerprint),
+        cause,
+        step_index: refusal.step_index,
+    }
 }
 
 pub fn step_result_in(result: &product::StepResult) -> StepResult {

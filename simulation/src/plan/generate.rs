@@ -49,7 +49,7 @@ impl Plan {
     fn add_transactions(&mut self) {
         let mut rng = Rng::new(self.seed, "transactions");
         if rng.percent(40) {
-            self.clients.extend([ClientPlan::transacting(60), ClientPlan::transacting(100)]);
+            self.clients.extend([ClientPlan::transacting(60), ClientPlan::linking(100)]);
             self.tuning.cached_pendings_max = rng.percent(50).then(|| rng.range(3, 30) as usize);
         }
     }
@@ -141,7 +141,7 @@ fn clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
     // These make the transfers of other habits fail, so fewer seeds and clients have them.
     let (rare, mut rare_rng) = ([Habit::Control, Habit::Refund], Rng::new(seed, "rare habits"));
     let rare_on: Vec<Habit> = rare.into_iter().filter(|_| rare_rng.percent(50)).collect();
-    let common = HABITS.iter().copied().filter(|habit| !rare.contains(habit) && *habit != Habit::Transact);
+    let common = HABITS.iter().copied().filter(|habit| !rare.contains(habit) && !habit.sends_steps());
     let mut on: Vec<Habit> = common.filter(|_| rng.percent(60)).collect();
     // Without transfers there is nothing to lose.
     for needed in [Habit::Pay, Habit::Lookup] {

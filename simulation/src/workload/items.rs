@@ -8,7 +8,7 @@ use crate::{
     random::Rng,
 };
 
-pub(super) const LEDGERS: [u32; 2] = [5, 6];
+pub(crate) const LEDGERS: [u32; 2] = [5, 6];
 
 /// An account by its purpose. Each of the two ledgers has one account for each purpose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

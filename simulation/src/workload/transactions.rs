@@ -3,7 +3,9 @@
 //! All clients work on the same few recent transactions, so that their steps race. They also return to old
 //! transactions, whose legs and refusals have been flushed since.
 //!
-//! Not here: items and accounts (`items.rs`).
+//! Not here: items and accounts (`items.rs`), and linked steps (`transactions/groups.rs`).
+
+mod groups;
 
 use super::{
     Generator,
@@ -29,6 +31,11 @@ pub(super) struct Transactions {
     /// The steps that were drawn, whatever became of them.
     drawn: Vec<Step>,
     refused: Vec<Step>,
+    /// The members of each new group that was drawn, whatever became of it.
+    drawn_groups: Vec<Vec<Step>>,
+    refused_groups: Vec<Vec<Step>>,
+    /// The transactions that a group has tried to pay together with the same id in the other ledger.
+    in_two_ledgers: Vec<TransactionId>,
     /// The legs of each hold that no response has shown as ended.
     held: Vec<Vec<Transfer>>,
     /// The legs of each payment and capture.
@@ -38,10 +45,23 @@ pub(super) struct Transactions {
 }
 
 impl Transactions {
-    pub(super) fn learn_step(&mut self, step: &Step, result: &StepResult) {
-        if result.refusal.is_some() {
-            self.refused.push(step.clone());
+    pub(super) fn learn_steps(&mut self, steps: &[Step], results: &[StepResult]) {
+        for (step, result) in steps.iter().zip(results) {
+            self.learn_state(step, result);
         }
+        let mut first = 0;
+        for members in groups_of(steps) {
+            if results.get(first).is_some_and(|result| result.refusal.is_some()) {
+                match members {
+                    [step] => self.refused.push(step.clone()),
+                    _ => self.refused_groups.push(members.iter().map(Step::alone).collect()),
+                }
+            }
+            first += members.len();
+        }
+    }
+
+    fn learn_state(&mut self, step: &Step, result: &StepResult) {
         if result.state.is_some_and(|state| state != TransactionState::Held) {
             self.held.retain(|legs| transaction_of(legs) != step.transaction);
         }
@@ -133,11 +153,16 @@ impl Generator {
     }
 
     fn payment_or_hold(&mut self, id: TransactionId) -> Step {
-        let action = if self.rng.percent(35) {
-            Action::Pay(self.items(id).of_payment())
-        } else {
-            Action::Hold { items: self.items(id).of_hold(), timeout: *self.rng.pick(&[0, 1, 1, 2, 30]) }
-        };
+        if self.rng.percent(35) { self.payment_step(id) } else { self.hold_step(id) }
+    }
+
+    fn payment_step(&mut self, id: TransactionId) -> Step {
+        let action = Action::Pay(self.items(id).of_payment());
+        self.first_attempt(id, action)
+    }
+
+    fn hold_step(&mut self, id: TransactionId) -> Step {
+        let action = Action::Hold { items: self.items(id).of_hold(), timeout: *self.rng.pick(&[0, 1, 1, 2, 30]) };
         self.first_attempt(id, action)
     }
 

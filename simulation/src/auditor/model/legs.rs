@@ -60,7 +60,7 @@ impl<'a> Draft<'a> {
             fingerprint: (index == 0).then_some(*fingerprint),
         };
         let timestamp = now + index as u64;
-        let linked = if index + 1 < self.legs.len() { tf::LINKED } else { 0 };
+        let linked = if index + 1 < self.legs.len() || self.step.linked { tf::LINKED } else { 0 };
         Transfer {
             id: LEG_IDS + u128::from(timestamp),
             ledger: transaction.ledger,

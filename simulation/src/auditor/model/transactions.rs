@@ -3,7 +3,7 @@
 //! The product derives everything from legs. This model instead keeps a record of each transaction, with the whole
 //! body of each step and one refunded sum for each item.
 //!
-//! Not here: which legs a step has (`legs.rs`).
+//! Not here: which legs a step has (`legs.rs`), and linked steps (`groups.rs`).
 
 use std::collections::BTreeMap;
 
@@ -24,6 +24,12 @@ pub(super) struct Transaction {
     is_given_up: bool,
     /// The sum of each item's refunds.
     refunded: BTreeMap<Name, u128>,
+}
+
+/// The answer to a step whose key has legs.
+pub(super) struct BookedAnswer {
+    pub(super) status: u32,
+    pub(super) legs: Vec<Transfer>,
 }
 
 impl Transaction {
@@ -47,7 +53,7 @@ impl Transaction {
         self.refunded.get(&item).copied().unwrap_or(0)
     }
 
-    fn state(&self, now: u64) -> Option<TransactionState> {
+    pub(super) fn state(&self, now: u64) -> Option<TransactionState> {
         if self.posted_legs().is_some() {
             return Some(TransactionState::Posted);
         }
@@ -61,16 +67,30 @@ impl Transaction {
 
     fn refusal(&self, key: StepKey) -> Option<Refusal> {
         let (step, cause) = self.refused.get(&key)?;
-        Some(Refusal::Attempt { attempt: step.attempt, fingerprint: step.fingerprint, cause: *cause })
+        Some(Refusal::Attempt { attempt: step.attempt, fingerprint: step.fingerprint, cause: *cause, step_index: None })
     }
 
-    /// Returns the answer that is stored for a step, or `None` if the step is still to be decided.
+    pub(super) fn add_booked(&mut self, step: &Step, legs: Vec<Transfer>) {
+        if let StepKind::Refund(_) = step.kind() {
+            for item in BookedItem::list(&legs) {
+                *self.refunded.entry(item.name).or_default() += item.amount();
+            }
+        }
+        self.booked.push((step.clone(), legs));
+    }
+
+    fn booked_answer(&self, step: &Step) -> Option<BookedAnswer> {
+        let (booked, legs) = self.booked.iter().find(|(booked, _)| booked.key() == step.key())?;
+        let is_repetition = booked.body == step.body || step.kind() == StepKind::Void;
+        let status = if is_repetition { tc::EXISTS } else { sc::EXISTS_WITH_DIFFERENT_BODY };
+        Some(BookedAnswer { status, legs: legs.clone() })
+    }
+
+    /// Returns the answer that is stored for a lone step, or `None` if the step is still to be decided.
     fn stored_answer(&self, now: u64, step: &Step) -> Option<StepResult> {
         let state = self.state(now);
-        if let Some((booked, legs)) = self.booked.iter().find(|(booked, _)| booked.key() == step.key()) {
-            let is_repetition = booked.body == step.body || step.kind() == StepKind::Void;
-            let status = if is_repetition { tc::EXISTS } else { sc::EXISTS_WITH_DIFFERENT_BODY };
-            return Some(StepResult { status, state, refusal: None, legs: legs.clone() });
+        if let Some(BookedAnswer { status, legs }) = self.booked_answer(step) {
+            return Some(StepResult { status, state, refusal: None, legs });
         }
         if self.is_given_up && matches!(step.kind(), StepKind::Pay | StepKind::Hold) {
             let refusal = Some(Refusal::Final { cause: Cause::of_step(sc::TRANSACTION_VOIDED) });
@@ -88,7 +108,7 @@ impl Transaction {
 }
 
 impl Model {
-    /// Executes one step. `now` is the first of the step's nanoseconds.
+    /// Executes one lone step. `now` is the first of the step's nanoseconds.
     pub fn create_step(&mut self, now: u64, step: &Step) -> StepResult {
         // A hold that expires within the nanoseconds of a step counts as expired for the whole step.
         let end = now + LEGS_MAX as u64 - 1;
@@ -109,12 +129,7 @@ impl Model {
         let transaction = self.transactions.entry(step.transaction).or_default();
         match booking {
             Ok(legs) => {
-                if let StepKind::Refund(_) = step.kind() {
-                    for item in BookedItem::list(&legs) {
-                        *transaction.refunded.entry(item.name).or_default() += item.amount();
-                    }
-                }
-                transaction.booked.push((step.clone(), legs.clone()));
+                transaction.add_booked(step, legs.clone());
                 StepResult { status: CREATED, state: transaction.state(end), refusal: None, legs }
             }
             Err(cause) => {
@@ -124,13 +139,18 @@ impl Model {
         }
     }
 
+    /// Returns the answer to a step if its key has legs, whether they were booked alone or in a group.
+    pub(super) fn booked_answer(&self, step: &Step) -> Option<BookedAnswer> {
+        self.transactions.get(&step.transaction)?.booked_answer(step)
+    }
+
     /// Returns whether neither legs nor a refusal answer this attempt yet.
-    pub fn is_undecided(&self, step: &Step) -> bool {
+    pub(super) fn is_step_undecided(&self, step: &Step) -> bool {
         self.transactions.get(&step.transaction).is_none_or(|known| known.stored_answer(0, step).is_none())
     }
 
     /// Stores the refusal of an attempt that left no other trace.
-    pub fn assume_refused(&mut self, step: &Step, cause: Cause) {
+    pub(super) fn store_step_refusal(&mut self, step: &Step, cause: Cause) {
         let transaction = self.transactions.entry(step.transaction).or_default();
         transaction.refused.insert(step.key(), (step.clone(), cause));
     }
@@ -160,17 +180,30 @@ impl Model {
 
     /// Books all legs of a step, or none.
     fn book_step(&mut self, now: u64, step: &Step, state: Option<TransactionState>) -> Result<Vec<Transfer>, Cause> {
+        self.undo = Some(Vec::new());
+        let booking = self.book_legs(now, step, state);
+        if booking.is_err() {
+            self.take_back();
+        }
+        self.undo = None;
+        booking
+    }
+
+    /// Books the legs of a step from the timestamp `now` on. After an error, the caller undoes the booked legs.
+    pub(super) fn book_legs(
+        &mut self,
+        now: u64,
+        step: &Step,
+        state: Option<TransactionState>,
+    ) -> Result<Vec<Transfer>, Cause> {
         self.check_time_and_state(now, step, state).map_err(Cause::of_step)?;
         let legs = Draft::legs_of(self, now, step)?;
-        self.undo = Some(Vec::new());
         for transfer in &legs {
             if let Err(status) = self.apply_transfer(transfer.timestamp, transfer) {
-                self.take_back();
                 let item = transfer.leg.map(|leg| leg.item);
                 return Err(Cause { status, item, account_id: account_at_fault(status, transfer) });
             }
         }
-        self.undo = None;
         Ok(legs)
     }
 

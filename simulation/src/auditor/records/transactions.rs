@@ -1,5 +1,7 @@
 //! The auditor's own types for transactions: steps, legs, and the answers about them.
 
+use std::collections::BTreeSet;
+
 use super::{Text, Transfer, transfer_flags};
 
 /// The most legs of a step, and the nanoseconds of log time that each step takes.
@@ -46,6 +48,10 @@ pub struct Step {
     pub attempt: u32,
     pub body: Body,
     pub fingerprint: Fingerprint,
+    /// Whether the next step of the request belongs to the same group.
+    pub linked: bool,
+    /// The fingerprint of the step's group. A lone step has none.
+    pub group_fingerprint: Option<Fingerprint>,
 }
 
 impl Step {
@@ -62,6 +68,33 @@ impl Step {
     pub fn key(&self) -> StepKey {
         self.transaction.key(self.kind())
     }
+
+    /// Returns the fingerprint that a refusal of this step, or of its group, has.
+    pub fn refusal_fingerprint(&self) -> Fingerprint {
+        self.group_fingerprint.unwrap_or(self.fingerprint)
+    }
+
+    /// Returns the same step outside any group.
+    pub fn alone(&self) -> Step {
+        Step { linked: false, group_fingerprint: None, ..self.clone() }
+    }
+}
+
+/// The idempotency key of a group is the set of its members' keys.
+pub type GroupKey = BTreeSet<StepKey>;
+
+pub fn group_key(members: &[Step]) -> GroupKey {
+    members.iter().map(Step::key).collect()
+}
+
+/// Splits a request into its groups. A lone step counts as a group with one member.
+pub fn groups_of(steps: &[Step]) -> impl Iterator<Item = &[Step]> {
+    steps.split_inclusive(|step| !step.linked)
+}
+
+/// Returns the nanoseconds of log time that these steps take.
+pub fn steps_time_ns(steps: &[Step]) -> u64 {
+    (steps.len() * LEGS_MAX) as u64
 }
 
 /// What a step asks for. A retry has the same body.
@@ -222,11 +255,11 @@ pub enum Refusal {
         attempt: u32,
         fingerprint: Fingerprint,
         cause: Cause,
+        /// The position of the refused member in the group that gets this answer. A lone step has none.
+        step_index: Option<u8>,
     },
     /// A void came first, so no attempt of the payment or hold can succeed.
-    Final {
-        cause: Cause,
-    },
+    Final { cause: Cause },
 }
 
 /// The response to one step.

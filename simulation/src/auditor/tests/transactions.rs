@@ -7,7 +7,7 @@ const ID: TransactionId = TransactionId { ledger: 1, name: 17 };
 
 fn step(action: Action) -> Step {
     let body = Body { action, effective_at: None, text: Text::default() };
-    Step { transaction: ID, attempt: 1, body, fingerprint: 7 }
+    Step { transaction: ID, attempt: 1, body, fingerprint: 7, linked: false, group_fingerprint: None }
 }
 
 /// Returns an item that account 1 pays to account 2, with two legs if the amount is above 500.
