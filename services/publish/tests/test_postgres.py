@@ -36,6 +36,12 @@ def sink_failures(metrics_port):
     return metrics(metrics_port).get('jangbu_publish_failures_total{side="sink"}', 0)
 
 
+def most_rows(plan):
+    """Returns the most rows that any node of an executed query plan has produced."""
+    own_rows = plan["Actual Rows"] * plan["Actual Loops"]
+    return max([own_rows, *map(most_rows, plan.get("Plans", []))])
+
+
 class Case(unittest.TestCase):
     maxDiff = None
 
@@ -297,6 +303,34 @@ class Contents(Case):
             *["paid,-30", "paid,6", "paid,7"],
             *["ride,-20", "ride,-2"],
         )
+
+    def test_a_long_order_burdens_no_other_ledger_and_is_not_joined_with_itself(self):
+        books = self.open_shop()
+        books.create("accounts", [account(6, ledger=840), account(7, ledger=840)])
+        splits = [dict(account_id=FEES, code=5, amount="100")] * 63
+        part = dict(name="goods", amount="63")
+        steps = [
+            step("pay", "A-1", items=[item(6300, splits=splits)]),
+            *(step("refund", "A-1", refund_id=str(id), items=[part], reference="A-1") for id in range(10)),
+            step("pay", "A-1", ledger=840, items=[item(9, sources=[dict(account_id="6")], to="7")]),
+        ]
+        books.create("steps", steps)
+        books.copy()
+        books.sql("ANALYZE accounts, transfers, postings")
+        legs_count = books.count(f"transfers WHERE ledger = {LEDGER}")
+
+        def rows_handled(rows):
+            # PostgreSQL would scan tables as small as these, even where it has an index.
+            settings = "SET enable_seqscan = off; SET jit = off"
+            lines = books.sql(f"{settings}; EXPLAIN (ANALYZE, FORMAT JSON) SELECT * FROM {rows}")
+            return most_rows(json.loads("".join(lines))[0]["Plan"])
+
+        for view in books.sql("SELECT viewname FROM pg_views WHERE schemaname = 'jangbu'"):
+            with self.subTest(view):
+                self.assertLess(rows_handled(f"{view} WHERE ledger = 840"), legs_count / 10)
+        long_order = f"order_postings WHERE ledger = {LEDGER} AND order_id = 'A-1'"
+        self.assertEqual(books.count(long_order), 2 * legs_count)
+        self.assertLess(rows_handled(long_order), 20 * legs_count)
 
     def test_a_backdated_payment_extends_only_its_own_ledgers_calendar(self):
         books = self.open_shop()

@@ -6,9 +6,12 @@
 -- * The rows of the books are only inserted. Whatever changes later, such as a transaction's state, is a view.
 -- * Each table has a primary key. Without one, a table in a publication refuses UPDATE and DELETE.
 -- * Each row of a view belongs to one ledger, because the amounts of different ledgers have different units.
+-- * A view that groups rows also groups and joins them by `ledger`, even where an id would do. Only then does
+--   PostgreSQL apply a reader's filter on `ledger` first, and spend no memory on the rows of other ledgers.
 -- * Days are those of `settings.time_zone`, whatever the time zone of the reader's session.
 
 -- The books. Each index slows down catching up, so only the lookups of one account, transfer or order have one.
+-- Any tenant can use another tenant's references and transaction ids, so their indexes include the ledger.
 
 CREATE TABLE accounts (
     id            text COLLATE "C" PRIMARY KEY,
@@ -59,8 +62,8 @@ CREATE TABLE transfers (
 );
 
 CREATE INDEX ON transfers (id);
-CREATE INDEX ON transfers (transaction_id) WHERE transaction_id IS NOT NULL;
-CREATE INDEX ON transfers (reference) WHERE reference IS NOT NULL;
+CREATE INDEX ON transfers (transaction_id, ledger) WHERE transaction_id IS NOT NULL;
+CREATE INDEX ON transfers (reference, ledger) WHERE reference IS NOT NULL;
 CREATE INDEX ON transfers (pending_id) WHERE pending_id IS NOT NULL;
 CREATE INDEX ON transfers (original_id) WHERE original_id IS NOT NULL;
 
@@ -97,7 +100,7 @@ CREATE TABLE postings (
 );
 
 CREATE INDEX ON postings (account_id);
-CREATE INDEX ON postings (transaction_id) WHERE transaction_id IS NOT NULL;
+CREATE INDEX ON postings (transaction_id, ledger) WHERE transaction_id IS NOT NULL;
 -- Few postings are backdated. The view `calendar` looks up the earliest.
 CREATE INDEX ON postings (ledger, effective_at) WHERE effective_at < booked_at;
 
@@ -182,18 +185,23 @@ LEFT JOIN transfer_codes USING (code);
 -- A post, a refund or a later step doesn't inherit the reference, so the view follows their links.
 
 CREATE VIEW order_postings AS
-WITH named AS (
-    SELECT transaction_id AS order_id, id, event_number FROM transfers WHERE transaction_id IS NOT NULL
-    UNION
-    SELECT reference, id, event_number FROM transfers WHERE reference IS NOT NULL
-    UNION
-    SELECT transfers.reference, legs.id, legs.event_number
+-- Each leg repeats its step's reference. Without DISTINCT, each of those legs would be joined with all the others.
+WITH referenced_transactions AS (
+    SELECT DISTINCT ledger, transaction_id, reference
     FROM transfers
+    WHERE transaction_id IS NOT NULL AND reference IS NOT NULL
+),
+named AS (
+    SELECT ledger, transaction_id AS order_id, id, event_number FROM transfers WHERE transaction_id IS NOT NULL
+    UNION
+    SELECT ledger, reference, id, event_number FROM transfers WHERE reference IS NOT NULL
+    UNION
+    SELECT ledger, referenced_transactions.reference, legs.id, legs.event_number
+    FROM referenced_transactions
     JOIN transfers AS legs USING (ledger, transaction_id)
-    WHERE transfers.reference IS NOT NULL
 ),
 order_events AS (
-    SELECT DISTINCT order_id, related.event_number
+    SELECT DISTINCT ledger, order_id, related.event_number
     FROM named, LATERAL (
         WITH RECURSIVE found AS (
             SELECT named.id, named.event_number
@@ -207,7 +215,7 @@ order_events AS (
 )
 SELECT order_id, posting_details.*
 FROM order_events
-JOIN posting_details USING (event_number);
+JOIN posting_details USING (ledger, event_number);
 
 -- Transactions and holds.
 
@@ -276,15 +284,19 @@ WHERE kind = 'hold'
 
 CREATE VIEW balances AS
 WITH posted AS (
-    SELECT account_id, sum(greatest(-amount, 0)) AS debits, sum(greatest(amount, 0)) AS credits
+    SELECT ledger, account_id, sum(greatest(-amount, 0)) AS debits, sum(greatest(amount, 0)) AS credits
     FROM postings
-    GROUP BY account_id
+    GROUP BY ledger, account_id
 ),
 pending_debits AS (
-    SELECT debit_account_id AS account_id, sum(amount) AS amount FROM open_holds GROUP BY debit_account_id
+    SELECT ledger, debit_account_id AS account_id, sum(amount) AS amount
+    FROM open_holds
+    GROUP BY ledger, debit_account_id
 ),
 pending_credits AS (
-    SELECT credit_account_id AS account_id, sum(amount) AS amount FROM open_holds GROUP BY credit_account_id
+    SELECT ledger, credit_account_id AS account_id, sum(amount) AS amount
+    FROM open_holds
+    GROUP BY ledger, credit_account_id
 )
 SELECT
     account_details.*,
@@ -294,9 +306,9 @@ SELECT
     coalesce(pending_credits.amount, 0) AS credits_pending,
     coalesce(posted.credits - posted.debits, 0) AS balance
 FROM account_details
-LEFT JOIN posted USING (account_id)
-LEFT JOIN pending_debits USING (account_id)
-LEFT JOIN pending_credits USING (account_id);
+LEFT JOIN posted USING (ledger, account_id)
+LEFT JOIN pending_debits USING (ledger, account_id)
+LEFT JOIN pending_credits USING (ledger, account_id);
 
 CREATE VIEW trial_balance AS
 SELECT
@@ -337,62 +349,66 @@ FROM beginnings, generate_series(
 
 CREATE VIEW daily_balances AS
 WITH movements AS (
-    SELECT account_id, booked_at AS moved_at, amount FROM postings
+    SELECT ledger, account_id, booked_at AS moved_at, amount FROM postings
     UNION ALL
-    SELECT id, created_at, 0::numeric FROM accounts
+    SELECT ledger, id, created_at, 0::numeric FROM accounts
 ),
 daily_sums AS (
     SELECT
+        ledger,
         account_id,
         (moved_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS day,
         sum(greatest(-amount, 0)) AS debits,
         sum(greatest(amount, 0)) AS credits
     FROM movements
-    GROUP BY account_id, day
+    GROUP BY ledger, account_id, day
 ),
 running_totals AS (
     SELECT
+        ledger,
         account_id,
         day AS from_day,
         lead(day, 1, 'infinity') OVER history AS until_day,
         sum(debits) OVER history AS debits_posted,
         sum(credits) OVER history AS credits_posted
     FROM daily_sums
-    WINDOW history AS (PARTITION BY account_id ORDER BY day)
+    WINDOW history AS (PARTITION BY ledger, account_id ORDER BY day)
 )
 SELECT day, account_details.*, debits_posted, credits_posted, credits_posted - debits_posted AS balance
 FROM running_totals
-JOIN account_details USING (account_id)
+JOIN account_details USING (ledger, account_id)
 JOIN calendar ON calendar.ledger = account_details.ledger AND from_day <= day AND day < until_day;
 
 CREATE VIEW daily_balances_effective AS
 WITH movements AS (
-    SELECT account_id, effective_at AS moved_at, amount FROM postings
+    SELECT ledger, account_id, effective_at AS moved_at, amount FROM postings
     UNION ALL
-    SELECT id, created_at, 0::numeric FROM accounts
+    SELECT ledger, id, created_at, 0::numeric FROM accounts
 ),
 daily_sums AS (
     SELECT
+        ledger,
         account_id,
         (moved_at AT TIME ZONE (SELECT time_zone FROM settings))::date AS day,
         sum(greatest(-amount, 0)) AS debits,
         sum(greatest(amount, 0)) AS credits
     FROM movements
-    GROUP BY account_id, day
+    GROUP BY ledger, account_id, day
 ),
 running_totals AS (
     SELECT
+        ledger,
         account_id,
         day AS from_day,
         lead(day, 1, 'infinity') OVER history AS until_day,
         sum(debits) OVER history AS debits_posted,
         sum(credits) OVER history AS credits_posted
     FROM daily_sums
-    WINDOW history AS (PARTITION BY account_id ORDER BY day)
+    WINDOW history AS (PARTITION BY ledger, account_id ORDER BY day)
 )
 SELECT day, account_details.*, debits_posted, credits_posted, credits_posted - debits_posted AS balance
 FROM running_totals
-JOIN account_details USING (account_id)
+JOIN account_details USING (ledger, account_id)
 JOIN calendar ON calendar.ledger = account_details.ledger AND from_day <= day AND day < until_day;
 
 -- Turnover.
