@@ -183,6 +183,53 @@ class Contents(Case):
         )
         self.assert_balances_are_the_ledgers()
 
+    def test_the_total_of_an_order_is_what_its_payers_paid(self):
+        books = self.open_shop()
+        goods = item(3000, to=MERCHANT)
+        buyers_fee = item(300, name="fee", to=FEES)
+        sellers_fee = dict(buyers_fee, sources=[dict(account_id=MERCHANT)])
+        cashback = item(500, name="cashback", sources=[dict(account_id=MERCHANT)], to=WALLET)
+        refunded_orders = {
+            "sellers-fee": [goods, sellers_fee],
+            "buyers-fee": [goods, buyers_fee],
+            "cashback-split": [dict(goods, splits=[dict(account_id=WALLET, code=5, amount="500")])],
+            "cashback-item": [goods, cashback],
+        }
+        steps = []
+        for id, items in refunded_orders.items():
+            steps.append(step("pay", id, items=items))
+            steps.append(step("refund", id, refund_id="a", items=[dict(name="goods", amount="all")]))
+        for id in ("held", "voided", "fee-returned"):
+            steps.append(step("hold", id, items=[goods, sellers_fee], hold={}))
+
+        # The cover of a chargeback fills the wallet up from a second account.
+        sources = [dict(account_id=WALLET, max="2000"), dict(account_id=VOUCHER)]
+        to_wallet = [dict(account_id=WALLET, code=9, rest=True)]
+        steps += [
+            step("void", "voided"),
+            step("capture", "fee-returned", all=True),
+            step("refund", "fee-returned", refund_id="a", items=[dict(name="fee", amount="all")]),
+            step("pay", "cashback-returned", items=[goods, cashback]),
+            step("refund", "cashback-returned", refund_id="a", items=[dict(name="cashback", amount="all")]),
+            step("pay", "cover", items=[item(10000, sources=sources, splits=to_wallet)]),
+            step("pay", "cover-unneeded", items=[item(2000, sources=sources, splits=to_wallet)]),
+        ]
+        books.create("steps", steps)
+        books.copy()
+        self.assert_rows(
+            "SELECT transaction_id, state, amount, refunded, net_amount, held FROM transactions ORDER BY 1",
+            "buyers-fee,posted,3300,3000,300,0",
+            "cashback-item,posted,2500,2500,0,0",
+            "cashback-returned,posted,2500,0,2500,0",
+            "cashback-split,posted,2500,2500,0,0",
+            "cover,posted,8000,0,8000,0",
+            "cover-unneeded,posted,0,0,0,0",
+            "fee-returned,posted,3000,0,3000,0",
+            "held,held,0,0,0,3000",
+            "sellers-fee,posted,3000,3000,0,0",
+            "voided,voided,0,0,0,0",
+        )
+
     def assert_is_the_ledgers_transaction(self, row):
         found = self.books.call_api("GET", f"/v1/ledgers/{row['ledger']}/transactions/{row['transaction_id']}")
         total = sum(int(part["amount"]) for part in found["items"])

@@ -23,6 +23,9 @@ export const RIDE = { rider: "611", promo: "612", clearing: "613", driver: "614"
 /** A ledger that the names file doesn't list, and the reference of an account in it. */
 export const UNNAMED_LEDGER = 33;
 export const SECRET = "secret:1";
+/** A ledger whose orders have fees and cashback. Its books are closed up to the end of `CLOSED_DAY`. */
+export const MARKET_LEDGER = 34;
+export const CLOSED_DAY = "2025-11-30";
 /** Text that would be markup, a formula, or part of an address if it weren't escaped. */
 export const MARKUP = '<img src=x onerror="alert(1)">';
 export const FORMULA = '=HYPERLINK("x");@A1';
@@ -167,6 +170,45 @@ async function bookOrders(call) {
   ]);
 }
 
+/** Books orders whose items don't add up to their totals, and a late entry of 150 in a month that it then closes. */
+async function bookMarket(call, controller) {
+  const ledger = MARKET_LEDGER;
+  const buyer = "631";
+  const seller = "632";
+  const platform = "633";
+  await create(call, "accounts", [buyer, seller, platform].map((id) => ({ id, ledger, code: 10 })));
+  const step = async (path, body) => {
+    const answer = await call("PUT", `/v1/ledgers/${ledger}/transactions/${path}`, body);
+    if (answer.status !== "created") throw new Error(`${path}: ${JSON.stringify(answer)}`);
+  };
+  const item = (name, amount, from, to) => ({ name, amount, code: 3, sources: [{ account_id: from }], to });
+  const goods = item("goods", "3000", buyer, seller);
+  const sellersFee = item("fee", "300", seller, platform);
+  const refundedOrders = {
+    "buyers-fee": [goods, item("fee", "300", buyer, platform)],
+    "cashback-item": [goods, item("cashback", "500", seller, buyer)],
+    "cashback-split": [{ ...goods, splits: [{ account_id: buyer, amount: "500", code: 5 }] }],
+    "sellers-fee": [goods, sellersFee],
+  };
+  for (const [id, items] of Object.entries(refundedOrders)) {
+    await step(id, { items, reference: "market" });
+    await step(`${id}/refunds/1`, { items: [{ name: "goods", amount: "all" }] });
+  }
+  await step("fee-held", { hold: {}, items: [goods, sellersFee] });
+  await step("fee-voided", { hold: {}, items: [goods, sellersFee] });
+  await step("fee-voided/void", {});
+
+  // This order has more legs than the console reads.
+  const splits = Array(63).fill({ account_id: platform, amount: "100", code: 5 });
+  await step("very-long", { items: [{ ...item("", "6300", buyer, seller), splits }], reference: "market" });
+  for (let refund = 0; refund < 90; refund++) await step(`very-long/refunds/${refund}`, { items: [{ amount: "63" }] });
+
+  const end = `${Date.parse(`${CLOSED_DAY}T23:59:59.999+09:00`)}999999`;
+  await step("late", { items: [item("fee", "150", seller, platform)], effective_at: end });
+  const closing = { id: "121", debit_account_id: seller, credit_account_id: platform, ledger, code: 1 };
+  await create(controller, "transfers", [{ ...closing, flags: ["closing_period"], closed_until: end }]);
+}
+
 /** Makes the books. Returns the transfers that the test looks at, by name. */
 export async function fill(cluster) {
   const call = api(cluster);
@@ -253,6 +295,7 @@ export async function fill(cluster) {
     order(94, { debit_account_id: SHOP, credit_account_id: CASH, amount: "1000", flags: ["pending"], reference: "4711" }),
   ]);
   await create(controller, "transfers", [control(95, { flags: ["freezing"], memo: "Reported stolen" })]);
+  await bookMarket(call, controller);
   await bookOrders(call);
   const payout = (id, amount, flags) => order(id, { debit_account_id: SHOP, credit_account_id: CASH, amount, flags });
   // Nodes remember the reasons of 100,000 refusals, so that of the first one is forgotten.

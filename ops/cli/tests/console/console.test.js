@@ -19,6 +19,7 @@ import {
   fill,
   FORMULA,
   FROZEN,
+  MARKET_LEDGER,
   MARKUP,
   MERCHANT,
   NAMES,
@@ -444,6 +445,44 @@ test("an order's number leads to who got how much, and to what can still be refu
 
   await visit("find/long");
   assert.deepEqual(await lines(page, ".received tbody tr"), ["Platform fees 6,300 1,008 5,292"], "all pages count");
+  await end();
+});
+
+test("an order's total is what its payers paid", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const { id, headline, paid, refunded } of [
+    { id: "buyers-fee", headline: "fate.refunded_part", paid: "3300", refunded: "3000" },
+    { id: "cashback-item", headline: "fate.refunded", paid: "2500", refunded: "2500" },
+    { id: "cashback-split", headline: "fate.refunded", paid: "2500", refunded: "2500" },
+    { id: "sellers-fee", headline: "fate.refunded", paid: "3000", refunded: "3000" },
+  ]) {
+    await visit(`transactions/${MARKET_LEDGER}/${id}`);
+    assert.deepEqual((await lines(page, ".figures dd")).map(digits), [paid, refunded, String(paid - refunded)], id);
+    assert.equal(digits((await lines(page, ".total strong"))[0]), paid, id);
+    await see(words[headline]);
+  }
+  await see(words["items.exceed_total"]);
+
+  await visit(`transactions/${MARKET_LEDGER}/fee-held`);
+  assert.equal(await fact(page, words.held), "3000");
+  await visit(`transactions/${MARKET_LEDGER}/fee-voided`);
+  assert.equal(await fact(page, words["sum.released"]), "3000");
+  assert.deepEqual((await lines(page, ".total strong")).map(digits), ["3000", "3000"]);
+  await end();
+});
+
+test("an order whose refunds weren't all read shows no refunded total", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"));
+  await visit(`transactions/${MARKET_LEDGER}/very-long`);
+  assert.deepEqual((await lines(page, ".figures dd")).map(digits), ["6300"]);
+  assert.deepEqual(await lines(page, ".items tbody tr"), ["(no name) 6,300 5,670 630"]);
+  await end();
+});
+
+test("a search lists what the payers of each order have not got back", async () => {
+  const { page, visit, end } = await open(await serve("--port", "0"));
+  await visit("find/market");
+  assert.deepEqual((await lines(page, ".transactions td.number")).map(digits), ["300", "0", "0", "0", ""]);
   await end();
 });
 

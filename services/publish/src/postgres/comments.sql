@@ -70,7 +70,7 @@ BEGIN
             ('expires_at', 'When the hold expires, if it has a timeout.'),
             ('flags', 'The names of the flags. An account''s flags closed and frozen can change, and are left out.'),
             ('format', 'The version of this schema.'),
-            ('held', 'What the transaction reserves now, in the smallest unit. It is 0 unless the state is held.'),
+            ('held', 'What a full capture would charge, in the smallest unit. It is 0 unless the state is held.'),
             ('id', 'The id in the ledger, in decimal.'),
             ('is_debit_side', 'Whether such accounts are assets or expenses. It changes the sign of no column.'),
             ('is_refund', 'Whether the transfer is a refund.'),
@@ -112,7 +112,9 @@ COMMENT ON COLUMN transfers.amount IS 'What was moved, held or released, in the 
 COMMENT ON COLUMN open_holds.amount IS 'What is reserved, in the smallest unit.';
 COMMENT ON COLUMN turnover.amount IS 'What was posted other than by refunds, in the smallest unit.';
 COMMENT ON COLUMN transactions.amount IS
-    'The sum of the paid or captured items, in the smallest unit. It is 0 unless the state is posted.';
+    'What the payers paid, less what they received, in the smallest unit. It is 0 unless the state is posted.';
+COMMENT ON COLUMN transactions.refunded IS
+    'What refunds have returned to the payers, in the smallest unit. No payer counts with more than it paid.';
 COMMENT ON COLUMN transactions.created_at IS 'When the payment or the hold was booked.';
 COMMENT ON COLUMN transactions.booked_at IS 'When the payment or the capture was booked, if there is one.';
 COMMENT ON COLUMN transactions.effective_at IS 'When the payment or the capture counts in reports, if there is one.';

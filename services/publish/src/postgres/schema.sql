@@ -218,30 +218,50 @@ FROM order_events
 JOIN posting_details USING (ledger, event_number);
 
 -- Transactions and holds.
+--
+-- A transaction's amount is what its payers paid. A payer is an account whose debits in the payment or capture exceed
+-- its credits, so money that an account passes on counts once. The console's `flows.js` follows the same rule.
 
 CREATE VIEW transactions AS
-WITH totals AS (
+WITH by_account AS (
     SELECT
         legs.ledger,
         legs.transaction_id,
         -- The state follows the step and not the kind, because a capture voids the held legs that it doesn't need.
-        CASE
-            WHEN bool_or(step IN ('pay', 'capture')) THEN 'posted'
-            WHEN bool_or(step = 'void') THEN 'voided'
-            WHEN count(expiries.pending_id) > 0 THEN 'expired'
-            ELSE 'held'
-        END AS state,
-        coalesce(sum(amount) FILTER (WHERE kind IN ('transfer', 'post')), 0) AS amount,
-        coalesce(sum(amount) FILTER (WHERE kind = 'refund'), 0) AS refunded,
-        sum(amount) FILTER (WHERE kind = 'hold') AS hold_amount,
+        bool_or(step IN ('pay', 'capture')) AS is_posted,
+        bool_or(step = 'void') AS is_voided,
+        count(expiries.pending_id) > 0 AS is_expired,
+        -- A sum of no legs is NULL, which `greatest` ignores.
+        greatest(sum(-change) FILTER (WHERE kind IN ('transfer', 'post')), 0) AS paid,
+        greatest(sum(change) FILTER (WHERE kind = 'refund'), 0) AS got_back,
+        greatest(sum(-change) FILTER (WHERE kind = 'hold'), 0) AS hold_amount,
         min(booked_at) AS created_at,
         min(booked_at) FILTER (WHERE step IN ('pay', 'capture')) AS booked_at,
         min(effective_at) FILTER (WHERE step IN ('pay', 'capture')) AS effective_at
     FROM transfers AS legs
     LEFT JOIN expiries ON expiries.pending_id = legs.id
-    -- Splits only pass on what the sources paid, so they would count the money twice.
-    WHERE legs.transaction_id IS NOT NULL AND role = 'source'
-    GROUP BY legs.ledger, legs.transaction_id
+    CROSS JOIN LATERAL (VALUES (debit_account_id, -amount), (credit_account_id, amount)) AS sides (account_id, change)
+    WHERE legs.transaction_id IS NOT NULL
+    GROUP BY legs.ledger, legs.transaction_id, account_id
+),
+totals AS (
+    SELECT
+        ledger,
+        transaction_id,
+        CASE
+            WHEN bool_or(is_posted) THEN 'posted'
+            WHEN bool_or(is_voided) THEN 'voided'
+            WHEN bool_or(is_expired) THEN 'expired'
+            ELSE 'held'
+        END AS state,
+        sum(paid) AS amount,
+        sum(least(got_back, paid)) AS refunded,
+        sum(hold_amount) AS hold_amount,
+        min(created_at) AS created_at,
+        min(booked_at) AS booked_at,
+        min(effective_at) AS effective_at
+    FROM by_account
+    GROUP BY ledger, transaction_id
 )
 SELECT
     ledger,

@@ -1,9 +1,9 @@
-//! The console's reads of a transaction: its state and sums for a search, and also its steps for its page.
+//! The console's reads of a transaction: its state and first steps for a search, and more steps for its page.
 //!
 //! Invariants
 //! * A transaction of a ledger that the viewer may not read looks like one that doesn't exist.
 //!
-//! Not here: who got how much, which the page adds up from the legs (`web/flows.js`).
+//! Not here: the totals and who got how much, which the page adds up from the legs (`web/flows.js`).
 
 use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{Name, Transaction, TransactionLookup};
@@ -15,6 +15,10 @@ use crate::common::connection::is_denial;
 
 /// The most pages of steps that are read. A transaction can have any number of refunds.
 const PAGES_MAX: usize = 5;
+
+/// The most legs of a transaction in a search, which can find a hundred transactions. A hold and its capture always
+/// fit, and so do the refunds of an ordinary order.
+const SUMMARY_LEGS_MAX: usize = 200;
 
 /// How much of a transaction is wanted.
 #[derive(Clone, Copy)]
@@ -58,15 +62,25 @@ pub(super) async fn read(
         TransactionLookup::Absent => return Ok(None),
     };
 
+    let first_page_steps_count = transaction.steps.len();
     match extent {
-        Extent::Summary => transaction.steps.clear(),
+        Extent::Summary => keep_first_steps(&mut transaction),
         Extent::WithSteps => add_later_steps(client, ledger, id, &mut transaction).await?,
     }
     Ok(Some(TransactionDetails::Booked {
         transaction: TransactionView::new(ledger, id, &transaction),
-        is_cut: transaction.next.is_some(),
+        is_cut: transaction.next.is_some() || transaction.steps.len() < first_page_steps_count,
         read_at,
     }))
+}
+
+/// Drops the steps that end beyond [`SUMMARY_LEGS_MAX`] legs.
+fn keep_first_steps(transaction: &mut Transaction) {
+    let mut legs_count = 0;
+    transaction.steps.retain(|step| {
+        legs_count += step.legs.len();
+        legs_count <= SUMMARY_LEGS_MAX
+    });
 }
 
 /// Adds further pages of steps to a transaction's first page. If steps are still missing then, `next` stays set.

@@ -9,7 +9,7 @@ export function sum(amounts) {
 }
 
 /**
- * Returns how the posted transfers of one ledger have changed each account, with credits positive: `payments` is the
+ * Returns how transfers of one ledger change each account once posted, with credits positive: `payments` is the
  * change by payments, and `refunds` is the change by refunds. An account that only passed money on is left out.
  */
 function changesByAccount(transfers) {
@@ -18,12 +18,34 @@ function changesByAccount(transfers) {
     if (!accounts.has(id)) accounts.set(id, { id, reference, payments: 0n, refunds: 0n });
     accounts.get(id)[field] += change;
   };
-  for (const transfer of transfers.filter(movesMoney)) {
+  for (const transfer of transfers) {
     const field = isRefund(transfer) ? "refunds" : "payments";
     add(transfer.debit_account_id, transfer.debit_account_reference, field, -BigInt(transfer.amount));
     add(transfer.credit_account_id, transfer.credit_account_reference, field, BigInt(transfer.amount));
   }
   return [...accounts.values()].filter(({ payments, refunds }) => payments !== 0n || refunds !== 0n);
+}
+
+/** Returns the total of transfers of one ledger. Money that passes through an account counts once. */
+export function netTotal(transfers) {
+  const changes = changesByAccount(transfers).map((account) => account.payments + account.refunds);
+  return sum(changes.filter((change) => change > 0n));
+}
+
+/**
+ * Returns what the payers of a transaction paid, how much of that they got back, and the rest. A payer is an account
+ * whose balance the payment or capture has lowered. The SQL view `transactions` follows the same rule.
+ */
+export function payersTotals(legs) {
+  const payers = changesByAccount(legs.filter(movesMoney)).filter((account) => account.payments < 0n);
+  const total = sum(payers.map((payer) => -payer.payments));
+  const refunded = sum(payers.map((payer) => clamp(payer.refunds, 0n, -payer.payments)));
+  return { total, refunded, rest: total - refunded };
+}
+
+function clamp(value, min, max) {
+  if (value < min) return min;
+  return value > max ? max : value;
 }
 
 /** Returns pairs of a ledger and its transfers, because amounts of different ledgers must not be added. */
@@ -36,7 +58,7 @@ export function shares(transfers) {
   const isReceiver = ({ payments, refunds }) => (payments === 0n ? refunds < 0n : payments > 0n);
   const negated = (account) => ({ ...account, payments: -account.payments, refunds: -account.refunds });
   return byLedger(transfers).map(([ledger, ofLedger]) => {
-    const accounts = changesByAccount(ofLedger);
+    const accounts = changesByAccount(ofLedger.filter(movesMoney));
     if (!accounts.length) return nothing;
     const payers = accounts.filter((account) => !isReceiver(account));
     return html`<div class="shares">
@@ -86,8 +108,7 @@ export function chainTotal(chain) {
   const payments = chain.filter(movesMoney);
   if (!payments.length) return html`<span class="unmoved">${t("total.none")}</span>`;
   return byLedger(payments).map(([ledger, ofLedger]) => {
-    const changes = changesByAccount(ofLedger).map((account) => account.payments + account.refunds);
-    const total = sum(changes.filter((change) => change > 0n));
+    const total = netTotal(ofLedger);
     return html`<div>${totalLine(ofLedger.every(isRefund) ? "total.refund" : "total", total, ledger)}</div>`;
   });
 }
@@ -107,7 +128,7 @@ export function booking({ title, when, total, transfers, currentId }) {
     // A leg's step says already whether it is a refund.
     const kind = transfer.leg ? transferKind(transfer.code) : purpose(transfer);
     const isCurrent = transfer.id === currentId;
-    // A split is a part of what the sources pay, so it is set apart from the rows that add up to the total.
+    // A split is a part of what the sources pay, so it is set apart from their rows.
     const isSplit = transfer.leg?.role === "split";
     return html`<li class=${isSplit ? "split" : nothing} aria-current=${isCurrent ? "true" : nothing}>
       <div class="kind">${isCurrent ? `${kind} (${t("chain.this")})` : transferLink(transfer.id, kind)}

@@ -1,7 +1,7 @@
 /** A transaction: its state, what can still be refunded, who got how much, and its steps in order. */
 
 import { html, nothing } from "./lit-html.js";
-import { booking, shares, sum, totalLine } from "./flows.js";
+import { booking, netTotal, payersTotals, shares, sum, totalLine } from "./flows.js";
 import { dateTime, ledgerName, milliseconds, money, movesMoney, reason, t } from "./format.js";
 import { accountLink, amount, facts, reading, shown, staleness, transactionAddress } from "./parts.js";
 
@@ -16,11 +16,9 @@ export function transactionPage(page) {
   };
 }
 
-/** Returns the sum of a transaction's items, the sum of their refunds, and the rest. */
-function totals({ items }) {
-  const total = sum(items.map((item) => item.amount));
-  const refunded = sum(items.map((item) => item.refunded));
-  return { total, refunded, rest: total - refunded };
+/** Returns the totals of a posted transaction. If it is cut, refunds are missing, so only `total` may be shown. */
+function totals({ steps }) {
+  return payersTotals(steps.flatMap((step) => step.legs));
 }
 
 /** Returns the CSS class and the message key of the headline that says what became of a transaction. */
@@ -28,6 +26,7 @@ function outcome(transaction) {
   const { refusal, state } = transaction;
   if (refusal) return { style: "bad", key: "fate.refused" };
   if (state !== "posted") return { style: state === "held" ? "held" : "", key: `transaction.${state}` };
+  if (transaction.is_cut) return { style: "", key: "transaction.many_refunds" };
   const { total, refunded, rest } = totals(transaction);
   if (total === 0n) return { style: "", key: "transaction.zero" };
   if (refunded === 0n) return { style: "well", key: "fate.paid" };
@@ -62,15 +61,17 @@ function booked(transaction) {
   return html`
     <div class="figures">${state === "posted" ? paidFigures(transaction) : heldFigures(transaction)}</div>
     ${isCut ? html`<p class="note">${t("transaction.cut")}</p>` : shares(steps.flatMap((step) => step.legs))}
-    ${state === "posted" && items.length > 1 ? itemsTable(transaction) : nothing}
+    ${state === "posted" && (items.length > 1 || isCut) ? itemsTable(transaction) : nothing}
     <h2>${t("steps")}</h2>
     ${steps.map(stepView)}`;
 }
 
 function paidFigures(transaction) {
   const { total, refunded, rest } = totals(transaction);
+  const paid = [t("sum.paid"), amount(total, transaction.ledger)];
+  if (transaction.is_cut) return facts([paid]);
   return facts([
-    [t("sum.paid"), amount(total, transaction.ledger)],
+    paid,
     [t("sum.refunded"), amount(refunded, transaction.ledger)],
     [t("sum.refundable"), amount(rest, transaction.ledger)],
   ]);
@@ -82,12 +83,14 @@ function heldFigures(transaction) {
   const { timestamp, timeout } = steps[0].legs[0];
   const until = timeout ? dateTime(milliseconds(timestamp) + timeout * 1000) : t("no_end");
   return facts([
-    [t(state === "held" ? "held" : "sum.released"), amount(totals(transaction).total, ledger)],
+    [t(state === "held" ? "held" : "sum.released"), amount(netTotal(steps[0].legs), ledger)],
     [t("until"), state === "voided" ? "" : html`<span class="date">${until}</span>`],
   ]);
 }
 
-function itemsTable({ ledger, items }) {
+function itemsTable(transaction) {
+  const { ledger, items } = transaction;
+  const exceedsTotal = sum(items.map((item) => item.amount)) > totals(transaction).total;
   const row = (item) => html`<tr>
     <th scope="row" class="text">${item.name || t("item.unnamed")}</th>
     <td class="number wide">${money(item.amount, ledger)}</td>
@@ -95,6 +98,7 @@ function itemsTable({ ledger, items }) {
     <td class="number"><strong>${money(BigInt(item.amount) - BigInt(item.refunded), ledger)}</strong></td>
   </tr>`;
   return html`<h2>${t("items")}</h2>
+    ${exceedsTotal ? html`<p class="note">${t("items.exceed_total")}</p>` : nothing}
     <table class="items">
       <thead><tr>
         <th scope="col">${t("item")}</th><th scope="col" class="number wide">${t("sum.paid")}</th>
@@ -105,12 +109,11 @@ function itemsTable({ ledger, items }) {
     </table>`;
 }
 
-/** Renders the total of the legs of one step. Splits only pass money on, and a capture may release unused holds. */
+/** Renders the total of the legs of one step. The unused holds that a capture releases don't count. */
 export function stepTotal(legs) {
   const { step } = legs[0].leg;
-  const sources = legs.filter((transfer) => transfer.leg.role === "source");
-  const counted = step === "capture" ? sources.filter(movesMoney) : sources;
-  return totalLine(`total.${step}`, sum(counted.map((transfer) => transfer.amount)), legs[0].ledger);
+  const counted = step === "capture" ? legs.filter(movesMoney) : legs;
+  return totalLine(`total.${step}`, netTotal(counted), legs[0].ledger);
 }
 
 function stepView({ step, refund_id: refundId, legs }, index) {
@@ -125,15 +128,15 @@ function stepView({ step, refund_id: refundId, legs }, index) {
   });
 }
 
-/** Renders the transactions that a search has found. Only a transaction that has moved money shows an amount. */
+/** Renders the transactions that a search has found. Only a posted transaction that isn't cut shows an amount. */
 export function transactionsTable(transactions) {
   const row = (transaction) => {
-    const { ledger, transaction_id: id, state } = transaction;
+    const { ledger, transaction_id: id, state, is_cut: isCut } = transaction;
     return html`<tr>
       <td><a class="text" href=${transactionAddress(ledger, id)}>${id}</a>
         <div class="quiet">${ledgerName(ledger)}</div></td>
       <td>${t(outcome(transaction).key)}</td>
-      <td class="number">${state === "posted" ? amount(totals(transaction).rest, ledger) : "–"}</td>
+      <td class="number">${state === "posted" && !isCut ? amount(totals(transaction).rest, ledger) : "–"}</td>
     </tr>`;
   };
   return html`<h2>${t("transactions")}</h2>

@@ -220,13 +220,15 @@ function resolution(transfer, { state, by }) {
   return html`<p>${t(state === "posted" ? posted : "resolved.voided", values)} ${transferLink(by.id)}</p>`;
 }
 
-/** Renders the linked chain of a transfer. The chain of a leg is its step. */
-function createdChain({ id, leg }, chain) {
+/** Renders the linked chain of a transfer. The chain of a leg is its step, or its group of linked steps. */
+function createdChain({ id, ledger, leg }, chain) {
+  const isOfSameStep = (other) => other.ledger === ledger && other.leg?.transaction_id === leg.transaction_id;
+  const isOneStep = Boolean(leg) && chain.every(isOfSameStep);
   return html`<h2>${t("chain")}</h2>
     ${booking({
-      title: t(leg ? `step.${leg.step}` : "chain.title"),
+      title: t(isOneStep ? `step.${leg.step}` : "chain.title"),
       when: t("chain.why"),
-      total: leg ? stepTotal(chain) : chainTotal(chain),
+      total: isOneStep ? stepTotal(chain) : chainTotal(chain),
       transfers: chain,
       currentId: id,
     })}`;
