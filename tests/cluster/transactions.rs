@@ -286,4 +286,13 @@ async fn effective_balances_include_backdated_legs_until_their_period_is_closed(
     let closed = report(format!("--at {end} --effective"));
     assert_eq!((&closed["closed"], &closed["rows"]), (&json!(true), &open["rows"]));
     assert_eq!(report(format!("--at {} --effective", end + 1))["closed"], false);
+
+    // Only the closed ledger has rows at this time, until a payment is backdated in the other ledger.
+    let at = before_accounts.to_string();
+    let of_all_ledgers = || told(&cluster, &["balances", "--at", at.as_str(), "--effective"]);
+    assert_eq!(balances(&of_all_ledgers()), [-1, 1]);
+    assert_eq!(of_all_ledgers()["closed"], false);
+    let foreign = Item { sources: vec![Source::new(payer)], ..top_up(payee, 5) };
+    client.transactions(8).with_effective_at(before_accounts).pay("oldest", [foreign]).await.unwrap();
+    assert_eq!(balances(&of_all_ledgers()), [-1, 1, -5, 5]);
 }

@@ -85,6 +85,9 @@ impl Arguments {
                 TimeBasis::Booking => {
                     "these figures are exact; only an import with earlier timestamps could still change them (docs/guides/month-end.md)"
                 }
+                TimeBasis::Effective if self.ledger.is_none() => {
+                    "a report of all ledgers is never final; for the final figures of a closed period, add --ledger N"
+                }
                 TimeBasis::Effective => {
                     "a backdated transaction can still change these figures; to make them final: jangbu close-period"
                 }

@@ -71,7 +71,7 @@ pub struct BalancesAsOf {
     /// `at`.
     pub log_time: u64,
     /// Whether the sums can no longer change, not even by an import. By booking time, that is so if the state had both
-    /// an account and a transfer after `at`. By effective time, the ledgers of all accounts must be closed up to `at`.
+    /// an account and a transfer after `at`. By effective time, the one chosen ledger must be closed up to `at`.
     pub is_closed: bool,
     /// The accounts in order of creation, which is the order of their timestamps.
     pub accounts: Vec<PostedAccount>,
@@ -153,7 +153,11 @@ impl BalancesAsOf {
         let has_later_account = newest_now.value.first().is_some_and(|account| account.timestamp > at);
         balances.is_closed = match basis {
             TimeBasis::Booking => has_later_account && has_later_transfer,
-            TimeBasis::Effective => balances.accounts.iter().all(|account| backdated.is_closed(account.ledger)),
+            TimeBasis::Effective => match ledgers {
+                LedgerChoice::Only(ledger) => backdated.is_closed(ledger),
+                // A payment can always be backdated in a ledger that has no account yet.
+                LedgerChoice::All => false,
+            },
         };
         Ok(balances)
     }
