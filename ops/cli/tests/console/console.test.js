@@ -16,6 +16,7 @@ import {
   api,
   balanceOf,
   CASH,
+  CLOSED_DAY,
   fill,
   FORMULA,
   FROZEN,
@@ -610,6 +611,22 @@ test("the trial balance of a day balances, and leads to the accounts of each kin
   await page.getByRole("button", { name: words.more }).click();
   await rows.nth(199).waitFor();
   assert.equal(await page.getByText("Kim Minji").count(), 1, "the next page repeats nothing");
+  await end();
+});
+
+test("the trial balance includes late entries, and says whether the period is closed", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const { query, finality } of [
+    { query: `ledger=${MARKET_LEDGER}&day=${CLOSED_DAY}`, finality: "trial.closed" },
+    { query: `ledger=${MARKET_LEDGER}&day=2025-12-01`, finality: "trial.open" },
+    { query: `ledger=0&day=${CLOSED_DAY}`, finality: "trial.all_ledgers" },
+  ]) {
+    await visit(`trial-balance?${query}`);
+    await page.getByRole("button", { name: words["trial.sum"] }).click();
+    await see(words[finality]);
+    await see(words["trial.effective"]);
+    assert.deepEqual(await lines(page, "table.trial .edge"), ["Total 2 150 150 0 0"]);
+  }
   await end();
 });
 

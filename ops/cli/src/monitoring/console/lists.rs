@@ -167,8 +167,10 @@ pub async fn accounts(client: &Client, ledger: u32, code: u16, after: u64) -> Re
 
 #[derive(Serialize)]
 pub struct TrialBalanceView {
-    /// The time up to which transfers are included, in nanoseconds since 1970.
+    /// The effective time up to which transfers are included, in nanoseconds since 1970.
     at: String,
+    /// Whether one ledger was chosen, and its books are closed up to `at`.
+    is_closed: bool,
     /// The totals of each account code in each ledger.
     codes: Vec<TotalsView>,
     /// The totals of each whole ledger. Their `code` is 0.
@@ -186,11 +188,13 @@ struct TotalsView {
 }
 
 /// Computes the trial balance of a ledger, or of all ledgers for ledger 0, as of the given time or else as of now.
+/// It counts by effective time, as the closing of a period does.
+///
 /// It waits for a quorum, so the caller must set a timeout.
 pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Result<TrialBalanceView, Failure> {
     let client = client.with_retry_timeout(RETRY_TIMEOUT);
     let ledgers = if ledger == 0 { LedgerChoice::All } else { LedgerChoice::Only(ledger) };
-    let balances = BalancesAsOf::read(&client, at, ledgers, TimeBasis::Booking, drop::<String>).await?;
+    let balances = BalancesAsOf::read(&client, at, ledgers, TimeBasis::Effective, drop::<String>).await?;
     let trial = TrialBalance::of(&balances.accounts);
     let view = |ledger: u32, code: u16, totals: &Totals| TotalsView {
         ledger,
@@ -202,6 +206,7 @@ pub async fn trial_balance(client: &Client, ledger: u32, at: Option<u64>) -> Res
     };
     Ok(TrialBalanceView {
         at: balances.at.to_string(),
+        is_closed: balances.is_closed,
         codes: trial.codes.iter().map(|(&(ledger, code), totals)| view(ledger, code, totals)).collect(),
         ledgers: trial.ledgers.iter().map(|(&ledger, totals)| view(ledger, 0, totals)).collect(),
     })

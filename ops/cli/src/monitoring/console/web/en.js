@@ -354,6 +354,10 @@ export default {
   "trial.sum": "Calculate",
   "trial.well": "Debits equal credits.",
   "trial.wrong": "Debits differ from credits: verify the books.",
+  "trial.effective": "By effective time: a late entry counts on the day to which it was backdated. An account's statement shows it on the day of booking.",
+  "trial.closed": "The period is closed, so these figures are final.",
+  "trial.open": "The period isn't closed, so a late entry can still change these figures.",
+  "trial.all_ledgers": "Choose one ledger to see whether its figures are final.",
   "trial.at": "At the end of {day}",
   "total": "Total",
 

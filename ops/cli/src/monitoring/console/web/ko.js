@@ -354,7 +354,11 @@ export default {
   "trial.sum": "계산하기",
   "trial.well": "차변과 대변이 일치합니다.",
   "trial.wrong": "차변과 대변이 다릅니다. 장부를 대조하세요.",
-  "trial.at": "{day} 마감 기준",
+  "trial.effective": "보고서 기준 시각으로 집계합니다. 소급 기장한 거래는 소급한 날짜에 반영되며, 계좌의 거래 내역에는 기장한 날짜에 나옵니다.",
+  "trial.closed": "마감된 기간이므로 확정된 금액입니다.",
+  "trial.open": "아직 마감되지 않은 기간이므로 소급 기장으로 금액이 바뀔 수 있습니다.",
+  "trial.all_ledgers": "금액이 확정되었는지 보려면 원장을 하나 고르세요.",
+  "trial.at": "{day} 종료 시점 기준",
   "total": "합계",
 
   "events.title": "실시간 거래",

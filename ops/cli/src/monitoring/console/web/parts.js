@@ -16,7 +16,7 @@ import {
 } from "./format.js";
 
 /** The ledger number that selects all ledgers. */
-const ALL_LEDGERS = "0";
+export const ALL_LEDGERS = "0";
 
 /** The replica staleness from which a page warns that its data is old. */
 const STALE_MS = 5000;

@@ -1,4 +1,4 @@
-/** The trial balance at the end of a day: the balances of each kind of account, summed on request. */
+/** The trial balance at the end of a day, by effective time: the balances of each kind of account, summed on request. */
 
 import { html, nothing } from "./lit-html.js";
 import {
@@ -18,7 +18,7 @@ import {
   validDate,
   zones,
 } from "./format.js";
-import { address, chosenLedger, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
+import { address, ALL_LEDGERS, chosenLedger, ignoredDates, ledgerChoice, reading, shown } from "./parts.js";
 
 /** Returns the function that renders the page. The day defaults to yesterday, and only the button starts the sum. */
 export function trialBalancePage(page) {
@@ -50,17 +50,25 @@ export function trialBalancePage(page) {
       <button class="primary" ?disabled=${sums.isBusy}
         @click=${() => sums.load()}>${t(sums.isBusy ? "reading" : "trial.sum")}</button>
     </p>
-    ${sums.value || sums.problem ? shown(sums, (value) => view(value, Boolean(at))) : nothing}
+    ${sums.value || sums.problem ? shown(sums, (value) => view(value, ledger, Boolean(at))) : nothing}
     <p class="quiet">${zones()}</p>`;
 }
 
-function view({ at, codes, ledgers }, isPast) {
+/** Returns the sentence that says whether the figures can still change. */
+function finality(ledger, isClosed) {
+  if (ledger === ALL_LEDGERS) return t("trial.all_ledgers");
+  return t(isClosed ? "trial.closed" : "trial.open");
+}
+
+function view({ at, codes, ledgers, is_closed: isClosed }, ledger, isPast) {
   const isBalanced = ledgers.every((total) => total.balance === "0");
   return html`
     <div class="verdict ${isBalanced ? "well" : "bad"}" role="status">
       <h2>${t(isBalanced ? "trial.well" : "trial.wrong")}</h2>
       <p>${isPast ? t("trial.at", { day: day(at) }) : t("as_of", { time: dateTime(milliseconds(at)) })}</p>
     </div>
+    <p>${t("trial.effective")}</p>
+    <p><strong>${finality(ledger, isClosed)}</strong></p>
     ${ledgers.map((total) => table(total, codes.filter((kind) => kind.ledger === total.ledger)))}`;
 }
 
