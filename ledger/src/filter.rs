@@ -32,6 +32,9 @@ flags! {
         REVERSED = 2 "reversed",
         /// Selects only control transfers. Those among the debits are the account's own freezes and limits.
         CONTROL = 3 "control",
+        /// Selects only open holds: pending transfers that still reserve an amount above 0. It requires `REVERSED`,
+        /// because the search goes back in time until the holds add up to the account's pending sums.
+        OPEN = 4 "open",
     }
 }
 
@@ -76,6 +79,12 @@ impl AccountFilter {
         if !self.flags.intersects(AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS)) {
             return invalid("flags", "must have debits, credits or both");
         }
+        if self.flags.contains(AccountFilterFlags::OPEN) && !self.is_reversed() {
+            return invalid("flags", "must have reversed if it has open: open holds are listed newest first");
+        }
+        if self.flags.contains(AccountFilterFlags::OPEN.with(AccountFilterFlags::CONTROL)) {
+            return invalid("flags", "must not have both open and control: a control transfer is never a hold");
+        }
         Ok(())
     }
 
@@ -83,6 +92,7 @@ impl AccountFilter {
         self.flags.contains(AccountFilterFlags::REVERSED)
     }
 
+    /// Returns whether a transfer's fields match. It ignores the flag `OPEN`, which only the store can judge.
     pub fn matches(&self, transfer: &Transfer) -> bool {
         let debits = self.flags.contains(AccountFilterFlags::DEBITS) && transfer.debit_account_id == self.account_id;
         let credits = self.flags.contains(AccountFilterFlags::CREDITS) && transfer.credit_account_id == self.account_id;
@@ -332,9 +342,14 @@ mod tests {
         assert_eq!(field(AccountFilter { account_id: AccountId::MAX, ..filter }.validate()), "account_id");
         assert_eq!(field(AccountFilter { timestamp_min: TIMESTAMP_MAX + 1, ..filter }.validate()), "timestamp_min");
         assert_eq!(field(AccountFilter { limit: 0, ..filter }.validate()), "limit");
-        assert_eq!(field(AccountFilter { flags: BOTH.with(AccountFilterFlags(16)), ..filter }.validate()), "flags");
+        assert_eq!(field(AccountFilter { flags: BOTH.with(AccountFilterFlags(32)), ..filter }.validate()), "flags");
         assert_eq!(field(AccountFilter { flags: AccountFilterFlags::REVERSED, ..filter }.validate()), "flags");
         assert_eq!(AccountFilter { flags: AccountFilterFlags::CREDITS, ..filter }.validate(), Ok(()));
+
+        let open = BOTH.with(AccountFilterFlags::OPEN);
+        assert_eq!(field(AccountFilter { flags: open, ..filter }.validate()), "flags");
+        assert_eq!(field(AccountFilter { flags: AccountFilterFlags::ALL, ..filter }.validate()), "flags");
+        assert_eq!(AccountFilter { flags: open.with(AccountFilterFlags::REVERSED), ..filter }.validate(), Ok(()));
 
         let filter = QueryFilter { limit: 1, ..QueryFilter::default() };
         assert_eq!(filter.validate(), Ok(()));

@@ -191,7 +191,7 @@ fn filters_round_trip() {
         timestamp_min: 5,
         timestamp_max: 6,
         limit: 7,
-        flags: AccountFilterFlags::ALL,
+        flags: AccountFilterFlags::ALL.without(AccountFilterFlags::CONTROL),
     };
     let wire = over_the_wire(account_filter_to_wire(&account_filter));
     assert_eq!(super::account_filter(Some(&wire)), Ok(account_filter));

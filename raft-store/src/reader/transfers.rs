@@ -1,5 +1,7 @@
 //! Finds transfers by their ids, and those of an account.
 
+mod open_holds;
+
 use std::{
     collections::{BTreeMap, VecDeque},
     hint::black_box,
@@ -172,7 +174,7 @@ impl StateReader {
         let is_posted_or_voided = matches!(recent, Some(PendingState::Posted | PendingState::Voided));
         let mut by = None;
         if is_posted_or_voided {
-            let visit = |event: &JournalEvent| {
+            let visit = |_: EventNumber, event: &JournalEvent| {
                 if event.pending != Some(pending) {
                     return ControlFlow::Continue(());
                 }
@@ -216,10 +218,14 @@ impl StateReader {
             prefetch_history(&state, slot, limit.min(EVENTS_AT_ONCE));
             (state.point(), slot, Walk::new(&state, slot))
         };
+        if filter.flags.contains(AccountFilterFlags::OPEN) {
+            let holds = self.open_holds(slot, filter).await?;
+            return Ok(Read { at: holds.at, value: holds.value.map(|event| row(slot, &event)) });
+        }
 
         // The walk goes from newest to oldest. `recent` keeps the first `limit` rows in the filter's order.
         let mut recent = VecDeque::new();
-        let visit = |event: &JournalEvent| {
+        let visit = |_: EventNumber, event: &JournalEvent| {
             if event.kind.records_transfer() && filter.matches(&event.transfer) {
                 match filter.is_reversed() {
                     true => recent.push_back(row(slot, event)),
@@ -267,7 +273,7 @@ impl StateReader {
     async fn walk_history(
         &self,
         mut walk: Walk,
-        mut visit: impl FnMut(&JournalEvent) -> ControlFlow<()>,
+        mut visit: impl FnMut(EventNumber, &JournalEvent) -> ControlFlow<()>,
     ) -> (EventNumber, Arc<FlushedState>) {
         loop {
             {
@@ -297,11 +303,11 @@ impl Walk {
         Walk { slot, next, visited_from: state.books.head().next_event }
     }
 
-    fn step(&mut self, state: &ReplicaState, visit: &mut impl FnMut(&JournalEvent) -> ControlFlow<()>) {
+    fn step(&mut self, state: &ReplicaState, visit: &mut impl FnMut(EventNumber, &JournalEvent) -> ControlFlow<()>) {
         let mut events = state.books.history_from(self.slot, self.next.take());
         for (number, event) in events.by_ref().take(MEMORY_CHUNK) {
             self.visited_from = number;
-            if visit(event).is_break() {
+            if visit(number, event).is_break() {
                 return;
             }
         }
@@ -354,37 +360,8 @@ fn account_events_on_disk(
     filter: &AccountFilter,
     limit: usize,
 ) -> Result<Page<JournalEvent>, StoreError> {
-    let first =
-        if filter.timestamp_min == 0 { EventNumber(0) } else { flushed.first_transfer_at(filter.timestamp_min)? };
-    let end = match filter.timestamp_max {
-        0 => before,
-        max => flushed.first_transfer_at(max + 1)?.min(before),
-    };
+    let mut numbers = history_on_disk(flushed, before, slot, *filter)?;
     let mut page = Page::whole(Vec::new());
-    if end <= first {
-        return Ok(page);
-    }
-    let last = end.0 - 1;
-
-    let sides = [(AccountFilterFlags::DEBITS, SideKey::Debit), (AccountFilterFlags::CREDITS, SideKey::Credit)];
-    let keys: Vec<u64> = sides
-        .iter()
-        .filter(|(flag, _)| filter.flags.contains(*flag))
-        .map(|(_, side)| history_key(slot, *side))
-        .collect();
-    // A run holds consecutive events: the runs follow each other as the events do.
-    let runs = flushed.catalogue.of(RunKind::History);
-    let mut in_order: Vec<_> = runs.iter().collect();
-    if filter.is_reversed() {
-        in_order.reverse();
-    }
-    let mut numbers = in_order.into_iter().flat_map(|run| {
-        let cursors =
-            keys.iter().map(|key| Cursor::new(run.info.clone(), pair(*key, first.0), pair(*key, last))).collect();
-        let mut numbers = MergedCursors { cursors, heads: Vec::new(), reversed: filter.is_reversed() };
-        iter::from_fn(move || numbers.next(flushed).transpose())
-    });
-
     let mut examined = 0;
     while page.items.len() < limit {
         // Reads no more events than the page has room for.
@@ -402,6 +379,43 @@ fn account_events_on_disk(
         }
     }
     Ok(page)
+}
+
+/// Iterates over the event numbers of an account's transfers that precede the event `before`. Of the filter, only the
+/// sides, the time range and the order apply. Reads the history index.
+fn history_on_disk(
+    flushed: &FlushedState,
+    before: EventNumber,
+    slot: Slot,
+    filter: AccountFilter,
+) -> Result<impl Iterator<Item = Result<EventNumber, StoreError>>, StoreError> {
+    let first =
+        if filter.timestamp_min == 0 { EventNumber(0) } else { flushed.first_transfer_at(filter.timestamp_min)? };
+    let end = match filter.timestamp_max {
+        0 => before,
+        max => flushed.first_transfer_at(max + 1)?.min(before),
+    };
+
+    let sides = [(AccountFilterFlags::DEBITS, SideKey::Debit), (AccountFilterFlags::CREDITS, SideKey::Credit)];
+    let keys: Vec<u64> = sides
+        .iter()
+        .filter(|(flag, _)| filter.flags.contains(*flag))
+        .map(|(_, side)| history_key(slot, *side))
+        .collect();
+    // A run holds consecutive events: the runs follow each other as the events do.
+    let runs = flushed.catalogue.of(RunKind::History);
+    let mut in_order: Vec<_> = if first < end { runs.iter().collect() } else { Vec::new() };
+    if filter.is_reversed() {
+        in_order.reverse();
+    }
+    let numbers = in_order.into_iter().flat_map(move |run| {
+        let last = end.0 - 1;
+        let cursors =
+            keys.iter().map(|key| Cursor::new(run.info.clone(), pair(*key, first.0), pair(*key, last))).collect();
+        let mut numbers = MergedCursors { cursors, heads: Vec::new(), reversed: filter.is_reversed() };
+        iter::from_fn(move || numbers.next(flushed).transpose())
+    });
+    Ok(numbers)
 }
 
 /// The event numbers of one or two keys of a run, merged.

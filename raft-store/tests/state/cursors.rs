@@ -133,7 +133,7 @@ fn a_history_includes_imported_transfers_that_are_dated_after_their_events() {
 }
 
 /// Runs a query, and `meanwhile` when it first yields.
-fn interrupted<T>(query: impl Future<Output = T>, meanwhile: impl FnOnce()) -> T {
+pub(crate) fn interrupted<T>(query: impl Future<Output = T>, meanwhile: impl FnOnce()) -> T {
     let mut query = pin!(query);
     assert!(query.as_mut().now_or_never().is_none(), "it yields");
     meanwhile();

@@ -6,6 +6,7 @@ mod engine_contract;
 mod format;
 mod harness;
 mod model;
+mod open_holds;
 mod readers;
 mod recounts;
 mod recover;
