@@ -358,8 +358,8 @@ async fn a_long_history_of_another_ledger_has_no_cursor() {
         bank.pay(8_000).await;
     }
     assert_eq!(scanned_to(&NodeClient::new(reader.clone(), &bank.cluster.node(1).addresses.client)).await, 0);
-    for list in ["transfers", "balances"] {
-        let (status, body) = bank.get(&reader, &format!("/v1/accounts/{}/{list}?code=999", ACCOUNTS[0].0)).await;
+    for list in ["transfers?code=999", "balances?code=999", "transfers?open=true"] {
+        let (status, body) = bank.get(&reader, &format!("/v1/accounts/{}/{list}", ACCOUNTS[0].0)).await;
         assert_eq!((status, body.get("next")), (404, None), "{body}");
     }
 }

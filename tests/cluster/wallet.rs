@@ -97,6 +97,7 @@ async fn only_a_controller_sets_limits_and_a_frozen_account_names_its_freeze() {
     assert_eq!([&wallet["frozen_by"]["id"], &wallet["frozen_by"]["memo"]], ["20", "stolen"]);
     freezer.shows(WELL, "account show 2", &["AVAILABLE", "wallet:2", "지갑", "account 2 was frozen by", "stolen"]);
     assert_eq!(freezer.json("account history 2 --debits --control").as_array().map(Vec::len), Some(3));
+    assert_eq!(freezer.json("account history 2 --open").as_array().map(Vec::len), Some(0));
 
     freezer.shows(WELL, "account unfreeze 2 --against 1", &["unfroze account 2"]);
     freezer.shows(WELL, &format!("{freeze} --id 20 --memo stolen"), &["exists", "account 2 is not frozen now"]);

@@ -21,6 +21,7 @@ mod http;
 mod membership;
 mod metrics;
 mod one_api;
+mod open_holds;
 mod panics;
 mod payments;
 mod quotas;

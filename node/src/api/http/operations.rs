@@ -344,9 +344,15 @@ struct StatementLine {
 
 /// Reads all remaining parameters as a filter on the history of the account `id`.
 fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, AccountFilter), Malformed> {
-    let window = parameters.window()?;
+    let is_open = parameters.flag("open")?;
+    let is_control = parameters.flag("control")?;
+    if is_open && is_control {
+        return Err(Malformed::new("control", "must not be set together with `open`"));
+    }
+    let window = if is_open { parameters.window_of_open_holds()? } else { parameters.window()? };
+    let open = if is_open { AccountFilterFlags::OPEN } else { AccountFilterFlags::NONE };
     let reversed = if window.reversed { AccountFilterFlags::REVERSED } else { AccountFilterFlags::NONE };
-    let control = if parameters.flag("control")? { AccountFilterFlags::CONTROL } else { AccountFilterFlags::NONE };
+    let control = if is_control { AccountFilterFlags::CONTROL } else { AccountFilterFlags::NONE };
     let filter = AccountFilter {
         account_id: AccountId(id),
         user_data_128: parameters.id("user_data_128")?,
@@ -356,7 +362,7 @@ fn account_filter(parameters: &mut Parameters, id: u128) -> Result<(Window, Acco
         timestamp_min: window.since,
         timestamp_max: window.until,
         limit: window.limit,
-        flags: parameters.sides()?.with(reversed).with(control),
+        flags: parameters.sides()?.with(reversed).with(control).with(open),
     };
     parameters.end()?;
     filter.validate().map_err(of_parameter)?;

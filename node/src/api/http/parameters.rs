@@ -149,13 +149,17 @@ impl Parameters {
 
     /// Returns a parameter as a boolean, or `false` if it isn't given.
     pub fn flag(&mut self, name: &'static str) -> Result<bool, Malformed> {
+        Ok(self.optional_flag(name)?.unwrap_or_default())
+    }
+
+    fn optional_flag(&mut self, name: &'static str) -> Result<Option<bool>, Malformed> {
         // PHP writes a boolean in a query as 1 or 0, and so do the clients that are generated for it.
         let parse = |text: &str| match text {
             "true" | "1" => Ok(true),
             "false" | "0" => Ok(false),
             _ => Err("is neither true nor false".to_owned()),
         };
-        Ok(self.parse(name, parse)?.unwrap_or_default())
+        self.parse(name, parse)
     }
 
     /// Returns the flags that select an account's debits or credits by the parameter `side`. The default is both.
@@ -170,6 +174,18 @@ impl Parameters {
 
     pub fn window(&mut self) -> Result<Window, Malformed> {
         let reversed = self.flag("reversed")?;
+        self.window_in_order(reversed)
+    }
+
+    /// Returns the window of a list of open holds, which is always reversed.
+    pub fn window_of_open_holds(&mut self) -> Result<Window, Malformed> {
+        if self.optional_flag("reversed")? == Some(false) {
+            return Err(Malformed::new("reversed", "must be true, or be left out: open holds are listed newest first"));
+        }
+        self.window_in_order(true)
+    }
+
+    fn window_in_order(&mut self, reversed: bool) -> Result<Window, Malformed> {
         let since = self.start_time("since")?;
         let until = self.end_time("until")?;
         Ok(Window { since, until, limit: self.limit()?, reversed })
