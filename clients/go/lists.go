@@ -27,6 +27,8 @@ type Filter struct {
 	Side Side
 	// Control selects control transfers, such as freezes. Only a statement takes it.
 	Control bool
+	// Open selects open holds, which are listed newest first. Only a statement takes it.
+	Open bool
 	// Reversed lists the newest record first.
 	Reversed bool
 	// Limit is the most records of the whole list.
@@ -152,6 +154,7 @@ func (l listing) firstPage(read Consistency) (string, error) {
 		parameter("until", formatInstant(l.filter.Until)) +
 		parameter("side", l.filter.Side) +
 		parameter("control", l.filter.Control) +
+		parameter("open", l.filter.Open) +
 		parameter("reversed", l.filter.Reversed) +
 		parameter("limit", min(l.filter.Limit, pageMax))
 	return fmt.Sprintf("%s?%sread=%s", l.path, query, read), nil

@@ -461,6 +461,8 @@ impl Client {
     }
 
     /// Returns the transfers of one account. The page is empty if there is no such account.
+    ///
+    /// With the flags [`OPEN`](crate::AccountFilterFlags::OPEN) and `REVERSED`, it returns the account's open holds.
     pub async fn get_account_transfers(&self, filter: &AccountFilter) -> Result<Read<Page<Transfer>>, ClientError> {
         let filter = Some(convert::account_filter_to_wire(filter));
         let send = |node: Arc<Endpoint>, limit: TimeLimit, read| {

@@ -201,9 +201,11 @@ export interface AccountFilter {
   side?: "debit" | "credit";
   /** Selects only freezes, unfreezes, new limits and closed periods. */
   control?: boolean;
+  /** Selects only open holds, which are listed newest first. */
+  open?: boolean;
 }
 
-export interface QueryFilter extends Omit<AccountFilter, "side" | "control"> {
+export interface QueryFilter extends Omit<AccountFilter, "side" | "control" | "open"> {
   /** Selects the records with exactly this reference, which is indexed. */
   reference?: string;
   ledger?: number;

@@ -421,7 +421,7 @@ def _checked_filters(filters: Mapping[str, Filter]) -> dict[str, Any]:
     for key, value in filters.items():
         if key in ("reference", "side"):
             query[key] = checked_text(key, value)
-        elif key in ("reversed", "control"):
+        elif key in ("reversed", "control", "open"):
             if not isinstance(value, bool):
                 raise InvalidRequest(key, "must be a bool")
             query[key] = str(value).lower()

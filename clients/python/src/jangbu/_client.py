@@ -136,7 +136,8 @@ class Client(BaseClient):
         """Yields an account's statement: its transfers, each with `balance_after`.
 
         The filters are `since` and `until` (a `datetime` with a time zone, or nanoseconds since 1970), `reversed`,
-        `side` (`debit` or `credit`), and `control` (only freezes, unfreezes, new limits and closed periods).
+        `side` (`debit` or `credit`), `control` (only freezes, unfreezes, new limits and closed periods), and `open`
+        (only open holds, newest first).
         """
         return self._list(_calls.statement(id, limit, filters, self._read))
 
