@@ -52,6 +52,8 @@ pub enum Command {
   jangbu account history 1001 --reversed --limit 10
   # a statement, with the running balance
   jangbu account history 1001 --balances
+  # the holds that reserve its money
+  jangbu account history 1001 --debits --open
   # its freezes and limits
   jangbu account history 1001 --debits --control")]
     History(HistoryArgs),
@@ -163,6 +165,9 @@ pub struct HistoryArgs {
     /// Only control transfers: freezes, unfreezes, limits, and closings of periods.
     #[arg(long)]
     control: bool,
+    /// Only open holds, newest first.
+    #[arg(long, conflicts_with = "control")]
+    open: bool,
     #[command(flatten)]
     window: Window,
     #[command(flatten)]
@@ -217,8 +222,11 @@ impl Command {
             Command::Create(args) => create(args, global).await,
             Command::Show { ids, at: Some(at), consistency } => show_at(&ids, at, &consistency, global).await,
             Command::Show { ids, at: None, consistency } => show(&ids, &consistency.client(global)?, global).await,
-            Command::History(args) if args.balances => balances(args, global).await,
-            Command::History(args) => transfers(args, global).await,
+            Command::History(mut args) => {
+                // A node lists open holds only newest first.
+                args.window.reversed |= args.open;
+                if args.balances { balances(args, global).await } else { transfers(args, global).await }
+            }
             Command::List(args) => {
                 let client = args.consistency.client(global)?;
                 let accounts = args.window.collect(client.account_pages(args.filter())).await?;
@@ -374,7 +382,11 @@ fn account_filter(args: &HistoryArgs) -> AccountFilter {
         (_, true) => AccountFilterFlags::CREDITS,
         _ => AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS),
     };
-    let options = [(args.window.reversed, AccountFilterFlags::REVERSED), (args.control, AccountFilterFlags::CONTROL)];
+    let options = [
+        (args.window.reversed, AccountFilterFlags::REVERSED),
+        (args.control, AccountFilterFlags::CONTROL),
+        (args.open, AccountFilterFlags::OPEN),
+    ];
     let flags = sides.with(text::chosen(options));
     AccountFilter {
         account_id: args.id,

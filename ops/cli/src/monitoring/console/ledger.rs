@@ -3,12 +3,10 @@
 //! Invariants
 //! * All parts of a response are of one state of the ledger, which `read_at` names. Only an import that arrives in
 //!   between could show in a part of it.
-//! * The search for open holds ends after a bounded number of transfers, and says so if it has found nothing by then.
+//! * The list of open holds is one page, and says so if there may be older holds.
 //!
 //! Not here: which node is asked (`viewers.rs`), names and currencies (`names.rs`), lists and the trial balance
 //! (`lists.rs`).
-
-use std::collections::BTreeSet;
 
 use jangbu_client::{Client, ClientError, PendingOutcome, ReadAt, Refusal};
 use jangbu_ledger::{
@@ -21,9 +19,6 @@ use serde::Serialize;
 
 /// The number of transfers that a search reads at a time.
 const PAGE: u32 = 1_000;
-
-/// The number of transfers after which a search gives up. Reading them is a second's work for a node.
-const EXAMINED_MAX: u32 = 100_000;
 
 /// The number of timestamps before and after a transfer in which its chain is looked for.
 const CHAIN_REACH: u64 = 200;
@@ -205,7 +200,6 @@ struct Scan<'a> {
     client: &'a Client,
     /// The filter of the next page, or `None` after the last page.
     filter: Option<AccountFilter>,
-    examined: u32,
 }
 
 impl<'a> Scan<'a> {
@@ -219,7 +213,7 @@ impl<'a> Scan<'a> {
             flags,
             ..AccountFilter::default()
         };
-        Scan { client, filter: (from <= to).then_some(filter), examined: 0 }
+        Scan { client, filter: (from <= to).then_some(filter) }
     }
 
     /// Reads the next page, or returns `None` at the end. An empty page doesn't mean the end.
@@ -227,12 +221,7 @@ impl<'a> Scan<'a> {
         let Some(filter) = self.filter else { return Ok(None) };
         let page = self.client.get_account_statement(&filter).await?.value;
         self.filter = page.next_account_filter(&filter);
-        self.examined += page.items.len() as u32;
         Ok(if page.items.is_empty() && self.filter.is_none() { None } else { Some(page.items) })
-    }
-
-    fn is_long(&self) -> bool {
-        self.filter.is_some() && self.examined >= EXAMINED_MAX
     }
 }
 
@@ -240,9 +229,8 @@ impl<'a> Scan<'a> {
 pub struct Holds {
     /// The open holds that were found, newest first.
     holds: Vec<Hold>,
-    /// The pending debits of older holds, which the search didn't reach.
-    unlisted_debits: String,
-    unlisted_credits: String,
+    /// Whether the account may have older open holds, which the search didn't reach.
+    may_have_older: bool,
 }
 
 #[derive(Serialize)]
@@ -253,69 +241,23 @@ struct Hold {
     expires_at: Option<String>,
 }
 
-/// Returns the open holds of an account. The search goes back in time until they add up to its pending sums.
+/// Returns the newest open holds of an account, or `None` if there is no such account.
 pub async fn holds(client: &Client, id: AccountId) -> Result<Option<Holds>, ClientError> {
-    let found = client.lookup_accounts(&[id]).await?;
-    let Some(account) = found.value.first() else { return Ok(None) };
-    let now = found.at.timestamp;
-    let mut search = HoldSearch::new(account, now);
-    let mut scan = Scan::newest_first(client, id, (0, now), PAGE);
-    while !search.is_complete() && !scan.is_long() {
-        let Some(transfers) = scan.next().await? else { break };
-        for (transfer, _) in &transfers {
-            search.see(transfer);
-        }
+    if client.lookup_accounts(&[id]).await?.value.is_empty() {
+        return Ok(None);
     }
+    let sides = AccountFilterFlags::DEBITS.with(AccountFilterFlags::CREDITS);
+    let flags = sides.with(AccountFilterFlags::OPEN).with(AccountFilterFlags::REVERSED);
+    let filter = AccountFilter { account_id: id, limit: PAGE, flags, ..AccountFilter::default() };
+    let page = client.get_account_transfers(&filter).await?.value;
     let hold = |transfer: &Transfer| Hold {
         transfer: transfer.into(),
         expires_at: transfer.expires_at().map(|expires_at| expires_at.to_string()),
     };
     Ok(Some(Holds {
-        holds: search.open.iter().map(hold).collect(),
-        unlisted_debits: search.debits_left.to_string(),
-        unlisted_credits: search.credits_left.to_string(),
+        holds: page.items.iter().map(hold).collect(),
+        may_have_older: page.next_account_filter(&filter).is_some(),
     }))
-}
-
-struct HoldSearch {
-    account: AccountId,
-    now: u64,
-    resolved: BTreeSet<TransferId>,
-    open: Vec<Transfer>,
-    debits_left: u128,
-    credits_left: u128,
-}
-
-impl HoldSearch {
-    fn new(account: &Account, now: u64) -> HoldSearch {
-        HoldSearch {
-            account: account.id,
-            now,
-            resolved: BTreeSet::new(),
-            open: Vec::new(),
-            debits_left: account.debits_pending.0,
-            credits_left: account.credits_pending.0,
-        }
-    }
-
-    fn is_complete(&self) -> bool {
-        self.debits_left == 0 && self.credits_left == 0
-    }
-
-    /// Records a transfer if it is an open hold. Transfers come newest first, so a post or void comes before its hold.
-    fn see(&mut self, transfer: &Transfer) {
-        if transfer.flags.intersects(TransferFlags::RESOLVING) {
-            self.resolved.insert(transfer.pending_id);
-        }
-        let is_due = transfer.expires_at().is_some_and(|expires_at| expires_at <= self.now);
-        if !transfer.flags.contains(TransferFlags::PENDING) || is_due || self.resolved.contains(&transfer.id) {
-            return;
-        }
-        let is_debit = transfer.debit_account_id == self.account;
-        let left = if is_debit { &mut self.debits_left } else { &mut self.credits_left };
-        *left = left.saturating_sub(transfer.amount.0);
-        self.open.push(transfer.clone());
-    }
 }
 
 #[derive(Serialize)]
@@ -601,19 +543,5 @@ mod tests {
         assert_eq!(ids(2), [1, 2]);
         assert_eq!(ids(4), [3, 4, 5]);
         assert!(chain_of(&transfers[1..2], TransferId(2)).is_empty(), "one by itself is no chain");
-    }
-
-    #[test]
-    fn open_holds_are_those_neither_resolved_nor_due() {
-        let account = Account { id: SHOP, credits_pending: Amount(10), ..Account::default() };
-        let mut search = HoldSearch::new(&account, 5_000_000_000);
-        let voiding = Transfer { pending_id: TransferId(2), ..transfer(9, 0, TransferFlags::VOID_PENDING_TRANSFER) };
-        let expired = Transfer { timeout: 1, ..transfer(3, 50, TransferFlags::PENDING) };
-        for transfer in [voiding, expired, transfer(2, 70, TransferFlags::PENDING)] {
-            search.see(&transfer);
-        }
-        assert!(search.open.is_empty() && !search.is_complete());
-        search.see(&transfer(1, 10, TransferFlags::PENDING));
-        assert_eq!((search.open.len(), search.is_complete()), (1, true));
     }
 }

@@ -280,16 +280,12 @@ function movement(account, { transfer, balance_after: balance }) {
   </tr>`;
 }
 
-/** Renders the account's open holds, and the sums of older holds that the server didn't list. */
+/** Renders the account's open holds, and a note if the server may have left older holds out. */
 function openHolds(holds, account) {
   if (!hasOpenHolds(account)) return nothing;
-  const unlistedNote = (sum) => html`<p class="quiet">${t("holds.older", { sum: money(sum, account.ledger) })}</p>`;
-  const view = (found) => {
-    const unlistedSums = [found.unlisted_debits, found.unlisted_credits].filter((sum) => sum !== "0");
-    return html`
-      ${found.holds.length ? holdsTable(account, found.holds) : nothing}
-      ${unlistedSums.map(unlistedNote)}`;
-  };
+  const view = (found) => html`
+    ${found.holds.length ? holdsTable(account, found.holds) : nothing}
+    ${found.may_have_older ? html`<p class="quiet">${t("holds.older")}</p>` : nothing}`;
   return html`<h2>${t("holds")}</h2>
     ${shown(holds, view)}`;
 }

@@ -180,7 +180,7 @@ export default {
   "accounts.none": "There are no such accounts.",
   "more": "Show more",
   "holds": "Open holds",
-  "holds.older": "Older holds, which aren't listed: {sum}",
+  "holds.older": "There may be older holds, which aren't listed.",
   "since": "Since",
   "until": "Until",
   "no_end": "no end",

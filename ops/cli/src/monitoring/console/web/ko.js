@@ -180,7 +180,7 @@ export default {
   "accounts.none": "해당하는 계좌가 없습니다.",
   "more": "더 보기",
   "holds": "진행 중인 보류",
-  "holds.older": "목록에 없는 더 오래된 보류: {sum}",
+  "holds.older": "목록에 없는 더 오래된 보류가 있을 수 있습니다.",
   "since": "시작",
   "until": "만료",
   "no_end": "기한 없음",
