@@ -85,7 +85,8 @@ pub(crate) struct Print {
   jangbu-vouchers settle --terms terms.toml --day 2026-12-29 > payout.csv    # the same file again
   jangbu-vouchers settle --terms terms.toml --result answer.csv
 
-Each may be killed, repeated, or run twice at once. A day has one file; send it only after exit code 0.")]
+Each may be killed, repeated, or run twice at once. A day has one file.
+Send it only after exit code 0, and after a later `jangbu backup run` has succeeded.")]
 pub(crate) struct Settle {
     #[command(flatten)]
     cluster: Cluster,
