@@ -18,6 +18,7 @@ use_binaries jangbu jangbud jangbu-publish
 use_venv publish
 
 PATH=$PATH:/usr/sbin
+PYTHONPATH=$PYTHONPATH:$root/clients/python/src # for the recipes that test_recovery.py runs
 unset "${!PG@}" # never another database than this test's
 case ${1:-} in
     --benchmark) exec python3 benchmark.py ;;
