@@ -17,6 +17,8 @@ from cluster import NODES, dev
 
 ROOT = Path(__file__).resolve().parents[2]
 INDEX = ROOT / "docs/guides/recipes/README.md"
+#: This page books on a cluster of its own, and has no table of postings.
+TESTING = INDEX.with_name("testing.md")
 
 
 def main():
@@ -34,7 +36,8 @@ def main():
     for page in pages:
         newest = next(client.query_transfers(reversed=True, limit=1), None)
         run(page, {})
-        check_postings(page, booked_after(client, newest.timestamp if newest else 0))
+        if page != TESTING:
+            check_postings(page, booked_after(client, newest.timestamp if newest else 0))
         print("ok", page.name)
 
     run_ride(client)
