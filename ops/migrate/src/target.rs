@@ -112,7 +112,7 @@ pub async fn now(target: Target<'_>) -> Result<(Position, u64), Failure> {
 
 /// Returns a filter for the change events of these ledgers. A filter selects one ledger or all (0), so with several
 /// ledgers the caller must drop the events of the others.
-fn events(ledgers: &BTreeSet<u32>, after: Cursor) -> ChangeEventsFilter {
+pub fn events(ledgers: &BTreeSet<u32>, after: Cursor) -> ChangeEventsFilter {
     let ledger = match ledgers.first() {
         Some(only) if ledgers.len() == 1 => *only,
         _ => 0,
