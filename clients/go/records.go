@@ -62,6 +62,8 @@ type Account struct {
 	Balance Balance `json:"balance,omitzero"`
 	// The overdraft limit, which a transfer with the flag `setting_limit` sets. It is absent in change events.
 	Limit Amount `json:"limit,omitzero"`
+	// The authenticated name that created the account, such as `token:shop`. It is absent in change events.
+	Author string `json:"author,omitzero"`
 	// When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`.
 	Timestamp Timestamp `json:"timestamp,omitzero"`
 }
@@ -325,6 +327,8 @@ type ChangeEvent struct {
 	// Whether the next event that the caller may see belongs to the same linked chain, step, or expiry of a held
 	// transaction.
 	Continues bool `json:"continues,omitzero"`
+	// The authenticated name that created the transfer, such as `token:shop`. It is absent for an expiry.
+	Author string `json:"author,omitzero"`
 }
 
 // Events is a page of change events.

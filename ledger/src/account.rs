@@ -11,7 +11,7 @@ use core::fmt;
 
 use crate::bytes::{Reader, Writer};
 use crate::flags::flags;
-use crate::{Amount, Text};
+use crate::{Amount, Author, AuthorNumber, Text};
 
 /// An account's id, chosen by the client. Neither 0 nor 2^128 - 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -116,6 +116,9 @@ pub struct Account {
     /// it.
     pub limit: Amount,
     pub text: Text,
+    /// The authenticated name that created the account. The ledger sets it, and a request can't. The accounts of a
+    /// change event have none.
+    pub author: Author,
 }
 
 /// The fields of an [`Account`] that every account has: 128 bytes, in memory as on disk. Limits and text are in tables
@@ -131,6 +134,7 @@ pub struct AccountRecord {
     pub user_data_128: u128,
     pub user_data_64: u64,
     pub user_data_32: u32,
+    /// This field must be zero in a request. The books keep the number of the account's author here.
     pub reserved: u32,
     pub ledger: u32,
     pub code: u16,
@@ -168,16 +172,17 @@ impl Account {
         from_shared_fields!(AccountRecord, self)
     }
 
-    /// Encodes the record: all but the limit and the text.
+    /// Encodes the record: all but the limit, the text and the author.
     #[inline]
     pub fn encode(&self, out: &mut [u8; Account::BYTES]) {
         self.record().encode(out);
     }
 
-    /// Returns an account without limit and text.
+    /// Returns an account without limit, text and author.
     #[inline]
     pub fn decode(bytes: &[u8; Account::BYTES]) -> Account {
-        AccountRecord::decode(bytes).with(Amount::ZERO, Text::NONE)
+        let record = AccountRecord::decode(bytes);
+        Account { reserved: record.reserved, ..record.with(Amount::ZERO, Text::NONE, Author::NONE) }
     }
 
     pub fn balances(&self) -> Balances {
@@ -195,10 +200,22 @@ impl Account {
 }
 
 impl AccountRecord {
-    /// Returns the whole account, given the two parts that are stored beside its record.
+    /// Returns the whole account, given the parts that are stored beside its record. Its `reserved` is zero.
     #[inline]
-    pub fn with(&self, limit: Amount, text: Text) -> Account {
-        from_shared_fields!(Account, self, limit, text)
+    pub fn with(&self, limit: Amount, text: Text, author: Author) -> Account {
+        let record = self.without_author();
+        from_shared_fields!(Account, record, limit, text, author)
+    }
+
+    /// Returns the number of a stored account's author.
+    pub fn author(&self) -> AuthorNumber {
+        AuthorNumber(self.reserved)
+    }
+
+    /// Returns a stored record as clients see it.
+    #[inline]
+    pub(crate) fn without_author(&self) -> AccountRecord {
+        AccountRecord { reserved: 0, ..*self }
     }
 
     #[inline]

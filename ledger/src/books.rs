@@ -9,6 +9,7 @@
 //! ```text
 //! unresolved_ids / unresolved_timestamps / due   returns what memory doesn't hold
 //!   -> load_*                                    the store reads that from disk and adds what exists
+//!   -> set_author                                names the caller of the next request
 //!   -> create_accounts / create_transfers / create_steps / expire
 //!   -> unload
 //! seal -> (flush) -> forget_sealed               from time to time
@@ -36,9 +37,9 @@ use hashbrown::{HashMap, HashSet};
 use crate::index::Index;
 use crate::recent::{Buffers, Link, Links, Mark, Recent};
 use crate::{
-    Account, AccountFlags, AccountId, AccountRecord, Amount, EventKind, EventNumber, HashKey, Head, IdHash, IdState,
-    Indexes, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, StepKey, StepRecord, Text, Transfer,
-    TransferFlags, TransferId, Usage,
+    Account, AccountFlags, AccountId, AccountRecord, Amount, Author, AuthorNumber, Authors, EventKind, EventNumber,
+    HashKey, Head, IdHash, IdState, Indexes, JournalEvent, PendingState, RecordKind, Sealed, Side, Slot, StepKey,
+    StepRecord, Text, Transfer, TransferFlags, TransferId, Usage,
 };
 
 /// How many accounts are prefetched before the first of them is used: enough that their cache misses overlap, and few
@@ -78,6 +79,10 @@ pub struct Books {
     /// The open pending transfers with a timeout, by the time at which they expire.
     expiries: BTreeSet<(u64, EventNumber)>,
     usage: Usage,
+    authors: Authors,
+    request_author: RequestAuthor,
+    /// The number of accounts before the current request.
+    request_accounts_before: usize,
     /// The first change event of the current request.
     request_first: EventNumber,
     /// The accounts that the current request changed: the digest lacks their hashes until the request ends.
@@ -87,6 +92,14 @@ pub struct Books {
     undo_changes: Vec<Change>,
     /// Whether a linked chain is open. Changes are logged for undoing only then.
     is_chain_open: bool,
+}
+
+/// The author of the current request.
+#[derive(Default)]
+struct RequestAuthor {
+    name: Author,
+    /// The author's number in the table. A new author has the table's next number.
+    number: AuthorNumber,
 }
 
 /// What the store loaded for the current request.
@@ -155,6 +168,9 @@ impl Books {
             },
             expiries: BTreeSet::new(),
             usage: Usage::default(),
+            authors: Authors::default(),
+            request_author: RequestAuthor::default(),
+            request_accounts_before: 0,
             request_first: EventNumber(0),
             request_touched: Vec::new(),
             undo_accounts: Vec::new(),
@@ -177,6 +193,10 @@ impl Books {
             self.usage.change(run[0].ledger, |counts| counts.accounts += run.len() as u64);
         }
         self.accounts = accounts;
+    }
+
+    pub fn restore_authors(&mut self, authors: Authors) {
+        self.authors = authors;
     }
 
     pub fn restore_limit(&mut self, slot: Slot, limit: Amount) {
@@ -294,6 +314,30 @@ impl Books {
     }
 }
 
+/// Authors.
+impl Books {
+    /// Sets the author of the accounts and transfers that the next request creates. It holds for that request only.
+    pub fn set_author(&mut self, author: &Author) {
+        let number = self.authors.number_of(author).unwrap_or(self.authors.next_number());
+        self.request_author = RequestAuthor { name: author.clone(), number };
+    }
+
+    pub fn authors(&self) -> &Authors {
+        &self.authors
+    }
+
+    /// Adds a request's new author to the table if the request has created anything, and unsets the author.
+    fn record_author(&mut self) {
+        let RequestAuthor { name, number } = mem::take(&mut self.request_author);
+        let has_events = self.head.next_event > self.request_first;
+        let has_accounts = self.accounts.len() > self.request_accounts_before;
+        if number == self.authors.next_number() && (has_events || has_accounts) {
+            self.head.digest.add_author(number, &name);
+            self.authors.push(name);
+        }
+    }
+}
+
 /// Requests that are skipped.
 impl Books {
     /// Burns the ids of transfers that are not executed, so that a retry can't execute them later. Ids that were used
@@ -334,7 +378,8 @@ impl Books {
     }
 
     pub fn account_at(&self, slot: Slot) -> Account {
-        self.record_at(slot).with(self.limit(slot), self.account_text(slot))
+        let record = self.record_at(slot);
+        record.with(self.limit(slot), self.account_text(slot), self.authors.get(record.author()))
     }
 
     pub fn record_at(&self, slot: Slot) -> &AccountRecord {
@@ -370,7 +415,8 @@ impl Books {
                 Some((_, limit)) => *limit,
                 None => Amount::ZERO,
             };
-            self.record_at(slot).with(limit, self.account_text(slot))
+            let record = self.record_at(slot);
+            record.with(limit, self.account_text(slot), self.authors.get(record.author()))
         })
     }
 
@@ -594,9 +640,10 @@ impl Books {
             "log time moves on by one for each event"
         );
         self.request_first = self.head.next_event;
+        self.request_accounts_before = self.accounts.len();
     }
 
-    /// Adds the accounts that the request changed to the digest again, and moves log time on to `time`.
+    /// Adds the accounts that the request changed to the digest again, records its author, and moves log time on.
     pub(crate) fn end_request(&mut self, time: u64) {
         assert!(!self.is_chain_open, "each chain ends in its request");
         for slots in self.request_touched.chunks(PREFETCHED_AT_ONCE) {
@@ -608,13 +655,16 @@ impl Books {
             }
         }
         self.request_touched.clear();
+        self.record_author();
         self.head.last_timestamp = time;
     }
 
-    pub(crate) fn create_account(&mut self, account: Account) {
+    pub(crate) fn create_account(&mut self, mut account: Account) {
         assert!(account.timestamp > self.head.last_account_timestamp, "accounts are in the order of their timestamps");
         let slot = self.next_slot();
-        self.insert_account(slot, account.record());
+        account.author = self.request_author.name.clone();
+        let record = AccountRecord { reserved: self.request_author.number.0, ..account.record() };
+        self.insert_account(slot, record);
         self.head.last_account_timestamp = account.timestamp;
         self.head.digest.add_account(&account);
         if !account.text.is_empty() {
@@ -682,7 +732,8 @@ impl Books {
         let (credit, credit_link) = self.change_account(decision.credit, number, change_credit);
 
         let Decision { timestamp, kind, transfer, id_hash, pending, .. } = decision;
-        let event = JournalEvent { timestamp, kind, transfer: transfer.clone(), pending, debit, credit };
+        let author = self.request_author.number;
+        let event = JournalEvent { timestamp, kind, author, transfer: transfer.clone(), pending, debit, credit };
         self.update_head(&event);
         self.head.digest.add_event(number, &event);
         if !event.transfer.text.is_empty() && kind.records_transfer() {

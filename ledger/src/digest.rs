@@ -2,8 +2,8 @@
 //! always on.
 //!
 //! It is two sums modulo 2^128: one of the hashes of all accounts as they are now, one of the hashes of the whole
-//! history (change events with their numbers, burnt ids, refusals of steps). When an account changes, its old hash is
-//! subtracted and its new one added. The sums can be recomputed from disk, in any order, to check them.
+//! history (change events with their numbers, burnt ids, refusals of steps, authors). When an account changes, its old
+//! hash is subtracted and its new one added. The sums can be recomputed from disk, in any order, to check them.
 //!
 //! Invariants
 //! * The running digest equals the recomputed one (`tests/invariants/`).
@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use crate::bytes::{Reader, Writer};
 use crate::{
-    Account, AccountId, AccountRecord, Amount, Balances, EventNumber, JournalEvent, Side, StepKey, StepRefusal, Text,
-    Transfer, TransferId,
+    Account, AccountId, AccountRecord, Amount, Author, AuthorNumber, Balances, EventNumber, JournalEvent, Side,
+    StepKey, StepRefusal, Text, Transfer, TransferId,
 };
 
 /// The first field of the hashed bytes: it separates the kinds of summands.
@@ -26,14 +26,15 @@ const EVENT: u16 = 1;
 const BURNT: u16 = 2;
 const LIMIT: u16 = 3;
 const STEP_REFUSAL: u16 = 4;
+const AUTHOR: u16 = 5;
 
 /// The digest of all accounts and of the whole history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest {
     /// The sum of `of_account` over all accounts.
     pub accounts: u128,
-    /// The sum of `of_event` over all events, of `of_burnt` over all burnt ids, and of `of_step_refusal` over all
-    /// refused attempts of steps.
+    /// The sum of `of_event` over all events, of `of_burnt` over all burnt ids, of `of_step_refusal` over all refused
+    /// attempts of steps, and of the hashes of all authors with their numbers.
     pub journal: u128,
 }
 
@@ -42,11 +43,13 @@ impl Digest {
     /// The digest of an empty ledger.
     pub const EMPTY: Digest = Digest { accounts: 0, journal: 0 };
 
-    /// Returns the sum of the hashes of an account's record, limit and text. A limit of zero and an empty text add
-    /// nothing.
+    /// Returns the sum of the hashes of an account's record, limit, text and author. A limit of zero, an empty text and
+    /// an absent author add nothing.
     pub fn of_account(account: &Account) -> u128 {
-        let record = Digest::of_record(&account.record());
-        record.wrapping_add(of_limit(account.id, account.limit)).wrapping_add(of_text(&account.text, account.timestamp))
+        Digest::of_record(&account.record())
+            .wrapping_add(of_limit(account.id, account.limit))
+            .wrapping_add(of_text(&account.text, account.timestamp))
+            .wrapping_add(of_account_author(account))
     }
 
     fn of_record(account: &AccountRecord) -> u128 {
@@ -55,7 +58,7 @@ impl Digest {
         xxh3_128(&bytes)
     }
 
-    /// Returns the hash of a change event: of its number, its transfer, and the state of both accounts after it.
+    /// Returns the hash of a change event: of its number, author and transfer, and of both accounts after it.
     pub fn of_event(number: EventNumber, event: &JournalEvent) -> u128 {
         // The balances are hashed separately, because this hash function is fastest below 241 bytes.
         let balances = of_balances(number, &event.debit.balances, &event.credit.balances);
@@ -70,7 +73,7 @@ impl Digest {
         put_side(&mut out, &event.debit);
         put_side(&mut out, &event.credit);
         out.u128(balances);
-        xxh3_128(&bytes).wrapping_add(of_text(&event.transfer.text, number.0))
+        xxh3_128_with_seed(&bytes, u64::from(event.author.0)).wrapping_add(of_text(&event.transfer.text, number.0))
     }
 
     pub fn of_burnt(id: TransferId) -> u128 {
@@ -97,11 +100,11 @@ impl Digest {
     }
 
     pub(crate) fn add_record(&mut self, account: &AccountRecord) {
-        self.accounts = self.accounts.wrapping_add(Digest::of_record(account));
+        self.accounts = self.accounts.wrapping_add(Digest::of_record(&account.without_author()));
     }
 
     pub(crate) fn remove_record(&mut self, account: &AccountRecord) {
-        self.accounts = self.accounts.wrapping_sub(Digest::of_record(account));
+        self.accounts = self.accounts.wrapping_sub(Digest::of_record(&account.without_author()));
     }
 
     pub(crate) fn change_limit(&mut self, account: AccountId, old: Amount, new: Amount) {
@@ -110,6 +113,13 @@ impl Digest {
 
     pub fn add_event(&mut self, number: EventNumber, event: &JournalEvent) {
         self.journal = self.journal.wrapping_add(Digest::of_event(number, event));
+    }
+
+    pub(crate) fn add_author(&mut self, number: AuthorNumber, author: &Author) {
+        let mut bytes = Vec::from(AUTHOR.to_le_bytes());
+        bytes.extend_from_slice(&number.0.to_le_bytes());
+        bytes.extend_from_slice(author.as_str().as_bytes());
+        self.journal = self.journal.wrapping_add(xxh3_128(&bytes));
     }
 
     pub fn add_burnt(&mut self, id: TransferId) {
@@ -152,6 +162,14 @@ fn of_limit(account: AccountId, limit: Amount) -> u128 {
 #[inline]
 fn of_text(text: &Text, owner: u64) -> u128 {
     if text.is_empty() { 0 } else { xxh3_128_with_seed(&text.digested_bytes(), owner) }
+}
+
+/// Returns the hash of the name of an account's author. It covers the stored number too, by which the name was found.
+fn of_account_author(account: &Account) -> u128 {
+    if account.author.is_none() {
+        return 0;
+    }
+    xxh3_128_with_seed(account.author.as_str().as_bytes(), account.timestamp)
 }
 
 fn of_balances(number: EventNumber, debit: &Balances, credit: &Balances) -> u128 {

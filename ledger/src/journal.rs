@@ -9,7 +9,7 @@
 //!
 //! Not here: where change events are stored (`recent.rs`, then the store).
 
-use crate::{Side, Transfer};
+use crate::{AuthorNumber, Side, Transfer};
 
 /// A change event's number: dense, from 0, in log order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -92,6 +92,8 @@ pub struct JournalEvent {
     /// up to 8,187 ns later than this.
     pub timestamp: u64,
     pub kind: EventKind,
+    /// The author of the request that recorded the transfer. An expiry has none.
+    pub author: AuthorNumber,
     /// The transfer that was created; for an expiry the pending transfer that expired.
     pub transfer: Transfer,
     /// The event of the pending transfer that this one resolves.

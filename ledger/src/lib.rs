@@ -34,6 +34,7 @@ extern crate alloc;
 
 mod account;
 mod amount;
+mod author;
 mod books;
 mod bytes;
 mod digest;
@@ -57,6 +58,7 @@ mod usage;
 
 pub use account::{Account, AccountFlags, AccountId, AccountRecord, Balances, Side, Slot};
 pub use amount::Amount;
+pub use author::{Author, AuthorNumber, Authors};
 pub use books::{Books, TIMESTAMP_MAX};
 pub use digest::Digest;
 pub use filter::{

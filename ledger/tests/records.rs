@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Balances, Digest, EventKind, EventNumber, JournalEvent, Side, Slot, Text,
-    Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Author, AuthorNumber, Balances, Digest, EventKind, EventNumber,
+    JournalEvent, Side, Slot, Text, Transfer, TransferFlags, TransferId,
 };
 
 fn account() -> Account {
@@ -24,6 +24,7 @@ fn account() -> Account {
         timestamp: 0x0d,
         limit: Amount::ZERO,
         text: Text::NONE,
+        author: Author::NONE,
     }
 }
 
@@ -56,6 +57,7 @@ fn event() -> JournalEvent {
     JournalEvent {
         timestamp: 0x0e,
         kind: EventKind::Posted,
+        author: AuthorNumber::NONE,
         transfer: transfer(),
         pending: Some(EventNumber(3)),
         debit: Side { slot: Slot(1), flags: AccountFlags(2), balances: balances(10) },
@@ -107,6 +109,7 @@ fn each_field_of_an_event_counts_in_its_digest() {
     let mut others = vec![
         JournalEvent { timestamp: 1, ..event.clone() },
         JournalEvent { kind: EventKind::Voided, ..event.clone() },
+        JournalEvent { author: AuthorNumber(1), ..event.clone() },
         JournalEvent { pending: None, ..event.clone() },
         JournalEvent { pending: Some(EventNumber(4)), ..event.clone() },
         JournalEvent { transfer: Transfer { user_data_32: 0, ..transfer() }, ..event.clone() },

@@ -105,7 +105,8 @@ impl Group {
         let reader = Reader::start(process, raft.clone(), log_stats.clone(), applied.clone(), leadership.clone());
         let disk_space = Arc::new(DiskSpace::new(process, state.clone()));
         let backup_lag = Arc::new(BackupLag::new(log.clone(), state.clone(), applied.clone()));
-        let quotas = Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone()));
+        let quotas =
+            Arc::new(QuotaCheck::new(state.clone(), reader.clone(), disk_space.clone(), metrics.clone(), &config.oidc));
         let membership = Arc::new(Membership {
             raft: raft.clone(),
             peers: peers.clone(),

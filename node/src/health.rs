@@ -230,6 +230,7 @@ impl Health {
             pendings_open: head.pendings_open,
             disk_reserved_bytes: self.group.disk_space.reserved_bytes(),
             quota_ratios: self.group.quotas.ratios(),
+            author_ratios: self.group.quotas.author_ratios(),
             filter_bytes: filters.total_bytes,
             filter_memory_bytes: filters.memory_bytes,
             filter_memory_limit_bytes: self.process.config.state().filter_bytes as u64,

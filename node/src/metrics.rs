@@ -175,6 +175,7 @@ struct RaftGauges {
     pendings_open: Gauge,
     disk_reserved: Gauge,
     quota_ratios: Family<QuotaLabels, FloatGauge>,
+    author_ratios: Family<ProviderLabels, FloatGauge>,
     filter_bytes: Gauge,
     filter_memory: Gauge,
     filter_memory_limit: Gauge,
@@ -231,6 +232,8 @@ pub struct Readings {
     pub disk_reserved_bytes: u64,
     /// The used part of each quota, by resource and scope.
     pub quota_ratios: BTreeMap<(&'static str, &'static str), f64>,
+    /// The used part of each OIDC provider's limit on authors.
+    pub author_ratios: BTreeMap<String, f64>,
     /// The size on disk of all Bloom filters of transfer ids.
     pub filter_bytes: u64,
     pub filter_memory_bytes: u64,
@@ -546,6 +549,11 @@ impl RaftGauges {
             "Quota usage of the cluster, or of the fullest ledger",
             self.quota_ratios.clone(),
         );
+        registry.register(
+            "oidc_authors_usage_ratio",
+            "Subjects of an OIDC provider that are authors, as a fraction of its authors_max",
+            self.author_ratios.clone(),
+        );
         registry.register_with_unit(
             "id_filter",
             "Size of all id filters on disk",
@@ -629,6 +637,9 @@ impl RaftGauges {
         self.disk_reserved.set(now.disk_reserved_bytes as i64);
         for ((resource, scope), ratio) in now.quota_ratios {
             self.quota_ratios.get_or_create(&QuotaLabels { resource, scope }).set(ratio);
+        }
+        for (provider, ratio) in now.author_ratios {
+            self.author_ratios.get_or_create(&ProviderLabels { provider }).set(ratio);
         }
         self.filter_bytes.set(now.filter_bytes as i64);
         self.filter_memory.set(now.filter_memory_bytes as i64);

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! body     header 16   { version u8 = 1, kind u8, zero u16, requests_count u32, time u64 }
-//!          request 16  { operation u8, zero [u8; 3], events_count u32, texts_bytes u64 }
-//!                      then its records and texts (`Packed`), or its steps (`batch/steps.rs`)
+//!          request 16  { operation u8, zero u8, author_bytes u16, events_count u32, texts_bytes u64 }
+//!                      then its author's name, then its records and texts (`Packed`), or its steps (`batch/steps.rs`)
 //!          request …
 //! or       header 16, then an administrative action, a protobuf message
 //! ```
@@ -23,7 +23,7 @@ mod replies;
 mod steps;
 
 use bytes::{BufMut, Bytes, BytesMut};
-use jangbu_ledger::{LEGS_MAX, Step};
+use jangbu_ledger::{Author, LEGS_MAX, Step};
 
 pub use jangbu_ledger::EVENTS_MAX;
 pub(crate) use packed::Packer;
@@ -102,27 +102,36 @@ impl BatchBuilder {
         Self { body: BytesMut::zeroed(HEADER_BYTES), requests_count: 0 }
     }
 
-    /// Returns the number of bytes that [`push`](Self::push) adds for this many bytes of records and texts.
+    /// Returns the number of bytes that a request takes whose author, records and texts have this many bytes.
     pub const fn bytes_of(packed_bytes: usize) -> usize {
         HEADER_BYTES + packed_bytes
     }
 
+    /// Adds one request without an author, for tests. A node calls [`Self::push_by`].
+    pub fn push(&mut self, operation: Operation, packed: &Packed) {
+        self.push_by(&Author::NONE, operation, packed);
+    }
+
     /// Adds one request. The caller has checked that `packed` holds 1 to [`EVENTS_MAX`] events and that the body stays
     /// within [`BODY_BYTES_MAX`].
-    pub fn push(&mut self, operation: Operation, packed: &Packed) {
+    pub fn push_by(&mut self, author: &Author, operation: Operation, packed: &Packed) {
         let events_count = match operation {
             Operation::CreateAccounts | Operation::CreateTransfers => {
                 events_count(packed.records.len()).expect("the records were checked when they arrived")
             }
             Operation::CreateSteps => packed.steps_count(),
         };
-        assert!(self.bytes() + Self::bytes_of(packed.bytes()) <= BODY_BYTES_MAX, "a body stays within its limit");
+        let name = author.as_str().as_bytes();
+        let request_bytes = Self::bytes_of(name.len() + packed.bytes());
+        assert!(self.bytes() + request_bytes <= BODY_BYTES_MAX, "a body stays within its limit");
 
-        self.body.reserve(Self::bytes_of(packed.bytes()));
+        self.body.reserve(request_bytes);
         self.body.put_u8(operation as u8);
-        self.body.put_bytes(0, 3);
+        self.body.put_u8(0);
+        self.body.put_u16_le(name.len() as u16);
         self.body.put_u32_le(events_count);
         self.body.put_u64_le(packed.texts.len() as u64);
+        self.body.put_slice(name);
         self.body.put_slice(&packed.records);
         self.body.put_slice(&packed.texts);
         self.requests_count += 1;
@@ -208,6 +217,7 @@ pub struct Batch {
 /// One client's request in a body.
 #[derive(Debug, Clone)]
 pub struct RequestView {
+    pub author: Author,
     pub operation: Operation,
     pub events_count: u32,
     pub packed: Packed,
@@ -321,31 +331,39 @@ fn read_request(reader: &mut Reader) -> Result<RequestView, Malformed> {
         3 => Operation::CreateSteps,
         other => return Err(reader.malformed("operation", format!("unknown operation {other}"))),
     };
-    reader.expect(0, 3, "reserved")?;
+    reader.expect(0, 1, "reserved")?;
+    let author_bytes = usize::from(reader.u16("author_bytes")?);
     let events_count = reader.u32("events_count")?;
     let texts_bytes = usize::try_from(reader.u64("texts_bytes")?).unwrap_or(usize::MAX);
     if events_count == 0 || events_count as usize > EVENTS_MAX {
         return Err(reader.malformed("events_count", format!("{events_count} is not within 1 to {EVENTS_MAX}")));
     }
+    let name = reader.take(author_bytes, "author")?;
+    let author = Author::decode(&name).map_err(|invalid| reader.malformed("author", invalid.reason))?;
     if operation == Operation::CreateSteps {
-        return read_steps(reader, events_count, texts_bytes);
+        return read_steps(reader, author, events_count, texts_bytes);
     }
 
     let records = reader.take(events_count as usize * RECORD_BYTES, "records")?;
     let texts = reader.take(texts_bytes, "texts")?;
     let packed = Packed { records, texts };
     packed.check().map_err(|malformed| malformed.within("body"))?;
-    Ok(RequestView { operation, events_count, packed })
+    Ok(RequestView { author, operation, events_count, packed })
 }
 
-/// Takes what follows the header of a request of steps, and checks each step.
-fn read_steps(reader: &mut Reader, events_count: u32, steps_bytes: usize) -> Result<RequestView, Malformed> {
+/// Takes what follows the author of a request of steps, and checks each step.
+fn read_steps(
+    reader: &mut Reader,
+    author: Author,
+    events_count: u32,
+    steps_bytes: usize,
+) -> Result<RequestView, Malformed> {
     let packed = Packed { records: Bytes::new(), texts: reader.take(steps_bytes, "steps")? };
     let steps = packed.decode_steps().map_err(|malformed| malformed.within("body"))?;
     if steps.len() != events_count as usize {
         return Err(reader.malformed("events_count", format!("is {events_count}, but {} steps follow", steps.len())));
     }
-    Ok(RequestView { operation: Operation::CreateSteps, events_count, packed })
+    Ok(RequestView { author, operation: Operation::CreateSteps, events_count, packed })
 }
 
 /// Returns the number of records in this many bytes. Fails, naming the field `records`, unless there are 1 to
@@ -456,6 +474,24 @@ mod tests {
         assert_eq!(body[16..32], [2, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
         assert_eq!(body[32..], records(1));
         assert_eq!(expiry(5)[..], [1, 2, 0, 0, 0, 0, 0, 0, 5, 0, 0, 0, 0, 0, 0, 0]);
+    }
+
+    #[test]
+    fn an_author_follows_its_header_and_is_checked() {
+        let author = Author::new("token:a").unwrap();
+        let mut builder = BatchBuilder::new();
+        builder.push_by(&author, Operation::CreateTransfers, &Packed { records: records(1), ..Packed::default() });
+        let body = builder.finish(1);
+        assert_eq!(body[16..20], [2, 0, 7, 0]);
+        assert_eq!(body[32..39], *b"token:a");
+        assert_eq!(Batch::parse(body.clone()).unwrap().requests[0].author, author);
+
+        assert_eq!(refused(&body[..35]), "body.author");
+        for invalid_byte in [b'\n', 0xff] {
+            let mut damaged = body.to_vec();
+            damaged[32] = invalid_byte;
+            assert_eq!(refused(&damaged), "body.author");
+        }
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_ledger::{Account, AccountFlags, Action, Step, Transfer, TransferFlags};
+use jangbu_ledger::{Account, AccountFlags, Action, Author, Step, Transfer, TransferFlags};
 
 use crate::{
     Malformed,
@@ -20,6 +20,8 @@ const HOLD_ENDING_WEIGHT: usize = 4;
 /// A request whose lengths and texts were checked, with the summary of its events.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PackedRequest {
+    /// The caller's authenticated name. No client's message has it: the node sets it when it admits the request.
+    pub author: Author,
     pub operation: Operation,
     /// The number of events, from 1 to [`EVENTS_MAX`](batch::EVENTS_MAX). A step counts as one event.
     pub events_count: u32,
@@ -123,12 +125,17 @@ impl PackedRequest {
         }
         let events_count = batch::events_count(packed.records.len())?;
         packed.check()?;
-        Ok(RequestView { operation, events_count, packed }.into())
+        Ok(RequestView { author: Author::NONE, operation, events_count, packed }.into())
     }
 
     /// Packs the steps of transactions. Fails, naming the field, unless they are [valid](Step::validate_request).
     pub fn of_steps(steps: &[Step]) -> Result<Self, Malformed> {
         Ok(summarize_steps(steps, Packed::of_steps(steps)?))
+    }
+
+    /// Returns the size of the request in the body of a log entry.
+    pub fn bytes_in_body(&self) -> usize {
+        batch::BatchBuilder::bytes_of(self.author.as_str().len() + self.packed.bytes())
     }
 
     /// Corrects the weight for one capture or void of the request, whose hold has this many legs.
@@ -147,7 +154,10 @@ impl From<RequestView> for PackedRequest {
         match request.operation {
             Operation::CreateAccounts => summarize(request, EventSummary::of_account),
             Operation::CreateTransfers => summarize(request, EventSummary::of_transfer),
-            Operation::CreateSteps => summarize_steps(&request.steps(), request.packed),
+            Operation::CreateSteps => {
+                let summary = summarize_steps(&request.steps(), request.packed);
+                PackedRequest { author: request.author, ..summary }
+            }
         }
     }
 }
@@ -191,7 +201,7 @@ impl EventSummary {
 
 /// Returns the request with the summary of all its events, which takes one pass over its records.
 fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES]) -> EventSummary) -> PackedRequest {
-    let RequestView { operation, events_count, packed } = request;
+    let RequestView { author, operation, events_count, packed } = request;
     let mut roles = Roles::NONE;
     let mut priority = Priority::PostOrVoid;
     let mut counted_count = 0;
@@ -216,6 +226,7 @@ fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES])
     let first = first_ledger.expect("a request has at least one event");
     let ledgers = RequestLedgers { first, others: other_ledgers };
     PackedRequest {
+        author,
         operation,
         events_count,
         packed,
@@ -232,6 +243,7 @@ fn summarize(request: RequestView, summarize_event: impl Fn(&[u8; RECORD_BYTES])
 /// Returns the request of these valid steps, whose bytes are `packed`, with its summary.
 fn summarize_steps(steps: &[Step], packed: Packed) -> PackedRequest {
     let mut request = PackedRequest {
+        author: Author::NONE,
         operation: Operation::CreateSteps,
         events_count: steps.len() as u32,
         packed,

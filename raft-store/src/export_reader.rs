@@ -9,12 +9,12 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::{Account, AccountRecord, Amount, Digest, EventNumber, JournalEvent, Text};
+use jangbu_ledger::{Account, AccountRecord, Amount, Authors, Digest, EventNumber, JournalEvent, Text};
 use jangbu_raft_log::error::StoreError;
 
 use crate::{accounts, flushed_state::FlushedState, journal, schema::ACCOUNTS_PER_PAGE};
 
-/// The number of accounts in one piece: 160 MiB, and their text. Each piece costs a scan of the events since the oldest
+/// The number of accounts in one piece: 176 MiB, and their text. Each piece costs a scan of the events since the oldest
 /// stripe was written.
 const ACCOUNTS_AT_ONCE: usize = (1 << 20) / ACCOUNTS_PER_PAGE * ACCOUNTS_PER_PAGE;
 
@@ -84,10 +84,17 @@ impl ExportReader {
         })?;
         self.flushed.roll_forward(first, &mut found)?;
 
-        let mut found: Vec<Account> = found.iter().map(|record| record.with(Amount::ZERO, Text::NONE)).collect();
+        let authors = self.authors()?;
+        let with_author = |record: &AccountRecord| record.with(Amount::ZERO, Text::NONE, authors.get(record.author()));
+        let mut found: Vec<Account> = found.iter().map(with_author).collect();
         self.flushed.limits(slots.clone(), &mut |slot, limit| found[slot.0 as usize - first].limit = limit)?;
         self.flushed.account_texts(slots, &mut |slot, text| found[slot.0 as usize - first].text = text)?;
         Ok(found)
+    }
+
+    /// Returns the table of authors, whose numbers the events have. The table is a part of the journal's digest.
+    pub fn authors(&self) -> Result<Authors, StoreError> {
+        self.flushed.authors()
     }
 
     /// Returns the next piece of events, beginning with `first`. The result is empty at the end.
@@ -99,7 +106,7 @@ impl ExportReader {
         Ok(events)
     }
 
-    /// Returns the part of the journal's digest that no event has: that of the burnt ids and of the refused steps.
+    /// Returns the part of the journal's digest that the burnt ids and the refused steps make.
     pub fn refused_digest(&self) -> Result<u128, StoreError> {
         self.flushed.refused_digest()
     }

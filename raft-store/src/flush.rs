@@ -25,7 +25,7 @@ use std::{
 
 pub use flusher::Flusher;
 use futures_util::future::{BoxFuture, FutureExt, Shared};
-use jangbu_ledger::{Sealed, Slot, Step, StepOutcome, StepRecord, StepStatus};
+use jangbu_ledger::{AuthorNumber, Sealed, Slot, Step, StepOutcome, StepRecord, StepStatus};
 use jangbu_proto::{batch::RECORD_BYTES, cluster::v1::AuditRecord};
 use jangbu_raft_log::{
     LogStore,
@@ -174,6 +174,8 @@ pub struct FlushInput {
     accounts: Vec<(u32, Vec<u8>)>,
     /// The text of new accounts, by the first slot of each row.
     account_texts: Vec<(Slot, Vec<u8>)>,
+    /// The names of new authors, by their numbers.
+    authors: Vec<(AuthorNumber, Vec<u8>)>,
     header: StateHeader,
     /// The control state, once it has had a command, and its new records.
     control: Option<Vec<u8>>,
@@ -198,14 +200,16 @@ impl FlushInput {
             highest_node_id: state.highest_node_id,
             head: sealed.head.clone(),
             accounts_count: accounts_count as u32,
+            authors_count: state.books.authors().count(),
             stripes: plan.stripes,
             version: state.control.version(),
         };
         let new_slots = state.flushed.header.accounts_count..header.accounts_count;
         let account_texts = rows::account_text_rows(&state.books, new_slots);
+        let authors = rows::author_rows(state.books.authors(), state.flushed.header.authors_count);
         let audit = state.control.seal();
         // An empty control state isn't written, because binaries of version 1 don't know its row.
         let control = if state.control.records_count() > 0 { Some(state.control.encode()) } else { None };
-        FlushInput { sealed, accounts, account_texts, header, control, audit, cached_pendings_max }
+        FlushInput { sealed, accounts, account_texts, authors, header, control, audit, cached_pendings_max }
     }
 }

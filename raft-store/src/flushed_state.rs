@@ -356,7 +356,7 @@ impl FlushedState {
         })
     }
 
-    /// Returns the part of the journal's digest that no event has: that of the burnt ids and of the refused steps.
+    /// Returns the part of the journal's digest that the burnt ids and the refused steps make.
     pub fn refused_digest(&self) -> Result<u128, StoreError> {
         let mut digest = Digest::EMPTY;
         self.burnt_ids(&mut |id| digest.add_burnt(id))?;

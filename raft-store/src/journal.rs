@@ -20,8 +20,8 @@ use std::ops::Deref;
 
 use bytes::Bytes;
 use jangbu_ledger::{
-    AccountFlags, AccountId, Amount, Balances, EventKind, EventNumber, JournalEvent, Side, Slot, Text, Transfer,
-    TransferFlags, TransferId,
+    AccountFlags, AccountId, Amount, AuthorNumber, Balances, EventKind, EventNumber, JournalEvent, Side, Slot, Text,
+    Transfer, TransferFlags, TransferId,
 };
 
 use crate::{
@@ -51,7 +51,7 @@ pub fn encode_page(events: &[JournalEvent], transfer_floor: u64) -> Vec<u8> {
     let events_at = out.len();
     for (index, event) in events.iter().enumerate() {
         put_event(&mut out, event, first_timestamp);
-        let end = u16::try_from(out.len() - events_at).expect("32 events of at most 955 bytes stay below 64 KiB");
+        let end = u16::try_from(out.len() - events_at).expect("32 events of at most 960 bytes stay below 64 KiB");
         out[ends_at + index * 2..][..2].copy_from_slice(&end.to_le_bytes());
     }
     out
@@ -127,6 +127,7 @@ const USER_DATA_32: u16 = 1 << 8;
 const TIMEOUT: u16 = 1 << 9;
 const FLAGS: u16 = 1 << 10;
 const TEXT: u16 = 1 << 11;
+const AUTHOR: u16 = 1 << 12;
 
 /// Appends an event to a page. Its marks say which optional fields follow, and its timestamp is stored relative to the
 /// page's `first_timestamp`.
@@ -142,7 +143,8 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
         | mark(transfer.user_data_32 != 0, USER_DATA_32)
         | mark(transfer.timeout != 0, TIMEOUT)
         | mark(transfer.flags != TransferFlags::NONE, FLAGS)
-        | mark(!transfer.text.is_empty(), TEXT);
+        | mark(!transfer.text.is_empty(), TEXT)
+        | mark(event.author != AuthorNumber::NONE, AUTHOR);
 
     out.put_u16(marks);
     out.put_varint(u128::from(event.timestamp - first_timestamp));
@@ -176,6 +178,9 @@ fn put_event(out: &mut Vec<u8>, event: &JournalEvent, first_timestamp: u64) {
     }
     if marks & FLAGS != 0 {
         out.put_u16(transfer.flags.0);
+    }
+    if marks & AUTHOR != 0 {
+        out.put_varint(u128::from(event.author.0));
     }
 
     put_side(out, &event.debit);
@@ -218,12 +223,13 @@ fn take_event(bytes: &[u8], first_timestamp: u64) -> Option<JournalEvent> {
         flags: if has(FLAGS) { TransferFlags(take.u16()?) } else { TransferFlags::NONE },
         text: Text::NONE,
     };
+    let author = if has(AUTHOR) { AuthorNumber(take.varint_u32()?) } else { AuthorNumber::NONE };
     let debit = take_side(&mut take)?;
     let credit = take_side(&mut take)?;
     if has(TEXT) {
         transfer.text = take.text()?;
     }
-    take.is_empty().then_some(JournalEvent { timestamp, kind, transfer, pending, debit, credit })
+    take.is_empty().then_some(JournalEvent { timestamp, kind, author, transfer, pending, debit, credit })
 }
 
 #[inline(always)]
@@ -281,6 +287,7 @@ mod tests {
                 JournalEvent {
                     timestamp: u64::from(timestamp),
                     kind: EventKind::from_code(kind).unwrap(),
+                    author: AuthorNumber(timestamp >> (blank % 32)),
                     transfer: Transfer {
                         text: Text::new(&reference, if blank % 3 == 0 { "" } else { &memo }).unwrap(),
                         ..Transfer::decode(&bytes)

@@ -30,7 +30,9 @@ use std::{
 };
 
 use jangbu_control::Quotas;
-use jangbu_ledger::{Account, AccountId, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId};
+use jangbu_ledger::{
+    Account, AccountId, Authors, EventNumber, Head, JournalEvent, QueryFilter, Slot, Transfer, TransferId,
+};
 use jangbu_proto::cluster::v1::{AdminCommand, AuditRecord, Token};
 use jangbu_raft_log::{
     blocking::{Blocking, Lane, run_blocking},
@@ -197,6 +199,12 @@ impl StateReader {
     pub fn read_quotas<T>(&self, read: impl FnOnce(&Quotas, &jangbu_ledger::Usage) -> T) -> T {
         let state = self.shared.read();
         read(state.control.quotas(), state.books.usage())
+    }
+
+    /// Reads the table of authors, at one log index.
+    pub fn read_authors<T>(&self, read: impl FnOnce(&Authors) -> T) -> T {
+        let state = self.shared.read();
+        read(state.books.authors())
     }
 
     /// Returns the log time at which the last backup was completed, or 0 if there was none.

@@ -21,6 +21,7 @@
 //! | `rows`     | `s`, leg's event u64                           | the leg's newest refund's event u64, and its whole sum u128  |
 //! | `rows`     | `t`, step's key, !attempt u32                  | applied log index u64 of its flush, and the step's refusal   |
 //! | `rows`     | `c`, ledger u32                                | the time u64 up to which the ledger's books are closed       |
+//! | `rows`     | `w`, author's number u32                       | the author's name                                            |
 //!
 //! Invariants
 //! * Keys of `journal` and `runs` only ever ascend, and a value there is written once. Merged runs have ids in a range
@@ -32,10 +33,10 @@
 //!
 //! Not here: what the bytes of a value mean (`state_header.rs`, `journal.rs`, `runs.rs`).
 
-use jangbu_ledger::{EventNumber, Slot, StepKey, TransferId};
+use jangbu_ledger::{AuthorNumber, EventNumber, Slot, StepKey, TransferId};
 
 /// The version of everything in this table. Values of another version are refused.
-pub const FORMAT: u8 = 6;
+pub const FORMAT: u8 = 7;
 
 /// The number of accounts in one page, which then has 4 KiB.
 pub const ACCOUNTS_PER_PAGE: usize = 32;
@@ -131,6 +132,7 @@ const ROW_REFUND: u8 = b'r';
 const ROW_LEG_SUM: u8 = b's';
 const ROW_STEP_REFUSAL: u8 = b't';
 const ROW_CLOSED: u8 = b'c';
+const ROW_AUTHOR: u8 = b'w';
 
 pub fn expiry_row(expires_at: u64, pending: EventNumber) -> [u8; 17] {
     let mut out = [ROW_EXPIRY; 17];
@@ -254,6 +256,13 @@ pub fn parse_closed_row(key: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(key.get(1..)?.try_into().ok()?))
 }
 
+/// Returns the key of an author's name.
+pub fn author_row(number: AuthorNumber) -> [u8; 5] {
+    let mut out = [ROW_AUTHOR; 5];
+    out[1..].copy_from_slice(&number.0.to_be_bytes());
+    out
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -277,6 +286,7 @@ mod tests {
         assert_eq!(hex(&refund_row(EventNumber(1), EventNumber(2))), "720000000000000001fffffffffffffffd");
         assert_eq!(hex(&leg_sum_row(EventNumber(5))), "730000000000000005");
         assert_eq!(hex(&closed_row(5)), "6300000005");
+        assert_eq!(hex(&author_row(AuthorNumber(5))), "7700000005");
         let step = StepKey::new(7, "a".parse().unwrap(), jangbu_ledger::StepKind::Refund, "b".parse().unwrap());
         assert_eq!(hex(&step_refusal_row(&step, 2)), "74070000000161050162fffffffd");
     }

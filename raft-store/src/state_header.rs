@@ -29,6 +29,7 @@ pub struct StateHeader {
     pub highest_node_id: u64,
     pub head: Head,
     pub accounts_count: u32,
+    pub authors_count: u32,
     /// The first event that each stripe of accounts may not reflect (`accounts.rs`).
     pub stripes: Vec<EventNumber>,
     /// The cluster's version (`jangbu_control`). A binary that doesn't know it refuses the state.
@@ -44,6 +45,7 @@ impl StateHeader {
             highest_node_id: 0,
             head: Head::START,
             accounts_count: 0,
+            authors_count: 0,
             stripes: Vec::new(),
             version: VERSION_MIN,
         }
@@ -82,6 +84,7 @@ impl StateHeader {
         out.put_u64(self.highest_node_id);
         put_head(&mut out, &self.head);
         out.put_u32(self.accounts_count);
+        out.put_u32(self.authors_count);
         out.put_u32(self.stripes.len() as u32);
         for stripe in &self.stripes {
             out.put_u64(stripe.0);
@@ -107,6 +110,7 @@ impl StateHeader {
             highest_node_id: take.u64()?,
             head: take_head(&mut take)?,
             accounts_count: take.u32()?,
+            authors_count: take.u32()?,
             stripes: (0..take.u32()?).map(|_| take.u64().map(EventNumber)).collect::<Option<_>>()?,
             version: if take.is_empty() { VERSION_MIN } else { take.u32()? },
         };
@@ -183,6 +187,7 @@ mod tests {
             highest_node_id: 9,
             head: Head { next_event: EventNumber(12), last_timestamp: 34, pendings_open: 5, ..Head::START },
             accounts_count: 6,
+            authors_count: 3,
             stripes: vec![EventNumber(1), EventNumber(12)],
             version: 2,
         };

@@ -174,6 +174,7 @@ impl StateMachine {
         let mut transfers = scratch.transfers.as_slice();
         let mut steps = scratch.steps.as_slice();
         for (time, request) in batch.stamped(state.books.head().last_timestamp) {
+            state.books.set_author(&request.author);
             match request.operation {
                 Operation::CreateAccounts => {
                     let events = take_events(&mut accounts, request);

@@ -22,7 +22,7 @@ use std::sync::{Arc, LazyLock};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use jangbu_ledger::{
-    Account, AccountId, Action, Amount, Books, CreateTransferStatus, HashKey, Item, ItemAmount, Name, Portion,
+    Account, AccountId, Action, Amount, Author, Books, CreateTransferStatus, HashKey, Item, ItemAmount, Name, Portion,
     STEPS_MAX, Source, Split, Step, Text, Transfer, TransferId,
 };
 use jangbu_proto::batch::{Batch, BatchBuilder, EventResult, Operation, Packed, Replies, RepliesBuilder};
@@ -39,6 +39,9 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, RaftLogStorage as _, RaftSnapshotBuilder as _, RaftStateMachine as _};
 use openraft::type_config::TypeConfigExt as _;
 use prost::Message as _;
+
+/// The author of all requests, because a node records one for each.
+static AUTHOR: LazyLock<Author> = LazyLock::new(|| Author::new("token:checkout").expect("the name is valid"));
 
 /// A request of medium size, so that the cost per request is included.
 pub(crate) const TRANSFERS_PER_ROUND: u64 = 1_024;
@@ -163,6 +166,7 @@ fn apply(rounds: u64, transfers: impl Fn(u64) -> Vec<Transfer>) {
         unresolved.clear();
         results.clear();
         books.unresolved_ids(&transfers, &mut unresolved);
+        books.set_author(&AUTHOR);
         books.create_transfers(books.head().last_timestamp + 1_000_000, &transfers, &mut results);
         assert!(results.iter().all(|result| result.status == CreateTransferStatus::Created));
         if books.recent_events_count() > FLUSH_EVENTS {
@@ -227,7 +231,11 @@ async fn transaction(rounds: u64) {
         let payments: Vec<Step> = (first..first + TRANSFERS_PER_ROUND).map(payment).collect();
         let mut batch = BatchBuilder::new();
         for steps in payments.chunks(STEPS_MAX) {
-            batch.push(Operation::CreateSteps, &PackedRequest::of_steps(steps).expect("they are valid").packed);
+            batch.push_by(
+                &AUTHOR,
+                Operation::CreateSteps,
+                &PackedRequest::of_steps(steps).expect("they are valid").packed,
+            );
         }
         std::hint::black_box(apply_next(&mut store, batch.finish(TIME)).await);
     }
@@ -336,7 +344,7 @@ fn plain_body(round: u64) -> Bytes {
 
 fn text_body(round: u64) -> Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(Operation::CreateTransfers, &Packed::of_transfers(&text_transfers(round)));
+    batch.push_by(&AUTHOR, Operation::CreateTransfers, &Packed::of_transfers(&text_transfers(round)));
     parsed(batch.finish(TIME))
 }
 
@@ -356,7 +364,7 @@ fn body<T>(operation: Operation, records: &[T], encode: impl Fn(&T, &mut [u8; 12
         encode(record, place);
     }
     let mut batch = BatchBuilder::new();
-    batch.push(operation, &Packed { records: bytes.into(), texts: Bytes::new() });
+    batch.push_by(&AUTHOR, operation, &Packed { records: bytes.into(), texts: Bytes::new() });
     batch.finish(TIME)
 }
 

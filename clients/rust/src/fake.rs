@@ -408,7 +408,16 @@ impl Node {
             let event = guard.books.recent_event(EventNumber(number)).expect("all are in memory");
             let (timestamp, kind, transfer) = (event.timestamp, event.kind, event.transfer.clone());
             let (debit_account, credit_account) = (Account::default(), Account::default());
-            ChangeEvent { number, timestamp, kind, continues: false, transfer, debit_account, credit_account }
+            ChangeEvent {
+                number,
+                timestamp,
+                kind,
+                continues: false,
+                author: Default::default(),
+                transfer,
+                debit_account,
+                credit_account,
+            }
         });
         let cursor = event.as_ref().map_or(cursor, ChangeEvent::cursor);
         ChangeEvents { events: Vec::from_iter(event), cursor, has_more: number + 1 < end }

@@ -78,6 +78,8 @@ export interface Account {
   balance: bigint;
   /** The overdraft limit, which a transfer with the flag `setting_limit` sets. It is absent in change events. */
   limit: bigint;
+  /** The authenticated name that created the account, such as `token:shop`. It is absent in change events. */
+  author?: string;
   /** When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`. */
   timestamp: bigint;
 }
@@ -380,6 +382,8 @@ export interface ChangeEvent {
    * transaction.
    */
   continues: boolean;
+  /** The authenticated name that created the transfer, such as `token:shop`. It is absent for an expiry. */
+  author?: string;
 }
 
 /** A page of change events. */

@@ -2,7 +2,8 @@
 //!
 //! An *event* is one account or transfer in a request. A retried event creates nothing, and must get its usual reply
 //! even at a limit. So the ids of a request that may exceed a limit are looked up first. The same holds for the
-//! steps of transactions and their keys (`quotas/steps.rs`).
+//! steps of transactions and their keys (`quotas/steps.rs`). The limit on an OIDC provider's authors works like a quota
+//! (`quotas/authors.rs`).
 //!
 //! ```text
 //! request ─► fits as a whole? ─ yes ─────────────────────────────────────────────────► proposed
@@ -21,7 +22,8 @@
 //! * A replica that is staler than [`STALENESS_MAX`] admits at most `UNCHECKED_COUNT_MAX` events that count against a
 //!   quota. Further such events wait until the replica has caught up.
 //! * If no quorum has space for a request's new pending transfers, that request is treated as if disk space were low.
-//! * A request of only single-phase transfers, posts and voids takes no lock here while a quorum has disk space.
+//! * A request of only single-phase transfers, posts and voids takes no lock here while a quorum has disk space,
+//!   unless its caller is an OIDC subject.
 //! * A request's ids are looked up at most twice. The lookups run under the request's own admission permit and
 //!   deadline.
 //!
@@ -29,6 +31,7 @@
 //! (`raft-store/control/src/quotas.rs`), whether a quorum has disk space (`disk_space.rs`). The reasons for this design
 //! are in docs/internals/decisions/0030-quotas.md.
 
+mod authors;
 mod selection;
 mod steps;
 
@@ -53,7 +56,10 @@ use jangbu_raft_store::{
 use tokio::time::{Instant, timeout_at};
 
 pub use self::selection::Refused;
-use self::selection::{Disk, Event, Room, UsedIds};
+use self::{
+    authors::{AuthorLimits, Standing},
+    selection::{Disk, Event, Room, UsedIds},
+};
 use crate::{
     error::CallError,
     group::{
@@ -61,6 +67,7 @@ use crate::{
         read_index::{Reader, STALENESS_MAX},
     },
     metrics::Metrics,
+    oidc::config::ProviderConfig,
 };
 
 /// The number of events that a stale replica admits without knowing the usage. It covers the pending transfers of the
@@ -75,13 +82,21 @@ pub struct QuotaCheck {
     reader: Arc<Reader>,
     disk_space: Arc<DiskSpace>,
     metrics: Arc<Metrics>,
+    authors: AuthorLimits,
     /// The number of events that count against a quota and have arrived since this replica was last found fresh.
     unchecked_count: AtomicU64,
 }
 
 impl QuotaCheck {
-    pub fn new(state: StateReader, reader: Arc<Reader>, disk_space: Arc<DiskSpace>, metrics: Arc<Metrics>) -> Self {
-        Self { state, reader, disk_space, metrics, unchecked_count: AtomicU64::new(0) }
+    pub fn new(
+        state: StateReader,
+        reader: Arc<Reader>,
+        disk_space: Arc<DiskSpace>,
+        metrics: Arc<Metrics>,
+        providers: &[ProviderConfig],
+    ) -> Self {
+        let authors = AuthorLimits::new(state.clone(), providers);
+        Self { state, reader, disk_space, metrics, authors, unchecked_count: AtomicU64::new(0) }
     }
 
     /// Replaces the refused events of a request by blank records, and returns which were refused. Fails if all are
@@ -95,7 +110,7 @@ impl QuotaCheck {
         let is_within_quotas = request.counted_count == 0 || (self.may_trust_state(request) && self.fits(request));
         let mut reservation = self.disk_space.reserve(u64::from(request.pendings_count));
         let is_disk_low = self.disk_space.is_low() || reservation.is_none();
-        if is_within_quotas && !is_disk_low {
+        if is_within_quotas && self.author_fits(request) && !is_disk_low {
             return Ok((Refused::default(), reservation));
         }
 
@@ -109,7 +124,22 @@ impl QuotaCheck {
         }
         // Boxed, so that the usual request doesn't carry its state.
         let refused = Box::pin(self.admit_each(request, disk, deadline)).await?;
+        request.author = self.authors.recorded_name(&request.author);
         Ok((refused, reservation))
+    }
+
+    /// Returns whether the limit on authors is sure to admit the whole request.
+    fn author_fits(&self, request: &PackedRequest) -> bool {
+        match self.authors.standing(&request.author) {
+            Standing::NotCounted => true,
+            Standing::WithinLimit => self.is_fresh(),
+            Standing::WithinReserve | Standing::BeyondReserve => false,
+        }
+    }
+
+    /// Returns the used fraction of each OIDC provider's limit on authors.
+    pub fn author_ratios(&self) -> BTreeMap<String, f64> {
+        self.authors.ratios()
     }
 
     /// Returns whether the usage on this replica may decide about a request: either the replica is fresh, or few events
@@ -174,6 +204,7 @@ impl QuotaCheck {
     async fn find_refused(&self, request: &PackedRequest, disk: Disk, deadline: Instant) -> Result<Refused, CallError> {
         // The usage is read before the ids, or an event that is created in between would count as both used and new.
         let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, disk));
+        room.is_author_over_limit = self.authors.standing(&request.author).is_over_limit();
         if request.operation == Operation::CreateSteps {
             let refused = timeout_at(deadline, steps::select(&self.state, &request.steps(), room)).await;
             return Ok(refused.map_err(|_| CallError::NotProposed)??);

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use jangbu_ledger::LEGS_MAX;
+use jangbu_ledger::{Author, LEGS_MAX};
 use jangbu_proto::{
+    Malformed,
     batch::Operation,
     convert::Consistency,
     identity::{Role, Roles},
@@ -108,11 +109,14 @@ impl Admission {
     ///
     /// If only some events exceed a quota or the disk space, they are blanked in `request`, and their statuses are
     /// returned beside the permit. Steps of transactions are removed instead.
+    ///
+    /// This also sets the request's author. No protocol can omit that, because the batcher needs the permit.
     pub async fn admit_write(
         &self,
         call: &CallContext,
         request: &mut PackedRequest,
     ) -> Result<(Permit<'_>, Refused), CallError> {
+        request.author = Author::new(call.caller.name()).map_err(Malformed::from)?;
         let work_slot = self.start_work(call, Demand::write(request)).await?;
 
         // Without this exemption, a writer could use up its tenant's limits and keep out the freeze that stops it.

@@ -42,6 +42,9 @@ pub struct ProviderConfig {
     /// The most seconds from a token's issue to its expiry, because a token can't be revoked. 1 to 31,622,400.
     #[serde(default = "default_lifetime_s_max")]
     pub lifetime_s_max: u64,
+    /// The most subjects that may become authors of accounts and transfers. 1 to 10,000,000.
+    #[serde(default = "default_authors_max")]
+    pub authors_max: u64,
     #[serde(default)]
     pub rules: Vec<Rule>,
 }
@@ -60,6 +63,11 @@ fn default_groups_claim() -> Claim {
 
 fn default_lifetime_s_max() -> u64 {
     DAY_S
+}
+
+/// Returns the default limit, at which the names take about 20 MB on each replica.
+fn default_authors_max() -> u64 {
+    100_000
 }
 
 /// Checks all providers, and returns a message about the first invalid setting.
@@ -90,6 +98,7 @@ impl ProviderConfig {
             return Err(format!("issuer = \"{}\" is used twice with the same audience", self.issuer));
         }
         self.check_can_match()?;
+        within("authors_max", self.authors_max, 1, 10_000_000)?;
         within("lifetime_s_max", self.lifetime_s_max, 1, 366 * DAY_S)
     }
 

@@ -183,6 +183,7 @@ fn a_wrong_setting_is_refused_by_name() {
         (PROVIDER.replace("corp", "a:b"), "oidc[0].name"),
         (PROVIDER.replace("ours", ""), "oidc[0].audience"),
         (format!("{PROVIDER}lifetime_s_max = 0"), "oidc[0].lifetime_s_max"),
+        (format!("{PROVIDER}authors_max = 0"), "oidc[0].authors_max"),
         (format!("{PROVIDER}groups_claim = 'realm_access.roles'"), "groups_claim"),
         (format!("{PROVIDER}subject_claim = 'exp'"), "subject_claim"),
         (format!("{PROVIDER}audience_claim = ''"), "audience_claim"),

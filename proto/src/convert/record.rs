@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Fingerprint, Leg, LegRole, Name, SharedFields, StepKind, Text, Transfer,
-    TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Amount, Author, Fingerprint, Leg, LegRole, Name, SharedFields, StepKind, Text,
+    Transfer, TransferFlags, TransferId,
 };
 
 use super::number::{enum_from_wire, optional_u128, u16_from_wire, u128_from_wire, u128_to_wire, uint128};
@@ -27,6 +27,7 @@ pub fn account_from_wire(account: &v1::Account) -> Result<Account, Malformed> {
         timestamp: account.timestamp,
         limit: Amount(u128_from_wire(&account.limit)),
         text: Text::new(&account.reference, &account.memo)?,
+        author: Author::new(&account.author)?,
     })
 }
 
@@ -48,6 +49,7 @@ pub fn account_to_wire(account: &Account) -> v1::Account {
         limit: u128_to_wire(account.limit.0),
         reference: account.text.reference().to_owned(),
         memo: account.text.memo().to_owned(),
+        author: account.author.as_str().to_owned(),
     }
 }
 

@@ -4,7 +4,7 @@
 //! decode it at the client.
 
 use jangbu_ledger::{
-    Account, AccountBalance, Amount, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor,
+    Account, AccountBalance, Amount, Author, Balances, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor,
     EventKind, PendingState, Transfer, TransferId,
 };
 
@@ -55,6 +55,8 @@ pub struct ChangeEvent {
     /// of ledgers that the reader doesn't get are not counted. A consumer that must never show half a chain commits
     /// only after an event where this is false.
     pub continues: bool,
+    /// The authenticated name that created the transfer. An expiry has none.
+    pub author: Author,
     /// The transfer that the event recorded. An expiry has the pending transfer that expired.
     pub transfer: Transfer,
     pub debit_account: Account,
@@ -321,6 +323,7 @@ fn change_event_to_wire(event: &ChangeEvent) -> v1::ChangeEvent {
         timestamp: event.timestamp,
         r#type: event.kind.code().into(),
         continues: event.continues,
+        author: event.author.as_str().to_owned(),
         transfer: Some(transfer_to_wire(&event.transfer)),
         debit_account: Some(account_to_wire(&event.debit_account)),
         credit_account: Some(account_to_wire(&event.credit_account)),
@@ -418,6 +421,7 @@ fn read_change_event(wire: &v1::ChangeEvent) -> Result<ChangeEvent, Malformed> {
         timestamp: wire.timestamp,
         kind,
         continues: wire.continues,
+        author: Author::new(&wire.author)?,
         transfer: read_part("transfer", &wire.transfer, transfer_from_wire)?,
         debit_account: read_part("debit_account", &wire.debit_account, account_from_wire)?,
         credit_account: read_part("credit_account", &wire.credit_account, account_from_wire)?,

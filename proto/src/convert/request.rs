@@ -2,7 +2,7 @@
 //!
 //! A typed request is packed when it arrives, without a list of structs in between; from then on it is bytes.
 
-use jangbu_ledger::{Account, EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
+use jangbu_ledger::{Account, Author, EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
 
 use super::record::{account_from_wire, account_to_wire, transfer_to_wire, transfer_without_leg};
 use crate::{
@@ -18,6 +18,9 @@ pub fn pack_accounts(request: &v1::CreateAccountsRequest) -> Result<PackedReques
     pack(Operation::CreateAccounts, "accounts", &request.accounts, |wire, packer| {
         let account = account_from_wire(wire)?;
         check_no_limit(&account)?;
+        if !account.author.is_none() {
+            return Err(Malformed::new("author", "must be empty: the node records the caller's authenticated name"));
+        }
         account.encode(packer.push(&account.text));
         Ok(())
     })
@@ -33,7 +36,13 @@ pub fn pack_transfer(request: &v1::CreateTransferRequest) -> Result<PackedReques
     let wire = request.transfer.as_ref().ok_or_else(|| Malformed::new("transfer", "is missing"))?;
     let mut packer = Packer::with_capacity(1);
     push_transfer(wire, &mut packer).map_err(|malformed| malformed.within("transfer"))?;
-    Ok(RequestView { operation: Operation::CreateTransfers, events_count: 1, packed: packer.finish() }.into())
+    Ok(RequestView {
+        author: Author::NONE,
+        operation: Operation::CreateTransfers,
+        events_count: 1,
+        packed: packer.finish(),
+    }
+    .into())
 }
 
 #[inline(always)]
@@ -91,7 +100,8 @@ fn pack<T>(
     for (index, event) in events.iter().enumerate() {
         push(event, &mut packer).map_err(|malformed| malformed.within(&format!("{list}[{index}]")))?;
     }
-    Ok(RequestView { operation, events_count: events.len() as u32, packed: packer.finish() }.into())
+    Ok(RequestView { author: Author::NONE, operation, events_count: events.len() as u32, packed: packer.finish() }
+        .into())
 }
 
 /// Checks that a list has 1 to [`EVENTS_MAX`] elements.
@@ -122,8 +132,10 @@ pub fn submitted(request: v1::SubmitRequest) -> Result<PackedRequest, Malformed>
     Ok(request)
 }
 
+/// Encodes a request to create accounts. It leaves out the author of an account that was read, as packing does.
 pub fn accounts_to_wire(accounts: &[Account]) -> v1::CreateAccountsRequest {
-    v1::CreateAccountsRequest { accounts: accounts.iter().map(account_to_wire).collect() }
+    let without_author = |account: &Account| v1::Account { author: String::new(), ..account_to_wire(account) };
+    v1::CreateAccountsRequest { accounts: accounts.iter().map(without_author).collect() }
 }
 
 pub fn transfers_to_wire(transfers: &[Transfer]) -> v1::CreateTransfersRequest {

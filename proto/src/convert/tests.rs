@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::{
-    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances,
+    Account, AccountBalance, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Author, Balances,
     ChangeEventsFilter, CreateAccountStatus, CreateResult, CreateTransferStatus, Cursor, EFFECTIVE_TIME_MIN, EventKind,
     EventsStart, Fingerprint, Leg, LegRole, Name, QueryFilter, QueryFilterFlags, StepKind, Text, Transfer,
     TransferFlags, TransferId,
@@ -49,6 +49,7 @@ fn account() -> impl Strategy<Value = Account> {
             flags: AccountFlags(flags),
             timestamp,
             limit: Amount::ZERO,
+            author: Author::NONE,
             text,
         }
     })
@@ -86,6 +87,7 @@ fn change_event() -> impl Strategy<Value = ChangeEvent> {
             timestamp,
             kind: EventKind::from_code(kind).expect("it is one of the five"),
             continues,
+            author: Author::new("token:shop").unwrap(),
             transfer,
             debit_account,
             credit_account,
@@ -287,6 +289,7 @@ fn the_largest_messages_stay_within_their_bounds() {
     assert!(request.encoded_len() < CLIENT_MESSAGE_BYTES_MAX, "{}", request.encoded_len());
     let event = ChangeEvent {
         continues: false,
+        author: Author::NONE,
         number: u64::MAX,
         timestamp: u64::MAX,
         kind: EventKind::Expired,
@@ -297,6 +300,28 @@ fn the_largest_messages_stay_within_their_bounds() {
     let page = ChangeEvents { cursor: event.cursor(), events: vec![event; EVENTS_MAX], has_more: true };
     let reply = change_events_reply(READ_AT, &page);
     assert!(reply.encoded_len() < CLIENT_REPLY_BYTES_MAX, "{}", reply.encoded_len());
+}
+
+#[test]
+fn a_full_page_with_the_longest_authors_fits_into_a_reply() {
+    use prost::Message as _;
+
+    use crate::{CLIENT_REPLY_BYTES_MAX, batch::EVENTS_MAX};
+    // A page of change events ends with 1 MiB of text. Twice that covers the framing of the texts too.
+    const PAGE_TEXT_BYTES: usize = 2 << 20;
+    let account = Account::decode(&[0xff; 128]);
+    let event = ChangeEvent {
+        continues: true,
+        author: Author::new(&"a".repeat(Author::BYTES_MAX)).unwrap(),
+        number: u64::MAX,
+        timestamp: u64::MAX,
+        kind: EventKind::Posted,
+        transfer: Transfer::decode(&[0xff; 128]),
+        debit_account: account.clone(),
+        credit_account: account,
+    };
+    let page = ChangeEvents { cursor: event.cursor(), events: vec![event; EVENTS_MAX], has_more: true };
+    assert!(change_events_reply(READ_AT, &page).encoded_len() + PAGE_TEXT_BYTES < CLIENT_REPLY_BYTES_MAX);
 }
 
 fn as_largest_leg(transfer: Transfer) -> Transfer {
@@ -397,6 +422,7 @@ fn a_code_or_flags_above_16_bits_are_refused() {
     };
     assert_eq!(refused(pack_accounts(&account(|account| account.code = u32::MAX))), "accounts[1].code");
     assert_eq!(refused(pack_accounts(&account(|account| account.flags = u32::MAX))), "accounts[1].flags");
+    assert_eq!(refused(pack_accounts(&account(|account| account.author = "boss".into()))), "accounts[1].author");
 }
 
 #[test]

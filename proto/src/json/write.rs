@@ -1,6 +1,6 @@
 //! Serializes accounts, transfers and change events to JSON.
 
-use jangbu_ledger::{Account, AccountBalance, AccountId, EventKind, Leg, Name, PendingState, Transfer};
+use jangbu_ledger::{Account, AccountBalance, AccountId, Author, EventKind, Leg, Name, PendingState, Transfer};
 use serde::Serialize;
 
 use crate::convert::{ChangeEvent, PendingOutcome, PostedBalance};
@@ -27,6 +27,9 @@ pub struct AccountView {
     pub limit: Option<String>,
     pub reference: String,
     pub memo: String,
+    /// The authenticated name that created the account. The accounts of a change event have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
 }
 
 impl From<&Account> for AccountView {
@@ -48,6 +51,7 @@ impl From<&Account> for AccountView {
             limit: Some(account.limit.to_string()),
             reference: account.text.reference().to_owned(),
             memo: account.text.memo().to_owned(),
+            author: author_name(&account.author),
         }
     }
 }
@@ -230,6 +234,9 @@ pub struct ChangeEventView {
     #[serde(rename = "type")]
     pub kind: &'static str,
     pub continues: bool,
+    /// The authenticated name that created the transfer. An expiry has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub author: Option<String>,
     pub transfer: TransferView,
     pub debit_account: AccountView,
     pub credit_account: AccountView,
@@ -242,11 +249,17 @@ impl From<&ChangeEvent> for ChangeEventView {
             timestamp: event.timestamp.to_string(),
             kind: event_kind_name(event.kind),
             continues: event.continues,
+            author: author_name(&event.author),
             transfer: TransferView::from(&event.transfer),
             debit_account: AccountView { limit: None, ..AccountView::from(&event.debit_account) },
             credit_account: AccountView { limit: None, ..AccountView::from(&event.credit_account) },
         }
     }
+}
+
+/// Returns an author's name for JSON, which leaves out an absent author.
+fn author_name(author: &Author) -> Option<String> {
+    if author.is_none() { None } else { Some(author.as_str().to_owned()) }
 }
 
 pub fn pending_state_name(state: PendingState) -> &'static str {
@@ -282,6 +295,7 @@ mod tests {
             timestamp: 1,
             kind: EventKind::SinglePhase,
             continues: false,
+            author: Author::NONE,
             transfer,
             debit_account,
             credit_account,

@@ -33,7 +33,7 @@ const MAGIC: u32 = u32::from_le_bytes(*b"JBID");
 /// The format of the whole directory. It is raised with the format of the log or the state, so that an older directory
 /// is refused before they are read. It is also raised when a rule changes, because an older log would be replayed with
 /// other results.
-const FORMAT_VERSION: u32 = 7;
+const FORMAT_VERSION: u32 = 8;
 /// The length of the identity file. It is checked before the version, so a format of another length counts as damage.
 const BYTES: usize = 60;
 /// The number of zeros between `has_cluster` and the cluster id.

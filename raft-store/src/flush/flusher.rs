@@ -56,6 +56,9 @@ impl Flusher {
         for (first, payload) in input.account_texts {
             batch.put_checksummed(Family::Rows, &schema::text_row(first), payload);
         }
+        for (number, name) in input.authors {
+            batch.put_checksummed(Family::Rows, &schema::author_row(number), name);
+        }
         if let Some(control) = input.control {
             batch.put_checksummed(Family::Meta, ADMIN, control);
         }

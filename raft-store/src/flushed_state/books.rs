@@ -29,14 +29,15 @@ const HUGE_PAGES_BYTES_MIN: usize = 32 << 20;
 
 impl FlushedState {
     /// Rebuilds the books as of the flush: the accounts with their balances, limits and text, the open expiries, the
-    /// closed periods, and the head. Reads all accounts, and at most [`accounts::STRIPE_AGE_FLUSHES_MAX`] flush
-    /// intervals of events.
+    /// closed periods, the authors, and the head. Reads all accounts, and at most
+    /// [`accounts::STRIPE_AGE_FLUSHES_MAX`] flush intervals of events.
     pub fn restore_books(&self) -> Result<Books, StoreError> {
         let (mut accounts, ids) = self.stored_accounts()?;
         let (rolled, mut books) =
             self.join(|| self.roll_forward(0, &mut accounts), move || Books::with_account_ids(self.hash_key, &ids));
         rolled?;
         books.restore_accounts(accounts);
+        books.restore_authors(self.authors()?);
         let slots = 0..self.header.accounts_count;
         self.limits(slots.clone(), &mut |slot, limit| books.restore_limit(slot, limit))?;
         self.account_texts(slots, &mut |slot, text| books.restore_account_text(slot, text))?;

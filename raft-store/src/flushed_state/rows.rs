@@ -1,9 +1,9 @@
 //! Writes and reads the sparse tables beside the accounts and the journal: overdraft limits, accounts' text, sums of
-//! refunds, closed periods.
+//! refunds, closed periods, authors.
 //!
 //! Invariants
-//! * Rows of text and of refunds are written once, and a reader ignores those of later flushes. The rows of limits and
-//!   of closed periods are overwritten, as pages of accounts are: they are read only while no flush runs.
+//! * Rows of text, refunds and authors are written once, and a reader ignores those of later flushes. The rows of
+//!   limits and of closed periods are overwritten, as pages of accounts are: they are read only while no flush runs.
 //! * A leg's row of its refunded sum is a copy of its newest refund's row, so that one seek finds all sums of a step,
 //!   however many refunds it has had. The copy is overwritten. A reader that finds it too new reads the refund's row.
 //!
@@ -11,7 +11,9 @@
 
 use std::ops::Range;
 
-use jangbu_ledger::{Amount, Books, EventNumber, LegRange, Sealed, Slot, Text, TransferFlags};
+use jangbu_ledger::{
+    Amount, Author, AuthorNumber, Authors, Books, EventNumber, LegRange, Sealed, Slot, Text, TransferFlags,
+};
 use jangbu_raft_log::error::StoreError;
 
 use super::FlushedState;
@@ -35,6 +37,12 @@ pub fn account_text_rows(books: &Books, mut slots: Range<u32>) -> Vec<(Slot, Vec
         slots.start = row.end;
     }
     rows
+}
+
+/// Encodes the authors after the first `flushed_count`: for each row its number and its payload.
+pub fn author_rows(authors: &Authors, flushed_count: u32) -> Vec<(AuthorNumber, Vec<u8>)> {
+    let new_numbers = (flushed_count + 1..=authors.count()).map(AuthorNumber);
+    new_numbers.map(|number| (number, authors.get(number).as_str().as_bytes().to_vec())).collect()
 }
 
 /// Writes the overdraft limits and the closed periods that the sealed events set. The last event wins.
@@ -72,6 +80,26 @@ pub fn write_refunds(sealed: &Sealed, batch: &mut WriteBatch) {
 }
 
 impl FlushedState {
+    /// Reads the table of authors from disk. Fails if a row is missing.
+    pub fn authors(&self) -> Result<Authors, StoreError> {
+        let expected_count = self.header.authors_count;
+        let from = schema::author_row(AuthorNumber::NONE);
+        let to = schema::author_row(AuthorNumber(expected_count + 1));
+        let mut authors = Authors::default();
+        self.engine.scan(Family::Rows, &from, &to, &mut |key, value| {
+            let damaged = || codec::corrupt(Family::Rows, key, "is not the row of an author");
+            let name = codec::verify_checksum(Family::Rows, key, value)?;
+            authors.push(Author::decode(name).map_err(|_| damaged())?);
+            Ok(())
+        })?;
+
+        let count = authors.count();
+        if count != expected_count {
+            return Err(StoreError::DamagedState(format!("there are {count} authors instead of {expected_count}")));
+        }
+        Ok(authors)
+    }
+
     /// Visits the overdraft limits of a range of slots.
     pub fn limits(&self, slots: Range<u32>, visit: &mut dyn FnMut(Slot, Amount)) -> Result<(), StoreError> {
         let from = schema::limit_row(Slot(slots.start));

@@ -5,7 +5,7 @@
 //!   The legs of a step are a chain, and so are the expiries of the legs of one hold.
 
 use jangbu_ledger::{
-    Amount, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,
+    Amount, Author, ChangeEventsFilter, Cursor, EventNumber, EventsStart, JournalEvent, QueryFilter, Side, Transfer,
     TransferFlags,
 };
 use jangbu_proto::convert::{ChangeEvent, ChangeEvents};
@@ -427,14 +427,15 @@ fn change_event(state: &ReplicaState, found: &Found) -> ChangeEvent {
     let account_after = |side: &Side| {
         let mut account = *state.books.record_at(side.slot);
         account.set_side(side);
-        // The journal doesn't hold the limit of that moment.
-        account.with(Amount::ZERO, state.books.account_text(side.slot))
+        // The journal doesn't hold the limit of that moment. The accounts' authors would only enlarge each event.
+        account.with(Amount::ZERO, state.books.account_text(side.slot), Author::NONE)
     };
     ChangeEvent {
         number: number.0,
         timestamp: event.timestamp,
         kind: event.kind,
         continues: *continues,
+        author: state.books.authors().get(event.author),
         transfer: event.transfer.clone(),
         debit_account: account_after(&event.debit),
         credit_account: account_after(&event.credit),

@@ -21,7 +21,7 @@ const RECOUNT_EVENTS: u64 = 32_768;
 pub struct VerifyReport {
     /// The point that was verified, with the digest that was maintained while entries were applied.
     pub at: AppliedPoint,
-    /// The digest that was recomputed from all accounts, all pages of the journal, all burnt ids and refused steps.
+    /// The digest that was recomputed from all accounts, pages of the journal, burnt ids, refused steps and authors.
     pub digest_recount: [u8; 16],
     pub totals: BTreeMap<u32, Totals>,
     pub accounts_over_limit: u64,
@@ -53,8 +53,12 @@ impl StateReader {
         }
 
         let flushed = input.flushed.clone();
+        let authors = move || flushed.authors().map(|authors| authors.digest());
+        journal = journal.wrapping_add(self.in_turn(&self.recounting, Lane::Read, authors).await?);
+
+        let flushed = input.flushed.clone();
         let refused = self.in_turn(&self.recounting, Lane::Read, move || flushed.refused_digest());
-        // Ids that were burnt and steps that were refused since the last flush are taken from the digest itself.
+        // The burnt ids, refused steps and new authors since the last flush are taken from the digest itself.
         let refused_since =
             input.head.digest.journal.wrapping_sub(header.head.digest.journal).wrapping_sub(input.recent_digest);
         journal = journal.wrapping_add(refused.await?).wrapping_add(refused_since);

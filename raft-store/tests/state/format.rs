@@ -1,4 +1,4 @@
-//! Data of format 7 opens: an unintended change of the format shows here.
+//! Data of format 8 opens: an unintended change of the format shows here.
 //!
 //! To make one for a new format: `UPDATE_FIXTURES=1 cargo test -p jangbu-raft-store --test state a_fixture`, then state
 //! its digest below.
@@ -7,13 +7,16 @@ use std::path::{Path, PathBuf};
 
 use jangbu_ledger::{AccountId, Amount, TransferId};
 
-use crate::harness::*;
+use crate::{
+    authors::{accounts_body_by, transfers_body_by},
+    harness::*,
+};
 
 /// The digest of the fixture's state.
 const DIGEST: &str = "c1c2a8be43f443a965b0ced8ae999141";
 
 fn fixture() -> PathBuf {
-    PathBuf::from("tests/fixtures/format-7")
+    PathBuf::from("tests/fixtures/format-8")
 }
 
 fn write_fixture() {
@@ -21,11 +24,11 @@ fn write_fixture() {
     replica.store().directory.join([7; 16]).unwrap();
     replica.apply(membership(&[1, 2, 3]));
     let accounts: Vec<_> = (1..=5).map(account).collect();
-    replica.apply_body(accounts_body(SECOND, &accounts));
+    replica.apply_body(accounts_body_by("token:setup", &accounts));
     for entry in 0..12u128 {
         let transfers: Vec<_> =
             (0..20).map(|n| transfer(1 + entry * 20 + n, 1 + n % 5, 1 + (n + 1) % 5, entry)).collect();
-        replica.apply_body(transfers_body(SECOND * 2, &transfers));
+        replica.apply_body(transfers_body_by("token:shop", &transfers));
     }
     drop(replica.snapshot());
     replica.store = None;

@@ -1,5 +1,6 @@
 //! Tests of a replica's state through its public interface, on both engines.
 
+mod authors;
 mod cursors;
 mod damage;
 mod engine_contract;

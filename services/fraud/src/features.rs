@@ -616,6 +616,7 @@ mod tests {
                 debit_account: account(ids[0]),
                 credit_account: account(ids[1]),
                 continues: false,
+                author: Default::default(),
             }];
             let event = crate::history::events(&changes).next().unwrap();
             ledger.windows.observe(&ledger.config, &ledger.verdicts, event).is_some()

@@ -91,7 +91,7 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_client::{Account, Leg, LegRole, StepKind};
+    use jangbu_client::{Account, Author, Leg, LegRole, StepKind};
     use jangbu_proto::json::{TransferView, event_kind_name};
     use jangbu_shared::text::hex;
     use serde_json::Value;
@@ -133,6 +133,8 @@ mod tests {
                 debit_account: Account::default(),
                 credit_account: Account::default(),
                 continues: true,
+                // Customers get receipts, so no record depends on the author.
+                author: Author::new("token:shop").unwrap(),
             };
             assert_eq!(serde_json::to_value(TransferView::from(&event.transfer)).unwrap(), vector["transfer"]);
             let record = Salts::parse(field("secret")).unwrap().record(&event);

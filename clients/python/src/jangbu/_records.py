@@ -46,6 +46,8 @@ class Account(_codec.Record):
     balance: int = 0
     #: The overdraft limit, which a transfer with the flag `setting_limit` sets. It is absent in change events.
     limit: int | None = None
+    #: The authenticated name that created the account, such as `token:shop`. It is absent in change events.
+    author: str | None = None
     #: When the account was created, in nanoseconds since 1970. A request sets it only with the flag `imported`.
     timestamp: int = 0
 
@@ -56,6 +58,7 @@ class Account(_codec.Record):
         "credits_posted",
         "balance",
         "limit",
+        "author",
     )
     _FLAGS = (
         "linked",
@@ -82,6 +85,7 @@ class Account(_codec.Record):
         "credits_posted": int,
         "balance": int,
         "limit": int,
+        "author": str,
         "timestamp": int,
     }
 
@@ -454,6 +458,8 @@ class ChangeEvent(_codec.Record):
     #: Whether the next event that the caller may see belongs to the same linked chain, step, or expiry of a held
     #: transaction.
     continues: bool
+    #: The authenticated name that created the transfer, such as `token:shop`. It is absent for an expiry.
+    author: str | None = None
 
     _DECODERS: ClassVar[_codec.Decoders] = {
         "cursor": _codec.decode_cursor,
@@ -463,6 +469,7 @@ class ChangeEvent(_codec.Record):
         "debit_account": Account.from_json,
         "credit_account": Account.from_json,
         "continues": bool,
+        "author": str,
     }
 
 

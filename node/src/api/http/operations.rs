@@ -547,7 +547,7 @@ mod tests {
         let schemas = &document()["components"]["schemas"];
         let properties = |name: &str| fields(&schemas[name]["properties"]);
         let names = |known: &[&str]| known.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>();
-        let account = AccountView::from(&Account::default());
+        let account = AccountView { author: Some("-".into()), ..AccountView::from(&Account::default()) };
         let transfer = TransferView {
             limit: Some("0".into()),
             closed_until: Some("0".into()),

@@ -100,19 +100,21 @@ pub(super) enum Limit {
     /// The quota of a resource in one ledger. Without a ledger, it is the quota of the whole cluster.
     Quota(Resource, Option<u32>),
     DiskSpace,
+    /// The limit on the authors of the caller's OIDC provider.
+    Authors,
 }
 
 impl Limit {
     pub(super) fn reason(self) -> &'static str {
         match self {
-            Limit::Quota(..) => reason::QUOTA_EXCEEDED,
+            Limit::Quota(..) | Limit::Authors => reason::QUOTA_EXCEEDED,
             Limit::DiskSpace => reason::LOW_DISK_SPACE,
         }
     }
 
     fn status(self) -> Status {
         match self {
-            Limit::Quota(..) => Status::QuotaExceeded,
+            Limit::Quota(..) | Limit::Authors => Status::QuotaExceeded,
             Limit::DiskSpace => Status::LowDiskSpace,
         }
     }
@@ -127,6 +129,10 @@ impl fmt::Display for Limit {
                 write!(f, "{scope} has reached its quota of {resource}; an operator can raise it: jangbu quota set")
             }
             Limit::DiskSpace => f.write_str("no quorum of the nodes has disk space left; an operator must add some"),
+            Limit::Authors => f.write_str(
+                "the caller is a new subject of an OIDC provider that has reached its limit of authors; an operator \
+                 can raise the setting oidc.authors_max",
+            ),
         }
     }
 }
@@ -146,6 +152,8 @@ pub(super) enum Disk {
 pub(super) struct Room {
     resource: Resource,
     pub(super) disk: Disk,
+    /// Whether the caller is a new subject beyond its provider's limit of authors, and so may only end holds.
+    pub(super) is_author_over_limit: bool,
     /// The ledger of each pending transfer that the request names and that has a closed account, by the transfer's id.
     /// It is filled only while disk space is low.
     pub(super) closed_pendings: BTreeMap<u128, u32>,
@@ -176,6 +184,7 @@ impl Room {
         Room {
             resource,
             disk,
+            is_author_over_limit: false,
             closed_pendings: BTreeMap::new(),
             total_left: left(quotas, usage, resource, None),
             ledgers_left: left(quotas, usage, Resource::Ledgers, None),
@@ -197,6 +206,9 @@ impl Room {
         });
         if self.disk != Disk::HasSpace && !resolves {
             return Err(Limit::DiskSpace);
+        }
+        if self.is_author_over_limit && event.pending_id.is_none() {
+            return Err(Limit::Authors);
         }
         if !event.is_counted || self.taken.contains(&(event.ledger, event.id)) {
             return Ok(());
@@ -332,7 +344,8 @@ impl Refused {
                 for index in self.0.keys().rev() {
                     steps.remove(*index);
                 }
-                *request = PackedRequest::of_steps(&steps).expect("whole groups of a valid request are valid");
+                let admitted = PackedRequest::of_steps(&steps).expect("whole groups of a valid request are valid");
+                *request = PackedRequest { author: request.author.clone(), ..admitted };
                 return;
             }
         };
@@ -349,7 +362,7 @@ impl Refused {
     pub fn insert_results(&self, results: &mut Vec<StepResult>) {
         for (index, limit) in &self.0 {
             let status = match limit.expect("each refused step has its limit") {
-                Limit::Quota(..) => StepStatus::QuotaExceeded,
+                Limit::Quota(..) | Limit::Authors => StepStatus::QuotaExceeded,
                 Limit::DiskSpace => StepStatus::LowDiskSpace,
             };
             results.insert(*index, StepResult { status, state: None, legs: Vec::new(), refusal: None });
@@ -388,6 +401,7 @@ mod tests {
         let room = Room {
             resource: Resource::Pendings,
             disk: if is_disk_low { Disk::Low { splits_left: 0 } } else { Disk::HasSpace },
+            is_author_over_limit: false,
             closed_pendings: BTreeMap::new(),
             total_left: 10,
             ledgers_left: 0,

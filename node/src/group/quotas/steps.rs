@@ -10,6 +10,8 @@
 //! * After a refused step, no new step of the same transaction is admitted. It could otherwise use up its attempt.
 //! * A group of linked steps is admitted or refused as a whole, and a refused group takes no room. Without one member,
 //!   the member before it would be linked to an unrelated step. While disk space is low, no new group is admitted.
+//! * The limit on authors refuses a capture or void only with its group, or after the refusal of its payment or hold.
+//!   Whether the hold is open needs no lookup, because a step that books nothing adds no author.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,7 +64,10 @@ pub(super) async fn select(state: &StateReader, steps: &[Step], mut room: Room) 
         };
         for index in indexes {
             refused.insert(index, limit);
-            refused_transactions.insert(steps[index].key().opening(), limit);
+            let is_opening = matches!(steps[index].kind(), StepKind::Pay | StepKind::Hold);
+            if is_opening || limit != Limit::Authors {
+                refused_transactions.insert(steps[index].key().opening(), limit);
+            }
         }
     }
     Ok(refused)
@@ -93,6 +98,9 @@ fn take_room(room: &mut Room, step: &Step, effect: Effect) -> Result<(), Limit> 
             return Err(Limit::DiskSpace);
         }
         *splits_left = splits_left.checked_sub(splits_count(step)).ok_or(Limit::DiskSpace)?;
+    }
+    if room.is_author_over_limit && !matches!(step.kind(), StepKind::Capture | StepKind::Void) {
+        return Err(Limit::Authors);
     }
     match step.action {
         Action::Hold { timeout: 1.., .. } => room.take_pendings(step.ledger, step.declared_legs_count() as u64),

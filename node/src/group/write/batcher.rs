@@ -235,7 +235,7 @@ impl Size {
         Self {
             requests: requests.len(),
             events: requests.iter().map(|request| request.records_count_max as usize).sum(),
-            bytes: requests.iter().map(|request| BatchBuilder::bytes_of(request.packed.bytes())).sum(),
+            bytes: requests.iter().map(PackedRequest::bytes_in_body).sum(),
         }
     }
 
@@ -766,7 +766,7 @@ async fn send_and_answer(
 
     let mut builder = BatchBuilder::new();
     for request in entry.iter().flat_map(|submission| &submission.requests) {
-        builder.push(request.operation, &request.packed);
+        builder.push_by(&request.author, request.operation, &request.packed);
     }
     let outcome = dispatcher.send(route, builder, &observer, deadline).await;
     observer.ended(&outcome, entry.iter_mut().map(|submission| &mut submission.trace));

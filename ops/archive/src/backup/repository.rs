@@ -26,7 +26,7 @@ use super::encryption::{self, Key, OVERHEAD_BYTES};
 use crate::failure::{Failure, Kind};
 
 const MARKER: &str = "jangbu-backup";
-const FORMAT: u32 = 7;
+const FORMAT: u32 = 8;
 
 /// How often a storage call is tried, so that a short outage doesn't end a backup of hours. The S3 client also retries
 /// within each attempt.

@@ -108,6 +108,7 @@ mod tests {
             timestamp: 1,
             kind: EventKind::SinglePhase,
             continues: false,
+            author: Default::default(),
             transfer,
             debit_account,
             credit_account,

@@ -271,7 +271,16 @@ mod tests {
     fn event(kind: EventKind, log_time: u64, timestamp: u64, posted: u128) -> ChangeEvent {
         let transfer = Transfer { timestamp, amount: Amount(5), ..Transfer::default() };
         let (debit_account, credit_account) = (account(1, posted, 0), account(2, 0, posted));
-        ChangeEvent { number: 0, timestamp: log_time, kind, continues: false, transfer, debit_account, credit_account }
+        ChangeEvent {
+            number: 0,
+            timestamp: log_time,
+            kind,
+            continues: false,
+            author: Default::default(),
+            transfer,
+            debit_account,
+            credit_account,
+        }
     }
 
     /// Returns the sum of both accounts, whose pages show 30 and were read after log time 200.

@@ -346,6 +346,7 @@ mod tests {
     fn event(kind: EventKind, transfer: Transfer, debit: [u128; 4], credit: [u128; 4]) -> ChangeEvent {
         ChangeEvent {
             continues: false,
+            author: Default::default(),
             number: 0,
             timestamp: transfer.timestamp,
             kind,

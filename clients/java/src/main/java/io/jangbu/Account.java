@@ -25,6 +25,8 @@ import java.util.List;
  * @param balance The posted credits less the posted debits, which may be negative.
  * @param limit The overdraft limit, which a transfer with the flag {@code setting_limit} sets. It is absent in
  *     change events.
+ * @param author The authenticated name that created the account, such as {@code token:shop}. It is absent in change
+ *     events.
  * @param timestamp When the account was created, in nanoseconds since 1970. A request sets it only with the flag
  *     {@code imported}.
  */
@@ -44,6 +46,7 @@ public record Account(
         BigInteger creditsPosted,
         BigInteger balance,
         BigInteger limit,
+        String author,
         long timestamp) {
 
     public static Builder builder(BigInteger id) {

@@ -16,7 +16,7 @@ public record Events(
         boolean hasMore) {
 
     /**
-     * A change of balances, with both accounts as it left them.
+     * A change of balances, with both accounts as it left them. An absent field is {@code null}, 0 or an empty list.
      *
      * @param cursor The position after this event.
      * @param timestamp When the change happened, in nanoseconds since 1970.
@@ -27,6 +27,8 @@ public record Events(
      * @param creditAccount The credit account after the change.
      * @param continues Whether the next event that the caller may see belongs to the same linked chain, step, or expiry
      *     of a held transaction.
+     * @param author The authenticated name that created the transfer, such as {@code token:shop}. It is absent for an
+     *     expiry.
      */
     public record ChangeEvent(
             String cursor,
@@ -35,5 +37,6 @@ public record Events(
             Transfer transfer,
             Account debitAccount,
             Account creditAccount,
-            boolean continues) {}
+            boolean continues,
+            String author) {}
 }

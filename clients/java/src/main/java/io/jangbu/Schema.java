@@ -14,7 +14,8 @@ final class Schema {
                     "credits_pending",
                     "credits_posted",
                     "balance",
-                    "limit")),
+                    "limit",
+                    "author")),
             Map.entry(Transfer.class, List.of(
                     "leg",
                     "pending",

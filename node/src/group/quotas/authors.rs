@@ -1,0 +1,89 @@
+//! Limits how many subjects of each OIDC provider become authors, because every replica keeps all names in memory.
+//!
+//! What a new subject may write depends on the number of authors that its provider has:
+//!
+//! | authors                  | the new subject may       | and is recorded as      |
+//! |--------------------------|---------------------------|-------------------------|
+//! | fewer than `authors_max` | write anything            | `oidc:PROVIDER:SUBJECT` |
+//! | fewer than twice as many | only retry, and end holds | `oidc:PROVIDER:SUBJECT` |
+//! | more                     | only retry, and end holds | `oidc:PROVIDER`         |
+//!
+//! The end of a hold is never refused. Without the last row, each hold could therefore add one more name.
+//!
+//! Tokens and certificates aren't counted: the number of tokens is limited, and operators issue the certificates.
+
+use std::collections::BTreeMap;
+
+use jangbu_ledger::Author;
+use jangbu_raft_store::StateReader;
+
+use crate::oidc::config::ProviderConfig;
+
+/// What a request would add to the authors of its caller's provider.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Standing {
+    /// The caller is an author already, or isn't an OIDC subject.
+    NotCounted,
+    /// The caller is a new subject, and its provider is below the limit.
+    WithinLimit,
+    /// The caller is a new subject, and only the reserve for ending holds has room for its name.
+    WithinReserve,
+    /// The caller is a new subject, and there is no room for its name.
+    BeyondReserve,
+}
+
+impl Standing {
+    /// Returns whether the caller may only retry, and end holds.
+    pub(super) fn is_over_limit(self) -> bool {
+        matches!(self, Standing::WithinReserve | Standing::BeyondReserve)
+    }
+}
+
+pub(super) struct AuthorLimits {
+    state: StateReader,
+    /// The setting `authors_max` of each provider, by its name.
+    max_by_provider: BTreeMap<String, u64>,
+}
+
+impl AuthorLimits {
+    pub(super) fn new(state: StateReader, providers: &[ProviderConfig]) -> Self {
+        let max_by_provider = providers.iter().map(|provider| (provider.name.clone(), provider.authors_max)).collect();
+        Self { state, max_by_provider }
+    }
+
+    /// Returns a caller's standing on this replica. It takes the state's lock only for an OIDC subject.
+    pub(super) fn standing(&self, author: &Author) -> Standing {
+        let Some(provider) = author.oidc_provider() else { return Standing::NotCounted };
+        let Some(&max) = self.max_by_provider.get(provider) else { return Standing::NotCounted };
+        self.state.read_authors(|authors| {
+            if authors.number_of(author).is_some() {
+                return Standing::NotCounted;
+            }
+            match authors.subjects_count(provider) {
+                count if count < max => Standing::WithinLimit,
+                count if count < 2 * max => Standing::WithinReserve,
+                _ => Standing::BeyondReserve,
+            }
+        })
+    }
+
+    /// Returns the name under which an admitted request of this caller is recorded.
+    pub(super) fn recorded_name(&self, author: &Author) -> Author {
+        match author.oidc_provider() {
+            Some(provider) if self.standing(author) == Standing::BeyondReserve => {
+                Author::new(&format!("oidc:{provider}")).expect("the start of a valid name is valid")
+            }
+            _ => author.clone(),
+        }
+    }
+
+    /// Returns the used fraction of each provider's limit.
+    pub(super) fn ratios(&self) -> BTreeMap<String, f64> {
+        let mut ratios = BTreeMap::new();
+        for (provider, max) in &self.max_by_provider {
+            let count = self.state.read_authors(|authors| authors.subjects_count(provider));
+            ratios.insert(provider.clone(), count as f64 / *max as f64);
+        }
+        ratios
+    }
+}
