@@ -1,5 +1,6 @@
 //! Callers with the tokens of an OpenID Connect provider, whose keys the tests hold.
 
+mod authors;
 mod providers;
 
 use std::{

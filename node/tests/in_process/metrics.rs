@@ -47,8 +47,9 @@ async fn exported_under_load() -> BTreeMap<String, String> {
         let mut told = exported(&cluster).await;
         let last = ["jangbu_clock_offset_seconds", "jangbu_raft_replication_lag_entries"];
         if last.iter().all(|name| told.contains_key(*name)) {
-            // This metric needs a provider, and so TLS. `tests/cluster/oidc.rs` reads it from a node.
+            // These metrics need a provider, and so TLS. The cluster tests of OIDC read them from a node.
             told.insert("jangbu_oidc_keys_fetched_timestamp_seconds".into(), "gauge".into());
+            told.insert("jangbu_oidc_authors_usage_ratio".into(), "gauge".into());
             return told;
         }
         assert!(Instant::now() < deadline, "{last:?} are missing in {:?}", told.keys());

@@ -101,6 +101,7 @@ oidc: {}
 #    subjectClaim: sub
 #    groupsClaim: groups
 #    lifetimeSecondsMax: 86400
+#    authorsMax: 100000
 #    # The URL of the keys. By default, the issuer's discovery document names it.
 #    jwksUrl: https://login.example.com/keys
 #    # A ConfigMap with the provider's certificate authority in ca.crt. By default, public authorities are trusted.

@@ -326,6 +326,22 @@ tests:
               runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
       - { alertname: JangbuOidcKeysStale, eval_time: 41m, exp_alerts: [] }
 
+  - name: a provider whose authors near their limit fires until the limit is raised
+    interval: 1m
+    input_series:
+      - { series: 'jangbu_oidc_authors_usage_ratio{job="jangbu",node="1",provider="corp"}', values: '0.7 0.7 0.9 0.9 0.45 0.45' }
+      - { series: 'jangbu_oidc_authors_usage_ratio{job="jangbu",node="1",provider="pods"}', values: '0.1x5' }
+    alert_rule_test:
+      - { alertname: JangbuOidcAuthorsFilling, eval_time: 1m, exp_alerts: [] }
+      - alertname: JangbuOidcAuthorsFilling
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: warning, job: jangbu, provider: corp }
+            exp_annotations:
+              summary: "jangbu has used 90% of the authors of the OIDC provider corp"
+              runbook_url: docs/operating/runbook/JangbuOidcAuthorsFilling.md
+      - { alertname: JangbuOidcAuthorsFilling, eval_time: 5m, exp_alerts: [] }
+
   - name: a change that is in no backup for a day fires, an idle cluster does not
     interval: 5m
     input_series:

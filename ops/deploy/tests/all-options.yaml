@@ -57,6 +57,7 @@ oidc:
     subjectClaim: https://example.com/login
     groupsClaim: /realm_access/roles
     lifetimeSecondsMax: 3600
+    authorsMax: 2000000
     jwksUrl: https://login.example.com/keys
     caConfigMap: corp-ca
     rules:

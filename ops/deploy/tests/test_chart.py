@@ -448,6 +448,7 @@ class Oidc(unittest.TestCase):
         ]
         self.assertEqual(corp["rules"], rules)
         self.assertEqual((corp["groups_claim"], corp["lifetime_s_max"]), ("/realm_access/roles", 3600))
+        self.assertEqual(corp["authors_max"], 2_000_000)
         self.assertEqual((corp["audience_claim"], corp["subject_claim"]), ("/aud", "https://example.com/login"))
         self.assertEqual(set(pods), {"name", "issuer", "audience", "keys_file", "rules"})
 

@@ -145,6 +145,13 @@ groups:
           summary: "node {{ $labels.node }} of {{ $labels.job }} has no fresh keys of the OIDC provider {{ $labels.provider }}"
           runbook_url: docs/operating/runbook/JangbuOidcKeysStale.md
 
+      - alert: JangbuOidcAuthorsFilling
+        expr: max by (job, provider) (jangbu_oidc_authors_usage_ratio) > 0.8
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.job }} has used {{ $value | humanizePercentage }} of the authors of the OIDC provider {{ $labels.provider }}"
+          runbook_url: docs/operating/runbook/JangbuOidcAuthorsFilling.md
+
       - alert: JangbuBackupOld
         # The first line allows for a nightly backup that takes two hours longer than the night before. With
         # `backup run --follow`, lower it to 10 * 60, and `for` to 3m, as the Helm chart does (templates/monitoring.yaml).

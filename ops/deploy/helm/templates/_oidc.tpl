@@ -25,6 +25,9 @@ subject_claim = {{ toJson . }}
 {{- with .groupsClaim }}
 groups_claim = {{ toJson . }}
 {{- end }}
+{{- with .authorsMax }}
+authors_max = {{ toJson . }}
+{{- end }}
 {{- with .lifetimeSecondsMax }}
 lifetime_s_max = {{ toJson . }}
 {{- end }}

@@ -62,7 +62,7 @@ macro_rules! runbook {
 
 const RUNBOOK: &[(&str, &str, &[u8])] = runbook! {
     "README" "faulty-entry" "new-addresses"
-    "JangbuBackupOld" "JangbuBackupStopped" "JangbuOidcKeysStale"
+    "JangbuBackupOld" "JangbuBackupStopped" "JangbuOidcAuthorsFilling" "JangbuOidcKeysStale"
     "JangbuCertificateExpires" "JangbuClockDrift" "JangbuClockWrong" "JangbuDiskAlmostFull"
     "JangbuDiskFilling" "JangbuDiskHangs" "JangbuDiskSlow" "JangbuFilesShort" "JangbuInternalErrors"
     "JangbuLeaderChanges" "JangbuLogLinesLost" "JangbuLogNotPurged" "JangbuLogTimeAhead" "JangbuNearCapacity"
