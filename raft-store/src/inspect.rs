@@ -8,7 +8,7 @@
 //!
 //! Not here: how it is shown (`ops/cli/src/monitoring/inspect.rs`).
 
-use std::{ops::Range, path::Path, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, path::Path, sync::Arc};
 
 use jangbu_proto::batch::{Batch, Kind};
 use openraft::EntryPayload;
@@ -54,10 +54,10 @@ pub struct EntryView {
 pub enum PayloadView {
     /// The first entry of a leader's term.
     Blank,
-    /// Requests of clients.
-    Batch { time: u64, requests: usize, events: usize, bytes: usize },
+    /// Requests of clients, and the names of their authors.
+    Batch { time: u64, requests: usize, events: usize, bytes: usize, authors: Vec<String> },
     /// Requests of clients that were marked as skipped (`skip.rs`).
-    Skipped { requests: usize, events: usize, bytes: usize },
+    Skipped { requests: usize, events: usize, bytes: usize, authors: Vec<String> },
     /// An expiry entry, which expires pending transfers.
     Expiry { time: u64 },
     /// An administrative action.
@@ -168,9 +168,11 @@ impl PayloadView {
         let time = batch.time();
         let requests = batch.requests().len();
         let events = batch.events_count();
+        let authors: BTreeSet<&str> = batch.requests().map(|request| request.author.as_str()).collect();
+        let authors = authors.into_iter().map(str::to_owned).collect();
         match batch.kind() {
-            Kind::Batch => Self::Batch { time, requests, events, bytes },
-            Kind::Skipped => Self::Skipped { requests, events, bytes },
+            Kind::Batch => Self::Batch { time, requests, events, bytes, authors },
+            Kind::Skipped => Self::Skipped { requests, events, bytes, authors },
             Kind::Expiry => Self::Expiry { time },
             Kind::Admin => Self::Admin { time, bytes },
         }

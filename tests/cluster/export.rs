@@ -4,10 +4,10 @@ pub(crate) mod transactions;
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
-use jangbu_archive::export::columns::{Kind, Row};
+use jangbu_archive::export::columns::{Kind, Row, TransferRow};
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, CreateAccountStatus, CreateTransferStatus, Text, Transfer, TransferFlags,
-    TransferId,
+    Account, AccountFlags, AccountId, Amount, Author, CreateAccountStatus, CreateTransferStatus, Text, Transfer,
+    TransferFlags, TransferId,
 };
 use jangbu_tests::{Cluster, Consistency, NodeClient, Settings, Signal, Workload, damage, until};
 use serde_json::Value;
@@ -109,7 +109,8 @@ async fn text_limits_freezes_and_refunds_are_exported_exactly() {
 
     let records = wallet(&bank, 100).await;
     assert_exported(&directory, &records.0);
-    assert_exported(&directory, &records.1);
+    let author = Author::new("wallet-100").expect("it is valid");
+    assert_exported(&directory, &rows_by(&author, records.1));
 }
 
 /// Creates accounts and transfers with ids from `base` on, all with text that contains `HUSH`. The first account ends
@@ -215,6 +216,11 @@ fn assert_exported<R: Row>(directory: &Path, records: &[R]) {
     }
 }
 
+fn rows_by(author: &Author, transfers: Vec<Transfer>) -> Vec<TransferRow> {
+    assert!(!author.is_none());
+    transfers.into_iter().map(|transfer| TransferRow { transfer, author: author.clone() }).collect()
+}
+
 const LEDGER: u32 = 7;
 
 fn account(id: u128, flags: AccountFlags) -> Account {
@@ -318,7 +324,7 @@ async fn assert_all_kinds_are_exported(bank: &Cluster, directory: &Path) {
     let ids: Vec<TransferId> = (1..=24).map(TransferId).collect();
     let transfers = bank.client(1).transfers(&ids, Consistency::Linearizable).await.expect("it serves").1;
     assert_eq!(transfers.len(), 16, "all that weren't refused or never asked for");
-    assert_exported(directory, &transfers);
+    assert_exported(directory, &rows_by(&accounts[0].author, transfers));
 
     assert_eq!(read_table(directory, "expiries")[0]["pending_id"], "11");
 }

@@ -6,10 +6,10 @@
 use std::collections::BTreeSet;
 
 use jangbu_archive::{
-    export::columns::{Column, Kind, Row},
+    export::columns::{Column, Kind, Row, TransferRow},
     import::extract::Extract,
 };
-use jangbu_ledger::{Account, AccountFlags, AccountId, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, AccountId, Author, Transfer, TransferFlags, TransferId};
 use jangbu_shared::text;
 
 /// A field whose values differ, in the source's notation.
@@ -49,7 +49,8 @@ pub fn transfers(extract: &Extract, row: &Transfer, found: &Transfer) -> Vec<Fie
     if status == jangbu_ledger::CreateTransferStatus::Exists && plain(row).flags == plain(found).flags {
         return Vec::new();
     }
-    fields(extract, row.ledger, &plain(row), &plain(found), &extract.transfer_fields, &["amount", "flags"])
+    let cells = |transfer: &Transfer| TransferRow { transfer: plain(transfer), author: Author::NONE };
+    fields(extract, row.ledger, &cells(row), &cells(found), &extract.transfer_fields, &["amount", "flags"])
 }
 
 /// Returns the fields that differ, among those that the source has columns for (`stated`) and those that are compared

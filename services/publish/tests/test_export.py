@@ -66,6 +66,10 @@ class Export(unittest.TestCase):
                     f"FROM postings JOIN '{books.directory}/books/accounts.parquet' ON id = account_id"
                 )
                 self.assertEqual(len(accounts.fetchall()), 16)
+                for table in ("accounts", "transfers"):
+                    rows = database.sql(f"SELECT id || ',' || author FROM '{books.directory}/books/{table}.parquet'")
+                    exported = [row[0] for row in rows.fetchall()]
+                    self.assertCountEqual(exported, books.sql(f"SELECT id, author FROM {table}"))
 
             # Only CSV holds an amount that no signed number of 128 bits does.
             huge = 2**127 + 1

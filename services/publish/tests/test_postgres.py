@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import tomllib
 import unittest
@@ -10,7 +11,7 @@ from types import SimpleNamespace
 
 import shop
 from books import Books
-from harness import free_port, metrics, run, wait_for
+from harness import ROOT, free_port, metrics, run, wait_for
 from postgresql import Postgres, Proxy, Session, postgres
 from shop import CLEARING, FEES, LEDGER, MERCHANT, SPLITS, VOUCHER, WALLET, account, item, order, step, transfer
 
@@ -136,6 +137,29 @@ class Contents(Case):
         )
         self.assertCountEqual(cursors, [event["cursor"] for event in books.events()])
         self.assert_balances_are_the_ledgers()
+
+    def test_the_security_guide_lists_what_a_leaked_token_has_booked(self):
+        books = self.open_shop()
+        books.jangbu("token", "create", "shop", "--role", "writer", "--ledgers", "all", "--out", "shop.token")
+        books.create("transfers", [transfer(1, 10), transfer(2, 20, "pending")])
+        books.create("accounts", [account(66)], token="shop.token")
+        retry = transfer(1, 10)
+        theft = transfer(3, 5000, payee="66")
+        post = transfer(4, 20, "post_pending_transfer", pending_id="2")
+        books.create("transfers", [retry, theft, post], token="shop.token")
+        books.create("steps", [step("pay", "order-1", items=[item(7)])], token="shop.token")
+        books.jangbu("token", "revoke", "shop")
+        books.copy()
+
+        guide = (ROOT / "docs/security.md").read_text("utf-8")
+        queries = re.findall(r"^```sql\n(.*?);\n```", guide, flags=re.M | re.S)
+        booked = [f"{row['kind']} {row['amount']}" for row in books.rows(queries[0])]
+        self.assertEqual(booked, ["transfer 5000", "post 20", "transfer 7"])
+        self.assertEqual([row["id"] for row in books.rows(queries[1])], ["66"])
+
+        books.verify()
+        books.sql("UPDATE transfers SET author = 'token:books' WHERE id = '3'")
+        self.assertIn("token:shop", books.verify(code=3))
 
     def test_transactions_agree_with_the_ledger_and_later_steps_change_no_row(self):
         books = self.open_shop()

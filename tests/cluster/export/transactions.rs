@@ -2,12 +2,12 @@
 
 use jangbu_client::{Client, ClientConfig};
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Action, Amount, CreateTransferStatus, Item, ItemAmount, Portion, RefundItem,
-    Selection, Source, Split, Step, StepStatus, Text, Transfer, TransferFlags, TransferId, item_amounts,
+    Account, AccountFlags, AccountId, Action, Amount, Author, CreateTransferStatus, Item, ItemAmount, Portion,
+    RefundItem, Selection, Source, Split, Step, StepStatus, Text, Transfer, TransferFlags, TransferId, item_amounts,
 };
 use jangbu_tests::{Cluster, DEADLINE, until};
 
-use super::{ONE, account, assert_exported, create, create_accounts, export, read_table, transfer};
+use super::{ONE, account, assert_exported, create, create_accounts, export, read_table, rows_by, transfer};
 use crate::backup::code;
 use crate::cli::{CONFLICT, WELL, exits};
 
@@ -22,7 +22,8 @@ async fn transactions_are_exported_as_their_legs_which_no_import_accepts() {
     let out = directory.display().to_string();
     export(&bank, &["export", &out]);
     let legs: Vec<Transfer> = written.booked.into_iter().flat_map(|(_, legs)| legs).collect();
-    assert_exported(&directory, &legs);
+    let author = Author::new("writer-7").expect("it is valid");
+    assert_exported(&directory, &rows_by(&author, legs));
     assert_eq!(read_table(&directory, "expiries").len(), 2, "the expired hold has two legs");
 
     let transfers = format!("{out}/transfers.csv");

@@ -2,9 +2,9 @@
 //!
 //! Not here: how a file format writes them (`table/csv.rs`, `table/parquet.rs`).
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Deref};
 
-use jangbu_ledger::{Account, AccountFlags, Amount, Leg, Text, Transfer, TransferFlags, TransferId};
+use jangbu_ledger::{Account, AccountFlags, Amount, Author, Leg, Text, Transfer, TransferFlags, TransferId};
 
 /// A row of a table.
 pub trait Row: Clone + Send + Sync + 'static {
@@ -108,12 +108,28 @@ impl Row for Account {
     const TEXT_COLUMNS: &'static [TextColumn<Account>] = &[
         TextColumn { name: "reference", get: |row| row.text.reference().into() },
         TextColumn { name: "memo", get: |row| row.text.memo().into() },
+        TextColumn { name: "author", get: |row| row.author.as_str().into() },
     ];
 }
 
-impl Row for Transfer {
+/// A row of the table of transfers. It dereferences to its transfer, which has all other columns.
+#[derive(Clone, Debug)]
+pub struct TransferRow {
+    pub transfer: Transfer,
+    pub author: Author,
+}
+
+impl Deref for TransferRow {
+    type Target = Transfer;
+
+    fn deref(&self) -> &Transfer {
+        &self.transfer
+    }
+}
+
+impl Row for TransferRow {
     const TABLE: &'static str = "transfers";
-    const COLUMNS: &'static [Column<Transfer>] = &[
+    const COLUMNS: &'static [Column<TransferRow>] = &[
         column!(id, Kind::Id, newtype),
         column!(debit_account_id, Kind::Id, newtype),
         column!(credit_account_id, Kind::Id, newtype),
@@ -136,7 +152,7 @@ impl Row for Transfer {
         Column::derived("leg_count", Kind::Number(8), |row| row.text.leg().map_or(0, |leg| leg.count.into())),
     ];
 
-    const TEXT_COLUMNS: &'static [TextColumn<Transfer>] = &[
+    const TEXT_COLUMNS: &'static [TextColumn<TransferRow>] = &[
         TextColumn { name: "reference", get: |row| row.text.reference().into() },
         TextColumn { name: "memo", get: |row| row.text.memo().into() },
         TextColumn { name: "transaction_id", get: |row| leg_text(&row.text, |leg| leg.transaction_id.as_str()) },
@@ -151,6 +167,7 @@ impl Row for Transfer {
                 None => "".into(),
             },
         },
+        TextColumn { name: "author", get: |row| row.author.as_str().into() },
     ];
 }
 

@@ -126,12 +126,16 @@ mod tests {
         record::Field,
     };
     use jangbu_ledger::{
-        Account, AccountFlags, AccountId, Amount, Fingerprint, Leg, LegRole, StepKind, Text, Transfer, TransferFlags,
-        TransferId,
+        Account, AccountFlags, AccountId, Amount, Author, Fingerprint, Leg, LegRole, StepKind, Text, Transfer,
+        TransferFlags, TransferId,
     };
 
     use super::*;
-    use crate::export::columns::Expiry;
+    use crate::export::columns::{Expiry, TransferRow};
+
+    fn by_ann(transfer: Transfer) -> TransferRow {
+        TransferRow { transfer, author: Author::new("ann").unwrap() }
+    }
 
     fn write<R: Row>(format: Format, directory: &Path, rows: &[R]) -> Result<PathBuf, Failure> {
         let mut sink = format.create::<R>(directory)?;
@@ -211,10 +215,11 @@ mod tests {
             timestamp: 7,
             limit: Amount(10u128.pow(38) - 1),
             text: Text::new("r", "사과").unwrap(),
+            author: Author::new("ann").unwrap(),
             ..Account::default()
         };
         let expected = "340282366920938463463374607431768211455,1,2,3,4,5,18446744073709551615,4294967295,6,65535,\
-            history|closed,7,99999999999999999999999999999999999999,r,사과";
+            history|closed,7,99999999999999999999999999999999999999,r,사과,ann";
         assert_lines_in_both_formats(&[account], &[expected]);
     }
 
@@ -236,7 +241,10 @@ mod tests {
             timestamp: 12,
             ..Transfer::default()
         };
-        assert_lines_in_both_formats(&[transfer], &["1,2,3,4,5,6,7,8,9,10,11,linked,12,0,0,0,12,0,0,,,,,,,,"]);
+        assert_lines_in_both_formats(
+            &[by_ann(transfer)],
+            &["1,2,3,4,5,6,7,8,9,10,11,linked,12,0,0,0,12,0,0,,,,,,,,,ann"],
+        );
     }
 
     #[test]
@@ -259,23 +267,24 @@ mod tests {
             Transfer { text: Text::new("r", "m").unwrap().with_leg(leg).unwrap(), ..Transfer::default() },
         ];
         let expected = [
-            "7,0,0,5,0,0,0,0,0,0,0,refund,0,6,0,0,0,0,0,,,,,,,,",
-            "8,1,2,0,0,0,0,0,0,0,0,setting_limit,0,0,9,0,0,0,0,,,,,,,,",
-            "9,1,2,0,0,0,0,0,0,0,0,closing_period,0,0,0,33,0,0,0,,,,,,,,",
-            "0,0,0,0,0,0,0,0,0,0,0,,0,0,0,0,44,0,3,r,m,ride-17,refund,case-4,fare,split,0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a",
+            "7,0,0,5,0,0,0,0,0,0,0,refund,0,6,0,0,0,0,0,,,,,,,,,ann",
+            "8,1,2,0,0,0,0,0,0,0,0,setting_limit,0,0,9,0,0,0,0,,,,,,,,,ann",
+            "9,1,2,0,0,0,0,0,0,0,0,closing_period,0,0,0,33,0,0,0,,,,,,,,,ann",
+            "0,0,0,0,0,0,0,0,0,0,0,,0,0,0,0,44,0,3,r,m,ride-17,refund,case-4,fare,split,\
+                0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a0a,ann",
         ];
-        assert_lines_in_both_formats(&rows, &expected);
+        assert_lines_in_both_formats(&rows.map(by_ann), &expected);
     }
 
     #[test]
     fn a_transfer_that_once_set_the_greatest_limit_does_not_prevent_a_parquet_export() {
-        let rows = [Transfer::setting_limit(TransferId(8), AccountId(1), AccountId(2), Amount::MAX)];
+        let rows = [Transfer::setting_limit(TransferId(8), AccountId(1), AccountId(2), Amount::MAX)].map(by_ann);
         assert!(lines(Format::Parquet, &rows).unwrap()[0].contains(&u128::MAX.to_string()));
     }
 
     #[test]
     fn an_amount_beyond_38_digits_needs_csv() {
-        let rows = [Transfer { amount: Amount::MAX, ..Transfer::default() }];
+        let rows = [Transfer { amount: Amount::MAX, ..Transfer::default() }].map(by_ann);
         let refused = lines(Format::Parquet, &rows).unwrap_err();
         assert!(refused.message.contains("row 1 of transfers: amount"), "{refused}");
         assert!(lines(Format::Csv, &rows).unwrap()[0].contains(&u128::MAX.to_string()));

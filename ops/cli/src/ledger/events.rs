@@ -5,7 +5,7 @@
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, Transfer, TransferFlags};
+use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, TransferFlags};
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 use jangbu_shared::{
     failure::Failure,
@@ -140,14 +140,16 @@ fn print(format: Output, event: &ChangeEvent) -> Result<(), Failure> {
             event.transfer.debit_account_id,
             event.transfer.credit_account_id,
             event.transfer.amount,
-            remarks(&event.transfer),
+            remarks(event),
         )),
     }
 }
 
 /// Returns the end of an event's line: the flag of a refund or a control transfer, the end of a closed period, a leg's
-/// transaction, the reference and the memo.
-fn remarks(transfer: &Transfer) -> String {
+/// transaction, the reference and the memo. The author comes first, so that no client's text can pass for it.
+fn remarks(event: &ChangeEvent) -> String {
+    let transfer = &event.transfer;
+    let author = if event.author.is_none() { String::new() } else { format!("by {}", event.author.as_str()) };
     let shown_flags = TransferFlags::CONTROL.with(TransferFlags::REFUND);
     let flag = TransferFlags(transfer.flags.0 & shown_flags.0).names().next();
     let until = transfer.closed_until().map(|until| format!("until {}", text::timestamp_text(until)));
@@ -155,6 +157,7 @@ fn remarks(transfer: &Transfer) -> String {
 
     let mut remarks = String::new();
     for remark in [
+        author.as_str(),
         flag.unwrap_or_default(),
         &until.unwrap_or_default(),
         &transaction.unwrap_or_default(),

@@ -28,12 +28,12 @@ use std::{
 
 use clap::Args;
 use jangbu_archive::export::{
-    columns::{Expiry, Row as _},
+    columns::{Expiry, Row as _, TransferRow},
     manifest::{self, Manifest, Sums, Tally},
     postings::PostingRow,
     table::{Format, Sink, Written},
 };
-use jangbu_ledger::{Account, Digest, EventNumber, Transfer};
+use jangbu_ledger::{Account, Digest, EventNumber};
 use jangbu_raft_store::{StoreError, export_reader::ExportReader};
 use jangbu_shared::{
     clock,
@@ -198,7 +198,7 @@ impl Work {
 /// Removes what a killed export has left. Fails if there is anything else.
 fn clear(directory: &Path) -> Result<(), Failure> {
     let failed = || directory.display().to_string();
-    let tables = [Account::TABLE, Transfer::TABLE, Expiry::TABLE, PostingRow::TABLE];
+    let tables = [Account::TABLE, TransferRow::TABLE, Expiry::TABLE, PostingRow::TABLE];
     let is_table = |name: &str| {
         let named = |format: &Format| tables.iter().any(|table| name == format!("{table}.{}", format.name()));
         Format::ALL.iter().any(named)
@@ -290,7 +290,10 @@ impl Copying<'_> {
 
     /// Writes each event as a transfer with its postings, or as an expiry, and adds it to the digest and the sums.
     fn events(&mut self, format: Format, directory: &Path) -> Result<[Written; 3], Failure> {
-        let mut transfers = format.create::<Transfer>(directory)?;
+        let authors = self.contents.authors().map_err(unreadable)?;
+        self.digest.journal = self.digest.journal.wrapping_add(authors.digest());
+
+        let mut transfers = format.create::<TransferRow>(directory)?;
         let mut expiries = format.create::<Expiry>(directory)?;
         let mut postings = format.create::<PostingRow>(directory)?;
         let bar = progress::bar("events", self.contents.events_count());
@@ -305,7 +308,8 @@ impl Copying<'_> {
                 self.digest.add_event(EventNumber(next), event);
                 if event.kind.records_transfer() {
                     self.tally.transfer(&event.transfer);
-                    transfers.push(&event.transfer)?;
+                    let author = authors.get(event.author);
+                    transfers.push(&TransferRow { transfer: event.transfer.clone(), author })?;
                     for posting in PostingRow::of(next, &event.transfer) {
                         postings.push(&posting)?;
                     }

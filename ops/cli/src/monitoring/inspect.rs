@@ -267,15 +267,17 @@ impl From<EntryView> for Entry {
         };
         match view.payload {
             PayloadView::Blank => {}
-            PayloadView::Batch { time, requests, events, bytes } => {
+            PayloadView::Batch { time, requests, events, bytes, authors } => {
                 entry.kind = "batch";
+                entry.detail = Some(format!("by {}", authors.join(" ")));
                 entry.time = Some(time.to_string());
                 entry.requests = Some(requests);
                 entry.events = Some(events);
                 entry.bytes = Some(bytes);
             }
-            PayloadView::Skipped { requests, events, bytes } => {
+            PayloadView::Skipped { requests, events, bytes, authors } => {
                 entry.kind = "skipped";
+                entry.detail = Some(format!("by {}", authors.join(" ")));
                 entry.requests = Some(requests);
                 entry.events = Some(events);
                 entry.bytes = Some(bytes);

@@ -278,6 +278,16 @@ function cells(line) {
   );
 }
 
+test("an account and a transfer show their author", async () => {
+  const { page, words, visit, see, end } = await open(await serve("--port", "0"));
+  for (const path of [`accounts/${CASH}`, `transfers/${known.paid}`]) {
+    await visit(path);
+    await see(words.author);
+    assert.equal(await page.locator(`dt:text-is("${words.author}") + dd`).innerText(), "dev");
+  }
+  await end();
+});
+
 test("a period is that of the books, and has the balance of its time", async () => {
   const { page, words, visit, see, end } = await open(await serve("--port", "0"));
   await visit(`accounts/${CASH}`);

@@ -40,6 +40,7 @@ BEGIN
             ('account_timestamp_ns', 'The timestamp of the last account that was copied.'),
             ('accounts', 'The number of accounts.'),
             ('amount', 'The amount in the smallest unit. Credits are positive, and debits are negative.'),
+            ('author', 'The authenticated name that created the account or transfer, such as token:shop.'),
             ('balance', 'Posted credits less posted debits, in the smallest unit. Holds don''t count.'),
             ('booked_at', 'When the transfer was booked, rounded down to microseconds.'),
             ('booked_at_ns', 'When the transfer was booked, in nanoseconds since 1970.'),

@@ -72,7 +72,7 @@ const TRANSFERS: Table = Table {
     columns: "event_number, id, kind, debit_account_id, credit_account_id, amount, ledger, code, flags, pending_id, \
         original_id, overdraft_limit, closed_until_ns, user_data_128, user_data_64, user_data_32, reference, memo, \
         booked_at, booked_at_ns, effective_at, effective_at_ns, expires_at, transaction_id, step, refund_id, item, \
-        role, event_timestamp_ns",
+        role, event_timestamp_ns, author",
     key: &[KeyType::Integer],
 };
 
@@ -110,6 +110,7 @@ fn transfer(event: &ChangeEvent) -> Row {
         leg.and_then(|leg| optional(leg.item.as_str())),
         leg.and_then(|leg| value(leg.role.name())),
         value(event.timestamp),
+        value(event.author.as_str()),
     ]
 }
 
@@ -175,7 +176,7 @@ fn posting(posting: &Posting<'_>) -> Row {
 pub(super) const ACCOUNTS: Table = Table {
     name: "accounts",
     columns: "id, ledger, code, reference, memo, user_data_128, user_data_64, user_data_32, flags, created_at, \
-        created_at_ns",
+        created_at_ns, author",
     key: &[KeyType::Text],
 };
 
@@ -197,6 +198,7 @@ fn account(account: &Account) -> Row {
         array(permanent_flags.names()),
         time(account.timestamp),
         value(account.timestamp),
+        value(account.author.as_str()),
     ]
 }
 

@@ -24,7 +24,8 @@ CREATE TABLE accounts (
     user_data_32  bigint,
     flags         text[] NOT NULL,
     created_at    timestamptz NOT NULL,
-    created_at_ns bigint NOT NULL
+    created_at_ns bigint NOT NULL,
+    author        text COLLATE "C" NOT NULL
 );
 
 CREATE INDEX ON accounts (created_at_ns);
@@ -58,7 +59,8 @@ CREATE TABLE transfers (
     refund_id          text COLLATE "C",
     item               text,
     role               text,
-    event_timestamp_ns bigint NOT NULL
+    event_timestamp_ns bigint NOT NULL,
+    author             text COLLATE "C" NOT NULL
 );
 
 CREATE INDEX ON transfers (id);

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_ledger::Transfer;
-
 use super::{ACCOUNT_FIELDS, AMOUNTS, FIELDS, Origin, Reading, TRANSFER_FIELDS, Table};
-use crate::{export::columns::Row as _, import::problem::Record};
+use crate::{
+    export::columns::{Row as _, TransferRow},
+    import::problem::Record,
+};
 
 /// The fields that a table of transfers must have, besides one of `AMOUNTS`.
 const REQUIRED_TRANSFER_FIELDS: &[&str] = &["id", "debit_account_id", "credit_account_id", "ledger", "code"];
@@ -180,7 +181,8 @@ impl Search<'_> {
 
         let unused = self.unused_columns();
         // An export's transfers also have the columns of legs. No leg loses them here, as the rules refuse a leg's id.
-        let is_exported = self.table.record == Record::Transfer && self.header == Transfer::column_names();
+        // An export's column `author` is left out too, because the cluster records the importer.
+        let is_exported = self.table.record == Record::Transfer && self.header == TransferRow::column_names();
         if self.is_made_for_import()
             && !is_exported
             && let Some(misspelt) = unused.first()

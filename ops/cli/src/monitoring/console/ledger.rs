@@ -263,6 +263,8 @@ pub async fn holds(client: &Client, id: AccountId) -> Result<Option<Holds>, Clie
 #[derive(Serialize)]
 pub struct TransferDetails {
     transfer: TransferView,
+    /// The authenticated name that created the transfer.
+    author: Option<String>,
     /// The outcome of this transfer, if it is a hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     hold: Option<Fate>,
@@ -361,7 +363,9 @@ pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<Transfer
     let payment = post.as_ref().unwrap_or(details);
     let chain = chain(client, transfer).await?;
     let sides = sides(client, transfer, resolves.as_ref()).await?;
+    let author = author(client, id).await?;
     Ok(Some(TransferDetails {
+        author,
         hold: details.outcome.as_ref().map(|outcome| Fate {
             state: pending_state_name(outcome.state),
             by: outcome.by.as_ref().map(TransferView::from),
@@ -376,6 +380,13 @@ pub async fn transfer(client: &Client, id: TransferId) -> Result<Option<Transfer
         transfer: transfer.into(),
         read_at: found.at.into(),
     }))
+}
+
+/// Returns the author of a transfer, which only its change event has.
+async fn author(client: &Client, id: TransferId) -> Result<Option<String>, ClientError> {
+    let filter = ChangeEventsFilter { start: EventsStart::Transfer(id), limit: 1, ..ChangeEventsFilter::default() };
+    let page = client.get_change_events(&filter).await?.value;
+    Ok(page.events.first().map(|event| event.author.as_str().to_owned()))
 }
 
 /// Returns the linked chain that includes a transfer, or an empty list if the transfer isn't in a chain.

@@ -30,6 +30,7 @@ import {
 import {
   address,
   amount,
+  authorFact,
   badges,
   creditLink,
   debitLink,
@@ -182,6 +183,7 @@ function head({ account, frozen_by: freeze }) {
       [t("kind"), accountKind(code)],
       [t("rules"), rules.join(" · ")],
       [t("opened"), dateTime(milliseconds(account.timestamp))],
+      authorFact(account),
       ...idFacts(id),
     ])}`;
 }

@@ -160,6 +160,7 @@ export default {
   "reference": "Reference",
   "reference.short": "ref",
   "memo": "Memo",
+  "author": "Created by",
   "ledger": "Ledger",
   "ledger.all": "All ledgers",
   "ledger_number": "Ledger {ledger}",

@@ -160,6 +160,7 @@ export default {
   "reference": "참조 번호",
   "reference.short": "참조",
   "memo": "메모",
+  "author": "작성자",
   "ledger": "원장",
   "ledger.all": "모든 원장",
   "ledger_number": "원장 {ledger}",

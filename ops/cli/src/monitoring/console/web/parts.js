@@ -110,6 +110,11 @@ export function texts({ reference, memo }) {
   return html`<div class="quiet text"><bdi>${reference}</bdi>${separator}<bdi>${memo}</bdi></div>`;
 }
 
+/** Returns the name that created a record as a row for `facts`. */
+export function authorFact({ author }) {
+  return [t("author"), author && html`<span class="text">${author}</span>`];
+}
+
 /** Returns a record's reference and memo as rows for `facts`. */
 export function textFacts({ reference, memo }) {
   const search = `/find/${encodeURIComponent(reference)}`;

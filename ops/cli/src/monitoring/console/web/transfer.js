@@ -17,6 +17,7 @@ import {
 } from "./format.js";
 import {
   amount,
+  authorFact,
   creditLink,
   debitLink,
   facts,
@@ -107,6 +108,7 @@ function view(details) {
       [t("time"), dateTime(milliseconds(transfer.timestamp))],
       [t("kind"), transferKind(transfer.code)],
       [t("ledger"), ledgerName(ledger)],
+      authorFact(details),
       [t("csv.party"), isControl ? creditLink(transfer) : ""],
       ...idFacts(id),
       ...userData.map((name) => [name, html`<span class="id">${transfer[name]}</span>`]),
