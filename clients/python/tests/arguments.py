@@ -72,6 +72,10 @@ for field, call in [
     ("items", lambda: orders.refund("a", "b", 700)),
     (r"items\[0\].amount", lambda: orders.refund("a", "b", {"fare": 7.0})),
     (r"items\[0\].sources", lambda: orders.pay("a", [jangbu.Item(amount=5, sources=[1])])),
+    ("ledger", lambda: jangbu.Steps("700")),
+    (r"steps\[0\]", lambda: client.together([jangbu.Steps(700).void("a")])),
+    (r"steps\[1\]", lambda: client.together(jangbu.Steps(700).void("a"), 2)),
+    ("attempt", lambda: client.together(jangbu.Steps(700).void("a"), attempt="2")),
     ("key", lambda: jangbu.account_id(bytes(16), 700, "\ud800")),
     ("transfers", lambda: client.create_transfer(jangbu.Account(7, 700, 1))),
 ]:

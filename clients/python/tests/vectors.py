@@ -143,7 +143,9 @@ async def report(client, call):
                 report[name] = str(getattr(error, name))
         if isinstance(error, jangbu.AlreadyBooked):
             report["result"] = step_report(pickle.loads(pickle.dumps(error)).result)
-        if isinstance(error, jangbu.Refused) and error.results:
+        if isinstance(error, (jangbu.StepRefused, jangbu.AlreadyBooked)):
+            report.update(group_fields(pickle.loads(pickle.dumps(error))))
+        elif isinstance(error, jangbu.Refused) and error.results:
             report["results"] = [result.status for result in error.results]
         if isinstance(error, jangbu.OutcomeUnknown):
             assert "nothing was done by this call" not in str(error), error
@@ -162,6 +164,10 @@ async def make(client, call):
         return transaction_report(found) if found else "absent"
     if "transaction_id" in call:
         return step_report(await done(step(client.transactions(call["ledger"]), call)))
+    if name == "group":
+        members = [step(jangbu.Steps(member["ledger"]), member) for member in call["steps"]]
+        results = await done(client.together(*members, attempt=call.get("attempt")))
+        return [result.state for result in results]
     if name == "account_id":
         return str(jangbu.account_id(bytes.fromhex(call["secret"]), call["ledger"], call["key"]))
     if name == "close_period":
@@ -238,6 +244,16 @@ def step_report(result):
             f"{each.leg.item} {each.debit_account_id} {each.credit_account_id} {each.amount}" for each in result.legs
         ]
     return report
+
+
+def group_fields(error):
+    """Returns what an error says about a group. The error of a lone step must have one result, and no index."""
+    fields = {}
+    if len(error.results) != 1:
+        fields["booked"] = [result.booked for result in error.results]
+    if getattr(error, "step_index", None) is not None:
+        fields["step_index"] = error.step_index
+    return fields
 
 
 def transaction_report(found):

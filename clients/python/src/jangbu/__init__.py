@@ -28,12 +28,13 @@ from ._records import (
     Transfer,
 )
 from ._refused import AlreadyBooked, HoldEnded, Refused, StepRefused
-from ._transactions import AsyncTransactions, Transactions
+from ._steps import Step
+from ._transactions import AsyncTransactions, Steps, Transactions
 
 __all__ = [
     "ALL", "Account", "AlreadyBooked", "AsyncClient", "AsyncTransactions", "Attempt", "BalanceAt", "BookedStep",
     "ChangeEvent", "Client", "Created", "Error", "Events", "HistoryChanged", "Hold", "HoldEnded", "IdGenerator",
     "InvalidRequest", "Item", "ItemAmount", "ItemTotal", "Leg", "NotAllowed", "OutcomeUnknown", "Overloaded", "Refused",
-    "Source", "Split", "StepRefusal", "StepRefused", "StepResult", "Transaction", "Transactions", "Transfer",
-    "Unavailable", "account_id",
+    "Source", "Split", "Step", "StepRefusal", "StepRefused", "StepResult", "Steps", "Transaction", "Transactions",
+    "Transfer", "Unavailable", "account_id",
 ]  # fmt: skip

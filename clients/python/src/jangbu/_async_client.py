@@ -7,12 +7,13 @@ from collections.abc import AsyncIterator, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
-from . import _calls
+from . import _calls, _steps
 from ._base import BaseClient
 from ._calls import Call, Filter
 from ._codec import ALL
-from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
 from ._request import Ticket
+from ._steps import Step
 from ._transactions import AsyncTransactions
 
 T = TypeVar("T")
@@ -37,6 +38,9 @@ class AsyncClient(BaseClient):
 
     def transactions(self, ledger: int) -> AsyncTransactions:
         return AsyncTransactions(ledger, self._read, self._call)
+
+    async def together(self, *steps: Step, attempt: int | None = None) -> list[StepResult]:
+        return await self._call(_steps.together(steps, attempt))
 
     async def create_account(self, account: Account) -> Created:
         return await self._call(_calls.create("accounts", account))

@@ -82,6 +82,8 @@ class Call(Generic[T]):
     is_optional = False
     #: Whether the call captures, posts or voids a hold, or has a control transfer such as a freeze.
     is_urgent = False
+    #: Whether the call sends a group of linked steps.
+    is_group = False
 
     #: The kind is `None` if the call is never batched.
     batch_kind: BatchKind | None = None
@@ -106,7 +108,7 @@ class Call(Generic[T]):
 
     @property
     def is_write(self) -> bool:
-        return bool(self.ids) or self.is_step
+        return bool(self.ids) or self.is_step or self.is_group
 
     @property
     def call_class(self) -> CallClass:

@@ -8,12 +8,13 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from typing import Any, TypeVar
 
-from . import _calls
+from . import _calls, _steps
 from ._base import BaseClient
 from ._calls import Call, Filter
 from ._codec import ALL
-from ._records import Account, BalanceAt, Created, Events, Transfer
+from ._records import Account, BalanceAt, Created, Events, StepResult, Transfer
 from ._request import Ticket
+from ._steps import Step
 from ._transactions import Transactions
 
 T = TypeVar("T")
@@ -37,6 +38,16 @@ class Client(BaseClient):
     def transactions(self, ledger: int) -> Transactions:
         """Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger."""
         return Transactions(ledger, self._read, self._call)
+
+    def together(self, *steps: Step, attempt: int | None = None) -> list[StepResult]:
+        """Books all of the steps or none, in order, and returns their results. The call is safe to repeat.
+
+        The errors are those of a lone step. Look at their `results`: an earlier call may have booked some steps.
+
+        steps: 1 to 127 steps that `Steps` has built, each of another transaction, in any ledgers.
+        attempt: the `next_attempt` of a refusal, to have a refused group decided again. The default is 1.
+        """
+        return self._call(_steps.together(steps, attempt))
 
     def create_account(self, account: Account) -> Created:
         """Creates an account, or finds that it exists."""

@@ -320,12 +320,14 @@ def _headers(token: str) -> str:
 def _outcome(node: Node, call: Call[Any], status: int, content_type: str, content: bytes) -> Any:
     """Returns the call's result, or what `_error` returns. Raises if the response is no node's response to the call."""
     body = json.loads(content)
-    # 422 with results: every event was refused.
-    if status in (200, 201) or (status == 422 and "results" in body):
+    # A 409 or 422 with results means that every event or step was refused.
+    if status in (200, 201) or (status in (409, 422) and "results" in body):
         return call.parse(body)
     # The problem of a refused step is also the step's result, whose status is in `reason`.
     if call.is_step and body.get("done") == "not_by_this_call":
         return call.parse({**body, "status": body["reason"]})
+    if call.is_group and body.get("done") == "not_by_this_call":
+        raise ValueError("the refusal has no results")
     if body.get("id") != call.id_in_path() or body.get("transaction_id") != call.transaction_id:
         raise ValueError("the error is of another request")
     return _error(node, status, content_type, body)

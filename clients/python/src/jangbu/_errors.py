@@ -65,7 +65,8 @@ class Unavailable(Error):
 
 class OutcomeUnknown(Error):
     """The request may or may not have been carried out. The same call with the same `ids` resolves it, and never moves
-    money twice. A new id may. A step of a transaction has its `transaction_id`, and no `ids`.
+    money twice. A new id may. A step of a transaction has its `transaction_id`, and no `ids`. A group of
+    linked steps has neither.
     """
 
     def __init__(self, ids: Sequence[int], message: str, transaction_id: str | None = None):

@@ -29,9 +29,14 @@ class Refused(Error):
 
 
 class StepRefused(Refused):
-    """The ledger refuses a step of a transaction, and will refuse every repetition of this attempt."""
+    """The ledger refuses a step or a group of linked steps, and will refuse every repetition of this attempt."""
 
-    def __init__(self, result: StepResult, cause: str):
+    #: The result of each step of the call. If a result is `booked`, an earlier call has booked that step.
+    results: Sequence[StepResult]  # type: ignore[assignment]
+
+    def __init__(self, results: Sequence[StepResult], index: int | None, cause: str):
+        result = results[index or 0]
+        is_group = len(results) > 1
         stored = result.refusal
         #: Why the step is refused. With the status `attempt_already_refused`, this is the earlier refusal's status.
         self.cause = cause
@@ -42,14 +47,21 @@ class StepRefused(Refused):
         #: The `attempt` with which the step is decided again, or `None` if the refusal is final.
         self.next_attempt = stored.next_attempt if stored else None
         #: The transaction's state, or `None` if it was never paid, held or voided.
-        self.state = result.state
+        self.state = None if index is None else result.state
+        #: The position in its group of the step at fault, which `item` and `state` describe. It is `None` for a lone
+        #: step, and if no step is at fault.
+        self.step_index = index if is_group else None
 
-        message = _described(result)
+        message = _described(results, index)
         if self.item:
             message += f", item {self.item}"
         if self.account_id:
             message += f", account {self.account_id}"
-        if result.step == "pay" and cause == Status.TRANSACTION_HELD:
+        if cause == Status.STEP_ALREADY_BOOKED:
+            advice = "another call has booked that step, so this group can never be booked: look at `results`"
+        elif is_group and result.booked:
+            advice = "the other steps of the group are booked, and may have moved money: look at `results`"
+        elif result.step == "pay" and cause == Status.TRANSACTION_HELD:
             advice = "the id belongs to an open hold, and nothing is paid: capture or void it"
         elif stored and self.next_attempt and cause not in _FINAL_STATES:
             advice = (
@@ -61,10 +73,14 @@ class StepRefused(Refused):
         # The message names the cause, because the status may be `exists`.
         super().__init__(cause, message, advice=advice)
         self.status = result.status
+        self.results = results
 
 
 class HoldEnded(StepRefused):
-    """A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id."""
+    """A payment or hold found its transaction voided or expired, so that step pays or reserves nothing. Use a new id.
+
+    The other steps of a group may have moved money: look at `results` before you send any of them under a new id.
+    """
 
 
 class AlreadyBooked(Error):
@@ -74,13 +90,21 @@ class AlreadyBooked(Error):
     Take what was paid from `get`: the result may be that of a hold that was captured for less.
     """
 
-    def __init__(self, result: StepResult):
-        super().__init__(f"already booked with another body: {_described(result)}; don't book it again under a new id")
-        self.result = result
+    def __init__(self, results: Sequence[StepResult]):
+        subject = _described(results, None)
+        super().__init__(f"already booked with another body: {subject}; don't book it again under a new id")
+        #: What is booked for each step of the call. `result` is the first of these results.
+        self.results = results
+        self.result = results[0]
 
 
-def _described(result: StepResult) -> str:
-    return f"the step `{result.step}` of the transaction {result.transaction_id}"
+def _described(results: Sequence[StepResult], index: int | None) -> str:
+    """Names the step at `index` for a message, or without an index the whole call."""
+    result = results[index or 0]
+    step = f"the step `{result.step}` of the transaction {result.transaction_id}"
+    if len(results) == 1:
+        return step
+    return f"the group that begins with {step}" if index is None else f"steps[{index}], {step}"
 
 
 def refusal(status: str, detail: str) -> Refused:

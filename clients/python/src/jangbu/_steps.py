@@ -3,6 +3,7 @@
 Invariants
 * A result counts only if it has the key of the step that was sent: its ledger, transaction id, kind and refund id.
 * A step has only the `attempt` that the caller has given.
+* A group of linked steps is one request, which is never batched or split.
 
 Not here: the documentation of the calls (`_transactions.py`).
 """
@@ -11,12 +12,12 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from ._calls import BATCHED_MAX, SEND_ALONE, BatchKind, Body, Call
 from ._codec import ALL, checked_int, checked_text, checked_time
-from ._errors import Error, InvalidRequest
+from ._errors import Error, InvalidRequest, NotAllowed
 from ._items import Item, checked_name, list_to_json
 from ._records import BookedStep, StepResult, Transaction
 from ._refused import AlreadyBooked, HoldEnded, StepRefused
@@ -28,33 +29,43 @@ _STEPS_MAX = 127
 _KEY_FIELDS = ("ledger", "transaction_id", "step", "refund_id")
 #: In these states, a hold reserves nothing any more. Each has the status that a capture would get.
 _ENDED = {"voided": Status.TRANSACTION_VOIDED, "expired": Status.TRANSACTION_EXPIRED}
+#: With these statuses, all steps of a group have legs.
+_BOOKED = (Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY)
 
 
-def pay(ledger: int, transaction_id: str, items: Sequence[Item], details: Body) -> Call[StepResult]:
+@dataclass(frozen=True)
+class Step:
+    """A step that is checked, but not sent. `Steps` builds it, and `Client.together` sends it."""
+
+    _key: Body
+    #: The route is what follows the transaction's path if the step is sent alone.
+    _route: str
+    _body: Body
+
+
+def pay(ledger: int, transaction_id: str, items: Sequence[Item], details: Body) -> Step:
     key = _key(ledger, transaction_id, "pay")
     body = {"items": list_to_json("items", items, Item), **_checked_details(details)}
-    return _put(key, "", body)
+    return Step(key, "", body)
 
 
-def hold(ledger: int, transaction_id: str, items: Sequence[Item], timeout: int, details: Body) -> Call[StepResult]:
+def hold(ledger: int, transaction_id: str, items: Sequence[Item], timeout: int, details: Body) -> Step:
     seconds = checked_int("timeout", timeout, 32)
     expiry = {"timeout": seconds} if seconds else {}
     body = {"hold": expiry, "items": list_to_json("items", items, Item), **_checked_details(details)}
-    return _put(_key(ledger, transaction_id, "hold"), "", body)
+    return Step(_key(ledger, transaction_id, "hold"), "", body)
 
 
-def capture(ledger: int, transaction_id: str, items: Sequence[Item] | int, details: Body) -> Call[StepResult]:
+def capture(ledger: int, transaction_id: str, items: Sequence[Item] | int, details: Body) -> Step:
     body = {**_selection(items), **_checked_details(details)}
-    return _put(_key(ledger, transaction_id, "capture"), "/capture", body)
+    return Step(_key(ledger, transaction_id, "capture"), "/capture", body)
 
 
-def void(ledger: int, transaction_id: str, details: Body) -> Call[StepResult]:
-    return _put(_key(ledger, transaction_id, "void"), "/void", _checked_details(details))
+def void(ledger: int, transaction_id: str, details: Body) -> Step:
+    return Step(_key(ledger, transaction_id, "void"), "/void", _checked_details(details))
 
 
-def refund(
-    ledger: int, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, details: Body
-) -> Call[StepResult]:
+def refund(ledger: int, transaction_id: str, refund_id: str, items: Mapping[str, int] | int, details: Body) -> Step:
     refund_id = checked_name("refund_id", refund_id)
     key = {**_key(ledger, transaction_id, "refund"), "refund_id": refund_id}
     if isinstance(items, Mapping):
@@ -65,7 +76,49 @@ def refund(
         selection = _selection(ALL)
     else:
         raise InvalidRequest("items", 'must be jangbu.ALL, or an amount for each name, such as {"fare": 700}')
-    return _put(key, f"/refunds/{refund_id}", {**selection, **_checked_details(details)})
+    return Step(key, f"/refunds/{refund_id}", {**selection, **_checked_details(details)})
+
+
+def alone(step: Step) -> Call[StepResult]:
+    """Returns the call that sends one step, and a small step perhaps in a batch."""
+    key = step._key
+
+    def parse(body: Body) -> StepResult | Error:
+        results = _results([body], [key])
+        return _error(results) or results[0]
+
+    path = _path(key["ledger"], key["transaction_id"]) + step._route
+    call: Call[StepResult] = Call("PUT", path, parse, step._body)
+    call.transaction_id = key["transaction_id"]
+    call.is_urgent = _is_urgent(step)
+    call.batch_kind = _batch_kind(key["step"], step._body.get("items", ()))
+    call.events = [{**key, **step._body}]
+    return call
+
+
+def together(steps: Sequence[Step], attempt: int | None) -> Call[list[StepResult]]:
+    """Returns the call that sends the steps as one group."""
+    if not 1 <= len(steps) <= _STEPS_MAX:
+        raise InvalidRequest("steps", f"has {len(steps)} elements; 1 to {_STEPS_MAX} are allowed")
+    shared_fields = _checked_details({"attempt": attempt})
+    members: list[dict[str, Any]] = []
+    for index, step in enumerate(steps):
+        if not isinstance(step, Step):
+            raise InvalidRequest(f"steps[{index}]", "must be one step that jangbu.Steps has built")
+        members.append({**step._key, **step._body, **shared_fields})
+    for member in members[:-1]:
+        member["linked"] = True
+
+    def parse(body: Body) -> list[StepResult] | Error:
+        results = _results(body["results"], members)
+        if len(results) > 1 and not _is_one_decision(results):
+            raise ValueError("the results are not those of one group")
+        return _error(results) or results
+
+    call: Call[list[StepResult]] = Call("POST", "/v1/transactions", parse, {"steps": members})
+    call.is_group = True
+    call.is_urgent = any(map(_is_urgent, steps))
+    return call
 
 
 def get(ledger: int, transaction_id: str, read: str) -> Call[Any]:
@@ -102,13 +155,13 @@ def _join(steps: Sequence[Call[Any]], _read: str) -> Call[list[Any]]:
     """Joins steps into one call, whose result lists each step's outcome or `SEND_ALONE`."""
 
     def parse(body: Body) -> list[Any]:
-        if len(body["results"]) != len(steps):
-            raise ValueError("the results are of another request")
         outcomes = []
-        for step, result in zip(steps, body["results"]):
-            outcome = step.parse(result)
-            # The other steps of the batch may have taken room at a limit that they didn't use.
-            outcomes.append(SEND_ALONE if result["status"] in AT_LIMIT else outcome)
+        for result in _results(body["results"], [step.events[0] for step in steps]):
+            if result.status in AT_LIMIT:
+                # The other steps of the batch may have taken room at a limit that they didn't use.
+                outcomes.append(SEND_ALONE)
+            else:
+                outcomes.append(_error([result]) or result)
         return outcomes
 
     return Call("POST", "/v1/transactions", parse, {"steps": [step.events[0] for step in steps]})
@@ -144,35 +197,68 @@ def _batch_kind(step: str, items: Sequence[Body]) -> BatchKind | None:
     return _CAPTURE_WITH_SOURCES_BATCHES if sources_count else _CAPTURE_AND_VOID_BATCHES
 
 
-def _put(key: Body, route: str, body: Body) -> Call[StepResult]:
-    """Returns the call that sends one step. `route` is what follows the transaction's path."""
+def _is_urgent(step: Step) -> bool:
+    return step._key["step"] in ("capture", "void")
 
-    def parse(result: Body) -> StepResult | Error:
+
+def _results(results: Sequence[Body], keys: Sequence[Body]) -> list[StepResult]:
+    """Returns the results in a response. Raises unless they have the request's keys, in the same order."""
+    if len(results) != len(keys):
+        raise ValueError("the results are of another request")
+    for result, key in zip(results, keys):
         for field in _KEY_FIELDS:
             if result.get(field) != key.get(field):
                 raise ValueError("the result is of another step")
-        return _outcome(StepResult.from_json(result))
-
-    call: Call[StepResult] = Call("PUT", _path(key["ledger"], key["transaction_id"]) + route, parse, body)
-    call.transaction_id = key["transaction_id"]
-    call.is_urgent = key["step"] in ("capture", "void")
-    call.batch_kind = _batch_kind(key["step"], body.get("items", ()))
-    call.events = [{**key, **body}]
-    return call
+    return [StepResult.from_json(result) for result in results]
 
 
-def _outcome(result: StepResult) -> StepResult | Error:
-    """Returns a step's result if the caller can proceed as it has planned, and otherwise the error."""
+def _is_one_decision(results: Sequence[StepResult]) -> bool:
+    """Returns whether a group's results have one status, with which their other fields agree."""
+    status = results[0].status
+    if any(result.status != status for result in results):
+        return False
+    if status in _BOOKED:
+        return all(result.booked for result in results)
+    if status == Status.STEP_ALREADY_BOOKED:
+        return any(result.booked for result in results)
+    index = _index_at_fault(results)
+    return index is None or index in range(len(results))
+
+
+def _error(results: Sequence[StepResult]) -> Error | None:
+    """Returns the error of a lone step or of a group, or `None` if the caller can proceed as it has planned."""
+    first = results[0]
+    if first.status in AT_LIMIT:
+        return NotAllowed(first.status.upper(), "the cluster has reached a limit")
+    if first.status == Status.STEP_ALREADY_BOOKED:
+        booked_index = [result.booked for result in results].index(True)
+        return StepRefused(results, booked_index, first.status)
+
     # The state comes first, because a caller takes `exists` and `AlreadyBooked` for paid or reserved money.
-    if result.step in ("pay", "hold") and result.state in _ENDED:
-        return HoldEnded(result, _ENDED[result.state])
-    if result.step == "pay" and result.state == "held":
-        return StepRefused(result, Status.TRANSACTION_HELD)
-    if result.status in (Status.CREATED, Status.EXISTS):
-        return result
-    if result.booked:
-        return AlreadyBooked(result)
-    return StepRefused(result, result.refusal.cause if result.refusal else result.status)
+    # In a refused group, only the state of the step at fault counts.
+    is_booked = all(result.booked for result in results)
+    index_at_fault = _index_at_fault(results)
+    judged = {index: result for index, result in enumerate(results) if is_booked or index == index_at_fault}
+    for index, result in judged.items():
+        if result.step in ("pay", "hold") and result.state in _ENDED:
+            return HoldEnded(results, index, _ENDED[result.state])
+    for index, result in judged.items():
+        if result.step == "pay" and result.state == "held":
+            return StepRefused(results, index, Status.TRANSACTION_HELD)
+
+    if first.status in (Status.CREATED, Status.EXISTS):
+        return None
+    if is_booked:
+        return AlreadyBooked(results)
+    return StepRefused(results, index_at_fault, first.refusal.cause if first.refusal else first.status)
+
+
+def _index_at_fault(results: Sequence[StepResult]) -> int | None:
+    """Returns the position of the step that a group's refusal names, if any. For a lone step, it is always 0."""
+    if len(results) == 1:
+        return 0
+    refusal = results[0].refusal
+    return refusal.step_index if refusal else None
 
 
 def _key(ledger: int, transaction_id: str, step: str) -> Body:
