@@ -6,7 +6,8 @@ import { Absent, Cluster } from "./cluster.ts";
 import { InvalidRequest, Refused } from "./errors.ts";
 import { IdGenerator } from "./ids.ts";
 import type {
-  AccountFilter, CallOptions, Closing, EventsOptions, Hold, Post, QueryFilter, Refund, Settings, Void,
+  AccountFilter, AttemptOptions, CallOptions, Closing, EventsOptions, Hold, Post, QueryFilter, Refund, Settings,
+  StepResult, Void,
 } from "./options.ts";
 import { BATCHED_EVENTS_MAX, BATCH_EVENTS_MAX, Queue } from "./queue.ts";
 import {
@@ -14,7 +15,8 @@ import {
 } from "./records.ts";
 import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
 import { ACCOUNT, AT_LIMIT, Status } from "./schema.ts";
-import { Transactions } from "./transactions.ts";
+import type { Step } from "./steps.ts";
+import { Transactions, together } from "./transactions.ts";
 import type { Account, BalanceAt, Created, Events, NewAccount, NewTransfer, Transfer, TransferFlag } from "./types.ts";
 
 /** The type of a collection's records, by the collection's name in paths and in responses. */
@@ -105,6 +107,16 @@ export class Client {
   /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
   transactions(ledger: number): Transactions {
     return new Transactions(ledger, this.#settings.read, (call, options) => this.#call(call, options));
+  }
+
+  /**
+   * Books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1 to 127
+   * steps that `Steps` has built, each of another transaction, in any ledgers.
+   *
+   * The errors are those of a lone step. Look at their `results`: an earlier call may have booked some steps.
+   */
+  async together(steps: readonly Step[], options?: AttemptOptions): Promise<StepResult[]> {
+    return together((call, callOptions) => this.#call(call, callOptions), steps, options);
   }
 
   #call<Value, Event, Result>(call: NewCall<Value, Event, Result>, options: CallOptions = {}): Promise<Value> {

@@ -353,13 +353,15 @@ function outcomeOf(node: Node, request: Request, response: HttpResponse): Outcom
   let outcome: unknown;
   try {
     const body = JSON.parse(text) as Problem;
-    // A 422 with results means that every event was refused.
-    const isResult = status === 200 || status === 201 || (status === 422 && "results" in body);
+    // A 409 or 422 with results means that every event or step was refused.
+    const isResult = status === 200 || status === 201 || ([409, 422].includes(status) && "results" in body);
     if (isResult) {
       outcome = request.parse(fromJson(body));
     } else if (request.isStep && body.done === "not_by_this_call") {
       // The problem of a refused step is also the step's result, whose status is in `reason`.
       outcome = request.parse(fromJson({ ...body, status: body.reason }));
+    } else if (request.isGroup && body.done === "not_by_this_call") {
+      throw new TypeError("the refusal has no results");
     } else {
       outcome = errorOf(node, request, response, body);
     }

@@ -55,22 +55,22 @@ export class NotAllowed extends JangbuError {
 
 /**
  * The rules of the ledger refuse the call. `status` is the first reason, as in docs/reference/ledger.md. If the call
- * had a list of events, `results` has a result for each.
+ * had steps or a list of events, `results` has a result for each.
  */
-export class Refused extends JangbuError {
+export class Refused<Result = Created> extends JangbuError {
   override name = "Refused";
   readonly status: string;
-  readonly results: Created[];
+  readonly results: Result[];
 
-  constructor(status: string, message: string, results: Created[] = [], whatToDo = advice(status)) {
+  constructor(status: string, message: string, results: Result[] = [], whatToDo = advice(status)) {
     super(`refused (${status}): ${message}; ${whatToDo}`);
     this.status = status;
     this.results = stringifiable(results);
   }
 }
 
-/** The ledger refuses a step of a transaction, and will refuse every repetition of this attempt. */
-export class StepRefused extends Refused {
+/** The ledger refuses a step or a group of linked steps, and will refuse every repetition of this attempt. */
+export class StepRefused extends Refused<StepResult> {
   override name = "StepRefused";
   /** The status of the step's result. */
   override readonly status: string;
@@ -84,24 +84,32 @@ export class StepRefused extends Refused {
   readonly nextAttempt?: number;
   /** The transaction's state, unless it was never paid, held or voided. */
   readonly state?: Transaction["state"];
+  /** The position in its group of the step at fault, if any. `item` and `state` describe that step. */
+  readonly stepIndex?: number;
 
-  constructor(result: StepResult, cause: string) {
+  constructor(results: StepResult[], index: number | undefined, cause: string) {
+    const result = results[index ?? 0];
+    const isGroup = results.length > 1;
     const { item, accountId, nextAttempt } = result.refusal ?? {};
-    let message = described(result);
+    let message = described(results, index);
     if (item) message += `, item ${item}`;
     if (accountId) message += `, account ${accountId}`;
     // The message names the cause, because the status may be `exists`.
-    super(cause, message, [], stepAdvice(result, cause));
+    super(cause, message, results, stepAdvice(result, cause, isGroup));
     this.status = result.status;
     this.cause = cause;
     this.item = item;
     this.accountId = accountId;
     this.nextAttempt = nextAttempt;
-    this.state = result.state;
+    this.state = index === undefined ? undefined : result.state;
+    this.stepIndex = isGroup ? index : undefined;
   }
 }
 
-/** A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id. */
+/**
+ * A payment or hold found its transaction voided or expired, so that step pays or reserves nothing. Use a new id.
+ * The other steps of a group may have moved money: look at `results` before you replace them.
+ */
 export class HoldEnded extends StepRefused {
   override name = "HoldEnded";
   declare readonly state: "voided" | "expired";
@@ -115,19 +123,30 @@ export class HoldEnded extends StepRefused {
 export class AlreadyBooked extends JangbuError {
   override name = "AlreadyBooked";
   readonly result: StepResult;
+  /** What is booked for each step of the call. `result` is the first of these results. */
+  readonly results: StepResult[];
 
-  constructor(result: StepResult) {
-    super(`already booked with another body: ${described(result)}; don't book it again under a new id`);
-    this.result = result;
+  constructor(results: StepResult[]) {
+    super(`already booked with another body: ${described(results)}; don't book it again under a new id`);
+    this.result = results[0];
+    this.results = results;
   }
 }
 
-function described({ step, transactionId }: StepResult): string {
-  return `the step \`${step}\` of the transaction ${transactionId}`;
+/** Names the step at `index` for a message, or without an index the whole call. */
+function described(results: StepResult[], index?: number): string {
+  const { step, transactionId } = results[index ?? 0];
+  const name = `the step \`${step}\` of the transaction ${transactionId}`;
+  if (results.length === 1) return name;
+  return index === undefined ? `the group that begins with ${name}` : `steps[${index}], ${name}`;
 }
 
 /** Returns what the caller should do about a refused step. */
-function stepAdvice({ step, refusal: stored }: StepResult, cause: string): string {
+function stepAdvice({ step, booked, refusal: stored }: StepResult, cause: string, isGroup: boolean): string {
+  if (cause === Status.STEP_ALREADY_BOOKED) {
+    return "another call has booked that step, so this group can never be booked: look at `results`";
+  }
+  if (isGroup && booked) return "the other steps of the group are booked, and may have moved money: look at `results`";
   if (step === "pay" && cause === Status.TRANSACTION_HELD) {
     return "the id belongs to an open hold, and nothing is paid: capture or void it";
   }

@@ -7,9 +7,11 @@ export {
 } from "./errors.ts";
 export { IdGenerator, accountId } from "./ids.ts";
 export { ALL } from "./records.ts";
+export { Steps } from "./steps.ts";
 
 export type * from "./options.ts";
 export type * from "./types.ts";
 // Both modules have a `StepResult`. The public one extends the generated one.
 export type { StepResult } from "./options.ts";
+export type { Step } from "./steps.ts";
 export type { Transactions } from "./transactions.ts";

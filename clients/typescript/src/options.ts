@@ -88,23 +88,30 @@ export interface Split {
   rest?: boolean;
 }
 
-export interface StepOptions extends CallOptions {
-  /** The attempt is 1 if left out. A refusal's `nextAttempt` has a refused step decided again. */
+export interface AttemptOptions extends CallOptions {
+  /** The attempt is 1 if left out. A refusal's `nextAttempt` has a refused step or group decided again. */
   attempt?: number;
+}
+
+export interface StepDetails {
   /** Each leg gets the reference and the memo. */
   reference?: string;
   memo?: string;
 }
 
-export interface PostingOptions extends StepOptions {
+export interface PostingDetails extends StepDetails {
   /** The past time at which the step counts in reports. A bigint is nanoseconds since 1970. */
   effectiveAt?: Date | bigint;
 }
 
-export interface HoldOptions extends StepOptions {
+export interface HoldDetails extends StepDetails {
   /** The seconds until the hold expires. By default it never does. */
   timeout?: number;
 }
+
+export interface StepOptions extends StepDetails, AttemptOptions {}
+export interface PostingOptions extends PostingDetails, AttemptOptions {}
+export interface HoldOptions extends HoldDetails, AttemptOptions {}
 
 /** The result of one step of a transaction. */
 export interface StepResult extends StepResultFields {

@@ -431,7 +431,7 @@ function classOf(call: NewCall): CallClass {
   return isWrite(call) ? CallClass.NEW_WRITES : CallClass.OTHER_CALLS;
 }
 
-const isWrite = ({ ids = [], request }: NewCall) => ids.length > 0 || request.isStep;
+const isWrite = ({ ids = [], request }: NewCall) => ids.length > 0 || request.isStep || request.isGroup;
 const isWriteInDoubt = (call: Call) => call.inDoubt && isWrite(call);
 const isUnserved = (error: Error) => error instanceof Unavailable || error instanceof Overloaded;
 

@@ -12,6 +12,8 @@ export interface Request<Value = unknown> {
   transactionId?: string;
   /** Whether the request books a single step. */
   isStep?: boolean;
+  /** Whether the request books a group of linked steps. */
+  isGroup?: boolean;
   /** Returns the result in a response that `fromJson` has converted. Throws if the response doesn't fit the request. */
   parse: (response: unknown) => Value;
 }

@@ -1,44 +1,28 @@
-// The transactions of one ledger: each step's request, and the outcome that follows from its result.
+// The calls of transactions: the request of a step or a group, and the outcome that follows from its results.
 //
 // Invariants
 // * A result counts only if it has the key of the step that was sent: its ledger, transaction id, kind and refund id.
 // * A step has only the `attempt` that the caller has given.
+// * A group of linked steps is one request, which is never batched or split.
 
 import { Absent } from "./cluster.ts";
-import { AlreadyBooked, HoldEnded, InvalidRequest, StepRefused } from "./errors.ts";
-import { type ItemJson, toItems, toName, toWhole } from "./items.ts";
-import type { CallOptions, HoldOptions, Item, PostingOptions, StepOptions, StepResult } from "./options.ts";
+import { AlreadyBooked, HoldEnded, InvalidRequest, NotAllowed, StepRefused } from "./errors.ts";
+import { type ItemJson, toName, toWhole } from "./items.ts";
+import type {
+  AttemptOptions, CallOptions, HoldOptions, Item, PostingOptions, StepOptions, StepResult,
+} from "./options.ts";
 import { BATCHED_EVENTS_MAX } from "./queue.ts";
-import { ALL, toText, toTime } from "./records.ts";
+import type { ALL } from "./records.ts";
 import { type BatchKind, type NewCall, type Request, SEND_ALONE, type Share } from "./request.ts";
 import { AT_LIMIT, Status } from "./schema.ts";
-import { isObject, stringifiable } from "./stringify.ts";
+import { Step, type StepKey, type StepKind, Steps, checkedOptions } from "./steps.ts";
+import { stringifiable } from "./stringify.ts";
 import type { BookedStep, Transaction } from "./types.ts";
 
 /** Queues a call in the client, and refuses options that it doesn't know. */
 type Submit = <Value>(call: NewCall<Value>, options?: CallOptions) => Promise<Value>;
 
-type StepKind = StepResult["step"];
 type StepBatches = BatchKind<StepKey, StepResult[]>;
-
-/** The fields that identify a step, with their names in JSON. */
-interface StepKey {
-  ledger: number;
-  transaction_id: string;
-  step: StepKind;
-  refund_id?: string;
-}
-
-/** The JSON of a step, without its key. */
-interface StepBody {
-  items?: ItemJson[];
-  all?: boolean;
-  hold?: { timeout?: number };
-  attempt?: number;
-  effective_at?: string;
-  reference?: string;
-  memo?: string;
-}
 
 /** A transaction with some of its steps. `next` is the path of the next page. */
 interface TransactionPage extends Transaction {
@@ -50,6 +34,8 @@ interface TransactionPage extends Transaction {
 const STEPS_MAX = 127;
 // In these states, a hold reserves nothing any more. Each has the status that a capture would get.
 const ENDED = new Map([["voided", Status.TRANSACTION_VOIDED], ["expired", Status.TRANSACTION_EXPIRED]]);
+// With these statuses, all steps of a group have legs.
+const BOOKED = [Status.CREATED, Status.EXISTS, Status.EXISTS_WITH_DIFFERENT_BODY];
 
 // Steps share a request only with steps that a node treats alike.
 const PAYMENT_BATCHES = newStepBatches();
@@ -66,39 +52,36 @@ const REFUND_BATCHES = newStepBatches();
  * `StepRefused` if the ledger refuses it, and with `AlreadyBooked` if an earlier call booked it with other arguments.
  */
 export class Transactions {
-  readonly #ledger: number;
+  readonly #steps: Steps;
   readonly #read: string;
   readonly #submit: Submit;
 
   constructor(ledger: number, read: string, submit: Submit) {
-    this.#ledger = toWhole("ledger", ledger, 32);
+    this.#steps = new Steps(ledger);
     this.#read = read;
     this.#submit = submit;
   }
 
   /** Moves the items' money at once. The id is the application's own, and is unique within the ledger. */
   async pay(transactionId: string, items: readonly Item[], options?: PostingOptions): Promise<StepResult> {
-    return this.#put(this.#key(transactionId, "pay"), "", { items: toItems(items) }, options);
+    return this.#put((details) => this.#steps.pay(transactionId, items, details), options);
   }
 
   /** Reserves the items' money. Fails with `HoldEnded` if the transaction is voided or has expired. */
   async hold(transactionId: string, items: readonly Item[], options: HoldOptions = {}): Promise<StepResult> {
-    const { timeout = 0, ...others } = checkedOptions(options);
-    const hold = timeout === 0 ? {} : { timeout: toWhole("timeout", timeout, 32) };
-    return this.#put(this.#key(transactionId, "hold"), "", { hold, items: toItems(items) }, others);
+    return this.#put((details) => this.#steps.hold(transactionId, items, details), options);
   }
 
   /** Posts a hold. `items` is `ALL`, or names every held item with its final amount, and may add new items. */
   async capture(
     transactionId: string, items: readonly Item[] | typeof ALL, options?: PostingOptions,
   ): Promise<StepResult> {
-    const selection = items === ALL ? { all: true } : { items: toItems(items) };
-    return this.#put(this.#key(transactionId, "capture"), "/capture", selection, options);
+    return this.#put((details) => this.#steps.capture(transactionId, items, details), options);
   }
 
   /** Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be. */
   async void(transactionId: string, options?: StepOptions): Promise<StepResult> {
-    return this.#put(this.#key(transactionId, "void"), "/void", {}, options);
+    return this.#put((details) => this.#steps.void(transactionId, details), options);
   }
 
   /**
@@ -108,9 +91,7 @@ export class Transactions {
   async refund(
     transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, options?: PostingOptions,
   ): Promise<StepResult> {
-    const key = { ...this.#key(transactionId, "refund"), refund_id: toName("refund_id", refundId) };
-    const selection = amounts === ALL ? { all: true } : { items: toRefundItems(amounts) };
-    return this.#put(key, `/refunds/${refundId}`, selection, options);
+    return this.#put((details) => this.#steps.refund(transactionId, refundId, amounts, details), options);
   }
 
   /**
@@ -121,7 +102,7 @@ export class Transactions {
     const path = this.#path(toName("transaction_id", transactionId));
     const parse = (response: unknown) => {
       const page = response as TransactionPage;
-      const isOwn = page.ledger === this.#ledger && page.transactionId === transactionId;
+      const isOwn = page.ledger === this.#steps.ledger && page.transactionId === transactionId;
       if (!isOwn || !Array.isArray(page.steps)) throw new TypeError("the page is of another transaction");
       if (page.next && !page.next.startsWith(`${path}?`)) throw new TypeError("the next page is of another list");
       return page;
@@ -144,47 +125,106 @@ export class Transactions {
     }
   }
 
-  #key(transactionId: string, step: StepKind): StepKey {
-    return { ledger: this.#ledger, transaction_id: toName("transaction_id", transactionId), step };
-  }
-
   #path(transactionId: string): string {
-    return `/v1/ledgers/${this.#ledger}/transactions/${transactionId}`;
+    return `/v1/ledgers/${this.#steps.ledger}/transactions/${transactionId}`;
   }
 
-  /** Sends one step, and a small step perhaps in a batch. `route` is what follows the transaction's path. */
-  async #put(key: StepKey, route: string, fields: StepBody, options: PostingOptions = {}): Promise<StepResult> {
-    const { attempt, effectiveAt, reference, memo, ...callOptions } = checkedOptions(options);
-    const body = { ...fields };
-    if (attempt !== undefined) body.attempt = toWhole("attempt", attempt, 16);
-    if (effectiveAt !== undefined) body.effective_at = toTime("effective_at", effectiveAt);
-    if (reference !== undefined) body.reference = toText("reference", reference);
-    if (memo !== undefined) body.memo = toText("memo", memo);
+  /** Sends one step, and a small step perhaps in a batch. `build` gets the options that describe the step itself. */
+  async #put(build: (details: object) => Step, options: AttemptOptions = {}): Promise<StepResult> {
+    const { attempt, timeoutMs, signal, ...details } = checkedOptions(options);
+    const { key, route, body: fields } = build(details);
+    const body = { ...fields, ...attemptField(attempt) };
 
     const transactionId = key.transaction_id;
     const path = this.#path(transactionId) + route;
     const parse = (result: unknown) => checkedResult(result, key);
-    const isUrgent = key.step === "capture" || key.step === "void";
+    const isUrgent = resolvesHold(key);
     const request: Request<StepResult> = { method: "PUT", path, transactionId, isStep: true, body, parse };
     const call: NewCall<StepResult, StepKey, StepResult[]> = { request, isUrgent };
     const { items = [] } = body;
     if (legsCount(items) <= BATCHED_EVENTS_MAX) {
       call.batching = { kind: batchKindOf(key.step, items), events: [{ ...key, ...body }], share };
     }
-    return outcomeOf(await this.#submit(call, callOptions));
+    const result = await this.#submit(call, { timeoutMs, signal });
+    checkOutcome([result]);
+    return result;
   }
 }
 
-/** Returns a step's result if the caller can proceed as it has planned, and otherwise throws. */
-function outcomeOf(result: StepResult): StepResult {
+/** Sends the steps as one group. `Client.together` documents the call. */
+export async function together(submit: Submit, steps: unknown, options: AttemptOptions = {}): Promise<StepResult[]> {
+  const { attempt, ...callOptions } = checkedOptions(options);
+  if (!Array.isArray(steps) || steps.length === 0 || steps.length > STEPS_MAX) {
+    throw new InvalidRequest("steps", `must be an array of 1 to ${STEPS_MAX} steps`);
+  }
+  const members = Array.from(steps, (step: unknown, index) => {
+    if (!(step instanceof Step)) throw new InvalidRequest(`steps[${index}]`, "must be a step that `Steps` has built");
+    const link = index < steps.length - 1 ? { linked: true } : {};
+    return { ...step.key, ...step.body, ...attemptField(attempt), ...link };
+  });
+
+  const list = stepBatch(members);
+  const parse = (response: unknown) => {
+    const parsed = list.parse(response);
+    if (parsed.length > 1 && !isOneDecision(parsed)) throw new TypeError("the results are not those of one group");
+    return parsed;
+  };
+  const request = { ...list, isGroup: true, parse };
+  const results = await submit({ request, isUrgent: members.some(resolvesHold) }, callOptions);
+  checkOutcome(results);
+  return results;
+}
+
+function attemptField(attempt: unknown): { attempt?: number } {
+  return attempt === undefined ? {} : { attempt: toWhole("attempt", attempt, 16) };
+}
+
+function resolvesHold(key: StepKey): boolean {
+  return key.step === "capture" || key.step === "void";
+}
+
+/** Returns whether a group's results have one status, with which their other fields agree. */
+function isOneDecision(results: StepResult[]): boolean {
+  const { status } = results[0];
+  if (results.some((result) => result.status !== status)) return false;
+  if (BOOKED.includes(status)) return results.every(({ booked }) => booked);
+  if (status === Status.STEP_ALREADY_BOOKED) return results.some(({ booked }) => booked);
+  const index = indexAtFault(results);
+  return index === undefined || (Number.isInteger(index) && index in results);
+}
+
+/** Throws the error of a lone step or of a group, unless the caller can proceed as it has planned. */
+function checkOutcome(results: StepResult[]): void {
+  const { status, refusal } = results[0];
+  if (AT_LIMIT.includes(status)) throw new NotAllowed(status.toUpperCase(), "the cluster has reached a limit");
+  if (status === Status.STEP_ALREADY_BOOKED) {
+    const bookedIndex = results.findIndex(({ booked }) => booked);
+    throw new StepRefused(results, Math.max(0, bookedIndex), status);
+  }
+
   // The state comes first, because a caller takes `exists` and `AlreadyBooked` for paid or reserved money.
-  const isPayOrHold = result.step === "pay" || result.step === "hold";
-  const endedStatus = result.state && ENDED.get(result.state);
-  if (isPayOrHold && endedStatus) throw new HoldEnded(result, endedStatus);
-  if (result.step === "pay" && result.state === "held") throw new StepRefused(result, Status.TRANSACTION_HELD);
-  if (result.status === Status.CREATED || result.status === Status.EXISTS) return result;
-  if (result.booked) throw new AlreadyBooked(result);
-  throw new StepRefused(result, result.refusal?.cause ?? result.status);
+  // In a refused group, only the state of the step at fault counts.
+  const isBooked = results.every(({ booked }) => booked);
+  const atFault = indexAtFault(results);
+  const judged = [...results.keys()].filter((index) => isBooked || index === atFault);
+  for (const index of judged) {
+    const { step, state } = results[index];
+    const endedStatus = state && ENDED.get(state);
+    if ((step === "pay" || step === "hold") && endedStatus) throw new HoldEnded(results, index, endedStatus);
+  }
+  for (const index of judged) {
+    const { step, state } = results[index];
+    if (step === "pay" && state === "held") throw new StepRefused(results, index, Status.TRANSACTION_HELD);
+  }
+
+  if (status === Status.CREATED || status === Status.EXISTS) return;
+  if (isBooked) throw new AlreadyBooked(results);
+  throw new StepRefused(results, atFault, refusal?.cause ?? status);
+}
+
+/** Returns the position of the step that a group's refusal names, if any. For a lone step, it is always 0. */
+function indexAtFault(results: StepResult[]): number | undefined {
+  return results.length === 1 ? 0 : results[0].refusal?.stepIndex;
 }
 
 /** Returns a step's result with its `amounts`. Throws unless it is the result of the step with this key. */
@@ -228,18 +268,4 @@ function share(results: StepResult[], offset: number): Share<StepResult> {
 
 function legsCount(items: ItemJson[]): number {
   return items.reduce((count, { sources = [], splits = [] }) => count + sources.length + splits.length, 0);
-}
-
-function toRefundItems(amounts: unknown): ItemJson[] {
-  if (!isObject(amounts) || Symbol.iterator in amounts) {
-    throw new InvalidRequest("items", "must be ALL, or an amount for each name, such as { fare: 700n }");
-  }
-  // The items' order is a part of the body, and a retry may have built its object in another order.
-  return toItems(Object.keys(amounts).sort().map((name) => ({ name, amount: amounts[name] })));
-}
-
-/** Returns a step's options. A number in their place, such as a hold's timeout, would otherwise be ignored. */
-function checkedOptions<Options>(options: Options): Options {
-  if (typeof options !== "object" || options === null) throw new InvalidRequest("options", "must be an object");
-  return options;
 }

@@ -8,7 +8,7 @@ import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { ALL, Client, IdGenerator, JangbuError, StepRefused, accountId } from "jangbu";
+import { ALL, AlreadyBooked, Client, IdGenerator, JangbuError, StepRefused, Steps, accountId } from "jangbu";
 import { fromJson } from "#internal/records";
 
 /** What JSON can hold: a bigint as a string. */
@@ -26,15 +26,19 @@ function argumentsOf(body) {
   return fromJson(JSON.parse(JSON.stringify(body), convert));
 }
 
-async function step(client, { call, ledger, transaction_id: id, refund_id: refundId, body }, callOptions) {
-  const orders = client.transactions(ledger);
+async function step(client, call, callOptions) {
+  return stepReport(await callStep(client.transactions(call.ledger), call, callOptions));
+}
+
+/** Calls a step's method of `Transactions` or of `Steps`. */
+function callStep(orders, { call, transaction_id: id, refund_id: refundId, body }, callOptions) {
   const { items, all, hold, ...details } = argumentsOf(body);
   const options = { ...callOptions, ...hold, ...details };
-  if (call === "void") return stepReport(await orders.void(id, options));
-  if (call !== "refund") return stepReport(await orders[call](id, all ? ALL : items, options));
+  if (call === "void") return orders.void(id, options);
+  if (call !== "refund") return orders[call](id, all ? ALL : items, options);
   // Scripts list a refund's items by name, and the library must restore that order.
   const amounts = all ? ALL : Object.fromEntries(items.map(({ name, amount }) => [name, amount]).reverse());
-  return stepReport(await orders.refund(id, refundId, amounts, options));
+  return orders.refund(id, refundId, amounts, options);
 }
 
 function stepReport({ status, state, booked, amounts, legs }) {
@@ -49,12 +53,22 @@ function stepFields(error) {
   return { result: result && stepReport(result), transaction_id: transactionId };
 }
 
+/** Returns what an error says about a group. The error of a lone step must have one result, and no index. */
+function groupFields({ results, stepIndex }) {
+  const booked = results.length === 1 ? undefined : results.map((result) => result.booked);
+  return { results: undefined, booked, step_index: stepIndex };
+}
+
 const calls = {
   pay: step,
   hold: step,
   capture: step,
   void: step,
   refund: step,
+  async group(client, { steps, attempt }, options) {
+    const members = steps.map((member) => callStep(new Steps(member.ledger), member));
+    return (await client.together(members, { ...options, attempt })).map(({ state }) => state);
+  },
   async get_transaction(client, { ledger, transaction_id: id }, options) {
     const found = await client.transactions(ledger).get(id, options);
     if (!found) return "absent";
@@ -189,7 +203,8 @@ async function report(client, call) {
     const statuses = results?.length ? results.map((result) => result.status) : undefined;
     const renamed = { retry_after_ms: retryAfterMs, last_common: lastCommon, results: statuses };
     const message = call.says && error.message;
-    return plain({ error: name, status, reason, field, ids, message, ...renamed, ...stepFields(error) });
+    const group = error instanceof StepRefused || error instanceof AlreadyBooked ? groupFields(error) : {};
+    return plain({ error: name, status, reason, field, ids, message, ...renamed, ...stepFields(error), ...group });
   }
 }
 

@@ -1,0 +1,107 @@
+// Builds the steps of transactions, and checks their arguments.
+//
+// Not here: the requests and their outcomes (transactions.ts).
+
+import { InvalidRequest } from "./errors.ts";
+import { type ItemJson, toItems, toName, toWhole } from "./items.ts";
+import type { HoldDetails, Item, PostingDetails, StepDetails, StepResult } from "./options.ts";
+import { ALL, refuseUnknown, toText, toTime } from "./records.ts";
+import { isObject } from "./stringify.ts";
+
+export type StepKind = StepResult["step"];
+
+/** The fields that identify a step, with their names in JSON. */
+export interface StepKey {
+  ledger: number;
+  transaction_id: string;
+  step: StepKind;
+  refund_id?: string;
+}
+
+/** The JSON of a step, without its key and its attempt. */
+interface StepBody {
+  items?: ItemJson[];
+  all?: boolean;
+  hold?: { timeout?: number };
+  effective_at?: string;
+  reference?: string;
+  memo?: string;
+}
+
+/** A step that is checked, but not sent. `Steps` builds it, and only the library reads its fields. */
+export class Step {
+  readonly key: StepKey;
+  /** The route is what follows the transaction's path if the step is sent alone. */
+  readonly route: string;
+  readonly body: StepBody;
+
+  constructor(key: StepKey, route: string, fields: StepBody, details: PostingDetails = {}) {
+    const { effectiveAt, reference, memo, ...unknown } = checkedOptions(details);
+    if ("attempt" in unknown) throw new InvalidRequest("attempt", "belongs to the whole group: pass it to `together`");
+    refuseUnknown(unknown);
+    this.key = key;
+    this.route = route;
+    this.body = { ...fields };
+    if (effectiveAt !== undefined) this.body.effective_at = toTime("effective_at", effectiveAt);
+    if (reference !== undefined) this.body.reference = toText("reference", reference);
+    if (memo !== undefined) this.body.memo = toText("memo", memo);
+  }
+}
+
+/**
+ * Builds the steps of one ledger for `Client.together`, and sends nothing. The arguments are those of `Transactions`,
+ * except `attempt`, `timeoutMs` and `signal`, which belong to the whole group.
+ */
+export class Steps {
+  readonly ledger: number;
+
+  constructor(ledger: number) {
+    this.ledger = toWhole("ledger", ledger, 32);
+  }
+
+  pay(transactionId: string, items: readonly Item[], details?: PostingDetails): Step {
+    return new Step(this.#key(transactionId, "pay"), "", { items: toItems(items) }, details);
+  }
+
+  hold(transactionId: string, items: readonly Item[], details: HoldDetails = {}): Step {
+    const { timeout = 0, ...others } = checkedOptions(details);
+    const hold = timeout === 0 ? {} : { timeout: toWhole("timeout", timeout, 32) };
+    return new Step(this.#key(transactionId, "hold"), "", { hold, items: toItems(items) }, others);
+  }
+
+  capture(transactionId: string, items: readonly Item[] | typeof ALL, details?: PostingDetails): Step {
+    const selection = items === ALL ? { all: true } : { items: toItems(items) };
+    return new Step(this.#key(transactionId, "capture"), "/capture", selection, details);
+  }
+
+  /** Builds a void. Unlike a lone void, a linked void is refused unless the hold is open. */
+  void(transactionId: string, details?: StepDetails): Step {
+    return new Step(this.#key(transactionId, "void"), "/void", {}, details);
+  }
+
+  refund(
+    transactionId: string, refundId: string, amounts: Record<string, bigint> | typeof ALL, details?: PostingDetails,
+  ): Step {
+    const key = { ...this.#key(transactionId, "refund"), refund_id: toName("refund_id", refundId) };
+    const selection = amounts === ALL ? { all: true } : { items: toRefundItems(amounts) };
+    return new Step(key, `/refunds/${refundId}`, selection, details);
+  }
+
+  #key(transactionId: string, step: StepKind): StepKey {
+    return { ledger: this.ledger, transaction_id: toName("transaction_id", transactionId), step };
+  }
+}
+
+function toRefundItems(amounts: unknown): ItemJson[] {
+  if (!isObject(amounts) || Symbol.iterator in amounts) {
+    throw new InvalidRequest("items", "must be ALL, or an amount for each name, such as { fare: 700n }");
+  }
+  // The items' order is a part of the body, and a retry may have built its object in another order.
+  return toItems(Object.keys(amounts).sort().map((name) => ({ name, amount: amounts[name] })));
+}
+
+/** Returns a step's options. A number in their place, such as a hold's timeout, would otherwise be ignored. */
+export function checkedOptions<Options>(options: Options): Options {
+  if (typeof options !== "object" || options === null) throw new InvalidRequest("options", "must be an object");
+  return options;
+}
