@@ -109,11 +109,10 @@ func (c *call) expiry() error {
 
 // end wakes the caller, given the last attempt's outcome.
 func (c *call) end(last outcome) {
-	created, _ := last.value.(createdList)
 	switch {
 	case last.err != nil:
 		c.err = c.finalError(*last.err)
-	case c.inDoubt && slices.ContainsFunc(created.Results, func(r Created) bool { return r.Status.isAtLimit() }):
+	case c.inDoubt && hasResultAtLimit(last.value):
 		// A limit burns no id, so the earlier attempt may still create what this attempt wasn't admitted for.
 		c.err = c.finalError(*unavailable("the cluster has reached a limit"))
 	default:
@@ -121,6 +120,17 @@ func (c *call) end(last outcome) {
 	}
 	c.hasEnded = true
 	close(c.done)
+}
+
+// hasResultAtLimit reports whether a limit kept out an event of a list, or a group of linked steps.
+func hasResultAtLimit(value any) bool {
+	switch response := value.(type) {
+	case createdList:
+		return slices.ContainsFunc(response.Results, func(r Created) bool { return r.Status.isAtLimit() })
+	case receivedSteps:
+		return response.Results[0].status().isAtLimit()
+	}
+	return false
 }
 
 // finalError adds what the earlier attempts may have done. It takes a copy, because a batch's calls share an error.

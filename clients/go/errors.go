@@ -19,6 +19,7 @@ var (
 	// ErrRefused means that the rules of the ledger say no.
 	ErrRefused = errors.New("refused")
 	// ErrHoldEnded means that the transaction of a payment or a hold is voided or has expired. It is also ErrRefused.
+	// The other steps of a group may have moved money: look at the Results before you replace them.
 	ErrHoldEnded = fmt.Errorf("hold ended: %w", ErrRefused)
 	// ErrAlreadyBooked means that an earlier call has booked the step with other arguments. It is no refusal.
 	ErrAlreadyBooked = errors.New("already booked with another body")
@@ -44,15 +45,22 @@ type Error struct {
 	Reason Reason
 	// Status is the cause, for ErrRefused. If a step's refusal was stored earlier, it is the original cause.
 	Status Status
-	// Step is the result of a step that is refused or already booked.
+	// Step is the result of a step that is refused or already booked. In a group, it is the result of the step at
+	// fault, or else of the first step.
 	Step *StepResult
+	// StepIndex is set with Step. It is the position in its group of the step at fault, or -1 for a lone step and if no
+	// step is at fault.
+	StepIndex int
+	// Results is set with Step, and has the result of each step of the call. If a result is Booked, an earlier call has
+	// booked that step.
+	Results []StepResult
 	// NextAttempt is the value for [WithAttempt] that has a refused step decided again, or 0 if there is none.
 	NextAttempt uint16
 	// RetryAfter is how long to wait, for ErrOverloaded.
 	RetryAfter time.Duration
 	// IDs are the accounts or transfers in doubt, for ErrOutcomeUnknown.
 	IDs []ID
-	// TransactionID is the transaction in doubt, for a step's ErrOutcomeUnknown.
+	// TransactionID is the transaction in doubt, for a lone step's ErrOutcomeUnknown.
 	TransactionID string
 	// LastCommon is the last cursor that both histories have, for ErrHistoryChanged.
 	LastCommon Cursor
@@ -119,6 +127,12 @@ func (e *Error) advice() string {
 }
 
 func (e *Error) stepAdvice() string {
+	if e.Status == StatusStepAlreadyBooked {
+		return "another call has booked that step, so this group can never be booked: look at Results"
+	}
+	if len(e.Results) > 1 && e.Step.Booked {
+		return "the other steps of the group are booked, and may have moved money: look at Results"
+	}
 	if e.Step.Step == StepPay && e.Status == StatusTransactionHeld {
 		return "the id belongs to an open hold, and nothing is paid: capture or void it"
 	}

@@ -20,6 +20,8 @@ type request struct {
 	// id and transactionID are what the path names. A node's error must name the same.
 	id            string
 	transactionID string
+	// isGroup tells whether the request books a group of linked steps.
+	isGroup bool
 	// parse returns the result in a response's body. It fails if the body isn't the response to this request.
 	parse func(body []byte) (any, error)
 }
@@ -86,8 +88,9 @@ func (r *request) interpret(address string, received response) (outcome, error) 
 	if err := json.Unmarshal(received.body, &p); err != nil {
 		return outcome{}, err
 	}
-	isRefusedList := received.status == http.StatusUnprocessableEntity && p.Results != nil
-	isRefusedStep := r.transactionID != "" && p.Done == doneRefused
+	isRefusal := received.status == http.StatusConflict || received.status == http.StatusUnprocessableEntity
+	isRefusedList := isRefusal && p.Results != nil
+	isRefusedStep := (r.transactionID != "" || r.isGroup) && p.Done == doneRefused
 	if isRefusedList || isRefusedStep {
 		value, err := r.parse(received.body)
 		return outcome{value: value}, err

@@ -10,19 +10,22 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 )
 
 // stepsMax is the most steps that a node takes in one request.
 const stepsMax = 127
 
-func (t Transactions) send(ctx context.Context, key stepKey, body stepBody, options []StepOption) (StepResult, error) {
-	for _, option := range options {
-		option(&body)
-	}
-	if err := cmp.Or(key.check(), body.check()); err != nil {
+// noStep takes the place of a step's position if no step is at fault.
+const noStep = -1
+
+func (t Transactions) send(ctx context.Context, step PreparedStep) (StepResult, error) {
+	if err := step.check(); err != nil {
 		return StepResult{}, err
 	}
-	op := operation{step: key, isWrite: true, isUrgent: key.Step == StepCapture || key.Step == StepVoid}
+	key := step.key
+	body := step.body
+	op := operation{step: key, isWrite: true, isUrgent: key.isUrgent()}
 	op.alone = func() *request {
 		return &request{
 			method:        http.MethodPut,
@@ -42,42 +45,95 @@ func (t Transactions) send(ctx context.Context, key stepKey, body stepBody, opti
 		return StepResult{}, err
 	}
 	result := received.result()
-	if err := stepError(&result); err != nil {
+	if err := stepError([]StepResult{result}); err != nil {
 		return StepResult{}, err
 	}
 	return result, nil
 }
 
-// stepError returns nil if the caller can proceed as it has planned.
-func stepError(result *StepResult) error {
-	refusal := cmp.Or(result.Refusal, &StepRefusal{Cause: result.Status})
-	failure := func(kind error, cause Status) error {
-		detail := fmt.Sprintf("the step %s of the transaction %s", result.Step, result.TransactionID)
-		if refusal.Item != "" {
-			detail += ", item " + refusal.Item
-		}
-		if !refusal.AccountID.IsZero() {
-			detail += ", account " + refusal.AccountID.String()
-		}
-		return &Error{Kind: kind, Status: cause, Step: result, NextAttempt: refusal.NextAttempt, detail: detail}
+// stepError returns the error of a lone step or of a group, or nil if the caller can proceed as it has planned.
+func stepError(results []StepResult) error {
+	status := results[0].Status
+	if status.isAtLimit() {
+		reason := Reason(strings.ToUpper(string(status)))
+		return &Error{Kind: ErrNotAllowed, Reason: reason, detail: "the cluster has reached a limit"}
+	}
+	if status == StatusStepAlreadyBooked {
+		return newStepError(ErrRefused, status, results, slices.IndexFunc(results, StepResult.isBooked))
 	}
 
 	// The state comes first, because a caller takes exists and ErrAlreadyBooked for paid or reserved money.
-	isFirstStep := result.Step == StepPay || result.Step == StepHold
-	switch {
-	case isFirstStep && result.State == TransactionVoided:
-		return failure(ErrHoldEnded, StatusTransactionVoided)
-	case isFirstStep && result.State == TransactionExpired:
-		return failure(ErrHoldEnded, StatusTransactionExpired)
-	case result.Step == StepPay && result.State == TransactionHeld:
-		return failure(ErrRefused, StatusTransactionHeld)
-	case result.Status.OK():
-		return nil
-	case result.Booked:
-		return failure(ErrAlreadyBooked, "")
+	// In a refused group, only the state of the step at fault counts.
+	isBooked := every(results, StepResult.isBooked)
+	atFault := indexAtFault(results)
+	isJudged := func(index int) bool { return isBooked || index == atFault }
+	for index, result := range results {
+		isFirstStep := result.Step == StepPay || result.Step == StepHold
+		if !isJudged(index) || !isFirstStep {
+			continue
+		}
+		switch result.State {
+		case TransactionVoided:
+			return newStepError(ErrHoldEnded, StatusTransactionVoided, results, index)
+		case TransactionExpired:
+			return newStepError(ErrHoldEnded, StatusTransactionExpired, results, index)
+		}
 	}
-	return failure(ErrRefused, refusal.Cause)
+	for index, result := range results {
+		if isJudged(index) && result.Step == StepPay && result.State == TransactionHeld {
+			return newStepError(ErrRefused, StatusTransactionHeld, results, index)
+		}
+	}
+
+	if status.OK() {
+		return nil
+	}
+	if isBooked {
+		return newStepError(ErrAlreadyBooked, "", results, noStep)
+	}
+	refusal := cmp.Or(results[0].Refusal, &StepRefusal{Cause: status})
+	return newStepError(ErrRefused, refusal.Cause, results, atFault)
 }
+
+// indexAtFault returns the position of the step that a group's refusal names, or noStep. For a lone step, it is 0.
+func indexAtFault(results []StepResult) int {
+	if len(results) == 1 {
+		return 0
+	}
+	// Only a skipped group's refusal has no index, and the record has 0 for an absent number.
+	refusal := results[0].Refusal
+	if refusal == nil || refusal.Cause == StatusSkipped {
+		return noStep
+	}
+	return int(refusal.StepIndex)
+}
+
+// newStepError returns an error that describes the step at the index, or for noStep the whole call.
+func newStepError(kind error, cause Status, results []StepResult, index int) *Error {
+	result := &results[max(0, index)]
+	failure := &Error{Kind: kind, Status: cause, Step: result, StepIndex: index, Results: results}
+	failure.detail = fmt.Sprintf("the step %s of the transaction %s", result.Step, result.TransactionID)
+	switch {
+	case len(results) == 1:
+		failure.StepIndex = noStep
+	case index == noStep:
+		failure.detail = "the group that begins with " + failure.detail
+	default:
+		failure.detail = fmt.Sprintf("steps[%d], %s", index, failure.detail)
+	}
+	if refusal := result.Refusal; refusal != nil {
+		failure.NextAttempt = refusal.NextAttempt
+		if refusal.Item != "" {
+			failure.detail += ", item " + refusal.Item
+		}
+		if !refusal.AccountID.IsZero() {
+			failure.detail += ", account " + refusal.AccountID.String()
+		}
+	}
+	return failure
+}
+
+func (r StepResult) isBooked() bool { return r.Booked }
 
 // stepKey identifies a step.
 type stepKey struct {
@@ -87,9 +143,7 @@ type stepKey struct {
 	RefundID      string `json:"refund_id,omitzero"`
 }
 
-func (t Transactions) key(id string, step Step) stepKey {
-	return stepKey{Ledger: t.ledger, TransactionID: id, Step: step}
-}
+func (k stepKey) isUrgent() bool { return k.Step == StepCapture || k.Step == StepVoid }
 
 func (k stepKey) check() error {
 	if err := checkName("transaction_id", k.TransactionID); err != nil || k.Step != StepRefund {
@@ -121,6 +175,7 @@ type stepBody struct {
 	EffectiveAt string     `json:"effective_at,omitzero"`
 	Reference   string     `json:"reference,omitzero"`
 	Memo        string     `json:"memo,omitzero"`
+	Linked      bool       `json:"linked,omitzero"`
 }
 
 type holdTerms struct {
@@ -198,6 +253,18 @@ type receivedSteps struct {
 	Results []receivedStep `json:"results"`
 }
 
+func (r receivedSteps) areOf(keys []stepKey) bool {
+	return slices.EqualFunc(r.Results, keys, receivedStep.isOf)
+}
+
+func (r receivedSteps) results() []StepResult {
+	results := make([]StepResult, len(r.Results))
+	for index, received := range r.Results {
+		results[index] = received.result()
+	}
+	return results
+}
+
 // Steps share a request only with steps that a node treats alike.
 var (
 	paymentBatches = newStepBatches()
@@ -238,7 +305,7 @@ func stepBatch(calls []*call) *request {
 		method: http.MethodPost,
 		path:   "/v1/transactions",
 		body:   encodeList("steps", steps),
-		parse:  parser(func(r *receivedSteps) bool { return slices.EqualFunc(r.Results, keys, receivedStep.isOf) }),
+		parse:  parser(func(r *receivedSteps) bool { return r.areOf(keys) }),
 	}
 }
 

@@ -3,9 +3,6 @@ package jangbu
 import (
 	"context"
 	"fmt"
-	"maps"
-	"math"
-	"slices"
 	"time"
 )
 
@@ -86,7 +83,7 @@ func WithEffectiveAt(at Instant) StepOption {
 
 // Pay books all of the items, or none.
 func (t Transactions) Pay(ctx context.Context, id string, items []Item, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, t.key(id, StepPay), stepBody{Items: sentItems(items)}, options)
+	return t.send(ctx, Steps(t.ledger).Pay(id, items, options...))
 }
 
 // Hold reserves the items until they are captured or voided, or until the timeout has passed. The timeout is in whole
@@ -94,44 +91,34 @@ func (t Transactions) Pay(ctx context.Context, id string, items []Item, options 
 func (t Transactions) Hold(
 	ctx context.Context, id string, items []Item, timeout time.Duration, options ...StepOption,
 ) (StepResult, error) {
-	seconds := timeout / time.Second
-	if timeout%time.Second != 0 || seconds < 0 || seconds > math.MaxUint32 {
-		return StepResult{}, invalid("timeout", "is %v, and must be from 0 to 2^32 - 1 whole seconds", timeout)
-	}
-	body := stepBody{Items: sentItems(items), Hold: &holdTerms{Timeout: uint32(seconds)}}
-	return t.send(ctx, t.key(id, StepHold), body, options)
+	return t.send(ctx, Steps(t.ledger).Hold(id, items, timeout, options...))
 }
 
 // Capture books the final items of a held transaction, and releases the rest of the hold.
 func (t Transactions) Capture(ctx context.Context, id string, items []Item, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, t.key(id, StepCapture), stepBody{Items: sentItems(items)}, options)
+	return t.send(ctx, Steps(t.ledger).Capture(id, items, options...))
 }
 
 // CaptureAll books all that is held.
 func (t Transactions) CaptureAll(ctx context.Context, id string, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, t.key(id, StepCapture), stepBody{All: true}, options)
+	return t.send(ctx, Steps(t.ledger).CaptureAll(id, options...))
 }
 
 // Void releases a hold. It succeeds even if the hold hasn't arrived, and that hold is then refused.
 func (t Transactions) Void(ctx context.Context, id string, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, t.key(id, StepVoid), stepBody{}, options)
+	return t.send(ctx, Steps(t.ledger).Void(id, options...))
 }
 
 // Refund returns an amount, or [All], of each named item. The refund's id is unique within the transaction.
 func (t Transactions) Refund(
 	ctx context.Context, id, refundID string, amounts map[string]Amount, options ...StepOption,
 ) (StepResult, error) {
-	// The items' order is a part of the body, so every retry must have the same order.
-	var items []Item
-	for _, name := range slices.Sorted(maps.Keys(amounts)) {
-		items = append(items, Item{Name: name, Amount: amounts[name]})
-	}
-	return t.send(ctx, stepKey{t.ledger, id, StepRefund, refundID}, stepBody{Items: sentItems(items)}, options)
+	return t.send(ctx, Steps(t.ledger).Refund(id, refundID, amounts, options...))
 }
 
 // RefundAll returns all that is left of every item.
 func (t Transactions) RefundAll(ctx context.Context, id, refundID string, options ...StepOption) (StepResult, error) {
-	return t.send(ctx, stepKey{t.ledger, id, StepRefund, refundID}, stepBody{All: true}, options)
+	return t.send(ctx, Steps(t.ledger).RefundAll(id, refundID, options...))
 }
 
 // Get returns a transaction with all of its steps, or [ErrNotFound] if it was never paid, held or voided.

@@ -55,6 +55,9 @@ type call struct {
 		Reference, Memo string
 	}
 
+	Steps   []call
+	Attempt *uint16
+
 	Secret, Key, Randomness string
 	Clock                   []int64
 
@@ -95,6 +98,8 @@ func (c *call) run(ctx context.Context, client *jangbu.Client) (any, error) {
 	case "pay", "hold", "capture", "void", "refund":
 		result, err := c.step(ctx, client.Transactions(c.Ledger))
 		return stepReport(result), err
+	case "group":
+		return c.group(ctx, client)
 	case "create_account":
 		created, err := client.CreateAccount(ctx, c.Account.NewAccount)
 		return created.Status, err
@@ -182,14 +187,7 @@ func instant(value any) jangbu.Instant {
 
 func (c *call) step(ctx context.Context, orders jangbu.Transactions) (jangbu.StepResult, error) {
 	id, body := c.TransactionID, c.Body
-	options := []jangbu.StepOption{
-		jangbu.WithReference(body.Reference),
-		jangbu.WithMemo(body.Memo),
-		jangbu.WithEffectiveAt(body.EffectiveAt),
-	}
-	if body.Attempt != nil {
-		options = append(options, jangbu.WithAttempt(*body.Attempt))
-	}
+	options := c.options()
 	switch {
 	case c.Call == "pay":
 		return orders.Pay(ctx, id, body.Items, options...)
@@ -204,11 +202,58 @@ func (c *call) step(ctx context.Context, orders jangbu.Transactions) (jangbu.Ste
 	case body.All:
 		return orders.RefundAll(ctx, id, c.RefundID, options...)
 	}
+	return orders.Refund(ctx, id, c.RefundID, c.amounts(), options...)
+}
+
+func (c *call) group(ctx context.Context, client *jangbu.Client) (any, error) {
+	var options []jangbu.StepOption
+	if c.Attempt != nil {
+		options = append(options, jangbu.WithAttempt(*c.Attempt))
+	}
+	steps := mapped(c.Steps, func(member call) jangbu.PreparedStep { return member.prepared() })
+	results, err := client.Together(ctx, steps, options...)
+	return mapped(results, func(result jangbu.StepResult) any { return result.State }), err
+}
+
+func (c *call) prepared() jangbu.PreparedStep {
+	steps := jangbu.Steps(c.Ledger)
+	id, body := c.TransactionID, c.Body
+	options := c.options()
+	switch {
+	case c.Call == "pay":
+		return steps.Pay(id, body.Items, options...)
+	case c.Call == "hold":
+		return steps.Hold(id, body.Items, time.Duration(body.Hold.Timeout)*time.Second, options...)
+	case c.Call == "void":
+		return steps.Void(id, options...)
+	case c.Call == "capture" && body.All:
+		return steps.CaptureAll(id, options...)
+	case c.Call == "capture":
+		return steps.Capture(id, body.Items, options...)
+	case body.All:
+		return steps.RefundAll(id, c.RefundID, options...)
+	}
+	return steps.Refund(id, c.RefundID, c.amounts(), options...)
+}
+
+func (c *call) options() []jangbu.StepOption {
+	options := []jangbu.StepOption{
+		jangbu.WithReference(c.Body.Reference),
+		jangbu.WithMemo(c.Body.Memo),
+		jangbu.WithEffectiveAt(c.Body.EffectiveAt),
+	}
+	if c.Body.Attempt != nil {
+		options = append(options, jangbu.WithAttempt(*c.Body.Attempt))
+	}
+	return options
+}
+
+func (c *call) amounts() map[string]jangbu.Amount {
 	amounts := map[string]jangbu.Amount{}
-	for _, item := range body.Items {
+	for _, item := range c.Body.Items {
 		amounts[item.Name] = item.Amount
 	}
-	return orders.Refund(ctx, id, c.RefundID, amounts, options...)
+	return amounts
 }
 
 func stepReport(result jangbu.StepResult) object {

@@ -190,5 +190,14 @@ func errorReport(e *jangbu.Error) object {
 		}
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return reflect.ValueOf(value).IsZero() })
+	if e.Step != nil && e.StepIndex >= 0 {
+		fields["step_index"] = e.StepIndex
+	}
+	if e.Step != nil && len(e.Results) != 1 {
+		fields["booked"] = mapped(e.Results, func(result jangbu.StepResult) bool { return result.Booked })
+		if e.StepIndex < 0 {
+			delete(fields, "state") // Step is only the first result then.
+		}
+	}
 	return fields
 }

@@ -1,0 +1,176 @@
+// Builds steps, and sends them as a group.
+//
+// Invariant: a group of linked steps is one request, which is never batched or split.
+
+package jangbu
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"slices"
+	"time"
+)
+
+// Together books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1
+// to 127 steps, each of another transaction, in any ledgers. Its only option is [WithAttempt].
+//
+// The errors are those of a lone step. Look at the Results of an [Error]: an earlier call may have booked some steps.
+func (c *Client) Together(ctx context.Context, steps []PreparedStep, options ...StepOption) ([]StepResult, error) {
+	members, err := encodeGroup(steps, options)
+	if err != nil {
+		return nil, err
+	}
+	keys := make([]stepKey, len(steps))
+	for index, step := range steps {
+		keys[index] = step.key
+	}
+	isOwn := func(received *receivedSteps) bool {
+		return received.areOf(keys) && (len(keys) == 1 || isOneDecision(received.results()))
+	}
+
+	op := operation{isWrite: true, isUrgent: slices.ContainsFunc(keys, stepKey.isUrgent)}
+	op.alone = func() *request {
+		return &request{
+			method:  http.MethodPost,
+			path:    "/v1/transactions",
+			body:    encodeList("steps", members),
+			isGroup: true,
+			parse:   parser(isOwn),
+		}
+	}
+	received, err := do[receivedSteps](ctx, c.queue, op)
+	if err != nil {
+		return nil, err
+	}
+	results := received.results()
+	if err := stepError(results); err != nil {
+		return nil, err
+	}
+	return results, nil
+}
+
+// Steps builds steps for [Client.Together], and sends nothing. Its value is the ledger, as in jangbu.Steps(978).
+//
+// The arguments are those of [Transactions], except [WithAttempt], which belongs to the whole group. Together reports a
+// malformed argument with its step, as in steps[1].items[0].amount.
+type Steps uint32
+
+// PreparedStep is a step that [Steps] has built. Don't change its sources and splits while you use the step.
+type PreparedStep struct {
+	key  stepKey
+	body stepBody
+	// timeout is a hold's timeout as the caller gave it, which the body may be unable to express.
+	timeout time.Duration
+}
+
+// Pay builds the step of [Transactions.Pay].
+func (s Steps) Pay(id string, items []Item, options ...StepOption) PreparedStep {
+	return s.prepare(id, StepPay, stepBody{Items: sentItems(items)}, options)
+}
+
+// Hold builds the step of [Transactions.Hold].
+func (s Steps) Hold(id string, items []Item, timeout time.Duration, options ...StepOption) PreparedStep {
+	terms := &holdTerms{Timeout: uint32(timeout / time.Second)}
+	step := s.prepare(id, StepHold, stepBody{Items: sentItems(items), Hold: terms}, options)
+	step.timeout = timeout
+	return step
+}
+
+// Capture builds the step of [Transactions.Capture].
+func (s Steps) Capture(id string, items []Item, options ...StepOption) PreparedStep {
+	return s.prepare(id, StepCapture, stepBody{Items: sentItems(items)}, options)
+}
+
+// CaptureAll builds the step of [Transactions.CaptureAll].
+func (s Steps) CaptureAll(id string, options ...StepOption) PreparedStep {
+	return s.prepare(id, StepCapture, stepBody{All: true}, options)
+}
+
+// Void builds a void. Unlike a lone void, a linked void is refused unless the hold is open.
+func (s Steps) Void(id string, options ...StepOption) PreparedStep {
+	return s.prepare(id, StepVoid, stepBody{}, options)
+}
+
+// Refund builds the step of [Transactions.Refund].
+func (s Steps) Refund(id, refundID string, amounts map[string]Amount, options ...StepOption) PreparedStep {
+	// The items' order is a part of the body, so every retry must have the same order.
+	var items []Item
+	for _, name := range slices.Sorted(maps.Keys(amounts)) {
+		items = append(items, Item{Name: name, Amount: amounts[name]})
+	}
+	step := s.prepare(id, StepRefund, stepBody{Items: sentItems(items)}, options)
+	step.key.RefundID = refundID
+	return step
+}
+
+// RefundAll builds the step of [Transactions.RefundAll].
+func (s Steps) RefundAll(id, refundID string, options ...StepOption) PreparedStep {
+	step := s.prepare(id, StepRefund, stepBody{All: true}, options)
+	step.key.RefundID = refundID
+	return step
+}
+
+func (s Steps) prepare(id string, kind Step, body stepBody, options []StepOption) PreparedStep {
+	key := stepKey{Ledger: uint32(s), TransactionID: id, Step: kind}
+	return PreparedStep{key: key, body: withOptions(body, options)}
+}
+
+func withOptions(body stepBody, options []StepOption) stepBody {
+	for _, option := range options {
+		option(&body)
+	}
+	return body
+}
+
+func (p PreparedStep) check() error {
+	seconds := p.timeout / time.Second
+	if p.timeout%time.Second != 0 || seconds < 0 || seconds > math.MaxUint32 {
+		return invalid("timeout", "is %v, and must be from 0 to 2^32 - 1 whole seconds", p.timeout)
+	}
+	return cmp.Or(p.key.check(), p.body.check())
+}
+
+// encodeGroup checks the arguments of Together, and returns the JSON of each step.
+func encodeGroup(steps []PreparedStep, options []StepOption) ([][]byte, error) {
+	if len(steps) < 1 || len(steps) > stepsMax {
+		return nil, invalid("steps", "has %d elements; 1 to %d are allowed", len(steps), stepsMax)
+	}
+	shared := withOptions(stepBody{}, options)
+	if shared.Reference != "" || shared.Memo != "" || shared.EffectiveAt != "" {
+		return nil, invalid("options", "may only be WithAttempt: pass the other options to each step")
+	}
+
+	members := make([][]byte, len(steps))
+	for index, step := range steps {
+		if err := step.check(); err != nil {
+			return nil, inElement("steps", index, err)
+		}
+		if step.body.Attempt != nil {
+			field := fmt.Sprintf("steps[%d].attempt", index)
+			return nil, invalid(field, "belongs to the whole group: pass it to Together")
+		}
+		step.body.Attempt = shared.Attempt
+		step.body.Linked = index < len(steps)-1
+		members[index] = encode(batchedStep{step.key, step.body})
+	}
+	return members, nil
+}
+
+// isOneDecision reports whether a group's results have one status, with which their other fields agree.
+func isOneDecision(results []StepResult) bool {
+	status := results[0].Status
+	switch {
+	case !every(results, func(result StepResult) bool { return result.Status == status }):
+		return false
+	case status.OK() || status == StatusExistsWithDifferentBody:
+		return every(results, StepResult.isBooked)
+	case status == StatusStepAlreadyBooked:
+		return slices.ContainsFunc(results, StepResult.isBooked)
+	}
+	index := indexAtFault(results)
+	return noStep <= index && index < len(results)
+}
