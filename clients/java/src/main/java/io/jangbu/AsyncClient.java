@@ -7,6 +7,7 @@ import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
@@ -35,6 +36,14 @@ public final class AsyncClient {
 
     public AsyncTransactions transactions(long ledger) {
         return new AsyncTransactions(this, batcher.reads, new Steps(ledger));
+    }
+
+    public CompletableFuture<List<StepResult>> together(List<Step> steps) {
+        return start(() -> StepOperations.together(steps, OptionalInt.empty()));
+    }
+
+    public CompletableFuture<List<StepResult>> together(List<Step> steps, int attempt) {
+        return start(() -> StepOperations.together(steps, OptionalInt.of(attempt)));
     }
 
     public CompletableFuture<Created> createAccount(Account account) {

@@ -18,35 +18,35 @@ public final class AsyncTransactions {
 
     /** Returns a copy whose steps have these options. This object doesn't change. */
     public AsyncTransactions with(StepOptions options) {
-        return new AsyncTransactions(client, reads, steps.with(options));
+        return new AsyncTransactions(client, reads, steps.withLoneOptions(options));
     }
 
     public CompletableFuture<StepResult> pay(String transactionId, List<Item> items) {
-        return client.start(() -> steps.pay(transactionId, items));
+        return client.start(() -> StepOperations.alone(steps.pay(transactionId, items)));
     }
 
     public CompletableFuture<StepResult> hold(String transactionId, List<Item> items, long timeout) {
-        return client.start(() -> steps.hold(transactionId, items, timeout));
+        return client.start(() -> StepOperations.alone(steps.hold(transactionId, items, timeout)));
     }
 
     public CompletableFuture<StepResult> capture(String transactionId, List<Item> items) {
-        return client.start(() -> steps.capture(transactionId, items));
+        return client.start(() -> StepOperations.alone(steps.capture(transactionId, items)));
     }
 
     public CompletableFuture<StepResult> captureAll(String transactionId) {
-        return client.start(() -> steps.captureAll(transactionId));
+        return client.start(() -> StepOperations.alone(steps.captureAll(transactionId)));
     }
 
     public CompletableFuture<StepResult> voidHold(String transactionId) {
-        return client.start(() -> steps.voidHold(transactionId));
+        return client.start(() -> StepOperations.alone(steps.voidHold(transactionId)));
     }
 
     public CompletableFuture<StepResult> refund(String transactionId, String refundId, List<Item> items) {
-        return client.start(() -> steps.refund(transactionId, refundId, items));
+        return client.start(() -> StepOperations.alone(steps.refund(transactionId, refundId, items)));
     }
 
     public CompletableFuture<StepResult> refundAll(String transactionId, String refundId) {
-        return client.start(() -> steps.refundAll(transactionId, refundId));
+        return client.start(() -> StepOperations.alone(steps.refundAll(transactionId, refundId)));
     }
 
     /** Reads all pages of a transaction. Cancelling the future doesn't end a request that has begun. */

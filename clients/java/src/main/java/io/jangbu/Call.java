@@ -62,7 +62,7 @@ final class Call<R, T> {
         }
         try {
             outcome.complete(operation.result().apply((List<R>) records));
-        } catch (Refused | AlreadyBooked decided) {
+        } catch (Refused | AlreadyBooked | NotAllowed decided) {
             outcome.completeExceptionally(decided);
         }
     }

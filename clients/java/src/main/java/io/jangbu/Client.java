@@ -13,6 +13,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.OptionalInt;
 import java.util.concurrent.ExecutionException;
 import java.util.function.Function;
 import java.util.function.Supplier;
@@ -266,6 +267,22 @@ public final class Client implements AutoCloseable {
     /** Returns the calls that pay, hold, capture, void, refund and read the transactions of a ledger. */
     public Transactions transactions(long ledger) {
         return new Transactions(this, batcher.reads, new Steps(ledger));
+    }
+
+    /**
+     * Books all of the steps or none, in order, and returns their results. The call is safe to repeat. It takes 1 to
+     * 127 steps that {@link Steps} has built, each of another transaction, in any ledgers.
+     *
+     * <p>The errors are those of a lone step. Look at their {@code stepResults()}: an earlier call may have booked some
+     * steps.
+     */
+    public List<StepResult> together(List<Step> steps) {
+        return call(StepOperations.together(steps, OptionalInt.empty()));
+    }
+
+    /** Has a refused group decided again. {@code attempt} is the refusal's {@code nextAttempt()}. */
+    public List<StepResult> together(List<Step> steps, int attempt) {
+        return call(StepOperations.together(steps, OptionalInt.of(attempt)));
     }
 
     /** Creates an account, or finds that it exists. */

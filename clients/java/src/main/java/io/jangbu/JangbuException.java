@@ -3,6 +3,7 @@ package io.jangbu;
 import java.math.BigInteger;
 import java.time.Duration;
 import java.util.List;
+import java.util.OptionalInt;
 
 /** The errors of a call, divided by what the caller can do next. */
 public abstract sealed class JangbuException extends RuntimeException implements Cloneable {
@@ -37,8 +38,14 @@ public abstract sealed class JangbuException extends RuntimeException implements
         return error.detail + "; " + addition;
     }
 
-    private static String described(StepResult result) {
-        return "the step `" + result.step() + "` of the transaction " + result.transactionId();
+    /** Names the step at {@code index} for a message, or without an index the whole call. */
+    private static String described(List<StepResult> results, OptionalInt index) {
+        StepResult result = results.get(index.orElse(0));
+        String step = "the step `" + result.step() + "` of the transaction " + result.transactionId();
+        if (results.size() == 1) {
+            return step;
+        }
+        return index.isEmpty() ? "the group that begins with " + step : "steps[" + index.getAsInt() + "], " + step;
     }
 
     /** The request is malformed, and nothing was done. Correct the field; a retry is useless. */
@@ -153,7 +160,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
-    /** The ledger refuses a step of a transaction, and will refuse every repetition of this attempt. */
+    /** The ledger refuses a step or a group of linked steps, and will refuse every repetition of this attempt. */
     public static sealed class StepRefused extends Refused {
         /** These causes name a state that a transaction never leaves, so no attempt can succeed. */
         private static final List<String> FINAL_STATES =
@@ -164,15 +171,20 @@ public abstract sealed class JangbuException extends RuntimeException implements
         private final BigInteger accountId;
         private final int nextAttempt;
         private final String state;
+        private final transient OptionalInt stepIndex;
+        private final transient List<StepResult> stepResults;
 
-        StepRefused(StepResult result, String cause) {
-            super(result.status(), cause, message(result), List.of(), advice(result, cause));
+        StepRefused(List<StepResult> results, OptionalInt index, String cause) {
+            super(results.get(0).status(), cause, message(results, index), List.of(), advice(results, index, cause));
+            StepResult result = results.get(index.orElse(0));
             StepRefusal stored = result.refusal();
             this.cause = cause;
             item = stored == null ? null : stored.item();
             accountId = stored == null ? null : stored.accountId();
             nextAttempt = stored == null ? 0 : stored.nextAttempt();
-            state = result.state();
+            state = index.isEmpty() ? null : result.state();
+            stepIndex = results.size() > 1 ? index : OptionalInt.empty();
+            stepResults = results;
         }
 
         /** Returns why the step is refused. With {@code attempt_already_refused}, that is the earlier status. */
@@ -200,9 +212,22 @@ public abstract sealed class JangbuException extends RuntimeException implements
             return state;
         }
 
-        private static String message(StepResult result) {
-            String message = described(result);
-            StepRefusal stored = result.refusal();
+        /**
+         * Returns the position in its group of the step at fault, which {@link #item} and {@link #state} describe. It
+         * is empty for a lone step, and if no step is at fault.
+         */
+        public OptionalInt stepIndex() {
+            return stepIndex;
+        }
+
+        /** Returns the result of each step of the call. If a result is booked, an earlier call has booked that step. */
+        public List<StepResult> stepResults() {
+            return stepResults;
+        }
+
+        private static String message(List<StepResult> results, OptionalInt index) {
+            String message = described(results, index);
+            StepRefusal stored = results.get(0).refusal();
             if (stored != null && stored.item() != null && !stored.item().isEmpty()) {
                 message += ", item " + stored.item();
             }
@@ -212,7 +237,14 @@ public abstract sealed class JangbuException extends RuntimeException implements
             return message;
         }
 
-        private static String advice(StepResult result, String cause) {
+        private static String advice(List<StepResult> results, OptionalInt index, String cause) {
+            StepResult result = results.get(index.orElse(0));
+            if (Status.STEP_ALREADY_BOOKED.equals(cause)) {
+                return "another call has booked that step, so this group can never be booked: look at stepResults()";
+            }
+            if (results.size() > 1 && result.booked()) {
+                return "the other steps of the group are booked, and may have moved money: look at stepResults()";
+            }
             if (result.step().equals("pay") && Status.TRANSACTION_HELD.equals(cause)) {
                 return "the id belongs to an open hold, and nothing is paid: capture or void it";
             }
@@ -225,10 +257,13 @@ public abstract sealed class JangbuException extends RuntimeException implements
         }
     }
 
-    /** A payment or hold found its transaction voided or expired, so nothing is paid or reserved. Use a new id. */
+    /**
+     * A payment or hold found its transaction voided or expired, so that step pays or reserves nothing. Use a new id.
+     * The other steps of a group may have moved money: look at {@link #stepResults} before you replace them.
+     */
     public static final class HoldEnded extends StepRefused {
-        HoldEnded(StepResult result, String cause) {
-            super(result, cause);
+        HoldEnded(List<StepResult> results, OptionalInt index, String cause) {
+            super(results, index, cause);
         }
     }
 
@@ -238,17 +273,22 @@ public abstract sealed class JangbuException extends RuntimeException implements
      * Take what was paid from {@link Transactions#get}: the result may be that of a hold that was captured for less.
      */
     public static final class AlreadyBooked extends JangbuException {
-        private final transient StepResult result;
+        private final transient List<StepResult> stepResults;
 
-        AlreadyBooked(StepResult result) {
-            super("already booked with another body: " + described(result) + "; don't book it again under a new id",
-                    null);
-            this.result = result;
+        AlreadyBooked(List<StepResult> results) {
+            super("already booked with another body: " + described(results, OptionalInt.empty())
+                    + "; don't book it again under a new id", null);
+            stepResults = results;
         }
 
-        /** Returns what the earlier call has booked. */
+        /** Returns what the earlier call has booked for the lone step, or for the first step of a group. */
         public StepResult result() {
-            return result;
+            return stepResults.get(0);
+        }
+
+        /** Returns what is booked for each step of the call. */
+        public List<StepResult> stepResults() {
+            return stepResults;
         }
     }
 
@@ -312,7 +352,7 @@ public abstract sealed class JangbuException extends RuntimeException implements
             return ids;
         }
 
-        /** Returns the id of a step's transaction, or {@code null} for any other call. A step has no {@link #ids}. */
+        /** Returns the id of a lone step's transaction, or {@code null} for other calls. Steps have no {@link #ids}. */
         public String transactionId() {
             return transactionId;
         }

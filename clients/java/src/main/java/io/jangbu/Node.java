@@ -196,12 +196,15 @@ final class Node {
         try {
             @SuppressWarnings("unchecked")
             Map<String, Object> json = (Map<String, Object>) Objects.requireNonNull(Json.parse(response.body()));
-            // 422 with results: every event was refused.
-            if (status == 200 || status == 201 || (status == 422 && json.containsKey("results"))) {
+            // A 409 or 422 with results means that every event or step was refused.
+            boolean isRefusedList = (status == 409 || status == 422) && json.containsKey("results");
+            if (status == 200 || status == 201 || isRefusedList) {
                 return sent.parse().apply(json);
             }
+            boolean isRefusal = "not_by_this_call".equals(json.get("done"));
+            check(!isRefusal || !sent.isListOfSteps(), "the refusal has no results");
             // The problem of a refused step is also the step's result, whose status is in `reason`.
-            if (sent.isStep() && "not_by_this_call".equals(json.get("done"))) {
+            if (sent.isStep() && isRefusal) {
                 json.put("status", json.get("reason"));
                 return sent.parse().apply(json);
             }

@@ -60,7 +60,7 @@ record Operation<R, T>(Request<List<R>> request, Function<List<R>, T> result, Pa
      * @param json an array element for each id, with commas between them, or the step
      * @param key the key of a step, and otherwise {@code null}
      */
-    record Part(Kind kind, List<BigInteger> ids, String json, Steps.Key key) {
+    record Part(Kind kind, List<BigInteger> ids, String json, Step.Key key) {
         Part(Kind kind, List<BigInteger> ids, String json) {
             this(kind, ids, json, null);
         }

@@ -44,7 +44,7 @@ record Reads(String consistency) {
      * and with that page's state and sums. A page has no record if the transaction doesn't exist.
      */
     Operation<?, Page<Transaction>> getTransaction(long ledger, String id) {
-        return transactionPage(ledger, id, Steps.path(ledger, id) + "?read=" + consistency, List.of());
+        return transactionPage(ledger, id, Step.transactionPath(ledger, id) + "?read=" + consistency, List.of());
     }
 
     private static Operation<?, Page<Transaction>> transactionPage(
@@ -54,7 +54,8 @@ record Reads(String consistency) {
             boolean isOwn = found.ledger() == ledger && id.equals(found.transactionId());
             check(isOwn && json.containsKey("steps"), "the page is of another transaction");
             String next = (String) json.get("next");
-            check(next == null || next.startsWith(Steps.path(ledger, id) + "?"), "the next page is of another list");
+            String ownPages = Step.transactionPath(ledger, id) + "?";
+            check(next == null || next.startsWith(ownPages), "the next page is of another list");
 
             List<BookedStep> steps = Stream.concat(earlierSteps.stream(), found.steps().stream()).toList();
             Operation<?, Page<Transaction>> nextPage = next == null ? null : transactionPage(ledger, id, next, steps);

@@ -20,6 +20,7 @@ import java.util.regex.Pattern;
 record Request<R>(
         String method, String path, String body, List<BigInteger> ids, Duration poll,
         Function<Map<String, Object>, R> parse, R absent) {
+    static final String STEPS_PATH = "/v1/transactions";
     private static final Pattern ID_IN_PATH = Pattern.compile("/v1/(?:accounts|transfers)/(\\d+)");
     private static final Pattern TRANSACTION_IN_PATH = Pattern.compile("/v1/ledgers/\\d+/transactions/([^/?]+)");
 
@@ -47,8 +48,13 @@ record Request<R>(
         return method.equals("PUT") && transactionId() != null;
     }
 
+    /** Returns whether the request books a batch of steps, or a group of linked steps. */
+    boolean isListOfSteps() {
+        return path.equals(STEPS_PATH);
+    }
+
     boolean isWrite() {
-        return !ids.isEmpty() || isStep();
+        return !ids.isEmpty() || isStep() || isListOfSteps();
     }
 
     /** Throws if a response isn't a node's response to this request. */

@@ -4,7 +4,10 @@ import java.time.Instant;
 import java.util.LinkedHashMap;
 import java.util.Map;
 
-/** The optional fields of a step, for {@link Transactions#with}. Each method sets a field and returns this object. */
+/**
+ * The optional fields of a step, for {@link Transactions#with} and {@link Steps#with}. Each method sets a field and
+ * returns this object.
+ */
 public final class StepOptions {
     /** The fields that are set, as they are in JSON. */
     private final Map<String, Object> fields = new LinkedHashMap<>();

@@ -23,12 +23,12 @@ public final class Transactions {
 
     /** Returns a copy whose steps have these options. This object doesn't change. */
     public Transactions with(StepOptions options) {
-        return new Transactions(client, reads, steps.with(options));
+        return new Transactions(client, reads, steps.withLoneOptions(options));
     }
 
     /** Moves the items' money at once. The id is the application's own, and is unique within the ledger. */
     public StepResult pay(String transactionId, List<Item> items) {
-        return client.call(steps.pay(transactionId, items));
+        return client.call(StepOperations.alone(steps.pay(transactionId, items)));
     }
 
     /**
@@ -36,22 +36,22 @@ public final class Transactions {
      * Throws {@link JangbuException.HoldEnded} if the transaction is voided or has expired.
      */
     public StepResult hold(String transactionId, List<Item> items, long timeout) {
-        return client.call(steps.hold(transactionId, items, timeout));
+        return client.call(StepOperations.alone(steps.hold(transactionId, items, timeout)));
     }
 
     /** Posts a hold. The list names every held item with its final amount, and may add new items. */
     public StepResult capture(String transactionId, List<Item> items) {
-        return client.call(steps.capture(transactionId, items));
+        return client.call(StepOperations.alone(steps.capture(transactionId, items)));
     }
 
     /** Posts all that is held. */
     public StepResult captureAll(String transactionId) {
-        return client.call(steps.captureAll(transactionId));
+        return client.call(StepOperations.alone(steps.captureAll(transactionId)));
     }
 
     /** Releases a hold. If no payment or hold is booked yet, makes sure that none ever will be. */
     public StepResult voidHold(String transactionId) {
-        return client.call(steps.voidHold(transactionId));
+        return client.call(StepOperations.alone(steps.voidHold(transactionId)));
     }
 
     /**
@@ -59,12 +59,12 @@ public final class Transactions {
      * name and an amount. A retry must list the items in the same order.
      */
     public StepResult refund(String transactionId, String refundId, List<Item> items) {
-        return client.call(steps.refund(transactionId, refundId, items));
+        return client.call(StepOperations.alone(steps.refund(transactionId, refundId, items)));
     }
 
     /** Returns all that isn't refunded yet. */
     public StepResult refundAll(String transactionId, String refundId) {
-        return client.call(steps.refundAll(transactionId, refundId));
+        return client.call(StepOperations.alone(steps.refundAll(transactionId, refundId)));
     }
 
     /**

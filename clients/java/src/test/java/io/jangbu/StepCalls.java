@@ -8,10 +8,16 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
-/** Makes a script's call that names a transaction, for {@link Vectors}. */
+/** Makes a script's call that names a transaction or has a group of steps, for {@link Vectors}. */
 @SuppressWarnings("unchecked")
 record StepCalls(Map<String, Object> call) {
     Object make(Client client) {
+        if (name().equals("group")) {
+            if (call.get("attempt") instanceof Number attempt) {
+                return states(client.together(members(), attempt.intValue()));
+            }
+            return states(client.together(members()));
+        }
         if (name().equals("get_transaction")) {
             return transaction(client.transactions(ledger()).get(id()));
         }
@@ -27,6 +33,12 @@ record StepCalls(Map<String, Object> call) {
     }
 
     CompletableFuture<?> start(AsyncClient client) {
+        if (name().equals("group")) {
+            if (call.get("attempt") instanceof Number attempt) {
+                return client.together(members(), attempt.intValue()).thenApply(StepCalls::states);
+            }
+            return client.together(members()).thenApply(StepCalls::states);
+        }
         if (name().equals("get_transaction")) {
             return client.transactions(ledger()).get(id()).thenApply(StepCalls::transaction);
         }
@@ -50,11 +62,40 @@ record StepCalls(Map<String, Object> call) {
             report.put("account_id", refused.accountId() == null ? null : refused.accountId().toString());
             report.put("next_attempt", refused.nextAttempt() == 0 ? null : refused.nextAttempt());
             report.put("state", refused.state());
+            refused.stepIndex().ifPresent(index -> report.put("step_index", index));
+            report.put("booked", bookedFlags(refused.stepResults()));
         } else if (error instanceof JangbuException.AlreadyBooked booked) {
             report.put("result", result(booked.result()));
+            report.put("booked", bookedFlags(booked.stepResults()));
         } else if (error instanceof JangbuException.OutcomeUnknown unknown) {
             report.put("transaction_id", unknown.transactionId());
         }
+    }
+
+    private List<Step> members() {
+        List<Map<String, Object>> members = (List<Map<String, Object>>) call.get("steps");
+        return members.stream().map(member -> new StepCalls(member).build()).toList();
+    }
+
+    private Step build() {
+        Steps steps = new Steps(ledger()).with(options());
+        return switch (name()) {
+            case "pay" -> steps.pay(id(), items());
+            case "hold" -> steps.hold(id(), items(), timeout());
+            case "capture" -> isAll() ? steps.captureAll(id()) : steps.capture(id(), items());
+            case "void" -> steps.voidHold(id());
+            case "refund" -> isAll() ? steps.refundAll(id(), refundId()) : steps.refund(id(), refundId(), items());
+            default -> throw new AssertionError(name());
+        };
+    }
+
+    private static Object states(List<StepResult> results) {
+        return results.stream().map(StepResult::state).toList();
+    }
+
+    /** Returns which steps of a group are booked, or {@code null} for the one result of a lone step. */
+    private static Object bookedFlags(List<StepResult> results) {
+        return results.size() == 1 ? null : results.stream().map(StepResult::booked).toList();
     }
 
     private static Object result(StepResult result) {

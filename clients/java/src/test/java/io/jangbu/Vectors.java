@@ -107,7 +107,7 @@ final class Vectors {
     }
 
     private static Object make(Client client, Map<String, Object> call) {
-        if (call.containsKey("transaction_id")) {
+        if (call.containsKey("transaction_id") || call.containsKey("steps")) {
             return new StepCalls(call).make(client);
         }
         switch ((String) call.get("call")) {
@@ -223,7 +223,7 @@ final class Vectors {
     }
 
     private static CompletableFuture<?> start(AsyncClient client, Map<String, Object> call) {
-        if (call.containsKey("transaction_id")) {
+        if (call.containsKey("transaction_id") || call.containsKey("steps")) {
             return new StepCalls(call).start(client);
         }
         return switch ((String) call.get("call")) {

@@ -1,0 +1,47 @@
+package io.jangbu;
+
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+
+/** A step that is checked, but not sent. {@link Steps} builds it, and {@link Client#together(List)} sends it. */
+public final class Step {
+    /** What identifies a step. {@code refundId} is {@code null}, except in a refund. */
+    record Key(long ledger, String transactionId, String step, String refundId) {}
+
+    final Key key;
+    /** The path to which the step is sent if it is alone. */
+    final String path;
+    final Map<String, ?> body;
+    /** The items that are in the body. */
+    final List<Item> items;
+
+    /** {@code route} is what follows the transaction's path. */
+    Step(Key key, String route, Map<String, ?> body, List<Item> items) {
+        this.key = key;
+        this.path = transactionPath(key.ledger(), key.transactionId()) + route;
+        this.body = body;
+        this.items = items;
+    }
+
+    /** Checks a transaction's id, and returns the transaction's path. */
+    static String transactionPath(long ledger, String transactionId) {
+        return "/v1/ledgers/" + ledger + "/transactions/" + Records.checkName("transaction_id", transactionId);
+    }
+
+    boolean isUrgent() {
+        return key.step().equals("capture") || key.step().equals("void");
+    }
+
+    /** Returns a new map with the body and the key, which is the form of a step in a batch or a group. */
+    Map<String, Object> toElement() {
+        Map<String, Object> fields = new LinkedHashMap<>(body);
+        fields.put("ledger", key.ledger());
+        fields.put("transaction_id", key.transactionId());
+        fields.put("step", key.step());
+        if (key.refundId() != null) {
+            fields.put("refund_id", key.refundId());
+        }
+        return fields;
+    }
+}
