@@ -67,7 +67,7 @@ planted() { # LANGUAGE FILE EXPRESSION SCRIPT
             ;;
         *) runner[1]=$copy/${runner[1]} ;;
     esac
-    if RETRIED_TESTS=/dev/null conformance/node.py --only "$4" "${runner[@]}" >"$report"; then
+    if RETRIED_TESTS=/dev/null conformance/node.py --only "^$4-" "${runner[@]}" >"$report"; then
         fail "the script $4 doesn't find the planted bug in $1: $3"
     fi
     grep -q "^FAILED $4" "$report" || fail "the runner of $1 breaks with the planted bug: $3"
@@ -143,7 +143,7 @@ scripts_typescript() {
     planted typescript dist/cjs/client.js 's/ && !isChainOpen//' 31
     planted typescript dist/cjs/queue.js 's/call.flight = undefined;/& call.inDoubt = false;/' 32
     planted typescript dist/cjs/overload.js 's/ROUNDS_BEFORE_SHEDDING = .*/ROUNDS_BEFORE_SHEDDING = 1;/' 98
-    planted typescript dist/cjs/transactions.js 's/isUrgent = key.step === "capture" ||/isUrgent =/' 96
+    planted typescript dist/cjs/transactions.js 's/return key.step === "capture" ||/return/' 96
 }
 
 scripts_java() {

@@ -189,6 +189,13 @@ def check_transactions():
     check(200, "POST /v1/transactions", None, {"steps": [paid, refused]})
     check(422, "POST /v1/transactions", None, {"steps": [refused]})
 
+    linked = {**paid, "transaction_id": "linked", "linked": True}
+    last = {**paid, "transaction_id": "last"}
+    check(400, "POST /v1/transactions", None, {"steps": [linked]})
+    check(409, "POST /v1/transactions", None, {"steps": [linked, paid]})
+    check(422, "POST /v1/transactions", None, {"steps": [linked, refused]})
+    check(200, "POST /v1/transactions", None, {"steps": [linked, last]})
+
 
 def check_request_id():
     for path in ["/v1/accounts", "/v1/nothing"]:

@@ -88,7 +88,7 @@ def expanded(answer, request):
     if "step" in answer:
         return {**answer, **steps.response(request.steps[0], answer["step"])}
     if "steps" in answer:
-        return {**answer, "status": 200, "json": {"results": list(map(steps.result, request.steps, answer["steps"]))}}
+        return {**answer, **steps.list_response(request.steps, answer["steps"], answer.get("all", {}))}
     if "statuses" in answer:
         pairs = zip(request.transfers, answer["statuses"])
         results = [{"id": transfer["id"], "status": status, "timestamp": "5"} for transfer, status in pairs]
@@ -112,7 +112,7 @@ def expanded(answer, request):
 def whole(call):
     """A call as the runner reads it: without its result, and without abbreviations."""
     call = {key: value for key, value in call.items() if key != "result"}
-    if "transaction_id" in call:
+    if "transaction_id" in call or call["call"] == "group":
         return steps.with_defaults(call)
     if "count" in call:
         ids = [str(id) for id in range(1, call.pop("count") + 1)]
@@ -447,6 +447,9 @@ class Script:
 
     def altered_steps(self):
         given = [steps.of_call(call) for call in flattened(self.calls) if call["call"] in steps.BODIES]
+        for call in flattened(self.calls):
+            if call["call"] == "group":
+                given += steps.of_group(call)
         for request in self.requests:
             for step in request.steps:
                 if step not in given:

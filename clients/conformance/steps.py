@@ -15,11 +15,19 @@ BODIES = {
     "void": {},
     "refund": {"all": True},
 }
-HTTP_CODES = {"created": 201, "exists": 200, "exists_with_different_body": 409, "attempt_already_refused": 409}
+HTTP_CODES = {
+    "created": 201,
+    "exists": 200,
+    "exists_with_different_body": 409,
+    "attempt_already_refused": 409,
+    "step_already_booked": 409,
+}
 
 
 def with_defaults(call):
-    """Returns a call that names a transaction, as the runner reads it."""
+    """Returns a call that names a transaction or has a group of steps, as the runner reads it."""
+    if call["call"] == "group":
+        return {**call, "steps": [with_defaults(member) for member in call["steps"]]}
     return {"ledger": LEDGER, "body": BODIES.get(call["call"]), **call}
 
 
@@ -30,6 +38,15 @@ def key_of(step):
 def of_call(call):
     """Returns the step that a call must send, in the form of a batch."""
     return {**key_of(call), "step": call["call"], **call["body"]}
+
+
+def of_group(call):
+    """Returns the steps that a group must send."""
+    attempt = {"attempt": call["attempt"]} if "attempt" in call else {}
+    members = [{**of_call(member), **attempt} for member in call["steps"]]
+    for member in members[:-1]:
+        member["linked"] = True
+    return members
 
 
 def of_request(method, path, body):
@@ -46,8 +63,9 @@ def of_request(method, path, body):
 
 
 def names(steps):
-    """Yields the transaction ids of a batch. A run of three times `a` is `a*3`."""
-    for transaction_id, run in groupby(step["transaction_id"] for step in steps):
+    """Yields the transaction ids of a request, with `+` after a linked step. A run of three times `a` is `a*3`."""
+    marked_ids = [step["transaction_id"] + ("+" if step.get("linked") else "") for step in steps]
+    for transaction_id, run in groupby(marked_ids):
         count = len(list(run))
         yield transaction_id if count == 1 else f"{transaction_id}*{count}"
 
@@ -74,3 +92,13 @@ def response(step, given):
     if code >= 400:
         body.update(status=code, reason=given["status"], done="not_by_this_call")
     return {"status": code, "json": body}
+
+
+def list_response(steps, given, shared):
+    """Returns the response to a batch or a group, each of whose results also has the fields `shared`."""
+    results = [result(step, {**shared, **own}) for step, own in zip(steps, given)]
+    if any(each["status"] in ("created", "exists") for each in results):
+        return {"status": 200, "json": {"results": results}}
+    reason = results[0]["status"]
+    code = HTTP_CODES.get(reason, 422)
+    return {"status": code, "json": {"results": results, "status": code, "reason": reason, "done": "not_by_this_call"}}

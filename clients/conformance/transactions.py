@@ -117,6 +117,56 @@ class Transactions(unittest.TestCase):
         self.assertEqual([report.get("amounts") for report in reports], [{"fare": "1"}] * 140)
         self.assertEqual(self.available(self.wallet), 2000 - 140)
 
+    def test_a_refused_raise_leaves_the_old_hold_until_the_next_attempt(self):
+        self.call("hold", items=self.fare(800), hold={})
+        raised = [self.member("void"), self.member("hold", ":2", items=self.fare(2500), hold={})]
+        refused = self.together(raised)
+        self.assert_has(refused, error="StepRefused", cause="exceeds_credits", step_index=1, next_attempt=2)
+        self.assertEqual(self.available(self.wallet), 1200)
+
+        self.fund(self.wallet, 1000)
+        self.assertEqual(self.together(raised), refused)
+        self.assert_has(self.together(raised[::-1]), status="attempt_already_refused", step_index=0)
+        self.assertEqual(self.together(raised, attempt=2), ["voided", "held"])
+        self.assertEqual(self.together(raised), ["voided", "held"])
+        self.assertEqual(self.available(self.wallet), 500)
+
+    def test_a_repeated_shipment_whose_rest_was_voided_shows_its_capture(self):
+        self.call("hold", items=self.fare(800), hold={})
+        capture = self.member("capture", items=[{"name": "fare", "amount": "300"}])
+        shipment = [capture, self.member("hold", ":2", items=self.fare(500), hold={})]
+        self.assertEqual(self.together(shipment), ["posted", "held"])
+        changed = [capture, self.member("hold", ":2", items=self.fare(400), hold={})]
+        self.assert_has(self.together(changed), error="AlreadyBooked", booked=[True, True])
+
+        self.assertEqual(self.together([self.member("void", ":2")]), ["voided"])
+        self.assert_has(self.together(shipment), error="HoldEnded", step_index=1, booked=[True, True])
+        self.assertEqual(self.available(self.wallet), 1700)
+
+    def test_a_group_with_a_booked_step_books_nothing(self):
+        items = self.fare(800)
+        self.call("pay", items=items)
+        refused = self.together([self.member("pay", ":2", items=items), self.member("pay", items=items)])
+        self.assert_has(refused, error="StepRefused", cause="step_already_booked", next_attempt=None)
+        self.assert_has(refused, step_index=1, booked=[False, True])
+        self.assertEqual(self.available(self.wallet), 1200)
+
+    def test_a_malformed_group_names_the_step_and_stores_nothing(self):
+        payment = self.member("pay", items=self.fare(800))
+        without_code = self.member("pay", ":2", items=[{"amount": "1"}])
+        self.assert_has(self.together([payment, without_code]), field="steps[1].items[0].code")
+        self.assert_has(self.together([payment, self.member("void")]), field="steps[1].transaction_id")
+        self.assertEqual(self.call("get_transaction"), "absent")
+
+    def member(self, name, suffix="", **body):
+        """Returns a step for `together`. Its transaction's id is this test's order with the suffix."""
+        return {"call": name, "transaction_id": self.order + suffix, "body": body}
+
+    def together(self, members, **options):
+        """Sends a group, and returns the runner's report."""
+        (report,) = self.runner.run(steps.with_defaults({"call": "group", "steps": members, **options}))
+        return report
+
     def call(self, name, **body):
         """Makes a call for this test's order, and returns the runner's report."""
         (report,) = self.runner.run(steps.with_defaults({"call": name, "transaction_id": self.order, "body": body}))

@@ -81,6 +81,12 @@ def check_default_transactions(client):
     assert created["refused_count"] == 0
     assert [leg["amount"] for leg in created["results"][0]["legs"]] == ["100", "5", "10", "85"]
 
+    # The void of an unknown transaction refuses its group. A client that dropped `linked` would book both steps.
+    linked = {**new_key(), **payment, "step": "pay", "linked": True}
+    refused = client.call(422, "createTransactionSteps", {"steps": [linked, {**new_key(), "step": "void"}]})
+    assert [result["refusal"]["step_index"] for result in refused["results"]] == [1, 1]
+    assert client.call(409, "createTransactionSteps", {"steps": [linked, steps[0]]})["reason"] == "step_already_booked"
+
 
 def check_default_transfers(client):
     payer = new_account(client, flags=["history"])
