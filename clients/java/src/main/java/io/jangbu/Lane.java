@@ -15,8 +15,6 @@ import java.util.TreeSet;
 final class Lane {
     /** The most events of a batch: its body stays far below a node's 4 MiB. */
     private static final int BATCH_EVENTS_MAX = 1_000;
-    /** The most steps that a node takes in one request. */
-    private static final int BATCH_STEPS_MAX = 127;
 
     final CallClass callClass;
     /** The kind of the lane's batches, or {@code null} if each call is sent alone. */
@@ -73,7 +71,7 @@ final class Lane {
             return calls;
         }
 
-        int eventsMax = overload.batchSize(kind.hasSteps() ? BATCH_STEPS_MAX : BATCH_EVENTS_MAX);
+        int eventsMax = overload.batchSize(kind.hasSteps() ? StepOperations.STEPS_MAX : BATCH_EVENTS_MAX);
         int eventCount = 0;
         while (!waiting.isEmpty()) {
             eventCount += waiting.first().operation.part().eventCount();
