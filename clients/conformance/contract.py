@@ -38,6 +38,8 @@ BEYOND_SCHEMAS = re.compile(
     r"|must differ from the item's `to`|must be set if the item's amount is `all`|have too many legs"
     r"|^steps\[\d+\]\.(items|all|refund_id): |^steps\[\d+\]\.items\[\d+\].* are name, amount$"
     r"|must be neither 0 nor|share: must be a fraction from 0 to 1|\b(effective_at|closed_until): "
+    # The rules of a group relate its steps to each other.
+    r"|^steps\[\d+\]\.(linked|attempt|transaction_id): .*link"
     # Schemas could state these rules, but only in ways that break generated clients (generate/portability.py).
     r"|must not have control characters|must be true, or be left out|must not be set together with"
     r"|unless `all` is set|a split needs `amount`"
