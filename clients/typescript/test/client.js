@@ -329,8 +329,8 @@ test("JSON.stringify takes an error, whatever its cause is", () => {
   circular.self = circular;
   const result = { step: "pay", status: "exceeds_credits", amounts: { toJSON: 5n }, refusal: { accountId: 7n } };
   for (const [error, fields] of [
-    [new StepRefused(result, result.status), { name: "StepRefused", accountId: "7", cause: "exceeds_credits" }],
-    [new AlreadyBooked(result), { name: "AlreadyBooked" }],
+    [new StepRefused([result], 0, result.status), { name: "StepRefused", accountId: "7", cause: "exceeds_credits" }],
+    [new AlreadyBooked([result]), { name: "AlreadyBooked" }],
     [new Refused("exceeds_credits", "no", [{ id: 7n }]), { results: [{ id: "7" }] }],
     [new OutcomeUnknown([7n], "cut", { cause: circular }), { ids: ["7"], cause: "cut" }],
   ]) {
