@@ -236,7 +236,8 @@ test_packages() {
     jar --create --file "$work/jangbu.jar" -C "$work/jar" .
     CLASSPATH=$work/jangbu.jar compile java/examples "$work/examples"
     "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Pay "${nodes[@]}"
-    "${java[@]}" -cp "$work/java" io.jangbu.Readme java/README.md "$work/jangbu.jar" "${nodes[@]}"
+    cat java/README.md ../docs/reference/library-transfers.md >"$work/java-pages.md"
+    "${java[@]}" -cp "$work/java" io.jangbu.Readme "$work/java-pages.md" "$work/jangbu.jar" "${nodes[@]}"
     retried conformance/service.py "${java[@]}" -cp "$work/jangbu.jar:$work/examples" Service
 
     package_go

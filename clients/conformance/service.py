@@ -30,19 +30,20 @@ ORDER = {"from": "1", "to": "2", "amount": "50000"}
 
 
 class Ledger:
-    """A node that makes transfers: each id once. While `is_silent`, it makes them and doesn't say so."""
+    """A node that books payments: each id once. While `is_silent`, it books them and doesn't say so."""
 
     def __init__(self):
-        self.transfers, self.is_silent, self.asked = {}, False, threading.Event()
+        self.payments, self.is_silent, self.asked = {}, False, threading.Event()
         self.answers = []
         self.node = Node(0, self.answers, self.record)
 
     def record(self, request):
         """Adds the answer to this request, which the node takes next."""
-        status = "exists" if request.path in self.transfers else "created"
-        if self.transfers.setdefault(request.path, request.body) != request.body:
-            status = {"status": 409, "reason": "exists_with_different_amount", "done": "not_by_this_call"}
-        self.answers.append("hang" if self.is_silent else status)
+        status = "exists" if request.path in self.payments else "created"
+        if self.payments.setdefault(request.path, request.body) != request.body:
+            status = "exists_with_different_body"
+        result = {"status": status, "state": "posted", "legs": ["goods 1 2 50000"]}
+        self.answers.append("hang" if self.is_silent else {"step": result})
         self.asked.set()
 
 
@@ -97,7 +98,7 @@ def until_paid(service, number):
 
 
 def scripted(command, data):
-    """The transfer is made, its response is lost, and the service dies before it could store an outcome."""
+    """The payment is booked, its response is lost, and the service dies before it could store an outcome."""
     ledger = Ledger()
     ledger.is_silent = True
     service = Service(command, data, [f"http://{ledger.node.address}"])
@@ -112,16 +113,18 @@ def scripted(command, data):
     try:
         assert ledger.asked.wait(20), "the service must settle open orders by itself when it starts"
         assert until_paid(service, "A-1") == "paid"
-        assert len(ledger.transfers) == 1, f"paid {len(ledger.transfers)} times: {list(ledger.transfers)}"
+        assert len(ledger.payments) == 1, f"paid {len(ledger.payments)} times: {list(ledger.payments)}"
         assert until_paid(service, "A-2") == "paid"
-        assert len(ledger.transfers) == 2, "another order is another payment"
+        assert len(ledger.payments) == 2, "another order is another payment"
         assert until_paid(service, "%41-2") == "paid"
         paths = ["/orders/A-3/", "/orders/", "/orders/A/3", "/other/A-3", "//", "/orders/%FF", "/orders/A%09.%0A3"]
+        paths += ["/orders/-3", "/orders/" + "A" * 65]
         targets = [f"{path}?{urlencode(ORDER)}" for path in paths]
         targets += [f"/orders/A-3?{urlencode({**ORDER, name: 0})}" for name in ORDER]
+        targets += ["/orders/A-3?from=1&to=1&amount=5", f"/orders/A-3?from=1&to=2&amount={jangbu.ALL}"]
         for target in targets:
             assert service.status(target) in (400, 404, 422), f"{target} must be refused"
-        assert len(ledger.transfers) == 2, "neither another spelling nor a malformed order is a payment"
+        assert len(ledger.payments) == 2, "neither another spelling nor a malformed order is a payment"
     finally:
         service.kill()
 
@@ -132,7 +135,7 @@ def on_cluster(command, data):
         ids = [client.next_id(), client.next_id()]
         client.create_accounts([jangbu.Account(id=id, ledger=700, code=1) for id in ids])
         ORDER.update({"from": str(ids[0]), "to": str(ids[1])})
-        numbers = [f"B-{number}" for number in range(40)]
+        numbers = [f"B-{ids[0]}-{number}" for number in range(40)]
         service = Service(command, data, cluster.NODES)
         next(as_completed([customers.submit(service.order, number) for number in numbers]))
         service.kill()

@@ -77,6 +77,29 @@ func ExampleTransactions() {
 	// the driver has: 1040
 }
 
+// A part of a hold is captured, and the rest stays reserved under a new id.
+func ExampleClient_Together() {
+	wallet, hotel := openAccount(), openAccount()
+	sources := []jangbu.Source{{AccountID: wallet}}
+	room := func(units int64) []jangbu.Item {
+		return []jangbu.Item{{Amount: jangbu.Units(units), Code: 3, Sources: sources, To: hotel}}
+	}
+	stay := "stay-" + jangbu.NewID().String()
+	must(client.Transactions(700).Hold(ctx, stay+":1", room(6000), time.Hour))
+
+	// Capture 20.00, and keep the rest reserved.
+	steps := jangbu.Steps(700)
+	results, err := client.Together(ctx, []jangbu.PreparedStep{
+		steps.Capture(stay+":1", []jangbu.Item{{Amount: jangbu.Units(2000)}}),
+		steps.Hold(stay+":2", room(4000), time.Hour),
+	})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println(results[0].State, results[1].State)
+	// Output: posted held
+}
+
 // A refused payment is tried again on purpose, after a top-up.
 func ExampleWithAttempt() {
 	bank, shop, wallet := openAccount(), openAccount(), openAccount(jangbu.AccountDebitsMustNotExceedCredits)
@@ -88,7 +111,9 @@ func ExampleWithAttempt() {
 	_, err := orders.Pay(ctx, order, items)
 	var refusal *jangbu.Error
 	if errors.Is(err, jangbu.StatusExceedsCredits) && errors.As(err, &refusal) {
-		must(client.CreateTransfer(ctx, transfer(bank, wallet, 1000)))
+		fromBank := []jangbu.Source{{AccountID: bank}}
+		topUp := jangbu.Item{Amount: jangbu.Units(1000), Code: 2, Sources: fromBank, To: wallet}
+		must(orders.Pay(ctx, "top-up-"+wallet.String(), []jangbu.Item{topUp}))
 		paid := must(orders.Pay(ctx, order, items, jangbu.WithAttempt(refusal.NextAttempt)))
 		fmt.Println(paid.State)
 	}

@@ -6,9 +6,12 @@
 
 import io.jangbu.Account;
 import io.jangbu.Client;
-import io.jangbu.Transfer;
+import io.jangbu.Item;
+import io.jangbu.Source;
+import io.jangbu.StepResult;
 import java.math.BigInteger;
 import java.nio.file.Path;
+import java.util.List;
 
 class Pay {
     public static void main(String[] nodes) {
@@ -25,16 +28,11 @@ class Pay {
             client.createAccount(Account.builder(payer).ledger(700).code(1).build());
             client.createAccount(Account.builder(payee).ledger(700).code(1).build());
 
-            // Store the id with your order before you pay: whatever happens then, a retry with it never moves money
-            // twice.
-            BigInteger id = client.nextId();
-            System.out.println(client.createTransfer(Transfer.builder(id)
-                    .debitAccountId(payer)
-                    .creditAccountId(payee)
-                    .amount(50_000)
-                    .ledger(700)
-                    .code(1)
-                    .build()));
+            // In an application, this is the order's number. A retry with the same number never moves money twice.
+            String order = "order-" + client.nextId();
+            Item goods = Item.of("goods", 50_000).withCode(1).from(Source.of(payer)).to(payee);
+            StepResult paid = client.transactions(700).pay(order, List.of(goods));
+            System.out.println(order + " " + paid.status() + " " + paid.amounts());
         }
     }
 }

@@ -1,8 +1,9 @@
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import io.jangbu.Client;
+import io.jangbu.Item;
 import io.jangbu.JangbuException;
-import io.jangbu.Transfer;
+import io.jangbu.Source;
 import java.io.IOException;
 import java.math.BigInteger;
 import java.net.InetSocketAddress;
@@ -31,19 +32,18 @@ import java.util.stream.Collectors;
  * </pre>
  *
  * <ol>
- *   <li>The order and the id of its transfer are stored, in one row.
- *   <li>The transfer is made. Its id makes every repetition safe.
+ *   <li>The order is stored.
+ *   <li>The order is paid. Its number is the transaction's id, which makes every repetition safe.
  *   <li>The outcome is stored.
  * </ol>
  *
  * If the service dies or learns no outcome in between, the order stays {@code open}, and step 2 is repeated with the
- * stored id: at the next start, every few seconds, and when the customer asks again.
+ * same id: at the next start, every few seconds, and when the customer asks again.
  */
 class Service {
-    record Order(
-            String number, BigInteger transferId, BigInteger from, BigInteger to, BigInteger amount, String state) {
+    record Order(String number, BigInteger from, BigInteger to, BigInteger amount, String state) {
         Order with(String state) {
-            return new Order(number, transferId, from, to, amount, state);
+            return new Order(number, from, to, amount, state);
         }
     }
 
@@ -57,8 +57,8 @@ class Service {
                 String[] fields = line.split("\t");
                 // A line without its end was being written when the service died, and nothing was done for it yet.
                 if (line.endsWith("\t.")) {
-                    BigInteger[] ids = Arrays.stream(fields, 1, 5).map(BigInteger::new).toArray(BigInteger[]::new);
-                    orders.put(fields[0], new Order(fields[0], ids[0], ids[1], ids[2], ids[3], fields[5]));
+                    BigInteger[] ids = Arrays.stream(fields, 1, 4).map(BigInteger::new).toArray(BigInteger[]::new);
+                    orders.put(fields[0], new Order(fields[0], ids[0], ids[1], ids[2], fields[4]));
                 }
             }
             file = FileChannel.open(path, StandardOpenOption.CREATE, StandardOpenOption.APPEND);
@@ -74,9 +74,9 @@ class Service {
             return known == null ? store(order) : known;
         }
 
-        /** Returns when the order is on the disk: an id that the disk could forget protects nobody. */
+        /** Returns when the order is on the disk: a paid order must never be forgotten. */
         synchronized Order store(Order order) throws IOException {
-            String line = "\n" + String.join("\t", order.number, order.transferId.toString(), order.from.toString(),
+            String line = "\n" + String.join("\t", order.number, order.from.toString(),
                     order.to.toString(), order.amount.toString(), order.state, ".");
             file.write(ByteBuffer.wrap(line.getBytes(StandardCharsets.UTF_8)));
             file.force(false);
@@ -93,22 +93,19 @@ class Service {
         this.orders = orders;
     }
 
-    /** Makes the transfer of an open order, or finds that it was made. Returns the order's state. */
+    /** Pays an open order, or finds that it was paid. Returns the order's state. */
     String settle(Order order) throws IOException {
         if (!order.state.equals("open")) {
             return order.state;
         }
         try {
-            client.createTransfer(Transfer.builder(order.transferId)
-                    .debitAccountId(order.from)
-                    .creditAccountId(order.to)
-                    .amount(order.amount)
-                    .ledger(700)
-                    .code(1)
-                    .build());
+            Item item = Item.of("", order.amount).withCode(1).from(Source.of(order.from)).to(order.to);
+            client.transactions(700).pay(order.number, List.of(item));
             return orders.store(order.with("paid")).state;
-        } catch (JangbuException.Refused refusal) {
-            return orders.store(order.with(refusal.status())).state;
+        } catch (JangbuException.AlreadyBooked booked) {
+            return orders.store(order.with("another order has this number")).state;
+        } catch (JangbuException.StepRefused refusal) {
+            return orders.store(order.with(refusal.cause())).state;
         } catch (JangbuException error) {
             // No outcome yet. Unavailable, too, says nothing about earlier attempts with this id.
             System.err.println("order " + order.number + " stays open: " + error.getMessage());
@@ -117,8 +114,7 @@ class Service {
     }
 
     String pay(String number, BigInteger from, BigInteger to, BigInteger amount) throws IOException {
-        // If the order exists, its transfer has an id already, and keeps it.
-        Order order = orders.getOrStore(new Order(number, client.nextId(), from, to, amount, "open"));
+        Order order = orders.getOrStore(new Order(number, from, to, amount, "open"));
         boolean isSame = order.from.equals(from) && order.to.equals(to) && order.amount.equals(amount);
         return isSame ? settle(order) : "another order has this number";
     }
@@ -135,16 +131,18 @@ class Service {
 
     void handle(HttpExchange exchange) throws IOException {
         int status = 400;
-        String reply = "POST /orders/NUMBER with from, to and amount as whole numbers from 1 to 2^128 - 1";
+        String reply = "POST /orders/NUMBER with from, a different to, and amount, each from 1 to 2^128 - 2";
         // Checked before it is stored: an order that can't be paid would stay open for ever.
         Map<String, BigInteger> query = Arrays.stream(String.valueOf(exchange.getRequestURI().getQuery()).split("&"))
                 .filter(pair -> pair.matches("(from|to|amount)=\\d+"))
                 .map(pair -> pair.split("="))
                 .collect(Collectors.toMap(pair -> pair[0], pair -> new BigInteger(pair[1])));
         boolean isValid = query.size() == 3
-                && query.values().stream().allMatch(number -> number.signum() > 0 && number.bitLength() <= 128);
+                && query.values().stream().allMatch(number -> number.signum() > 0 && number.compareTo(Item.ALL) < 0)
+                && !query.get("from").equals(query.get("to"));
         // The path is decoded, and a tab or a line break in it would forge a line of the journal.
-        Matcher path = Pattern.compile("/orders/([\\w-]+)").matcher(exchange.getRequestURI().getPath());
+        Matcher path = Pattern.compile("/orders/([A-Za-z0-9][\\w-]{0,63})")
+                .matcher(exchange.getRequestURI().getPath());
         if (exchange.getRequestMethod().equals("POST") && path.matches() && isValid) {
             reply = pay(path.group(1), query.get("from"), query.get("to"), query.get("amount"));
             // 202: "we are on it, ask again", and never "it failed".

@@ -9,8 +9,8 @@ ca, certificate, key, token = (os.getenv(f"JANGBU_{name}") for name in ("CA", "C
 with jangbu.Client(sys.argv[1:], ca=ca, certificate=certificate, key=key, token=token) as client:
     for id in (1, 2):
         client.create_account(jangbu.Account(id=id, ledger=700, code=1))
-    # Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.
-    payment = jangbu.Transfer(
-        id=client.next_id(), debit_account_id=1, credit_account_id=2, amount=50_000, ledger=700, code=1
-    )
-    print(client.create_transfer(payment))
+    # In an application, this is the order's number. A retry with the same number never moves money twice.
+    order = f"order-{client.next_id()}"
+    goods = jangbu.Item(name="goods", amount=50_000, code=1, sources=[jangbu.Source(1)], to=2)
+    paid = client.transactions(700).pay(order, [goods])
+    print(order, paid.status, paid.amounts)

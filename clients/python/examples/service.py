@@ -4,11 +4,11 @@
     JANGBU_CA=FILE JANGBU_TOKEN=TOKEN python3 examples/service.py DATABASE PORT NODE…
     curl -X POST 'localhost:PORT/orders/A-17?from=1&to=2&amount=50000'
 
-1. The order and the id of its transfer are stored, in one row.
-2. The transfer is made. Its id makes every repetition safe.
+1. The order is stored.
+2. The order is paid. Its number is the transaction's id, which makes every repetition safe.
 3. The outcome is stored.
 
-If the service dies or learns no outcome in between, the order stays `open`, and step 2 is repeated with the stored id:
+If the service dies or learns no outcome in between, the order stays `open`, and step 2 is repeated with the same id:
 at the next start, every few seconds, and when the customer asks again.
 """
 
@@ -27,7 +27,7 @@ from fastapi.responses import PlainTextResponse
 import jangbu
 
 TABLE = """CREATE TABLE IF NOT EXISTS orders (
-    number TEXT PRIMARY KEY, transfer_id TEXT NOT NULL, payer TEXT NOT NULL, payee TEXT NOT NULL, amount TEXT NOT NULL,
+    number TEXT PRIMARY KEY, payer TEXT NOT NULL, payee TEXT NOT NULL, amount TEXT NOT NULL,
     state TEXT NOT NULL)"""  # `open`, `paid`, or why it was refused; ids and amounts are too wide for SQLite's numbers
 
 
@@ -39,38 +39,31 @@ class Orders:
 
     def database(self):
         database = sqlite3.connect(self.path, timeout=10, isolation_level=None)  # each statement is a transaction
-        database.execute("PRAGMA synchronous = FULL")  # an id that the disk could forget protects nobody
+        database.execute("PRAGMA synchronous = FULL")  # a paid order must never be forgotten
         return database
 
     def pay(self, number, payer, payee, amount):
         """Returns the order's state."""
-        transfer_id = str(self.client.next_id())
         with closing(self.database()) as database:
-            # If the order exists, its transfer has an id already, and keeps it.
-            row = (number, transfer_id, payer, payee, amount)
-            database.execute("INSERT INTO orders VALUES (?, ?, ?, ?, ?, 'open') ON CONFLICT DO NOTHING", row)
+            row = (number, payer, payee, amount)
+            database.execute("INSERT INTO orders VALUES (?, ?, ?, ?, 'open') ON CONFLICT DO NOTHING", row)
             stored = database.execute("SELECT * FROM orders WHERE number = ?", (number,)).fetchone()
-        if stored[2:5] != (payer, payee, amount):
+        if stored[1:4] != (payer, payee, amount):
             return "another order has this number"
         return self.settle(*stored)
 
-    def settle(self, number, transfer_id, payer, payee, amount, state):
-        """Makes the transfer of an open order, or finds that it was made."""
+    def settle(self, number, payer, payee, amount, state):
+        """Pays an open order, or finds that it was paid."""
         if state != "open":
             return state
-        transfer = jangbu.Transfer(
-            id=int(transfer_id),
-            debit_account_id=int(payer),
-            credit_account_id=int(payee),
-            amount=int(amount),
-            ledger=700,
-            code=1,
-        )
+        item = jangbu.Item(amount=int(amount), code=1, sources=[jangbu.Source(int(payer))], to=int(payee))
         try:
-            self.client.create_transfer(transfer)
+            self.client.transactions(700).pay(number, [item])
             state = "paid"
-        except jangbu.Refused as refusal:
-            state = refusal.status
+        except jangbu.AlreadyBooked:
+            state = "another order has this number"
+        except jangbu.StepRefused as refusal:
+            state = refusal.cause
         except jangbu.Error as error:
             # No outcome yet. `Unavailable`, too, says nothing about earlier attempts with this id.
             print(f"order {number} stays open: {error}", file=sys.stderr)
@@ -95,11 +88,13 @@ def application(orders):
     # they are stored: an order that can't be sent would stay open for ever.
     @app.post("/orders/{number}")
     def pay(
-        number: Annotated[str, Path(pattern="^[A-Za-z0-9_-]+$")],
-        payer: Annotated[int, Query(alias="from", gt=0, lt=2**128)],
-        payee: Annotated[int, Query(alias="to", gt=0, lt=2**128)],
-        amount: Annotated[int, Query(gt=0, lt=2**128)],
+        number: Annotated[str, Path(pattern="^[A-Za-z0-9][A-Za-z0-9_-]{0,63}$")],
+        payer: Annotated[int, Query(alias="from", gt=0, lt=jangbu.ALL)],
+        payee: Annotated[int, Query(alias="to", gt=0, lt=jangbu.ALL)],
+        amount: Annotated[int, Query(gt=0, lt=jangbu.ALL)],
     ):
+        if payer == payee:
+            return PlainTextResponse("from and to must differ", 400)
         state = orders.pay(number, str(payer), str(payee), str(amount))
         # 202: "we are on it, ask again", and never "it failed".
         return PlainTextResponse(state, {"paid": 200, "open": 202}.get(state, 409))

@@ -1,4 +1,6 @@
-"""Runs the `python` blocks of the README as one program, on the cluster that its environment variables name.
+"""Runs the `python` blocks of the README and of the page on single transfers as one program.
+
+It uses the cluster that its environment variables name.
 
 python3 tests/readme.py
 """
@@ -8,12 +10,14 @@ from pathlib import Path
 from types import SimpleNamespace
 from unittest import TestCase
 
-readme = Path(__file__).parent.parent / "README.md"
-text, program = readme.read_text("utf-8"), {}
-for block in re.finditer(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
-    # Blank lines in the place of the prose give a traceback the page's line numbers.
-    source = "\n" * text.count("\n", 0, block.start(1)) + block[1]
-    exec(compile(source, str(readme), "exec"), program)  # noqa: S102 (running the page's code is the test)
+library = Path(__file__).parent.parent
+program = {}
+for page in (library / "README.md", library / "../../docs/reference/library-transfers.md"):
+    text = page.read_text("utf-8")
+    for block in re.finditer(r"^```python\n(.*?)^```", text, re.MULTILINE | re.DOTALL):
+        # Blank lines in the place of the prose give a traceback the page's line numbers.
+        source = "\n" * text.count("\n", 0, block.start(1)) + block[1]
+        exec(compile(source, str(page), "exec"), program)  # noqa: S102 (running the page's code is the test)
 
 # A node's refusal has its status and its advice once.
 client, Refused = program["client"], program["jangbu"].Refused

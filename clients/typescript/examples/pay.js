@@ -8,8 +8,8 @@ const [ca, certificate, key] = [JANGBU_CA, JANGBU_CERT, JANGBU_KEY].map((path) =
 const client = new Client(process.argv.slice(2), { ca, certificate, key, token });
 for (const id of [1n, 2n]) await client.createAccount({ id, ledger: 700, code: 1 });
 
-// Store the id with your order before you pay: whatever happens then, a retry with it never moves money twice.
-const id = client.nextId();
-console.log(await client.createTransfer({
-  id, debitAccountId: 1n, creditAccountId: 2n, amount: 50_000n, ledger: 700, code: 1,
-}));
+// In an application, this is the order's number. A retry with the same number never moves money twice.
+const order = `order-${client.nextId()}`;
+const goods = { name: "goods", amount: 50_000n, code: 1, sources: [{ accountId: 1n }], to: 2n };
+const paid = await client.transactions(700).pay(order, [goods]);
+console.log(order, paid.status, paid.amounts);

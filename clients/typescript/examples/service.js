@@ -3,18 +3,18 @@
 //     JANGBU_CA=FILE JANGBU_TOKEN=TOKEN node examples/service.js JOURNAL PORT NODE…
 //     curl -X POST 'localhost:PORT/orders/A-17?from=1&to=2&amount=50000'
 //
-// 1. The order and the id of its transfer are stored, in one row.
-// 2. The transfer is made. Its id makes every repetition safe.
+// 1. The order is stored.
+// 2. The order is paid. Its number is the transaction's id, which makes every repetition safe.
 // 3. The outcome is stored.
 //
 // If the service dies or learns no outcome in between, the order stays `open`, and step 2 is repeated with the
-// stored id: at the next start, every few seconds, and when the customer asks again.
+// same id: at the next start, every few seconds, and when the customer asks again.
 
 import { existsSync, fdatasyncSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createServer } from "node:http";
 import { unescape } from "node:querystring";
 
-import { Client, JangbuError, Refused } from "jangbu";
+import { ALL, AlreadyBooked, Client, JangbuError, StepRefused } from "jangbu";
 
 /** Stands for your database: a file of JSON lines, of which the last one of each order counts. */
 class Orders {
@@ -32,7 +32,7 @@ class Orders {
   get = (number) => this.#orders.get(number);
   open = () => [...this.#orders.values()].filter(({ state }) => state === "open");
 
-  /** Returns when the order is on the disk: an id that the disk could forget protects nobody. */
+  /** Returns when the order is on the disk: a paid order must never be forgotten. */
   store(order) {
     writeSync(this.file, `\n${JSON.stringify(order)}`);
     fdatasyncSync(this.file);
@@ -50,22 +50,17 @@ const { JANGBU_CA: ca, JANGBU_TOKEN: token } = process.env;
 const client = new Client(nodes, { ca: ca && readFileSync(ca), token });
 const orders = new Orders(path);
 
-/** Makes the transfer of an open order, or finds that it was made. Returns the order. */
+/** Pays an open order, or finds that it was paid. Returns the order. */
 async function settle(order) {
   if (order.state !== "open") return order;
-  const transfer = {
-    id: BigInt(order.transferId),
-    debitAccountId: BigInt(order.from),
-    creditAccountId: BigInt(order.to),
-    amount: BigInt(order.amount),
-    ledger: 700,
-    code: 1,
-  };
+  const sources = [{ accountId: BigInt(order.from) }];
+  const item = { amount: BigInt(order.amount), code: 1, sources, to: BigInt(order.to) };
   try {
-    await client.createTransfer(transfer);
+    await client.transactions(700).pay(order.number, [item]);
     return orders.store({ ...order, state: "paid" });
   } catch (error) {
-    if (error instanceof Refused) return orders.store({ ...order, state: error.status });
+    if (error instanceof AlreadyBooked) return orders.store({ ...order, state: "another order has this number" });
+    if (error instanceof StepRefused) return orders.store({ ...order, state: error.cause });
     if (!(error instanceof JangbuError)) throw error;
     // No outcome yet. `Unavailable`, too, says nothing about earlier attempts with this id.
     console.error(`order ${order.number} stays open: ${error.message}`);
@@ -74,9 +69,7 @@ async function settle(order) {
 }
 
 async function pay(number, { from, to, amount }) {
-  // If the order exists, its transfer has an id already, and keeps it.
-  const order = orders.get(number)
-    ?? orders.store({ number, transferId: `${client.nextId()}`, from, to, amount, state: "open" });
+  const order = orders.get(number) ?? orders.store({ number, from, to, amount, state: "open" });
   if (order.from !== from || order.to !== to || order.amount !== amount) return "another order has this number";
   return (await settle(order)).state;
 }
@@ -89,12 +82,12 @@ async function settleOpen() {
 createServer(async (request, response) => {
   // Neither `new URL` nor `decodeURIComponent`: they throw on what a caller may send.
   const [, target = "", query] = /^([^?]*)(.*)$/.exec(request.url ?? "") ?? [];
-  const [, number] = /^\/orders\/([\w-]+)$/.exec(unescape(target)) ?? [];
+  const [, number] = /^\/orders\/([A-Za-z0-9][\w-]{0,63})$/.exec(unescape(target)) ?? [];
   const { from = "", to = "", amount = "" } = Object.fromEntries(new URLSearchParams(query));
   // Checked before it is stored: an order that can't be paid would stay open for ever.
-  const isNumber = (text) => /^\d+$/.test(text) && BigInt(text) > 0n && BigInt(text) < 2n ** 128n;
-  if (request.method !== "POST" || !number || ![from, to, amount].every(isNumber)) {
-    response.writeHead(400).end("POST /orders/NUMBER with from, to and amount as whole numbers from 1 to 2^128 - 1");
+  const isNumber = (text) => /^\d+$/.test(text) && BigInt(text) > 0n && BigInt(text) < ALL;
+  if (request.method !== "POST" || !number || ![from, to, amount].every(isNumber) || BigInt(from) === BigInt(to)) {
+    response.writeHead(400).end("POST /orders/NUMBER with from, a different to, and amount, each from 1 to 2^128 - 2");
     return;
   }
   const state = await pay(number, { from, to, amount });

@@ -7,7 +7,7 @@ import java.util.List;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 
-/** Runs the Java blocks of a README as one program on a real cluster. Arguments: README CLASSPATH NODE… */
+/** Runs the Java blocks of a page as one program on a real cluster. Arguments: PAGE CLASSPATH NODE… */
 final class Readme {
     private static final String PROGRAM = """
             import io.jangbu.*;
