@@ -124,7 +124,6 @@ impl QuotaCheck {
         }
         // Boxed, so that the usual request doesn't carry its state.
         let refused = Box::pin(self.admit_each(request, disk, deadline)).await?;
-        request.author = self.authors.recorded_name(&request.author);
         Ok((refused, reservation))
     }
 
@@ -133,7 +132,7 @@ impl QuotaCheck {
         match self.authors.standing(&request.author) {
             Standing::NotCounted => true,
             Standing::WithinLimit => self.is_fresh(),
-            Standing::WithinReserve | Standing::BeyondReserve => false,
+            Standing::OverLimit => false,
         }
     }
 
@@ -204,7 +203,7 @@ impl QuotaCheck {
     async fn find_refused(&self, request: &PackedRequest, disk: Disk, deadline: Instant) -> Result<Refused, CallError> {
         // The usage is read before the ids, or an event that is created in between would count as both used and new.
         let mut room = self.state.read_quotas(|quotas, usage| Room::new(quotas, usage, request, disk));
-        room.is_author_over_limit = self.authors.standing(&request.author).is_over_limit();
+        room.is_author_over_limit = self.authors.standing(&request.author) == Standing::OverLimit;
         if request.operation == Operation::CreateSteps {
             let refused = timeout_at(deadline, steps::select(&self.state, &request.steps(), room)).await;
             return Ok(refused.map_err(|_| CallError::NotProposed)??);

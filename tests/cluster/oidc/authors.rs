@@ -144,19 +144,19 @@ async fn beyond_the_limit_a_new_subject_only_retries_and_ends_holds() {
     post["pending_id"] = json!("1");
     assert_eq!(writers.create(1, "dee", "transfers", &[transfer(2, &[]), post]).await, [FULL, "created"]);
 
-    // The provider is at twice its limit, so further subjects share one name.
+    // However far the provider is beyond its limit, the end of a hold has its own author.
     let group = [linked(step("void", "b")), capture("c")];
     assert_eq!(writers.create(1, "eve", "steps", &group).await, ["created"; 2]);
     assert_eq!(writers.create(1, "fay", "steps", &[step("void", "d")]).await, ["created"]);
-    assert_eq!(writers.create(1, "fay", "steps", &[hold("e")]).await, [FULL]);
+    assert_eq!(writers.create(1, "gil", "steps", &[hold("e")]).await, [FULL]);
     assert_eq!(writers.create(1, "ann", "steps", &[hold("e")]).await, ["created"]);
 
     let mut authors = writers.authors_of_events().await;
     authors.dedup();
-    let expected = ["oidc:corp:ann", "oidc:corp:bob", "oidc:corp:cy", "oidc:corp:dee", "oidc:corp", "oidc:corp:ann"];
+    let expected = ["ann", "bob", "cy", "dee", "eve", "fay", "ann"].map(|subject| format!("oidc:corp:{subject}"));
     assert_eq!(authors, expected);
 
     let address = &writers.fixture.cluster.node(1).addresses.http;
-    let is_ratio = |line: &str| line.starts_with("jangbu_oidc_authors_usage_ratio") && line.ends_with(" 2.0");
-    until("the metric counts four subjects", async || metrics(address).lines().any(is_ratio).then_some(())).await;
+    let is_ratio = |line: &str| line.starts_with("jangbu_oidc_authors_usage_ratio") && line.ends_with(" 3.0");
+    until("the metric counts six subjects", async || metrics(address).lines().any(is_ratio).then_some(())).await;
 }

@@ -1,14 +1,7 @@
 //! Limits how many subjects of each OIDC provider become authors, because every replica keeps all names in memory.
 //!
-//! What a new subject may write depends on the number of authors that its provider has:
-//!
-//! | authors                  | the new subject may       | and is recorded as      |
-//! |--------------------------|---------------------------|-------------------------|
-//! | fewer than `authors_max` | write anything            | `oidc:PROVIDER:SUBJECT` |
-//! | fewer than twice as many | only retry, and end holds | `oidc:PROVIDER:SUBJECT` |
-//! | more                     | only retry, and end holds | `oidc:PROVIDER`         |
-//!
-//! The end of a hold is never refused. Without the last row, each hold could therefore add one more name.
+//! Once its provider has `authors_max` authors, a new subject may only retry, and end holds. The end of a hold is never
+//! refused, and never recorded under another name, so each hold can add one author beyond the limit.
 //!
 //! Tokens and certificates aren't counted: the number of tokens is limited, and operators issue the certificates.
 
@@ -26,17 +19,8 @@ pub(super) enum Standing {
     NotCounted,
     /// The caller is a new subject, and its provider is below the limit.
     WithinLimit,
-    /// The caller is a new subject, and only the reserve for ending holds has room for its name.
-    WithinReserve,
-    /// The caller is a new subject, and there is no room for its name.
-    BeyondReserve,
-}
-
-impl Standing {
-    /// Returns whether the caller may only retry, and end holds.
-    pub(super) fn is_over_limit(self) -> bool {
-        matches!(self, Standing::WithinReserve | Standing::BeyondReserve)
-    }
+    /// The caller is a new subject that may only retry, and end holds.
+    OverLimit,
 }
 
 pub(super) struct AuthorLimits {
@@ -59,22 +43,8 @@ impl AuthorLimits {
             if authors.number_of(author).is_some() {
                 return Standing::NotCounted;
             }
-            match authors.subjects_count(provider) {
-                count if count < max => Standing::WithinLimit,
-                count if count < 2 * max => Standing::WithinReserve,
-                _ => Standing::BeyondReserve,
-            }
+            if authors.subjects_count(provider) < max { Standing::WithinLimit } else { Standing::OverLimit }
         })
-    }
-
-    /// Returns the name under which an admitted request of this caller is recorded.
-    pub(super) fn recorded_name(&self, author: &Author) -> Author {
-        match author.oidc_provider() {
-            Some(provider) if self.standing(author) == Standing::BeyondReserve => {
-                Author::new(&format!("oidc:{provider}")).expect("the start of a valid name is valid")
-            }
-            _ => author.clone(),
-        }
     }
 
     /// Returns the used fraction of each provider's limit.
