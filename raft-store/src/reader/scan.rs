@@ -391,7 +391,8 @@ impl Scan {
     }
 }
 
-/// Returns the change events, up to the event with which they have `text_bytes_max` of text. A leg's names are text.
+/// Returns the change events, up to the event with which they have `text_bytes_max` of text. Authors and the names
+/// of legs are text.
 fn with_accounts(state: &ReplicaState, found: &[Found], text_bytes_max: usize) -> Vec<ChangeEvent> {
     let mut events = Vec::with_capacity(found.len());
     let mut text_bytes = 0;
@@ -402,6 +403,7 @@ fn with_accounts(state: &ReplicaState, found: &[Found], text_bytes_max: usize) -
         let event = change_event(state, found);
         let texts = [&event.transfer.text, &event.debit_account.text, &event.credit_account.text];
         text_bytes += texts.iter().map(|text| text.reference().len() + text.memo().len()).sum::<usize>();
+        text_bytes += event.author.as_str().len();
         if let Some(leg) = event.transfer.text.leg() {
             text_bytes += leg.transaction_id.as_str().len() + leg.refund_id.as_str().len() + leg.item.as_str().len();
         }
