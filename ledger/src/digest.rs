@@ -52,6 +52,13 @@ impl Digest {
             .wrapping_add(of_account_author(account))
     }
 
+    /// Returns the hash of a stored record as clients see it. The author is hashed once, by its name.
+    fn of_stored_record(account: &AccountRecord) -> u128 {
+        Digest::of_record(&account.without_author())
+    }
+
+    // This is inlined, so that leaving out the author costs no copy of the record.
+    #[inline(always)]
     fn of_record(account: &AccountRecord) -> u128 {
         let mut bytes = [0; Account::BYTES];
         account.encode(&mut bytes);
@@ -100,11 +107,11 @@ impl Digest {
     }
 
     pub(crate) fn add_record(&mut self, account: &AccountRecord) {
-        self.accounts = self.accounts.wrapping_add(Digest::of_record(&account.without_author()));
+        self.accounts = self.accounts.wrapping_add(Digest::of_stored_record(account));
     }
 
     pub(crate) fn remove_record(&mut self, account: &AccountRecord) {
-        self.accounts = self.accounts.wrapping_sub(Digest::of_record(&account.without_author()));
+        self.accounts = self.accounts.wrapping_sub(Digest::of_stored_record(account));
     }
 
     pub(crate) fn change_limit(&mut self, account: AccountId, old: Amount, new: Amount) {
