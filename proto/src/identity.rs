@@ -240,6 +240,9 @@ pub enum Identity {
 impl Identity {
     /// Checks that a cluster or a client may have this name.
     pub fn check_name(field: &str, name: &str) -> Result<(), Malformed> {
+        if name == "-" {
+            return Err(Malformed::new(field, "`-` is the name of callers without TLS"));
+        }
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
         match name.len() {
             1..=NAME_BYTES_MAX if name.bytes().all(is_allowed) => Ok(()),
@@ -362,6 +365,7 @@ mod tests {
             ("jangbu://demo/node/0", "node"),
             ("jangbu://demo/node/-3", "node"),
             ("jangbu://demo/node/3/4", "node"),
+            ("jangbu://demo/client/-?roles=reader", "client"),
             ("jangbu://demo/client/?roles=reader", "client"),
             ("jangbu://demo/client/shop?role=reader", "client"),
             ("jangbu://demo/client/shop?roles=king", "roles"),
