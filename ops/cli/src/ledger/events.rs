@@ -5,7 +5,7 @@
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, TransferFlags};
+use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, TransferFlags, TransferId};
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 use jangbu_shared::{
     failure::Failure,
@@ -16,12 +16,14 @@ use jangbu_shared::{
 
 use crate::common::{
     connection::{self, Global},
-    query::ReadConsistency,
+    query::{ReadConsistency, transfer_id},
 };
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   jangbu events --limit 20
+  # who booked transfer 17?
+  jangbu events --from-transfer 17 --limit 1
   # until Ctrl-C
   jangbu events --follow
   # one JSON value per line, after the event with this cursor
@@ -33,6 +35,10 @@ pub struct Arguments {
     /// event.
     #[arg(long, value_name = "CURSOR", default_value = "0-0", hide_default_value = true)]
     cursor: Cursor,
+    /// Begin with the event of this transfer or leg, which names its author.
+    #[arg(long, value_name = "ID", value_parser = transfer_id)]
+    #[arg(conflicts_with_all = ["cursor", "since", "ledger", "latest_cursor"])]
+    from_transfer: Option<TransferId>,
     /// Skip the events, linked chains and steps that begin before this time (RFC 3339, or nanoseconds since 1970).
     #[arg(long, value_name = "TIME", value_parser = text::timestamp, default_value = "0", hide_default_value = true)]
     since: u64,
@@ -62,11 +68,16 @@ impl Arguments {
         let mut left = self.limit.unwrap_or(u64::MAX);
         let mut has_more = true;
         let limit = left.min(EVENTS_MAX as u64) as u32;
+        let start = match self.from_transfer {
+            Some(id) => EventsStart::Transfer(id),
+            None => EventsStart::After(cursor),
+        };
         let filter = ChangeEventsFilter {
+            start,
             timestamp_min: self.since,
             ledger: self.ledger,
             limit,
-            ..ChangeEventsFilter::after(cursor)
+            ..ChangeEventsFilter::default()
         };
         let mut reader = self.consistency.client(global)?.follow(filter);
         let mut shutdown = interruption::graceful_shutdown("");
