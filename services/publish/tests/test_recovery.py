@@ -15,7 +15,7 @@ from unittest import mock
 
 from documents import commands, read_guide
 from harness import ROOT, run, wait_for
-from jangbu import ALL, Item, Source, StepRefused, Transfer
+from jangbu import ALL, Item, Source, StepRefused, Steps, Transfer
 from sinks import Publishing, execute
 
 RECIPES = read_guide("recipes/README.md")
@@ -179,10 +179,39 @@ class Recovery(unittest.TestCase):
         self.restore()
         for transfer in (deposit, purchase):
             self.client.create_transfer(transfer)
-            self.recovery.backdate(self.transactions, transfer, timestamps[transfer.id])
+            self.recovery.backdate(self.client, transfer, timestamps[transfer.id])
         self.assertEqual(balances_at(end), saved_report)
         self.assertEqual(self.common.balance(carol), 2_00)
         self.assertEqual(self.common.balance(shop), 4_00)
+
+    def test_backdating_the_transfer_of_a_frozen_payer_moves_no_money(self):
+        bob = self.common.wallet_with(LEDGER, "bob", 50_00)
+        shop = self.common.open_account(LEDGER, "shop")
+        self.client.create_transfer(Transfer(1, bob, shop, 20_00, ledger=LEDGER, code=PURCHASE))
+        purchase = self.client.get_transfer(1)
+        self.control("freeze", bob)
+        with self.common.refused("debit_account_frozen"):
+            self.recovery.backdate(self.client, purchase, purchase.timestamp)
+        self.assertEqual(self.common.balance(shop), 20_00)
+
+        self.control("unfreeze", bob)
+        self.recovery.backdate(self.client, purchase, purchase.timestamp, attempt=2)
+        self.assertEqual(self.common.balance(shop), 20_00)
+
+    def test_cancelling_releases_a_hold_that_was_rebooked_behind_an_expired_hold(self):
+        for page in ("split-shipments.md", "raising-a-hold.md"):
+            recipe = load(read_guide(f"recipes/{page}").partition("## Try it")[0])
+            bob = self.common.wallet_with(recipe.LEDGER, "bob", 50_00)
+            shop = self.common.open_account(recipe.LEDGER, "shop")
+            recipe.transactions.hold("order:1", goods(50_00, bob, shop), timeout=1)
+            wait_for("the hold's expiry", lambda wallet=bob: self.common.held(wallet) == 0)
+
+            # This is the lost group of a partial capture, as the recovery guide changes it.
+            steps = Steps(recipe.LEDGER)
+            replacement = steps.pay("order:1:rebooked", goods(30_00, bob, shop))
+            self.client.together(replacement, steps.hold("order:2", goods(20_00, bob, shop)))
+            recipe.cancel("order")
+            self.assertEqual(self.common.held(bob), 0, page)
 
     def capture_after_a_backup(self, payer, payee):
         """Holds 20.00 briefly, freezes the payer, takes a backup, and captures. Returns the transaction's id.
