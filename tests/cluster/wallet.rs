@@ -145,7 +145,9 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     reader.shows(WELL, "account history 2 --balances", &["BALANCE", "apples"]);
     assert_eq!(reader.json("account history 2 --balances")[2]["balance_after"], "20");
     reader.shows(WELL, "events", &["80  by ", "  A-17  apples", "30  by ", "  refund  bruised"]);
-    assert_eq!(reader.json("events --from-transfer 12 --limit 1")["transfer"]["id"], "12");
+    let from_the_post = reader.run(WELL, "events --from-transfer 12 -o json");
+    let first_event: Value = serde_json::from_str(from_the_post.lines().next().unwrap()).unwrap();
+    assert_eq!(first_event["transfer"]["id"], "12");
     reader.shows(WELL, "balances --ledger 7", &["100  wallet:2\n"]);
     reader.shows(WELL, "balances --ledger 7 --csv", &["balance,reference\n", ",-100,'=1+1\n", ",100,wallet:2\n"]);
 }
