@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The digest of the fixture's state.
-const DIGEST: &str = "c1c2a8be43f443a965b0ced8ae999141";
+const DIGEST: &str = "a30722206968f3411efbfab41245398b";
 
 fn fixture() -> PathBuf {
     PathBuf::from("tests/fixtures/format-8")
