@@ -9,7 +9,7 @@ use std::{
 const COLUMNS_MAX: usize = 120;
 
 /// The directories and files that aren't our sources.
-const SKIPPED: [&str; 5] = [".git", ".venv", "target", "node_modules", "lit-html.js"];
+const SKIPPED: [&str; 6] = [".git", ".venv", "target", "dist", "node_modules", "lit-html.js"];
 
 #[test]
 fn comments_keep_to_the_line_width() {

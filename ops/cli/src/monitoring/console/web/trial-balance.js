@@ -1,4 +1,4 @@
-/** The trial balance at the end of a day, by effective time: the balances of each kind of account, summed on request. */
+/** The trial balance at the end of a day, by effective time: each kind of account, summed on request. */
 
 import { html, nothing } from "./lit-html.js";
 import {
