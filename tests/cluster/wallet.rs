@@ -148,6 +148,7 @@ async fn a_payment_is_found_by_its_reference_and_refunded_up_to_its_amount() {
     let from_the_post = reader.run(WELL, "events --from-transfer 12 -o json");
     let first_event: Value = serde_json::from_str(from_the_post.lines().next().unwrap()).unwrap();
     assert_eq!(first_event["transfer"]["id"], "12");
+    reader.shows(WELL, "events --from-transfer 12 --limit 0", &["jangbu events --from-transfer 12"]);
     reader.shows(WELL, "balances --ledger 7", &["100  wallet:2\n"]);
     reader.shows(WELL, "balances --ledger 7 --csv", &["balance,reference\n", ",-100,'=1+1\n", ",100,wallet:2\n"]);
 }

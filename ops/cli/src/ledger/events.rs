@@ -122,6 +122,11 @@ impl Arguments {
 
     /// Returns the options that select the events after `cursor`.
     fn continuation(&self, cursor: Cursor) -> String {
+        if let Some(id) = self.from_transfer
+            && cursor == Cursor::START
+        {
+            return format!("--from-transfer {id}");
+        }
         let since = if cursor.timestamp < self.since { format!(" --since {}", self.since) } else { String::new() };
         let ledger = if self.ledger == 0 { String::new() } else { format!(" --ledger {}", self.ledger) };
         format!("--cursor {cursor}{since}{ledger}")
