@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use jangbu_ledger::{
-    Account, AccountFlags, AccountId, Amount, Author, AuthorNumber, Balances, Digest, EventKind, EventNumber,
-    JournalEvent, Side, Slot, Text, Transfer, TransferFlags, TransferId,
+    Account, AccountFlags, AccountId, Action, Amount, Author, AuthorNumber, Balances, Digest, EventKind, EventNumber,
+    JournalEvent, Side, Slot, Step, StepGroup, Text, Transfer, TransferFlags, TransferId,
 };
 
 fn account() -> Account {
@@ -153,4 +153,20 @@ fn limit_and_text_count_in_the_digest_of_their_own_record() {
     for marked in [Account { limit: Amount(1), ..account() }, Account { text, ..account() }] {
         assert_ne!(sum(marked.clone(), account()), sum(account(), marked));
     }
+}
+
+/// If either changed, a retry would no longer find its group's stored refusal.
+#[test]
+fn the_key_and_the_fingerprint_of_a_group_never_change() {
+    let first = Step { linked: true, ..Step::new(8, "a".parse().unwrap(), Action::Void) };
+    let steps = [first, Step::new(7, "b".parse().unwrap(), Action::Void)];
+    let group = StepGroup::all_of(&steps).next().unwrap();
+
+    let mut key = Vec::new();
+    group.key().encode(&mut key);
+    let smallest_transaction: &[u8] = &[7, 0, 0, 0, 1, b'b'];
+    let kind_and_length: &[u8] = &[6, 64];
+    let hash: &[u8] = b"ae774b77e03fad2e0859c74ae26fe4ad117a576827056208eda1112418598c3f";
+    assert_eq!(key, [smallest_transaction, kind_and_length, hash].concat());
+    assert_eq!(group.fingerprint().to_string(), "19f33687d104c8d51bc4263208558d40");
 }
