@@ -44,6 +44,9 @@ struct Entry {
     credit: Account,
 }
 
+/// The author of all transfers, because simulated callers use no TLS.
+const AUTHOR: &str = "-";
+
 /// An undo log for chains, newest first.
 #[derive(Clone, Copy)]
 #[expect(clippy::large_enum_variant, reason = "chains are short")]
@@ -878,9 +881,12 @@ impl Model {
         let Some(bytes_max) = self.page_text_bytes_max else { return end };
         let mut bytes = 0;
         for index in first..end {
-            let Entry { transfer, debit, credit, .. } = &self.entries[index];
+            let Entry { kind, transfer, debit, credit, .. } = &self.entries[index];
             bytes += text_bytes(transfer.text) + text_bytes(debit.text) + text_bytes(credit.text);
             bytes += transfer.leg.map_or(0, names_bytes);
+            if *kind != EXPIRED {
+                bytes += AUTHOR.len();
+            }
             if bytes >= bytes_max {
                 return index + 1;
             }
