@@ -29,6 +29,7 @@ use tokio::time::sleep;
 use super::{CallerConfig, ask};
 use crate::{
     auditor::records::{Level, Op, Transfer},
+    client_adapter::transfer_in,
     random::Rng,
     recorder::{Phase, Recorder},
 };
@@ -41,6 +42,9 @@ const SEGMENTS_AHEAD: u64 = 16;
 
 /// The pause between two requests. A small segment takes longer to fill, so each gets some forged headers.
 const PAUSE: Duration = Duration::from_millis(80);
+
+/// Where a forged header begins in its transfer. In the log, the author's name `-` precedes the transfers by one byte.
+const HEADER_OFFSET: usize = ALIGNMENT as usize - 1;
 
 /// The directory of a node's log, and the disk that it is on.
 pub struct LogFiles {
@@ -84,23 +88,15 @@ fn forged_header(segment: u64) -> [u8; HEADER_BYTES] {
     header.encode(GUESSED_KEY)
 }
 
-/// Returns a transfer whose first six fields are a forged header. In the first request of an entry, it is aligned as a
-/// record is.
+/// Returns a transfer whose record holds a forged header. In the first request of an entry, that header is aligned as a
+/// record of the log is.
 fn forged_transfer(segment: u64) -> Transfer {
-    let header = forged_header(segment);
-    let (fields, _) = header.as_chunks::<16>();
-    let field = |index: usize| u128::from_le_bytes(fields[index]);
-    Transfer {
-        id: field(0),
-        debit_account_id: field(1),
-        credit_account_id: field(2),
-        amount: field(3),
-        pending_id: field(4),
-        user_data_128: field(5),
-        ledger: 1,
-        code: 1,
-        ..Transfer::default()
-    }
+    // The bytes before the header give the transfer an id that no other client uses.
+    let mut record = [0; jangbu_ledger::Transfer::BYTES];
+    record[..HEADER_OFFSET].fill(0x7f);
+    record[..8].copy_from_slice(&segment.to_le_bytes());
+    record[HEADER_OFFSET..][..HEADER_BYTES].copy_from_slice(&forged_header(segment));
+    transfer_in(&jangbu_ledger::Transfer::decode(&record))
 }
 
 impl LogFiles {
@@ -141,7 +137,8 @@ mod tests {
     fn a_forged_transfer_is_a_header_of_its_segment_under_the_guessed_key_only() {
         let mut record = [0; 128];
         transfer_out(&forged_transfer(9)).encode(&mut record);
-        let is_header = |key: ChecksumKey, segment: u64| parse_header(&record, key, segment, 1 << 61, 0).is_ok();
+        let header = &record[HEADER_OFFSET..];
+        let is_header = |key: ChecksumKey, segment: u64| parse_header(header, key, segment, 1 << 61, 0).is_ok();
         assert!(is_header(GUESSED_KEY, 9));
         assert!(!is_header(GUESSED_KEY, 10));
         assert!(!is_header(ChecksumKey::new([1; 16]), 9));
