@@ -61,9 +61,6 @@ pub struct NodeConfig {
     pub logging: Logging,
     #[serde(default)]
     pub tracing: Tracing,
-    /// The overrides of HTTP/2 settings, which only a simulation sets.
-    #[serde(skip)]
-    pub http2: Http2Overrides,
     /// The overrides of the state's thresholds, which only a simulation sets.
     #[serde(skip)]
     pub state_overrides: StateOverrides,
@@ -565,15 +562,6 @@ pub enum LogFormat {
     Json,
 }
 
-/// What a simulation needs of HTTP/2 so that a seed repeats.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub struct Http2Overrides {
-    /// How long a reset stream is remembered. The library measures it in real time.
-    pub reset_stream_duration: Option<Duration>,
-    /// Responses carry a constant `date`.
-    pub fixed_date: bool,
-}
-
 /// The thresholds of the state that a simulation lowers, so that a small run reaches them. `None` keeps the value of
 /// [`StateConfig`].
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -718,8 +706,6 @@ impl NodeConfig {
             keepalive_timeout: timings.keepalive_timeout,
             keepalive_while_idle: true,
             connect_timeout: timings.connect_timeout,
-            reset_stream_duration: self.http2.reset_stream_duration,
-            fixed_date: self.http2.fixed_date,
             // The backoff is short, because a request that waits to connect to a dead leader can't go to the new
             // leader.
             connect_backoff_max: timings.heartbeat,

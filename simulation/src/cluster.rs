@@ -51,6 +51,7 @@ use crate::{
     plan::{Engine, Fault, Kind, Plan},
     random::Rng,
     recorder::{Phase, Recorder},
+    system_clock::SystemClock,
     time::EPOCH_NS,
     vouchers,
     workload::{Generator, SharedWorkload, Workload},
@@ -103,6 +104,8 @@ pub struct Cluster<'a> {
     splits: Option<mpsc::UnboundedSender<Split>>,
     /// The bank's books and the responses of the voucher service, if people used it.
     pub vouchers: Rc<RefCell<Option<vouchers::Record>>>,
+    /// This field is the last, so that the hosts still see simulated time while they are dropped.
+    system_clock: SystemClock,
 }
 
 /// Statistics of a run.
@@ -116,6 +119,7 @@ pub struct Ran {
 
 impl<'a> Cluster<'a> {
     pub fn new(plan: &Plan, recorder: Recorder) -> Self {
+        let system_clock = SystemClock::take_over();
         jangbu_raft_store::runtime::set_thread_seed(plan.seed);
         let sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + Duration::from_nanos(EPOCH_NS))
@@ -152,6 +156,7 @@ impl<'a> Cluster<'a> {
             message_faults: plan.needs_relay().then(|| MessageFaults::new(Rng::new(plan.seed, "wiretap"))),
             splits: None,
             vouchers: Rc::default(),
+            system_clock,
         };
         for _ in 0..plan.nodes {
             cluster.add_node();
@@ -253,6 +258,7 @@ impl<'a> Cluster<'a> {
         let mut disks_at_ms = DISKS_EVERY_MS;
         loop {
             self.sim.step().expect("no host ends with an error: nodes and actors keep theirs");
+            self.system_clock.advance_to(self.sim.elapsed());
             let now_ms = self.sim.elapsed().as_millis() as u64;
             self.recorder.set_now(self.sim.elapsed().as_nanos() as u64);
             match self.recorder.phase() {

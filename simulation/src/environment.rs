@@ -39,16 +39,11 @@ pub const CLIENT_PORT: u16 = 7400;
 pub const PEER_PORT: u16 = 7401;
 pub const API_PORT: u16 = 7403;
 
-/// h2 measures the age of reset streams with the real clock, so it must never act on it.
-pub const RESET_STREAM_DURATION: Duration = Duration::from_secs(86_400);
-
 pub fn http2() -> Http2Settings {
     Http2Settings {
         keepalive_interval: Duration::from_millis(500),
         keepalive_timeout: Duration::from_millis(1_000),
         connect_timeout: Duration::from_millis(500),
-        reset_stream_duration: Some(RESET_STREAM_DURATION),
-        fixed_date: true,
         ..Http2Settings::default()
     }
 }

@@ -21,6 +21,7 @@ pub mod report;
 pub mod run;
 pub mod runner;
 pub mod scenarios;
+pub mod system_clock;
 pub mod time;
 pub mod totals;
 pub mod vouchers;

@@ -125,7 +125,7 @@ fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malform
         return Err(no_address());
     }
 
-    let mut endpoint = Endpoint::from(uri)
+    let endpoint = Endpoint::from(uri)
         .http2_keep_alive_interval(settings.keepalive_interval)
         .keep_alive_timeout(settings.keepalive_timeout)
         .keep_alive_while_idle(settings.keepalive_while_idle)
@@ -133,10 +133,6 @@ fn endpoint(address: &str, settings: &Http2Settings) -> Result<Endpoint, Malform
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_frame_size(FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADERS_BYTES_MAX);
-    if let Some(duration) = settings.reset_stream_duration {
-        // Reset streams may now be remembered for a long time, so their number limits their memory instead.
-        endpoint = endpoint.http2_reset_stream_duration(duration).http2_max_concurrent_reset_streams(1 << 20);
-    }
     Ok(endpoint)
 }
 

@@ -169,12 +169,6 @@ pub struct Http2Settings {
     pub connect_backoff_min: Duration,
     /// The longest pause between two connection attempts. It bounds how late a restarted node is noticed.
     pub connect_backoff_max: Duration,
-    /// How long a reset stream is remembered, or `None` for h2's default of a second. h2 measures this with the real
-    /// clock, whatever the runtime's clock says, so a simulation sets it too high ever to expire.
-    pub reset_stream_duration: Option<Duration>,
-    /// Whether all responses carry the same `date`. Simulations set this, because hyper would otherwise read the real
-    /// clock.
-    pub fixed_date: bool,
     /// The most open connections of a server; those beyond are closed at once, or replace one from an address with many
     /// more.
     pub connections_max: usize,
@@ -204,8 +198,6 @@ impl Default for Http2Settings {
             connect_timeout: Duration::from_secs(1),
             connect_backoff_min: Duration::from_millis(20),
             connect_backoff_max: Duration::from_millis(250),
-            reset_stream_duration: None,
-            fixed_date: false,
             connections_max: 10_000,
             connections_per_address_max: 2_000,
             anonymous_connections_max: None,

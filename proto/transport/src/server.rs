@@ -11,10 +11,7 @@
 use std::{convert::Infallible, pin::pin, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture};
-use http::{
-    HeaderValue, Request, Response, Version,
-    header::{CONNECTION, DATE},
-};
+use http::{HeaderValue, Request, Response, Version, header::CONNECTION};
 use hyper::{body::Incoming, rt::Executor, service::service_fn};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -143,7 +140,6 @@ async fn serve_connection(
     old_at: Option<Instant>,
 ) {
     let client = connection.info().clone();
-    let fixed_date = settings.fixed_date;
     let mut builder = Builder::new(CallExecutor(client.clone()));
     builder
         .http2()
@@ -171,9 +167,6 @@ async fn serve_connection(
         answering.map(move |mut response| {
             if is_old && is_http1 {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
-            }
-            if fixed_date {
-                response.headers_mut().insert(DATE, HeaderValue::from_static("Thu, 01 Jan 1970 00:00:00 GMT"));
             }
             Ok::<_, Infallible>(response.map(|body| TrackedBody::new(body, client.unread_responses().clone(), call)))
         })

@@ -428,17 +428,6 @@ async fn a_client_that_has_sent_its_preface_may_stay_idle() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_date_is_fixed_if_so_configured() {
-    for fixed_date in [true, false] {
-        let served = served(Http2Settings { fixed_date, ..Http2Settings::default() }, Duration::ZERO);
-        let channel = connected(&served).await;
-        let status = ask(&channel).await.unwrap_err();
-        let date = status.metadata().get("date").expect("hyper puts one").to_str().unwrap();
-        assert_eq!(date == "Thu, 01 Jan 1970 00:00:00 GMT", fixed_date, "{date}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn an_old_connection_ends_without_a_failed_call() {
     let connection_age_max = Some(Duration::from_secs(30));
     let served = served(Http2Settings { connection_age_max, ..Http2Settings::default() }, Duration::ZERO);

@@ -11,7 +11,7 @@ use std::{
 
 use jangbu_node::{
     Environment, NodeConfig,
-    config::{Advertise, Http2Overrides, Limits, Listen, Logging, Network, StateOverrides, Storage, Tls, Tracing},
+    config::{Advertise, Limits, Listen, Logging, Network, StateOverrides, Storage, Tls, Tracing},
     environment::Term,
     traces::Traces,
 };
@@ -28,9 +28,7 @@ use super::Cluster;
 use crate::{
     cpu::Cpu,
     disk::SimDisk,
-    environment::{
-        API_PORT, CLIENT_PORT, PEER_PORT, Pace, RESET_STREAM_DURATION, SimBlocking, SimClock, SimEntropy, SimTransport,
-    },
+    environment::{API_PORT, CLIENT_PORT, PEER_PORT, Pace, SimBlocking, SimClock, SimEntropy, SimTransport},
     invariants::{Binary, Notice},
     plan::{Engine, Plan},
     random::Rng,
@@ -257,7 +255,6 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
         },
         logging: Logging::default(),
         tracing: Tracing::default(),
-        http2: Http2Overrides { reset_stream_duration: Some(RESET_STREAM_DURATION), fixed_date: true },
         state_overrides: StateOverrides {
             accounts_per_stripe: tuning.accounts_per_stripe,
             page_text_bytes_max: tuning.page_text_bytes_max,
