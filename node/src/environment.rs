@@ -33,6 +33,9 @@ pub struct Environment {
     /// The runtime that serves the ports for clients, so that a flood of calls delays no heartbeat of Raft. If it is
     /// absent, clients and Raft share one runtime.
     pub client_runtime: Option<Handle>,
+    /// Whether a node without a certificate is a read replica. Only the simulator, which has no TLS, sets this field.
+    /// No setting of `jangbud` does, because peers could not tell such a replica's calls from those of a voter.
+    pub is_read_replica_without_tls: bool,
 }
 
 /// Counts the log lines that this process has lost; provided by the code that set up the log.
@@ -49,6 +52,7 @@ impl Environment {
             term: Term::default(),
             traces: Traces::default(),
             client_runtime: None,
+            is_read_replica_without_tls: false,
             transport: Arc::new(TcpTransport),
             clock: Arc::new(SystemClock),
             entropy: Arc::new(SystemEntropy),

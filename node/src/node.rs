@@ -103,7 +103,11 @@ impl Node {
         };
 
         let listeners = Listeners::open(peer_port, &config, &environment, tls.as_deref()).await?;
-        let info = node_info(&config, &listeners, &store, tls.as_deref());
+        let is_read_replica = match &tls {
+            Some(tls) => tls.is_read_replica,
+            None => environment.is_read_replica_without_tls,
+        };
+        let info = node_info(&config, &listeners, &store, is_read_replica);
         let identity = Identity::new(config.node_id, info, store.directory.clone(), environment.store.blocking.clone());
         let (end, endings) = mpsc::unbounded_channel();
         let (notify, notices) = mpsc::channel(NOTICES_MAX);
@@ -281,7 +285,7 @@ fn store_config(config: &NodeConfig, environment: &Environment) -> StoreConfig {
     }
 }
 
-fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store, tls: Option<&TlsIdentity>) -> NodeInfo {
+fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store, read_replica: bool) -> NodeInfo {
     let identity = store.directory.identity();
     NodeInfo {
         peer_address: config.advertise.peer.clone().unwrap_or_else(|| listeners.peer.address.clone()),
@@ -289,6 +293,6 @@ fn node_info(config: &NodeConfig, listeners: &Listeners, store: &Store, tls: Opt
         data_center: config.data_center.clone(),
         incarnation: identity.incarnation,
         cluster_version_max: config.limits.cluster_version_max,
-        read_replica: tls.is_some_and(|tls| tls.is_read_replica),
+        read_replica,
     }
 }

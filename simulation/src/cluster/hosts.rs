@@ -201,6 +201,7 @@ impl Host {
             term: Term::default(),
             traces: Traces::default(),
             client_runtime: None,
+            is_read_replica_without_tls: false,
             store: StoreEnv {
                 log_vfs: mount,
                 state_vfs,
