@@ -185,8 +185,9 @@ impl BackupApi {
         }
         let _following = follow.then(|| Following::begin(&self.process.metrics.backups_following));
         loop {
-            self.check_history(after)?;
             let mark = self.group.state.mark();
+            self.check_log_reaches(&mark)?;
+            self.check_history(after)?;
             self.send_entries(&mut after, &mark, &reader, &replies).await?;
             self.check_fresh()?;
             if !follow {
@@ -206,6 +207,16 @@ impl BackupApi {
             return Ok(());
         }
         Err(CallError::unavailable(reason::STALE, "this replica may lack the newest entries; use another node"))
+    }
+
+    /// Fails if the state is ahead of the log, as between the installation of a snapshot and the purge that follows it.
+    /// The log may then end in a former leader's entries that were never committed, although they are before the mark.
+    fn check_log_reaches(&self, mark: &StateMark) -> Result<(), CallError> {
+        let index = mark.at.log_index;
+        if self.group.log.log_id_at(index).is_some() || self.group.log_stats.purged_index() >= Some(index) {
+            return Ok(());
+        }
+        Err(CallError::unavailable(reason::STALE, "this replica is installing a snapshot; use another node"))
     }
 
     /// Fails if this log has a different entry at the index of the client's last entry. A purged entry passes.
