@@ -488,6 +488,39 @@ async fn after_the_first_failure_nothing_is_written_and_every_caller_gets_the_er
     }
 }
 
+/// Appends the first `count` entries of a log in one write, syncs them, and returns the disk after a power failure.
+async fn append_and_lose_power(disk: CrashVfs, count: u64) -> CrashVfs {
+    let lanes = ManualLanes::default();
+    let mut log = open(&disk, &lanes).await.unwrap();
+    let entries = (0..count).map(|index| entry(log_id(1, 1, index), 500));
+    log.append(entries, IOFlushed::noop()).await.unwrap();
+    lanes.drain();
+    disk.restart(Survival::Lost)
+}
+
+#[tokio::test]
+async fn a_torn_tail_stays_cut_off_after_a_failed_recovery() {
+    let lanes = ManualLanes::default();
+    let torn = append_and_lose_power(CrashVfs::default(), 3).await;
+    let offset_in_first_entry = 512;
+    torn.flip(&segments(&torn)[0], offset_in_first_entry);
+
+    for failed_operation in 0.. {
+        let disk = torn.restart(Survival::Lost);
+        disk.fail_at(failed_operation);
+        if open(&disk, &ManualLanes::default()).await.is_ok() {
+            assert!(failed_operation > 0, "recovery writes to the disk");
+            break;
+        }
+
+        // The new first entry ends exactly where the old second entry began.
+        let disk = append_and_lose_power(disk.restart(Survival::Kept), 1).await;
+
+        let log = open(&disk, &lanes).await.unwrap();
+        assert_eq!(contents(&log, &lanes).await.entries.len(), 1, "operation {failed_operation} failed");
+    }
+}
+
 #[tokio::test]
 async fn queued_writes_share_one_sync() {
     let (disk, lanes) = (CrashVfs::default(), ManualLanes::default());

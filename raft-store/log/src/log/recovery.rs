@@ -69,6 +69,10 @@ use crate::{
 /// How many bytes of a tail are read again at a time. They are few enough to stay in the CPU's cache.
 const COMPARED_BYTES: usize = 256 << 10;
 
+/// The byte with which a torn tail is overwritten. If the sync of that write fails, the tail reads as overwritten while
+/// its records are still on the disk. So the byte isn't zero: the next recovery recognizes it, and writes it again.
+const ERASED: u8 = 0xe5;
+
 /// Recovers the log in `setup.dir`, or creates it at the first start, and returns it ready for writing. Blocks on a
 /// disk.
 ///
@@ -266,7 +270,7 @@ struct Image<'a> {
 struct Beyond {
     /// The highest position that one of these headers says was durable.
     durable: u64,
-    /// The offset at which the last of these headers' records ends.
+    /// The offset at which the last of these headers' records ends, or the last bytes that are [`ERASED`].
     end: u64,
 }
 
@@ -509,6 +513,9 @@ impl Directory<'_> {
         let mut offset = offset as usize;
         while offset + HEADER_BYTES <= image.bytes.len() {
             let bytes = &image.bytes[offset..];
+            if bytes.starts_with(&[ERASED; ALIGNMENT as usize]) {
+                beyond.end = beyond.end.max(offset as u64 + ALIGNMENT);
+            }
             let position = claimed_position(bytes).unwrap_or(u64::MAX);
             // A header must claim the position at which it lies. That can't be checked if the segment's start is
             // unknown.
@@ -552,7 +559,7 @@ impl Directory<'_> {
             file.write_all_at(unconfirmed, offset - unconfirmed.len() as u64)?;
             if stale > 0 {
                 tracing::info!(path = %path.display(), offset, stale, "truncated a torn tail, which was never acknowledged");
-                file.write_all_at(&vec![0; stale as usize], offset)?;
+                file.write_all_at(&vec![ERASED; stale as usize], offset)?;
             }
             file.sync_data()?;
             self.vfs.sync_dir(self.dir)

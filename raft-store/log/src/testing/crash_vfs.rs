@@ -427,6 +427,13 @@ impl VfsFile for Handle {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let mut disk = self.disk.disk();
+        if disk.fail_at == Some(disk.operations) {
+            // As on Linux, the changes stay readable after a failed sync, and no later sync writes them.
+            disk.files[self.file].unsynced.clear();
+        }
+        drop(disk);
+
         let mut disk = self.disk.begin()?;
         disk.syncs += 1;
         let file = &mut disk.files[self.file];
