@@ -156,8 +156,11 @@ impl Item for Step {
     fn split_off(reply: &mut Self::Reply, steps: &[Self]) -> Self::Reply {
         let (at, results) = &mut reply.value;
         let value = (*at, results.split_off(results.len() - steps.len()));
-        // The rest of the batch ends earlier by the nanoseconds that these steps take.
-        at.timestamp = at.timestamp.saturating_sub((steps.len() * LEGS_MAX) as u64);
+        // The rest of the batch ends earlier by the nanoseconds that these steps take. A step that a limit has refused
+        // isn't in the log, and takes none.
+        let (_, own_results) = &value;
+        let admitted = own_results.iter().filter(|result| reason::of_not_admitted(result.status.code()).is_none());
+        at.timestamp = at.timestamp.saturating_sub((admitted.count() * LEGS_MAX) as u64);
         Reply { value, in_doubt: reply.in_doubt }
     }
 }
