@@ -2,9 +2,12 @@
 # Measures what the simulation finds: switches on one known bug after the other, and counts the seeds until an invariant
 # breaks.
 #
-#   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each, then the scenarios
+#   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each
 #   simulation/bugs.sh NAME…      only these
+#   simulation/bugs.sh --build    only builds the simulator with the bugs, and prints its path
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
+#
+# The seeds draw random plans, unless the bug's patch has a line `Scenario: NAME`.
 #
 # The patches are applied to a copy of the tree, so the product holds no trace of them. One build holds all bugs;
 # JANGBU_BUG names the one that is on, for every command:
@@ -19,9 +22,21 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-$cache/target}")
 tree=$target/tree-with-bugs
 copy=$tree.new
 
+[ $# -gt 0 ] || set -- simulation/bugs/*.patch
+for argument in "$@"; do
+    case $argument in
+        --check | --build) ;;
+        --help | -h) exec sed -n '/^set /q; 2,$s/^# \?//p' simulation/bugs.sh ;;
+        *)
+            patch=simulation/bugs/$(basename -- "$argument" .patch).patch
+            [ -f "$patch" ] || { echo "there is no $patch" >&2; exit 2; }
+            ;;
+    esac
+done
+
 rm -rf "$copy"
 mkdir -p "$copy"
-git ls-files -z | xargs -0 cp -p --parents -t "$copy"
+git ls-files -z --cached --others --exclude-standard | xargs -0 cp -p --parents -t "$copy"
 cd "$copy"
 status=0
 for patch in simulation/bugs/*.patch; do
@@ -44,8 +59,6 @@ pub fn planted(bug: &str) -> bool {
 RUST
 echo "const BUGS: &str = \"$(basename -s .patch simulation/bugs/*.patch | xargs)\";" >>ledger/src/lib.rs
 echo 'pub use jangbu_ledger::planted;' >>proto/src/lib.rs # for the crates that don't know the ledger
-# The copy has no commit to name in a failure.
-sed -i "s|env!(\"CARGO_MANIFEST_DIR\")|\"$root\"|" simulation/src/runner.rs
 # A name of its own: both builds leave their binary in the same directory, and the simulator knows this build by it.
 sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml
 # What is as it was the last time keeps its time, so that cargo doesn't build it again.
@@ -56,23 +69,40 @@ rm -rf "$tree"
 mv "$copy" "$tree"
 cd "$tree"
 prepare_build
-CARGO_TARGET_DIR=$target build --bin jangbu-sim-bugs
-
-# The seeds that these runs of $bug take until an invariant breaks, and its name; nothing if none does.
-first_failure() {
-    { JANGBU_BUG=$bug "$target/release/jangbu-sim-bugs" run "$@" --until-failure --twice-percent 0 || true; } |
-        awk '/^FAILED/ && (!seeds || $3 < seeds) { seeds = $3 + 1; getline; invariant = $1 }
-            END { if (seeds) printf "%5d  %s", seeds, invariant }'
-}
-
-[ $# -gt 0 ] || set -- simulation/bugs/*.patch
-printf '%-26s %5s  %s\n' bug seeds invariant
-for bug in "$@"; do
-    bug=$(basename "$bug" .patch)
-    [ -f "simulation/bugs/$bug.patch" ] || { echo "there is no simulation/bugs/$bug.patch" >&2; exit 2; }
-    found=$(first_failure --seeds 0..100)
-    [ -n "$found" ] || found=$(first_failure --scenario all --seeds 0..1 | sed 's/$/, in a scenario/')
-    printf '%-26s %s\n' "$bug" "${found:-    -  NOT FOUND}"
-    [ -n "$found" ] || status=1
+# These settings shorten the build, above all the next one after a patch was added.
+settings=()
+for package in jangbu-{ledger,control,proto,transport,raft-log,raft-store,node,client,vouchers,simulation}; do
+    for setting in debug=false incremental=true codegen-units=256; do
+        settings+=(--config "profile.release.package.$package.$setting")
+    done
 done
-exit $status
+# The copy is not a repository, so the simulator's build script gets the commit from the original.
+GIT_DIR=$(git -C "$root" rev-parse --absolute-git-dir) GIT_WORK_TREE=$root CARGO_TARGET_DIR=$target \
+    build --bin jangbu-sim-bugs "${settings[@]}" >&2
+export simulator=$target/release/jangbu-sim-bugs
+if [ "${1:-}" = --build ]; then
+    echo "$simulator"
+    exit
+fi
+
+# Prints the number of seeds until an invariant notices a bug, and that invariant. Fails if none does.
+# shellcheck disable=SC2317,SC2329 # xargs calls it
+find_bug() {
+    local bug=$1 scenario seed invariant
+    scenario=$(sed -n 's/^Scenario: //p' "simulation/bugs/$bug.patch")
+    for seed in {0..99}; do
+        invariant=$(JANGBU_BUG=$bug "$simulator" run --seeds "$seed..$((seed + 1))" --twice-percent 0 \
+            ${scenario:+--scenario "$scenario"} | awk '/^FAILED/ { getline; print $1 }')
+        # A scenario that merely didn't happen has found nothing.
+        if [ -n "$invariant" ] && [ "$invariant" != the_scenario_happens ]; then
+            printf '%-28s %5d  %s\n' "$bug" $((seed + 1)) "$invariant${scenario:+, in $scenario}"
+            return 0
+        fi
+    done
+    printf '%-28s %5s  %s\n' "$bug" - "NOT FOUND"
+    return 1
+}
+export -f find_bug
+
+printf '%-28s %5s  %s\n' bug seeds invariant
+basename -s .patch "$@" | xargs --max-args=1 --max-procs="$(nproc)" bash -c 'find_bug "$@"' bash || exit 1
