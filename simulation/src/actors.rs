@@ -1,6 +1,6 @@
 //! The actors that use the cluster during a run: clients, an operator, and those that set up, watch and check.
 //!
-//! Each runs on a simulated host of its own and uses `jangbu_client` for the ledger, as an application would.
+//! They share simulated hosts (`cluster/places.rs`), and use `jangbu_client` for the ledger, as an application would.
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
@@ -36,6 +36,7 @@ use crate::{
     invariants::{AcknowledgedMember, Notice, Observation},
     marks,
     message_faults::MessageFaults,
+    plan::DataCenter,
     random::Rng,
     recorder::{Command, Phase, Recorder},
     time::now_ns,
@@ -93,8 +94,13 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
     }
     recorder.hear(&Notice::FinalizeOver { at_ns: now_ns() });
     // By then the nodes have compared their clocks, so that the first fault finds them confirmed.
-    sleep(Duration::from_millis(500)).await;
+    sleep(Duration::from_millis(500) + asking_all_peers_max(&recorder)).await;
     recorder.enter(Phase::Load);
+}
+
+/// Returns how long a node may need to connect to four peers and ask them, one after the other.
+fn asking_all_peers_max(recorder: &Recorder) -> Duration {
+    8 * recorder.network().round_trip_max()
 }
 
 /// Makes a call and records it.
@@ -111,6 +117,8 @@ async fn ask(recorder: &Recorder, client: &Client, number: u32, op: Op, level: L
 #[derive(Clone)]
 pub struct CallerConfig {
     pub number: u32,
+    /// Where the client runs, which follows from its number (`Plan::data_center_of_client`).
+    pub data_center: DataCenter,
     pub seed: u64,
     /// Indexes of the nodes it knows; the one it tries first is in front.
     pub nodes: Vec<usize>,
@@ -124,7 +132,7 @@ pub struct CallerConfig {
 }
 
 impl CallerConfig {
-    /// The name of its simulated host.
+    /// Returns the client's name in the trace and for the relay.
     pub fn host(&self) -> String {
         format!("c{}", self.number)
     }
@@ -190,13 +198,15 @@ async fn burst(
 /// time.
 const CUSTOMERS_PAY_EVERY: Duration = Duration::from_millis(500);
 
-/// Pays through each node and reads from the next, until the load ends. So whenever no payment is acknowledged, some
-/// wait (`invariants/payments_go_on.rs`), and replicas are read right after writes elsewhere.
-pub async fn customers(recorder: Recorder, seed: u64, nodes: usize) {
-    join_all((0..nodes).map(|node| customer(recorder.clone(), seed, node, (node + 1) % nodes))).await;
+/// Returns the number of the customer that pays through this node.
+pub fn customer_number(node: usize) -> u32 {
+    5_000 + node as u32
 }
 
-async fn customer(recorder: Recorder, seed: u64, pays_at: usize, reads_at: usize) {
+/// Pays through one node and reads from another, until the load ends. Each founding node has a customer in its data
+/// centre. So whenever no payment is acknowledged, some wait (`invariants/payments_go_on.rs`), and replicas are read
+/// right after writes elsewhere.
+pub async fn customer(recorder: Recorder, seed: u64, pays_at: usize, reads_at: usize) {
     let client_of = |node: usize, deadline_ms| {
         let config =
             client_config(seed, &format!("customer {pays_at} at {node}"), Duration::from_millis(deadline_ms), 1);
@@ -204,7 +214,7 @@ async fn customer(recorder: Recorder, seed: u64, pays_at: usize, reads_at: usize
     };
     // Two reads from a replica that doesn't answer must not hold up the next payment.
     let (payer, reader) = (client_of(pays_at, 1_000), client_of(reads_at, 250));
-    let number = 5_000 + pays_at as u32;
+    let number = customer_number(pays_at);
     recorder.data().callers_running += 1;
     while recorder.phase() == Phase::Founding {
         sleep(Duration::from_millis(20)).await;
@@ -322,7 +332,9 @@ async fn finalize(recorder: &Recorder, everyone: &Nodes) -> Result<String, Statu
     recorder.hear(&Notice::FinalizeAsked { at_ns: now_ns() });
     let request = FinalizeUpgradeRequest { dry_run: false };
     let asked = everyone.with_deadline(FINALIZE_DEADLINE).call(Stub::finalize_upgrade, request).await;
-    recorder.hear(&Notice::FinalizeOver { at_ns: now_ns() });
+    // If the call was cut off, the leader may still be asking its peers.
+    let at_ns = now_ns() + asking_all_peers_max(recorder).as_nanos() as u64;
+    recorder.hear(&Notice::FinalizeOver { at_ns });
     let reply = asked?;
     if reply.version > reply.version_before {
         recorder.mark(&marks::FINALIZED);
@@ -406,7 +418,8 @@ pub async fn finisher(recorder: Recorder, seed: u64, members: Rc<RefCell<Vec<usi
     recorder.enter(Phase::Done);
 }
 
-/// Simulated time for each step of the recovery.
+/// Simulated time for each step of the recovery. The steps that may wait for a timeout of a node scale it to the
+/// network.
 const HEALING_MAX: Duration = Duration::from_secs(60);
 
 async fn finish(
@@ -417,7 +430,7 @@ async fn finish(
 ) -> Result<(), String> {
     // First wait for the operator's and the clients' open calls. A node that is stopping could answer one call and not
     // the next.
-    within("the calls in flight", || {
+    within(recorder, "the calls in flight", || {
         let data = recorder.data();
         let idle = data.commands.is_empty() && data.command_running.is_none();
         idle && data.callers_running == 0 && data.stopping.is_empty()
@@ -432,6 +445,7 @@ async fn finish(
         let client = client_of(&[node], &format!("finisher {node}"));
         fresh_payment(recorder, &client, node).await?;
     }
+    recorder.data().has_recovered = true;
     hold_ends(recorder, &client_of(&members, "holder")).await;
     resolve_unknown(recorder, &client_of(&members, "resolver"), workload).await?;
     agree(recorder, &members).await?;
@@ -439,19 +453,21 @@ async fn finish(
     consumer::catch_up(recorder, &client_of(&members, "consumer calls")).await
 }
 
-async fn within(what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
-    let waited = timeout(HEALING_MAX, async {
+async fn within(recorder: &Recorder, what: &str, is_so: impl Fn() -> bool) -> Result<(), String> {
+    let limit = recorder.network().scale(HEALING_MAX);
+    let waited = timeout(limit, async {
         while !is_so() {
             sleep(Duration::from_millis(100)).await;
         }
     });
-    waited.await.map_err(|_| format!("{what} did not finish within {HEALING_MAX:?}"))
+    waited.await.map_err(|_| format!("{what} did not finish within {limit:?}"))
 }
 
 /// Makes a transfer through each node by itself.
 async fn fresh_payment(recorder: &Recorder, client: &Client, node: usize) -> Result<(), String> {
     let transfer = small_payment((0xf1u128 << 64) + node as u128);
-    let asked = timeout(HEALING_MAX, async {
+    let limit = recorder.network().scale(HEALING_MAX);
+    let asked = timeout(limit, async {
         loop {
             let op = Op::CreateTransfers(vec![transfer]);
             let answer = ask(recorder, client, 2_000 + node as u32, op, Level::Linearizable, true).await;
@@ -461,7 +477,7 @@ async fn fresh_payment(recorder: &Recorder, client: &Client, node: usize) -> Res
             sleep(Duration::from_millis(100)).await;
         }
     });
-    asked.await.map_err(|_| format!("n{} served no payment within {HEALING_MAX:?}", node + 1))
+    asked.await.map_err(|_| format!("n{} served no payment within {limit:?}", node + 1))
 }
 
 /// Simulated time after which a pending transfer with a timeout of one second must have expired.
@@ -475,7 +491,8 @@ async fn hold_ends(recorder: &Recorder, client: &Client) {
         return;
     };
     let [Outcome { status: CREATED, timestamp }] = results[..] else { return };
-    let expired = timeout(HOLD_MAX, async {
+    let limit = recorder.network().scale(HOLD_MAX);
+    let expired = timeout(limit, async {
         let timestamp_min = timestamp + 1_000_000_000;
         let mut number_min = 0;
         loop {
@@ -495,7 +512,7 @@ async fn hold_ends(recorder: &Recorder, client: &Client) {
         }
     });
     if expired.await.is_err() {
-        let text = format!("a pending transfer with a timeout of one second is still there after {HOLD_MAX:?}");
+        let text = format!("a pending transfer with a timeout of one second is still there after {limit:?}");
         recorder.violation("holds_end", text);
     }
 }
@@ -536,7 +553,7 @@ async fn resolve_unknown(recorder: &Recorder, client: &Client, workload: &Shared
 /// Waits until all replicas have applied the same index, and compares a recount of their state with their running
 /// digest.
 async fn agree(recorder: &Recorder, members: &[usize]) -> Result<(), String> {
-    within("agreement of the replicas", || {
+    within(recorder, "agreement of the replicas", || {
         let data = recorder.data();
         let mut indexes: Vec<u64> = members
             .iter()

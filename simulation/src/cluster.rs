@@ -23,17 +23,20 @@ mod lifecycle;
 mod machines;
 mod messages;
 mod network;
+mod places;
 mod restarts;
 mod revert;
 
 use std::{
     cell::RefCell,
     collections::BTreeMap,
+    ops::RangeInclusive,
     rc::Rc,
     time::{Duration, UNIX_EPOCH},
 };
 
 use hosts::{Node, durable_log};
+use places::{SharedHost, Site};
 use revert::ActiveFault;
 use tokio::sync::mpsc;
 
@@ -48,7 +51,7 @@ use crate::{
     invariants::{Disks, DurableNode, Loss},
     links::Links,
     message_faults::MessageFaults,
-    plan::{Engine, Fault, Kind, Plan},
+    plan::{DataCenter, Engine, Fault, Kind, Latency, Plan},
     random::Rng,
     recorder::{Phase, Recorder},
     system_clock::SystemClock,
@@ -74,6 +77,9 @@ const SNAPSHOT_AHEAD_MS: u64 = 700;
 const SHARING_CALLERS: u32 = 6_000;
 const CHAIN_CALLERS: u32 = 7_000;
 
+/// The ports of outgoing connections. Callers share hosts, and turmoil never frees the port of a refused connection.
+const EPHEMERAL_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
+
 /// A step of the simulation. Everything happens at multiples of it.
 const TICK: Duration = Duration::from_millis(1);
 
@@ -82,7 +88,11 @@ pub struct Cluster<'a> {
     plan: Plan,
     recorder: Recorder,
     nodes: Vec<Node>,
+    shared_hosts: BTreeMap<Site, SharedHost>,
+    /// The names of the shared hosts whose links to the nodes suffer faults.
     callers: Vec<String>,
+    /// Whether links have the latency of their distance, as they do until the final checks.
+    has_distances: bool,
     links: Links,
     lives: Rc<RefCell<Vec<u64>>>,
     ids: Rc<RefCell<Vec<u64>>>,
@@ -121,12 +131,14 @@ impl<'a> Cluster<'a> {
     pub fn new(plan: &Plan, recorder: Recorder) -> Self {
         let system_clock = SystemClock::take_over();
         jangbu_raft_store::runtime::set_thread_seed(plan.seed);
+        recorder.data().network = plan.network;
         let sim = turmoil::Builder::new()
             .epoch(UNIX_EPOCH + Duration::from_nanos(EPOCH_NS))
             .simulation_duration(RUN_MAX * 2 + Duration::from_millis(plan.duration_ms))
             .tick_duration(TICK)
-            .min_message_latency(Duration::ZERO)
-            .max_message_latency(Duration::from_millis(plan.tuning.latency_ms))
+            .min_message_latency(Latency::NEAR.min)
+            .max_message_latency(Latency::NEAR.max)
+            .ephemeral_ports(EPHEMERAL_PORTS)
             .rng_seed(plan.seed)
             .tcp_capacity(4_096)
             .enable_random_order()
@@ -139,7 +151,9 @@ impl<'a> Cluster<'a> {
             plan: plan.clone(),
             recorder,
             nodes: Vec::new(),
+            shared_hosts: BTreeMap::new(),
             callers: Vec::new(),
+            has_distances: true,
             links: Links::default(),
             lives: Rc::default(),
             ids: Rc::default(),
@@ -206,14 +220,18 @@ impl<'a> Cluster<'a> {
         if self.plan.faults.iter().any(deposes) {
             let (sender, splits) = mpsc::unbounded_channel();
             self.splits = Some(sender);
-            self.caller("prober".into(), deposition::prober(self.recorder.clone(), seed, splits));
+            self.actor("prober", deposition::prober(self.recorder.clone(), seed, splits));
         }
-        self.actor("customers", actors::customers(self.recorder.clone(), seed, nodes));
-        self.callers.push("customers".into());
+        for node in 0..nodes {
+            let name = format!("c{}", actors::customer_number(node));
+            let customer = actors::customer(self.recorder.clone(), seed, node, (node + 1) % nodes);
+            self.spawn_at(Site::In(DataCenter::of_node(node)), name, customer);
+        }
         if let Some(scheme) = vouchers::scheme(&self.plan) {
             let people = vouchers::people(self.recorder.clone(), self.plan.clone(), scheme, self.vouchers.clone());
-            self.actor("people", people);
-            self.callers.push("people".into());
+            // A crowd must be served whichever data centre is lost.
+            let site = if self.plan.crowd.is_some() { Site::Outside } else { Site::In(DataCenter::Daejeon) };
+            self.spawn_at(site, "the voucher service".into(), people);
         }
         let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());
         self.actor("watcher", watcher);
@@ -228,8 +246,14 @@ impl<'a> Cluster<'a> {
     fn caller_config(&self, number: u32, rng: &mut Rng) -> CallerConfig {
         let mut nodes: Vec<usize> = (0..self.plan.nodes).collect();
         rng.shuffle(&mut nodes);
+        let data_center = self.plan.data_center_of_client(number as usize);
+        // A client of the plan tries the nodes of its own data centre first. Further callers begin anywhere.
+        if (number as usize) < self.plan.clients.len() {
+            nodes.sort_by_key(|node| DataCenter::of_node(*node) != data_center);
+        }
         CallerConfig {
             number,
+            data_center,
             seed: self.plan.seed,
             nodes,
             deadline: Duration::from_millis(self.plan.tuning.deadline_ms),
@@ -239,17 +263,17 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Adds an actor whose links to the nodes suffer faults.
+    /// Adds an actor whose links to the nodes suffer faults. An actor with a client's name, such as `c3`, runs in that
+    /// client's data centre. Any other actor runs in Seoul.
     fn caller(&mut self, name: String, acts: impl Future<Output = ()> + 'static) {
-        self.actor(&name, acts);
-        self.callers.push(name);
+        let number = name.strip_prefix('c').and_then(|digits| digits.parse::<usize>().ok());
+        let data_center = number.map_or(DataCenter::Seoul, |number| self.plan.data_center_of_client(number));
+        self.spawn_at(Site::In(data_center), name, acts);
     }
 
+    /// Adds an actor that is near to all nodes, and whose links suffer no faults.
     fn actor(&mut self, name: &str, acts: impl Future<Output = ()> + 'static) {
-        self.sim.client(name, async move {
-            acts.await;
-            Ok(())
-        });
+        self.spawn_at(Site::Observers, name.to_owned(), acts);
     }
 
     /// Runs the plan to its end.
@@ -282,7 +306,7 @@ impl<'a> Cluster<'a> {
                         self.heal(now_ms);
                     }
                 }
-                Phase::Healing => {}
+                Phase::Healing => self.drop_distances_after_recovery(),
                 Phase::Done => break,
             }
             self.revert_expired_faults(now_ms);

@@ -14,9 +14,11 @@
 mod drill;
 mod faults;
 mod generate;
+mod places;
 
 pub use drill::{Crowd, LoadPhase, MEASURING_MS};
 pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
+pub use places::{DataCenter, Latency, Network};
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -35,6 +37,9 @@ pub struct Plan {
     #[serde(default)]
     pub scenario: Option<String>,
     pub nodes: usize,
+    /// How far apart the data centres are.
+    #[serde(default)]
+    pub network: Network,
     /// Simulated milliseconds under faults and load.
     pub duration_ms: u64,
     pub engine: Engine,
@@ -85,8 +90,6 @@ pub struct Tuning {
     pub log_entries_kept: u64,
     pub flush_events: usize,
     pub deadline_ms: u64,
-    /// One-way latency between two data centres.
-    pub latency_ms: u64,
     /// Accounts with a small balance, from which clients pay.
     pub wallets: u64,
     /// How many accounts one flush writes, a multiple of 32. `None`: as many as in production, so each flush writes
@@ -112,12 +115,15 @@ pub struct ClientPlan {
     pub think_ms: u64,
     /// The most events in one request.
     pub events_max: u64,
+    /// Where this client runs. Without a value, clients are placed by the same rule as nodes.
+    #[serde(default)]
+    pub data_center: Option<DataCenter>,
 }
 
 impl ClientPlan {
     /// Creates a client that only works on transactions.
     pub fn transacting(think_ms: u64) -> ClientPlan {
-        ClientPlan { habits: vec![Habit::Transact], think_ms, events_max: 4 }
+        ClientPlan { habits: vec![Habit::Transact], think_ms, events_max: 4, data_center: None }
     }
 
     /// Creates a client that only works on transactions, and links steps in half of its requests.
@@ -213,11 +219,13 @@ pub struct Fault {
 impl Plan {
     /// A plan without faults, as the basis of scenarios.
     pub fn quiet(seed: u64, nodes: usize, duration_ms: u64) -> Plan {
-        let client = |habits: &[Habit]| ClientPlan { habits: habits.into(), think_ms: 30, events_max: 5 };
+        let client =
+            |habits: &[Habit]| ClientPlan { habits: habits.into(), think_ms: 30, events_max: 5, data_center: None };
         Plan {
             seed,
             scenario: None,
             nodes,
+            network: Network::Metro,
             duration_ms,
             engine: Engine::Memory,
             tuning: Tuning {
@@ -227,7 +235,6 @@ impl Plan {
                 log_entries_kept: 10,
                 flush_events: 300,
                 deadline_ms: 2_000,
-                latency_ms: 2,
                 wallets: 12,
                 accounts_per_stripe: None,
                 page_text_bytes_max: None,

@@ -82,9 +82,9 @@ pub fn plan(plan: &Plan) -> String {
     .expect(WRITES);
     writeln!(
         out,
-        "  deadline {} ms, latency up to {} ms, segments of {} KiB, {} entries kept behind a snapshot, a flush each {} events, {} wallets",
+        "  deadline {} ms, network {}, segments of {} KiB, {} entries kept behind a snapshot, a flush each {} events, {} wallets",
         tuning.deadline_ms,
-        tuning.latency_ms,
+        plan.network,
         tuning.segment_bytes >> 10,
         tuning.log_entries_kept,
         tuning.flush_events,

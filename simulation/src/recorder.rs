@@ -22,7 +22,7 @@ use crate::{
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
     marks::{self, Mark},
-    plan::GrowthStage,
+    plan::{GrowthStage, Network},
     printer::{Printer, Verbosity},
 };
 
@@ -116,6 +116,10 @@ pub struct RunData {
     /// A new leader was seen: the votes for it must be durable already, so the disks are checked at once.
     pub disks_wanted: bool,
     pub callers_running: usize,
+    /// The plan's network, from which actors derive their time limits.
+    pub network: Network,
+    /// Whether each member has served a payment since the faults ended.
+    pub has_recovered: bool,
     /// Nodes that were told to stop and have not ended yet.
     pub stopping: BTreeSet<usize>,
     /// A binary was refused as too old for the cluster's version.
@@ -173,6 +177,10 @@ impl Recorder {
 
     pub fn data(&self) -> std::cell::RefMut<'_, RunData> {
         self.data.borrow_mut()
+    }
+
+    pub fn network(&self) -> Network {
+        self.data().network
     }
 
     pub fn phase(&self) -> Phase {

@@ -96,8 +96,8 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         let data = recorder.data();
         payments_go_on::longest(&history, &data.healthy, &data.faults)
     };
-    if let Some((text, at_ns)) = payments_go_on::check(&pauses, payments_go_on::bound_ms(plan.needs_only_an_election()))
-    {
+    let pause_ms_max = plan.network.scale_ms(payments_go_on::bound_ms(plan.needs_only_an_election()));
+    if let Some((text, at_ns)) = payments_go_on::check(&pauses, pause_ms_max) {
         recorder.violation_at("payments_go_on", text, at_ns, None);
     }
     let leaders = recorder.data().leaders.len();

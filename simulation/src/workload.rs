@@ -671,7 +671,7 @@ mod tests {
     fn compare(seed: u64, habits: &[Habit], requests: usize, statuses: &mut BTreeSet<u32>) {
         let tuning = Plan::quiet(seed, 3, 0).tuning;
         let workload = Rc::new(RefCell::new(Workload::new(&tuning)));
-        let plan = ClientPlan { habits: habits.into(), think_ms: 1, events_max: 12 };
+        let plan = ClientPlan { habits: habits.into(), think_ms: 1, events_max: 12, data_center: None };
         let mut generator = Generator::new(0, plan, seed, workload.clone());
         let mut rng = Rng::new(seed, "times");
         let (mut books, mut model) = (product::Books::new(product::HashKey::new([1; 16])), Model::default());

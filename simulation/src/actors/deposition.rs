@@ -38,10 +38,10 @@ pub struct Split {
     pub term: u64,
 }
 
-/// The lease, less the age that the last heartbeat may have had at the cut.
-const LEASE_LEFT_NS: u64 = 400_000_000;
+/// The lease on `metro`, less the age that the last heartbeat may have had at the cut.
+const LEASE_LEFT_MS: u64 = 400;
 
-/// Short, so that several calls fit into the lease.
+/// The deadline on `metro` is short, so that several calls fit into the lease.
 const DEADLINE: Duration = Duration::from_millis(100);
 
 /// Enough for a call to reach the leader, and for its entry to reach the followers.
@@ -62,13 +62,15 @@ pub async fn prober(recorder: Recorder, seed: u64, mut splits: mpsc::UnboundedRe
 
 async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl FnMut() -> Op) {
     let Split { deposition: Deposition { leader, companions, for_ms, mark, .. }, majority, began_ns, term } = split;
+    let deadline = recorder.network().scale(DEADLINE);
+    let lease_left_ns = recorder.network().scale_ms(LEASE_LEFT_MS) * 1_000_000;
     let connect = |node: &usize| {
-        let config = client_config(seed, &format!("prober {node}"), DEADLINE, 1);
+        let config = client_config(seed, &format!("prober {node}"), deadline, 1);
         Client::connect([client_address(*node)], config).expect("the address is valid")
     };
     let minority: Vec<Client> = [leader].into_iter().chain(companions).map(connect).collect();
     // Its first write is forwarded to the old leader, and lost.
-    let writer = connect(&majority[0]).with_deadline(DEADLINE / 3);
+    let writer = connect(&majority[0]).with_deadline(deadline / 3);
     let read = |client, level| ask(recorder, client, CLIENT, Op::LookupAccounts(vec![MERCHANT]), level, false);
     let write = |client, op| ask(recorder, client, CLIENT, op, Level::Linearizable, false);
     // turmoil refuses new connections over a cut link and resets no open one, so another connection ends in their
@@ -77,11 +79,11 @@ async fn probe(recorder: &Recorder, seed: u64, split: &Split, payment: &mut impl
         majority.iter().map(|node| async { drop(turmoil::net::TcpStream::connect(peer_address(*node)).await) });
     // Only local reads before the election: a round that fails dismisses the leader's read confirmer.
     let local_reads = || join_all(minority.iter().map(|client| read(client, Level::Local)));
-    let _ = tokio::time::timeout(DEADLINE, join_all(resets)).await;
+    let _ = tokio::time::timeout(deadline, join_all(resets)).await;
     local_reads().await;
     while recorder.phase() == Phase::Load && now_ns() < began_ns + for_ms * 1_000_000 {
         if let Answer::Written { term: new_term, .. } = write(&writer, payment()).await {
-            if new_term > *term && now_ns() < began_ns + LEASE_LEFT_NS {
+            if new_term > *term && now_ns() < began_ns + lease_left_ns {
                 recorder.mark(mark);
             }
             // Real time orders only what begins after the response.

@@ -70,7 +70,7 @@ pub async fn callers(recorder: Recorder, config: CallerConfig, count: u32, workl
 
 impl Callers {
     async fn run(&self, number: u32) {
-        let plan = ClientPlan { habits: HABITS.into(), think_ms: 0, events_max: 3 };
+        let plan = ClientPlan { habits: HABITS.into(), think_ms: 0, events_max: 3, data_center: None };
         let mut generator = Generator::new(number, plan, self.config.seed, self.workload.clone());
         let mut rng = Rng::new(self.config.seed, &format!("sharing {number}"));
         while self.recorder.phase() <= Phase::Load {

@@ -48,7 +48,13 @@ impl Cluster<'_> {
         }
         let is_whole =
             |set: &u32| (0..reached.len()).all(|place| set >> place & 1 == 0 || reached[place] & set == *set);
-        (1u32..1 << reached.len()).filter(|set| set.count_ones() == quorum).filter(is_whole).collect()
+        // Each founding node has a customer in its data centre. All other callers may be cut off from a majority.
+        let has_customer = |set: &u32| (0..self.plan.nodes).any(|place| set >> place & 1 == 1);
+        (1u32..1 << reached.len())
+            .filter(|set| set.count_ones() == quorum)
+            .filter(is_whole)
+            .filter(has_customer)
+            .collect()
     }
 
     fn is_healthy(&self, place: usize, now_ns: u64) -> bool {

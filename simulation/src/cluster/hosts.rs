@@ -7,11 +7,12 @@ use std::{
     path::{Path, PathBuf},
     rc::Rc,
     sync::Arc,
+    time::Duration,
 };
 
 use jangbu_node::{
     Environment, NodeConfig,
-    config::{Advertise, Limits, Listen, Logging, Network, StateOverrides, Storage, Tls, Tracing},
+    config::{Advertise, Limits, Listen, Logging, StateOverrides, Storage, Tls, Tracing},
     environment::Term,
     traces::Traces,
 };
@@ -30,7 +31,7 @@ use crate::{
     disk::SimDisk,
     environment::{API_PORT, CLIENT_PORT, PEER_PORT, Pace, SimBlocking, SimClock, SimEntropy, SimTransport},
     invariants::{Binary, Notice},
-    plan::{Engine, Plan},
+    plan::{DataCenter, Engine, Plan},
     random::Rng,
 };
 
@@ -157,6 +158,7 @@ impl Cluster<'_> {
         self.recorder.data().ids.insert(place, id);
         self.nodes.push(node);
         self.sim.host(name.as_str(), move || host.clone().live());
+        self.set_added_delay_of(place, Duration::ZERO);
         place
     }
 }
@@ -223,8 +225,8 @@ fn node_config(plan: &Plan, name: &str, id: u64, data_dir: &Path) -> NodeConfig 
     NodeConfig {
         node_id: id,
         data_dir: data_dir.to_owned(),
-        data_center: ["seoul", "busan", "daejeon"][(id as usize - 1) % 3].into(),
-        network: Network::Metro,
+        data_center: DataCenter::of_node(id as usize - 1).to_string(),
+        network: plan.network.setting(),
         listen: Listen {
             client: format!("{name}:{CLIENT_PORT}"),
             peer: format!("{name}:{PEER_PORT}"),

@@ -214,7 +214,6 @@ impl Cluster<'_> {
     /// Lets two more nodes join.
     pub(super) fn grow(&mut self, deposition: Option<(GrowthStage, u64)>) -> Revert {
         let new = [(); 2].map(|()| self.add_node());
-        self.usual_latencies();
         self.members.borrow_mut().extend(new);
         self.recorder.data().commands.push_back(Command::Grow { new, deposition });
         Revert::Nothing
@@ -224,7 +223,6 @@ impl Cluster<'_> {
     pub(super) fn replace(&mut self, old: usize) {
         self.replacements += 1;
         let new = self.add_node();
-        self.usual_latencies();
         self.stop(old, Survival::All);
         self.nodes[old].replaced = true;
         self.members.borrow_mut().retain(|place| *place != old);

@@ -92,7 +92,7 @@ impl Cluster<'_> {
     pub(super) fn slow_node(&mut self, node: Target, ms: u64) -> Revert {
         let place = self.resolve(node);
         self.nodes[place].pace.slow_down(ms);
-        self.set_latency_of(place, Duration::from_millis(ms));
+        self.set_added_delay_of(place, Duration::from_millis(ms));
         Revert::Slow(place)
     }
 

@@ -6,7 +6,12 @@ use super::{
     Cluster,
     revert::{FollowUp, Revert},
 };
-use crate::{actors::deposition::Split, marks, plan::Target, recorder::Deposition};
+use crate::{
+    actors::deposition::Split,
+    marks,
+    plan::{DataCenter, Target},
+    recorder::Deposition,
+};
 
 /// The time in which the majority's last responses reach a muted leader.
 const ACKNOWLEDGED_MS: u64 = 20;
@@ -14,21 +19,59 @@ const ACKNOWLEDGED_MS: u64 = 20;
 /// The fixed latency between a promoting leader and the majority, so that a cut can be timed between two messages.
 const HOP_MS: u64 = 10;
 
+/// One side of a partition.
+struct Side {
+    nodes: Vec<usize>,
+    /// The data centres whose callers are on this side.
+    data_centers: Vec<DataCenter>,
+}
+
 impl Cluster<'_> {
+    /// Cuts off the data centre of a node, with all its nodes and callers.
     pub(super) fn lose_data_center(&mut self, of: Target) -> Revert {
-        let center = self.resolve(of) % 3;
-        let members = self.members.borrow().clone();
-        let (inside, outside): (Vec<usize>, Vec<usize>) = members.iter().partition(|place| *place % 3 == center);
-        let mut outside = self.hosts(&outside);
-        outside.extend(self.callers.iter().cloned());
-        self.cut_both(&product(&self.hosts(&inside), &outside))
+        let lost = DataCenter::of_node(self.resolve(of));
+        let side = Side { nodes: self.nodes_in(lost), data_centers: vec![lost] };
+        let inside = self.hosts_of_side(&side);
+        let all_hosts = self.nodes.iter().map(|node| &node.name).chain(&self.callers);
+        let outside = Vec::from_iter(all_hosts.filter(|host| !inside.contains(host)).cloned());
+        self.cut_both(&product(&inside, &outside))
     }
 
     /// Splits the cluster in two. Bit i is set: node i is in the first half.
     pub(super) fn partition(&mut self, first: u32) -> Revert {
         let members = self.members.borrow().clone();
         let (a, b): (Vec<usize>, Vec<usize>) = members.iter().partition(|place| first >> **place & 1 == 1);
-        self.cut_both(&product(&self.hosts(&a), &self.hosts(&b)))
+        let mut smaller = self.side_of(&a, &b);
+        let mut larger = self.side_of(&b, &a);
+        if a.len() > b.len() {
+            std::mem::swap(&mut smaller, &mut larger);
+        }
+        self.cut_both(&product(&self.hosts_of_side(&smaller), &self.hosts_of_side(&larger)))
+    }
+
+    /// Returns the side of the members `own`. A data centre that has only such members is on that side as a whole. The
+    /// callers and the other nodes of a divided data centre are on neither side, so they reach both.
+    fn side_of(&self, own: &[usize], opposite: &[usize]) -> Side {
+        let mut side = Side { nodes: own.to_vec(), data_centers: Vec::new() };
+        for data_center in DataCenter::ALL {
+            let is_here = |place: &usize| DataCenter::of_node(*place) == data_center;
+            if own.iter().any(is_here) && !opposite.iter().any(is_here) {
+                side.data_centers.push(data_center);
+                side.nodes.extend(self.nodes_in(data_center));
+            }
+        }
+        side.nodes.sort_unstable();
+        side.nodes.dedup();
+        side
+    }
+
+    fn nodes_in(&self, data_center: DataCenter) -> Vec<usize> {
+        let in_use = (0..self.nodes.len()).filter(|place| !self.nodes[*place].replaced);
+        in_use.filter(|place| DataCenter::of_node(*place) == data_center).collect()
+    }
+
+    fn hosts_of_side(&self, side: &Side) -> Vec<String> {
+        [self.hosts(&side.nodes), self.caller_hosts_in(&side.data_centers)].concat()
     }
 
     pub(super) fn cut_one_way(&mut self, from: Target, to: Target) -> Revert {
@@ -94,20 +137,19 @@ impl Cluster<'_> {
             let leader = self.nodes[deposition.leader].name.as_str();
             self.sim.set_link_latency(leader, self.nodes[place].name.as_str(), Duration::from_millis(HOP_MS));
         }
+        // The distance to the joining nodes must not shift the hops that are counted below.
+        for companion in self.hosts(&deposition.companions) {
+            let leader = self.nodes[deposition.leader].name.as_str();
+            self.sim.set_link_latency(leader, companion.as_str(), Duration::ZERO);
+        }
         // Four hops follow the sync: its acknowledgement, the heartbeat that asks which voters answer, their response,
         // and the joint configuration. The last one must not arrive.
         self.later(synced_ms + 4 * HOP_MS - 1, FollowUp::MuteLeader(deposition));
     }
 
-    /// Gives a link a random latency of up to `latency`, also if it had a fixed one.
-    pub(super) fn set_latency_max(&self, a: &str, b: &str, latency: Duration) {
-        self.sim.set_link_latency(a, b, Duration::ZERO);
-        self.sim.set_link_max_message_latency(a, b, latency);
-    }
-
     /// Cuts the links from the leader to the majority, and soon after those back.
     pub(super) fn mute_leader(&mut self, deposition: Deposition, now_ms: u64) {
-        self.set_latency_of(deposition.leader, Duration::from_millis(self.plan.tuning.latency_ms));
+        self.set_added_delay_of(deposition.leader, Duration::ZERO);
         let majority = self.hosts(&self.majority_of(&deposition));
         let revert = self.cut_links(product(&self.hosts(&[deposition.leader]), &majority));
         self.revert_at(now_ms + deposition.for_ms, revert);
@@ -163,7 +205,7 @@ impl Cluster<'_> {
 
     pub(super) fn slow_link(&mut self, a: Target, b: Target, ms: u64) -> Revert {
         let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
-        self.set_latency_max(a.as_str(), b.as_str(), Duration::from_millis(ms));
+        self.set_added_delay(&a, &b, Duration::from_millis(ms));
         Revert::SlowLink(a, b)
     }
 
@@ -171,15 +213,6 @@ impl Cluster<'_> {
         let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
         self.sim.set_link_fail_rate(a.as_str(), b.as_str(), permille as f64 / 1_000.0);
         Revert::Loss(a, b)
-    }
-
-    /// Sets the latency of all links of a node.
-    pub(super) fn set_latency_of(&self, place: usize, latency: Duration) {
-        let own = self.nodes[place].name.as_str();
-        let others = self.nodes.iter().map(|node| node.name.as_str()).chain(self.callers.iter().map(String::as_str));
-        for other in others.filter(|other| *other != own) {
-            self.set_latency_max(own, other, latency);
-        }
     }
 
     /// The link between two, if they are two.

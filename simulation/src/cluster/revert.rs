@@ -138,17 +138,14 @@ impl Cluster<'_> {
                         node.up_at_ms = Some(now_ms);
                     }
                 }
-                Revert::SlowLink(a, b) => {
-                    let latency = Duration::from_millis(self.plan.tuning.latency_ms);
-                    self.set_latency_max(a.as_str(), b.as_str(), latency);
-                }
+                Revert::SlowLink(a, b) => self.set_added_delay(&a, &b, Duration::ZERO),
                 Revert::Clocks(places, ns) => places.iter().for_each(|place| self.nodes[*place].clock.jump(ns)),
                 Revert::Drift(place) => self.nodes[place].clock.drift(0, now_ms * 1_000_000),
                 Revert::Storm => self.workload.borrow_mut().storm = false,
                 Revert::Loss(a, b) => self.sim.set_link_fail_rate(a.as_str(), b.as_str(), 0.0),
                 Revert::Slow(place) => {
                     self.nodes[place].pace.slow_down(0);
-                    self.set_latency_of(place, Duration::from_millis(self.plan.tuning.latency_ms));
+                    self.set_added_delay_of(place, Duration::ZERO);
                 }
                 Revert::Duplicate(host) => self.message_faults().duplicate(&host, 0),
                 Revert::LargeLost(host) => self.message_faults().lose_large(&host, false),
@@ -192,18 +189,12 @@ impl Cluster<'_> {
         self.recorder.enter(Phase::Healing);
     }
 
+    /// Ends the added delays and the losses of all links.
     pub(super) fn usual_latencies(&mut self) {
-        let latency = Duration::from_millis(self.plan.tuning.latency_ms);
-        for a in 0..self.nodes.len() {
-            for b in 0..a {
-                let (a, b) = (self.nodes[a].name.as_str(), self.nodes[b].name.as_str());
-                self.set_latency_max(a, b, latency);
-                self.sim.set_link_fail_rate(a, b, 0.0);
-            }
-        }
-        for node in &self.nodes {
-            for caller in &self.callers {
-                self.set_latency_max(node.name.as_str(), caller.as_str(), latency);
+        for place in 0..self.nodes.len() {
+            for (own, other) in self.all_links_of(place) {
+                self.set_added_delay(&own, &other, Duration::ZERO);
+                self.sim.set_link_fail_rate(own.as_str(), other.as_str(), 0.0);
             }
         }
     }

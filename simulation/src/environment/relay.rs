@@ -289,7 +289,7 @@ fn of_another_cluster(offer: &Bytes) -> Option<Bytes> {
     Some(bytes.into())
 }
 
-/// Repeats earlier calls when they are due. Runs on a host of its own: a late message has no connection any more.
+/// Repeats earlier calls when they are due. Runs on the observers' host: a late message has no connection any more.
 pub async fn replayer(recorder: Recorder, faults: MessageFaults) {
     let mut channels: BTreeMap<String, Channel> = BTreeMap::new();
     while recorder.phase() != Phase::Done {

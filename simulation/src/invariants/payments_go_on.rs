@@ -9,7 +9,7 @@
 //!
 //! A majority counts from the end of the last fault that it suffered (`cluster/health.rs`), so a pause includes the
 //! time in which its nodes restart, connect and elect a leader. Customers try to pay through each node all the time
-//! (`actors::customers`): in a pause there is always a payment that waits.
+//! (`actors::customer`): in a pause there is always a payment that waits.
 
 use std::{collections::BTreeMap, iter};
 
@@ -78,7 +78,7 @@ fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
     if active.all(|other| other == first) { first } else { SEVERAL }
 }
 
-/// The longest pause that a plan's faults may cause.
+/// The longest pause that a plan's faults may cause on `metro`.
 pub fn bound_ms(needs_only_an_election: bool) -> u64 {
     if needs_only_an_election { PAUSE_MAX_ALONE_MS } else { PAUSE_MAX_MS }
 }

@@ -51,7 +51,12 @@ impl Plan {
     pub fn crowded(seed: u64, terms: &str, crowd: Crowd) -> Plan {
         let phases_ms: u64 = crowd.phases.iter().map(|phase| phase.for_ms).sum();
         let mut plan = Plan::quiet(seed, 3, MEASURING_MS.end + phases_ms);
-        plan.clients = vec![ClientPlan { habits: vec![Habit::TwoPhase, Habit::Repeat], think_ms: 500, events_max: 1 }];
+        plan.clients = vec![ClientPlan {
+            habits: vec![Habit::TwoPhase, Habit::Repeat],
+            think_ms: 500,
+            events_max: 1,
+            data_center: None,
+        }];
         plan.tuning.flush_events = 5_000;
         if crowd.phases.iter().any(|phase| phase.percent >= OVERLOAD_PERCENT) {
             plan = plan.reaching(&marks::OVERLOADED);

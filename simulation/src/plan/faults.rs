@@ -106,7 +106,7 @@ pub enum Kind {
     },
     /// A majority crashes, and comes back.
     QuorumLost,
-    /// The whole data centre of a node is unreachable.
+    /// The data centre of a node is cut off with its clients, which still reach its nodes.
     DataCenterLost {
         of: Target,
     },
@@ -330,7 +330,7 @@ pub const KINDS: &[Description] = &[
     plain("power-cut", "the power of all machines fails at once", 3),
     plain("crash-loop", "a node crashes repeatedly, also during recovery", 3),
     plain("quorum-lost", "a majority dies and comes back", 3),
-    plain("data-center-lost", "a whole data centre is unreachable", 3),
+    plain("data-center-lost", "a data centre is cut off with its nodes and clients", 3),
     plain("partition", "the cluster is split in two", 6),
     plain("one-way", "a link is cut in one direction", 4),
     plain("partial", "the link between two nodes is cut, all others work", 4),

@@ -1,8 +1,8 @@
 //! Generates a random plan from a seed.
 
 use super::{
-    Act, ClientPlan, Description, End, Engine, Fault, GrowthStage, HABITS, Habit, KINDS, Kind, Place, Plan, STEPS,
-    Step, Survival, TERMS, Target, Tuning,
+    Act, ClientPlan, DataCenter, Description, End, Engine, Fault, GrowthStage, HABITS, Habit, KINDS, Kind, Network,
+    Place, Plan, STEPS, Step, Survival, TERMS, Target, Tuning,
 };
 use crate::random::Rng;
 
@@ -22,7 +22,6 @@ impl Plan {
             log_entries_kept: *rng.pick(&[0, 10, 1_000]),
             flush_events: *rng.pick(&[1, 20, 300, 100_000]),
             deadline_ms: *rng.pick(&[500, 2_000, 5_000]),
-            latency_ms: *rng.pick(&[1, 2, 5]),
             wallets: *rng.pick(&[3, 12, 60]),
             accounts_per_stripe: Rng::new(seed, "stripes").percent(50).then_some(32),
             page_text_bytes_max: None,
@@ -42,7 +41,7 @@ impl Plan {
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
         plan.add_transactions();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
-        plan.with_short_pages().with_further_callers().with_forger().with_depositions()
+        plan.with_short_pages().with_further_callers().with_forger().with_depositions().with_places()
     }
 
     /// Adds two clients that send transactions, in some seeds. The other clients keep their habits and their pace.
@@ -103,6 +102,32 @@ impl Plan {
         self
     }
 
+    /// Places the clients, and spreads the data centres over a continent in about a quarter of all seeds.
+    fn with_places(mut self) -> Plan {
+        let mut rng = Rng::new(self.seed, "places");
+        for client in &mut self.clients {
+            client.data_center = Some(*rng.pick(&DataCenter::ALL));
+        }
+        // The races of the voucher service, and the cuts during a promotion, are timed for short round trips.
+        let needs_metro = self.vouchers.is_some() || self.faults.iter().any(|fault| fault.kind.grows());
+        if needs_metro || !rng.percent(55) {
+            return self;
+        }
+        self.network = Network::Continent;
+        let lease_ms = self.network.setting().timings().election_max.as_millis() as u64;
+        for fault in &mut self.faults {
+            match fault.kind {
+                Kind::LeaderDeposed => fault.for_ms += lease_ms / 2,
+                // Few cuts would otherwise outlast the lease and the election timeout.
+                Kind::DataCenterLost { .. } | Kind::Partition { .. } | Kind::LeaderAlone if rng.percent(50) => {
+                    fault.for_ms += 2 * lease_ms;
+                }
+                _ => {}
+            }
+        }
+        self
+    }
+
     /// A deposition needs a healthy cluster, so it comes before most other faults; and growth comes after all of them,
     /// so that they meet as many nodes as they were drawn for.
     fn with_depositions(mut self) -> Plan {
@@ -159,6 +184,7 @@ fn clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
                 habits,
                 think_ms: *rng.pick(&[5, 20, 50, 200]),
                 events_max: if heavy && index == 0 { 400 } else { *rng.pick(&[1, 4, 20]) },
+                data_center: None,
             }
         })
         .collect()
