@@ -16,6 +16,7 @@
 //! Not here: the plan (`plan.rs`), clients and operators (`actors.rs`), checks (`auditor.rs`, `invariants`).
 
 mod disks;
+mod fault_lines;
 mod health;
 mod hosts;
 mod inject;
@@ -35,6 +36,7 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use fault_lines::FaultLines;
 use hosts::{Node, durable_log};
 use places::{SharedHost, Site};
 use revert::ActiveFault;
@@ -101,6 +103,7 @@ pub struct Cluster<'a> {
     active_faults: Vec<ActiveFault>,
     /// The fault that is being injected or continued, as an index of `RunData::faults`.
     current_fault: usize,
+    fault_lines: FaultLines,
     /// Since when each majority has been healthy and connected: nanoseconds, by the bits of its nodes.
     healthy_since: BTreeMap<u32, u64>,
     rng: Rng,
@@ -161,6 +164,7 @@ impl<'a> Cluster<'a> {
             workload,
             active_faults: Vec::new(),
             current_fault: 0,
+            fault_lines: FaultLines::default(),
             healthy_since: BTreeMap::new(),
             rng: Rng::new(plan.seed, "cluster"),
             load_began_ms: 0,
@@ -312,6 +316,7 @@ impl<'a> Cluster<'a> {
             self.revert_expired_faults(now_ms);
             self.note_message_faults(now_ms);
             self.tend(now_ms);
+            self.trace_faults(now_ms);
             self.note_health(now_ms);
             let wanted = self.recorder.data().wants_disks();
             if now_ms >= disks_at_ms || wanted {

@@ -16,12 +16,16 @@ pub type Coverage = BTreeMap<String, BTreeMap<String, BTreeMap<String, u64>>>;
 /// The name for calls and pauses during no fault.
 pub(crate) const NO_FAULT: &str = "no fault";
 
-/// The duration of a fault.
-#[derive(Debug, Clone)]
+/// A fault as it happened.
+#[derive(Debug, Clone, Default)]
 pub struct Lasted {
     pub fault: &'static str,
     pub from_ns: u64,
     pub to_ns: u64,
+    /// The indexes of the nodes that the fault struck. For a partition, they are the side that was cut off.
+    pub nodes: Vec<usize>,
+    /// What happened, in words and with names, but without the duration.
+    pub text: String,
 }
 
 /// The outcomes, with their letters in the table.
@@ -113,9 +117,9 @@ mod tests {
             call(30, 31, Answer::Malformed(String::new())),
         ];
         let faults = [
-            Lasted { fault: "kill", from_ns: 4, to_ns: 10 },
-            Lasted { fault: "pause", from_ns: 11, to_ns: 20 },
-            Lasted { fault: "kill", from_ns: 9, to_ns: 9 },
+            Lasted { fault: "kill", from_ns: 4, to_ns: 10, ..Lasted::default() },
+            Lasted { fault: "pause", from_ns: 11, to_ns: 20, ..Lasted::default() },
+            Lasted { fault: "kill", from_ns: 9, to_ns: 9, ..Lasted::default() },
         ];
         let coverage = of(&history, &faults);
         let op = history[0].op.name();

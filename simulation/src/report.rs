@@ -328,8 +328,18 @@ mod tests {
                 call(2_000, Answer::Unavailable("no leader".into())),
             ],
             faults: vec![
-                coverage::Lasted { fault: "kill", from_ns: 1_500_000_000, to_ns: 1_800_000_000 },
-                coverage::Lasted { fault: "pause", from_ns: 1_600_000_000, to_ns: 1_900_000_000 },
+                coverage::Lasted {
+                    fault: "kill",
+                    from_ns: 1_500_000_000,
+                    to_ns: 1_800_000_000,
+                    ..coverage::Lasted::default()
+                },
+                coverage::Lasted {
+                    fault: "pause",
+                    from_ns: 1_600_000_000,
+                    to_ns: 1_900_000_000,
+                    ..coverage::Lasted::default()
+                },
             ],
         }
     }

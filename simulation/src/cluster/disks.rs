@@ -34,6 +34,7 @@ impl Cluster<'_> {
         let members = self.members.borrow().clone();
         members.iter().for_each(|place| self.nodes[*place].pace.hang_disk_until(until_ms * 1_000_000));
         let leader = self.resolve(Target::Leader);
+        self.note_struck(&members);
         self.take_down(leader, Survival::All)
     }
 
@@ -58,6 +59,7 @@ impl Cluster<'_> {
 
     pub(super) fn set_trap(&mut self, node: Target, step: Step, survival: Survival) -> Revert {
         let place = self.resolve(node);
+        self.describe_fault(&[place], format!("{} will lose power at a durability point", self.nodes[place].name));
         self.nodes[place].disk.set_trap(step, survival);
         Revert::Nothing
     }

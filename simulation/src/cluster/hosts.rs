@@ -159,6 +159,7 @@ impl Cluster<'_> {
         self.nodes.push(node);
         self.sim.host(name.as_str(), move || host.clone().live());
         self.set_added_delay_of(place, Duration::ZERO);
+        self.note_struck(&[place]);
         place
     }
 }

@@ -21,7 +21,6 @@ impl Cluster<'_> {
     pub(super) fn inject(&mut self, fault: &Fault, now_ms: u64) {
         *self.faults_injected.entry(fault.kind.name()).or_default() += 1;
         self.begin_fault(fault.kind.name(), now_ms, fault.for_ms);
-        self.recorder.line("faults", fault.kind.name(), format!("{:?} for {} ms", fault.kind, fault.for_ms));
         let revert = self.effect(fault, now_ms);
         self.links.apply(&self.sim);
         self.revert_at(now_ms + fault.for_ms, revert);
@@ -77,7 +76,10 @@ impl Cluster<'_> {
             Kind::DiskFull { node } => self.break_disk(node, |faults| faults.full = true),
             Kind::CrashAtStep { node, step, survival } => self.set_trap(node, step, survival),
             // A node that is being replaced is missing already: no quorum survives the loss of another.
-            Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => Revert::Nothing,
+            Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
+                self.describe_fault(&[], "nothing happens, because a node is being replaced".into());
+                Revert::Nothing
+            }
             Kind::BitRot { node } => self.rot_at_rest(node),
             Kind::RotAlive { node } => self.rot_alive(node),
             Kind::Wipe { node } => self.wipe(node),
@@ -109,8 +111,14 @@ impl Cluster<'_> {
         }
     }
 
-    /// The index of the node that a target means now.
+    /// Returns the index of the node that a target means now, and notes that the current fault strikes that node.
     pub(super) fn resolve(&mut self, target: Target) -> usize {
+        let place = self.place_of_target(target);
+        self.note_struck(&[place]);
+        place
+    }
+
+    fn place_of_target(&self, target: Target) -> usize {
         let leader = self.recorder.leader();
         let members = self.members.borrow().clone();
         match target {

@@ -31,6 +31,8 @@ impl Cluster<'_> {
     pub(super) fn lose_data_center(&mut self, of: Target) -> Revert {
         let lost = DataCenter::of_node(self.resolve(of));
         let side = Side { nodes: self.nodes_in(lost), data_centers: vec![lost] };
+        let names = self.list_names(&side.nodes, &side.data_centers);
+        self.describe_fault(&side.nodes, format!("{lost} ({names}) is cut off"));
         let inside = self.hosts_of_side(&side);
         let all_hosts = self.nodes.iter().map(|node| &node.name).chain(&self.callers);
         let outside = Vec::from_iter(all_hosts.filter(|host| !inside.contains(host)).cloned());
@@ -46,6 +48,9 @@ impl Cluster<'_> {
         if a.len() > b.len() {
             std::mem::swap(&mut smaller, &mut larger);
         }
+        let cut_off = self.list_names(&smaller.nodes, &smaller.data_centers);
+        let rest = self.list_names(&larger.nodes, &larger.data_centers);
+        self.describe_fault(&smaller.nodes, format!("one side ({cut_off}) is cut off from the other ({rest})"));
         self.cut_both(&product(&self.hosts_of_side(&smaller), &self.hosts_of_side(&larger)))
     }
 
@@ -75,8 +80,11 @@ impl Cluster<'_> {
     }
 
     pub(super) fn cut_one_way(&mut self, from: Target, to: Target) -> Revert {
-        let link = (self.host_of(from), self.host_of(to));
-        self.cut_links(vec![link])
+        let ends = [self.resolve(from), self.resolve(to)];
+        let sender = self.host_of(from);
+        let receiver = self.host_of(to);
+        self.describe_fault(&ends, format!("messages from {sender} to {receiver} are lost"));
+        self.cut_links(vec![(sender, receiver)])
     }
 
     pub(super) fn part_two(&mut self, a: Target, b: Target) -> Revert {
@@ -89,12 +97,15 @@ impl Cluster<'_> {
         let bridge = self.resolve(node);
         let others = self.others(bridge);
         let (a, b) = others.split_at(others.len() / 2);
+        let text = format!("only {} connects {} with {}", self.nodes[bridge].name, a.join(", "), b.join(", "));
+        self.describe_fault(&[bridge], text);
         self.cut_both(&product(a, b))
     }
 
     /// Leaves each node connected to its two neighbours only.
     pub(super) fn leave_a_ring(&mut self) -> Revert {
         let members = self.members.borrow().clone();
+        self.note_struck(&members);
         let hosts = self.hosts(&members);
         let mut pairs = Vec::new();
         for a in 0..hosts.len() {
@@ -121,13 +132,23 @@ impl Cluster<'_> {
         self.rng.shuffle(&mut companions);
         companions.truncate(companions.len() / 2 - 1);
         let mark = if companions.is_empty() { &marks::DEPOSED_ALONE } else { &marks::DEPOSED_WITH_VOTER };
-        self.split(Deposition { leader, companions, stall_ms: 0, for_ms, mark })
+        let deposition = Deposition { leader, companions, stall_ms: 0, for_ms, mark };
+        self.describe_deposition(&deposition);
+        self.split(deposition)
+    }
+
+    fn describe_deposition(&self, deposition: &Deposition) {
+        let minority = [&[deposition.leader], &deposition.companions[..]].concat();
+        let cut_off = self.list_names(&minority, &[]);
+        let rest = self.list_names(&self.majority_of(deposition), &[]);
+        self.describe_fault(&minority, format!("the leader's side ({cut_off}) is cut off from its peers ({rest})"));
     }
 
     /// Schedules the cut that the operator's command has timed, if there is one.
     pub(super) fn depose_on_request(&mut self, now_ms: u64) {
         let Some(deposition) = self.recorder.data().deposition.take() else { return };
-        self.begin_fault("leader-deposed-growing", now_ms, 0);
+        self.begin_fault("leader-deposed-growing", now_ms, deposition.for_ms);
+        self.describe_deposition(&deposition);
         if deposition.stall_ms == 0 {
             return self.later(now_ms, FollowUp::Depose(deposition));
         }
@@ -171,7 +192,7 @@ impl Cluster<'_> {
         let minority = [&[deposition.leader], &deposition.companions[..]].concat();
         let majority = self.majority_of(&deposition);
         let (cut_off, rest) = (self.hosts(&minority), self.hosts(&majority));
-        self.recorder.line("faults", "split", format!("{cut_off:?} from {rest:?}"));
+        self.recorder.line("faults", "split", format!("{} from {}", cut_off.join(", "), rest.join(", ")));
         let term = self.recorder.data().observations.get(&deposition.leader).map_or(0, |seen| seen.status.term);
         let split = Split { deposition, majority, began_ns: self.recorder.now_ns(), term };
         let splits = self.splits.as_ref().expect("a plan with a deposition has a prober");

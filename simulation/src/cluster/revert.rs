@@ -79,11 +79,12 @@ impl Cluster<'_> {
         let (from_ns, to_ns) = (now_ms * 1_000_000, (now_ms + for_ms) * 1_000_000);
         let mut data = self.recorder.data();
         self.current_fault = data.faults.len();
-        data.faults.push(Lasted { fault, from_ns, to_ns });
+        data.faults.push(Lasted { fault, from_ns, to_ns, ..Lasted::default() });
     }
 
     /// Reverts a part of the current fault at this time. The fault is active until then.
     pub(super) fn revert_at(&mut self, until_ms: u64, revert: Revert) {
+        self.note_struck_by(&revert);
         let mut data = self.recorder.data();
         let lasted = &mut data.faults[self.current_fault];
         lasted.to_ns = lasted.to_ns.max(until_ms * 1_000_000);

@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn fault(fault: &'static str, from_s: u64, to_s: u64) -> Lasted {
-        Lasted { fault, from_ns: from_s * S, to_ns: to_s * S }
+        Lasted { fault, from_ns: from_s * S, to_ns: to_s * S, ..Lasted::default() }
     }
 
     #[test]

@@ -1,0 +1,131 @@
+//! Says in the trace which nodes a fault struck, and when the fault ends.
+//!
+//! A fault is described at the end of the step in which it begins. Its nodes are those that its targets resolved to,
+//! and those that its reverts name. Its text comes from [`KINDS`], unless its effect calls `describe_fault`.
+
+use super::{
+    Cluster,
+    places::Site,
+    revert::{FollowUp, Revert},
+};
+use crate::{
+    coverage::Lasted,
+    plan::{DataCenter, KINDS},
+};
+
+/// These faults are single events, so the trace gives them neither a duration nor an end.
+const SINGLE_EVENTS: &[&str] = &[
+    "clock-jump",
+    "crash-at-step",
+    "finalize",
+    "grow",
+    "move-leader",
+    "replace",
+    "rot-alive",
+    "snapshot",
+    "snapshot-older",
+];
+
+/// What the trace has said about the faults in `RunData::faults`.
+#[derive(Default)]
+pub(super) struct FaultLines {
+    /// How many faults have their first line.
+    begun_count: usize,
+    /// The indexes of the faults that have yet to get their last line.
+    lasting: Vec<usize>,
+}
+
+impl Cluster<'_> {
+    /// Notes that the current fault strikes these nodes. Does nothing if that fault has its text already.
+    pub(super) fn note_struck(&self, places: &[usize]) {
+        let mut data = self.recorder.data();
+        let Some(lasted) = data.faults.get_mut(self.current_fault) else { return };
+        if !lasted.text.is_empty() {
+            return;
+        }
+        for place in places {
+            if !lasted.nodes.contains(place) {
+                lasted.nodes.push(*place);
+            }
+        }
+    }
+
+    /// Notes the nodes that a fault strikes without having them as its target.
+    pub(super) fn note_struck_by(&self, revert: &Revert) {
+        match revert {
+            Revert::Up(places) | Revert::Clocks(places, _) => self.note_struck(places),
+            Revert::Then(next) => {
+                if let FollowUp::Clog { place, .. } | FollowUp::Restart { place } | FollowUp::Install { place, .. } =
+                    **next
+                {
+                    self.note_struck(&[place]);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Sets the nodes and the text of the current fault.
+    pub(super) fn describe_fault(&self, places: &[usize], text: String) {
+        let mut data = self.recorder.data();
+        let lasted = &mut data.faults[self.current_fault];
+        lasted.nodes = places.to_vec();
+        lasted.text = text;
+    }
+
+    /// Lists these nodes and the callers in these data centres, as in "n1, n4, c0".
+    pub(super) fn list_names(&self, places: &[usize], data_centers: &[DataCenter]) -> String {
+        let mut names = Vec::from_iter(places.iter().map(|place| self.nodes[*place].name.as_str()));
+        for data_center in data_centers {
+            if let Some(host) = self.shared_hosts.get(&Site::In(*data_center)) {
+                names.extend(host.actors.iter().map(String::as_str));
+            }
+        }
+        names.join(", ")
+    }
+
+    /// Writes a line for each fault that has begun or ended in this step.
+    pub(super) fn trace_faults(&mut self, now_ms: u64) {
+        let faults_count = self.recorder.data().faults.len();
+        for index in self.fault_lines.begun_count..faults_count {
+            self.trace_beginning(index);
+        }
+        self.fault_lines.begun_count = faults_count;
+
+        let recorder = &self.recorder;
+        self.fault_lines.lasting.retain(|index| {
+            let is_over = recorder.data().faults[*index].to_ns <= now_ms * 1_000_000;
+            if is_over {
+                let lasted = recorder.data().faults[*index].clone();
+                recorder.line("faults", "over", format!("{} ends ({})", lasted.fault, lasted.text));
+            }
+            !is_over
+        });
+    }
+
+    fn trace_beginning(&mut self, index: usize) {
+        let mut lasted = self.recorder.data().faults[index].clone();
+        if lasted.text.is_empty() {
+            lasted.text = self.general_text(&lasted);
+            self.recorder.data().faults[index] = lasted.clone();
+        }
+        let for_ms = (lasted.to_ns - lasted.from_ns) / 1_000_000;
+        if for_ms == 0 || SINGLE_EVENTS.contains(&lasted.fault) {
+            self.recorder.line("faults", lasted.fault, lasted.text);
+        } else {
+            self.recorder.line("faults", lasted.fault, format!("{}, for {for_ms} ms", lasted.text));
+            self.fault_lines.lasting.push(index);
+        }
+    }
+
+    fn general_text(&self, lasted: &Lasted) -> String {
+        let kind = KINDS.iter().find(|kind| kind.name == lasted.fault);
+        let about = kind.map_or(lasted.fault, |kind| kind.about);
+        if lasted.nodes.is_empty() {
+            return about.to_owned();
+        }
+        let locate = |place: &usize| format!("{} in {}", self.nodes[*place].name, DataCenter::of_node(*place));
+        let nodes = Vec::from_iter(lasted.nodes.iter().map(locate));
+        format!("{}: {about}", nodes.join(", "))
+    }
+}
