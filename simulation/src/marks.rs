@@ -7,6 +7,7 @@
 //! or [`look_back`] if it shows in a node's status or in the responses.
 
 mod groups;
+pub mod places;
 
 use std::collections::BTreeMap;
 
@@ -36,6 +37,7 @@ marks! {
     LEADER_DIED = "a leader died" within 30;
     LEADERS_CLOCK = "a leader's clock was stepped by seconds or more" within 100;
     LEADER_ALONE = "a leader was cut off from its peers" within 60;
+    READ_IN_LOST_DATA_CENTER = "a client in a lost data centre read from a node there" within 400;
     LEADER_DEPOSED = "a leader was deposed with a write in flight" within 30;
     TWO_LEADERS = "two nodes were leader at the same time" within 60;
     DEPOSED_ALONE = "a deposed leader without followers was read within its lease" within 100;

@@ -107,6 +107,8 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let (trace, trace_lines) = recorder.trace();
     let mut data = recorder.data();
     let mut shown = marks::look_back(&history, books.as_ref().unwrap_or(&auditor::Books::default()), &data.leaders);
+    let reads_count = marks::places::reads_in_lost_data_center(plan, &history, &data.faults);
+    shown.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
     shown.push((&marks::SILENT, verdict.silent as u64));
     shown.push((&marks::CHAIN_FOUND, verdict.chain_events_found as u64));
     shown.push((&marks::CHAIN_CHANGED, verdict.chain_events_changed as u64));
