@@ -45,7 +45,8 @@ impl Change {
     }
 
     /// The part that reached the disk: whole sectors from its beginning, of which the last may hold anything.
-    pub(super) fn torn(&self, rng: &mut Rng, stats: &mut DiskStats) -> Option<Self> {
+    /// A byte that is `durable` with the same value stays intact, because recovery writes synced records again.
+    pub(super) fn torn(&self, durable: &[u8], rng: &mut Rng, stats: &mut DiskStats) -> Option<Self> {
         match self {
             Change::Write { offset, bytes } => {
                 let sectors = (bytes.len() / SECTOR_BYTES) as u64 + 1;
@@ -57,7 +58,11 @@ impl Change {
                 let mut bytes = bytes[..kept].to_vec();
                 if kept > 0 && rng.percent(30) {
                     let garbage_bytes = (offset + kept - 1) % SECTOR_BYTES + 1;
-                    bytes.iter_mut().rev().take(garbage_bytes).for_each(|byte| *byte = rng.next_u64() as u8);
+                    for (index, byte) in bytes.iter_mut().enumerate().rev().take(garbage_bytes) {
+                        if durable.get(offset + index) != Some(&*byte) {
+                            *byte = rng.next_u64() as u8;
+                        }
+                    }
                     stats.garbage += 1;
                 }
                 (kept > 0).then_some(Change::Write { offset: *offset, bytes })

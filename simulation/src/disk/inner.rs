@@ -53,7 +53,7 @@ impl Inner {
                 for change in std::mem::take(&mut file.unsynced) {
                     let survivor = match (survival, rng.below(3)) {
                         (Survival::Some, 0) => Some(change),
-                        (Survival::Some, 1) => change.torn(rng, stats),
+                        (Survival::Some, 1) => change.torn(&file.durable, rng, stats),
                         _ => None,
                     };
                     match survivor {
