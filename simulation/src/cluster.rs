@@ -25,6 +25,7 @@ mod machines;
 mod messages;
 mod network;
 mod places;
+mod recovery;
 mod restarts;
 mod revert;
 

@@ -16,6 +16,7 @@
 
 mod changes;
 mod inner;
+mod log_tail;
 mod mount;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use std::{
 
 use changes::{File, NameChange};
 use jangbu_raft_store::vfs::Vfs;
+pub use log_tail::LogTail;
 use mount::{ANY_LIFE, Mount};
 
 use crate::{
@@ -98,6 +100,8 @@ pub struct DiskStats {
     pub flips: u64,
     /// How often another state directory came into use.
     pub switched: u64,
+    /// How often an existing log segment was opened for writing.
+    pub segments_opened: u64,
 }
 
 impl SimDisk {

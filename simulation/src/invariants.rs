@@ -144,6 +144,10 @@ pub struct Entry {
 pub const TABLE: &[Entry] = &[
     Entry { name: "leader_ids_rise", about: "a leader has a higher id (term, node) than those before it" },
     Entry { name: "term_is_monotone", about: "a node's term never goes back, over any crash" },
+    Entry {
+        name: "recovery_repairs_the_log",
+        about: "recovery makes all valid records durable, erases a torn tail, and refuses only a damaged log",
+    },
     Entry { name: "votes_are_durable", about: "a leader was elected by votes that survive a power failure" },
     Entry { name: "applied_is_monotone", about: "applied index and log time never go back while a node lives" },
     Entry { name: "indexes_are_ordered", about: "purged <= snapshot <= applied <= last" },

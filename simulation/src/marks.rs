@@ -50,6 +50,10 @@ marks! {
     DIED_RECOVERING = "a node died while it recovered" within 100;
     STEP_SPRUNG = "the power failed at a durability point" within 60;
     WRITES_TORN = "unsynced writes were torn or lost" within 30;
+    TORN_RECORD_FOUND = "recovery found a torn record" within 60;
+    HOLE_FOUND = "recovery found intact records behind a hole" within 60;
+    CUT_HEADER_FOUND = "recovery found a cut header" within 150;
+    HEADLESS_FOUND = "recovery found a segment without a header" within 200;
     TRUNCATED = "a follower's log was truncated" within 100;
     PURGED_UNDER = "the log was purged under a follower that needed it" within 100;
     SNAPSHOT_INSTALLED = "a snapshot was installed" within 60;

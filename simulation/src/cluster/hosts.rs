@@ -25,7 +25,7 @@ use jangbu_raft_store::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::Cluster;
+use super::{Cluster, recovery::Recovery};
 use crate::{
     cpu::Cpu,
     disk::SimDisk,
@@ -62,6 +62,8 @@ pub(super) struct Node {
     pub(super) replaced: bool,
     /// The plan has had faults on its disk.
     pub(super) disk_suffered: bool,
+    /// What the node found at its last start, until it has recovered its log.
+    pub(super) recovery: Option<Recovery>,
     pub(super) ended: Rc<RefCell<Option<String>>>,
     pub(super) starts_failed: u32,
     pub(super) config: Rc<RefCell<NodeConfig>>,
@@ -132,6 +134,7 @@ impl Cluster<'_> {
             wiped: false,
             replaced: false,
             disk_suffered: false,
+            recovery: None,
             ended: Rc::default(),
             starts_failed: 0,
             stop: Rc::default(),

@@ -2,7 +2,7 @@
 
 use jangbu_raft_store::control::VERSION_MAX;
 
-use super::{Cluster, STOPPING_MAX_MS, hosts::NodeState, revert::Revert};
+use super::{Cluster, STOPPING_MAX_MS, hosts::NodeState, recovery::Recovery, revert::Revert};
 use crate::{
     invariants::{Binary, Notice},
     marks,
@@ -24,6 +24,7 @@ impl Cluster<'_> {
                 let revert = self.take_down(place, Survival::All);
                 self.revert_at(now_ms + 300, revert);
             }
+            self.check_recovery(place);
             self.note_installations(place);
             self.note_clock(place, now_ms);
             let told = self.nodes[place].stop_requested_ms;
@@ -71,6 +72,7 @@ impl Cluster<'_> {
         // RocksDB's directory has another name in each run, and the trace must not depend on it.
         let root = self.root.as_ref().map(|root| root.path().display().to_string());
         let why = &root.map_or(why.to_owned(), |root| why.replace(&root, ""));
+        self.check_refusal(place, why);
         let node = &mut self.nodes[place];
         self.recorder.line(&node.name, "ended", why.to_owned());
         for (part, mark) in [
@@ -143,6 +145,7 @@ impl Cluster<'_> {
     pub(super) fn start(&mut self, place: usize) {
         self.mark_restart(place);
         let node = &mut self.nodes[place];
+        node.recovery = Recovery::begin(&node.disk);
         node.state = NodeState::Up;
         node.up_at_ms = None;
         self.lives.borrow_mut()[place] += 1;

@@ -12,6 +12,7 @@ use super::{
     Inner, SimDisk,
     changes::{Change, NameChange},
     inner::{gone, not_found, place_of},
+    log_tail::segment_number,
 };
 use crate::plan::{Act, Place};
 
@@ -65,6 +66,10 @@ impl Vfs for Mount {
             OpenMode::Create => inner.step(Act::Create, place, |inner| inner.create(path))?,
             _ => inner.file(path)?,
         };
+        let is_segment = segment_number(path).is_some();
+        if is_segment && matches!(mode, OpenMode::Write) {
+            inner.stats.segments_opened += 1;
+        }
         Ok(Box::new(Handle { disk: self.disk.clone(), life: self.life, file, place }))
     }
 
