@@ -28,6 +28,7 @@ mod places;
 mod recovery;
 mod restarts;
 mod revert;
+mod torn_log;
 
 use std::{
     cell::RefCell,

@@ -18,6 +18,7 @@ mod changes;
 mod inner;
 mod log_tail;
 mod mount;
+mod tears;
 #[cfg(test)]
 mod tests;
 
@@ -31,6 +32,7 @@ use changes::{File, NameChange};
 use jangbu_raft_store::vfs::Vfs;
 pub use log_tail::LogTail;
 use mount::{ANY_LIFE, Mount};
+pub use tears::{LogTrap, Moment};
 
 use crate::{
     plan::{Step, Survival},
@@ -57,6 +59,9 @@ struct Inner {
     trap: Option<Trap>,
     /// The step at which the power failed, until it was reported.
     sprung: Option<Step>,
+    log_trap: Option<LogTrap>,
+    /// Whether the log's trap has sprung, until that was reported.
+    log_trap_sprung: bool,
 }
 
 /// The durable directories and files of a disk at one moment.
@@ -121,6 +126,8 @@ impl SimDisk {
             stats: DiskStats::default(),
             trap: None,
             sprung: None,
+            log_trap: None,
+            log_trap_sprung: false,
         })))
     }
 

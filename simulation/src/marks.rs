@@ -54,6 +54,11 @@ marks! {
     HOLE_FOUND = "recovery found intact records behind a hole" within 60;
     CUT_HEADER_FOUND = "recovery found a cut header" within 150;
     HEADLESS_FOUND = "recovery found a segment without a header" within 200;
+    CRASH_IN_REPAIR = "the power failed during the recovery of a torn log" within 100;
+    CRASH_AFTER_REPAIR = "the power failed after the recovery of a torn log" within 60;
+    CRASH_IN_OLD_TAIL = "the power failed when a torn tail was partly overwritten" within 150;
+    CRASH_IN_NEXT_SEGMENT = "the power failed in the segment after a torn one" within 200;
+    CRASH_AFTER_UNSYNCED = "the power failed after recovery had read unsynced records" within 100;
     TRUNCATED = "a follower's log was truncated" within 100;
     PURGED_UNDER = "the log was purged under a follower that needed it" within 100;
     SNAPSHOT_INSTALLED = "a snapshot was installed" within 60;

@@ -15,11 +15,13 @@ mod drill;
 mod faults;
 mod generate;
 mod places;
+mod torn_log;
 
 pub use drill::{Crowd, LoadPhase, MEASURING_MS};
 pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
 pub use places::{DataCenter, Latency, Network};
 use serde::{Deserialize, Serialize};
+pub use torn_log::{Extent, SecondCrash, Tear};
 
 use crate::{
     marks::{self, Mark},

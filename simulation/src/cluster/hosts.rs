@@ -25,7 +25,7 @@ use jangbu_raft_store::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{Cluster, recovery::Recovery};
+use super::{Cluster, recovery::Recovery, torn_log::TornLog};
 use crate::{
     cpu::Cpu,
     disk::SimDisk,
@@ -64,6 +64,8 @@ pub(super) struct Node {
     pub(super) disk_suffered: bool,
     /// What the node found at its last start, until it has recovered its log.
     pub(super) recovery: Option<Recovery>,
+    /// The fault `torn-log`, while one of its crashes is still to come.
+    pub(super) torn_log: Option<TornLog>,
     pub(super) ended: Rc<RefCell<Option<String>>>,
     pub(super) starts_failed: u32,
     pub(super) config: Rc<RefCell<NodeConfig>>,
@@ -135,6 +137,7 @@ impl Cluster<'_> {
             replaced: false,
             disk_suffered: false,
             recovery: None,
+            torn_log: None,
             ended: Rc::default(),
             starts_failed: 0,
             stop: Rc::default(),

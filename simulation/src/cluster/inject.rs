@@ -10,6 +10,7 @@
 use super::{
     Cluster,
     revert::{FollowUp, Revert},
+    torn_log::Crashes,
 };
 use crate::{
     message_faults::SnapshotFault,
@@ -75,6 +76,10 @@ impl Cluster<'_> {
             Kind::ReadFlips { node, percent, restart } => self.flip_reads(node, percent, restart, now_ms),
             Kind::DiskFull { node } => self.break_disk(node, |faults| faults.full = true),
             Kind::CrashAtStep { node, step, survival } => self.set_trap(node, step, survival),
+            Kind::TornLog { node, extent, tear, at_new_segment, second_crash } => {
+                let crashes = Crashes { tear, at_new_segment, second_crash, down_ms: for_ms };
+                self.tear_logs(node, extent, crashes, now_ms)
+            }
             // A node that is being replaced is missing already: no quorum survives the loss of another.
             Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
                 self.describe_fault(&[], "nothing happens, because a node is being replaced".into());

@@ -24,6 +24,7 @@ impl Cluster<'_> {
                 let revert = self.take_down(place, Survival::All);
                 self.revert_at(now_ms + 300, revert);
             }
+            self.continue_torn_log(place, now_ms);
             self.check_recovery(place);
             self.note_installations(place);
             self.note_clock(place, now_ms);

@@ -9,7 +9,7 @@ use super::DiskStats;
 use crate::random::Rng;
 
 /// Writes are torn between sectors.
-const SECTOR_BYTES: usize = 512;
+pub(super) const SECTOR_BYTES: usize = 512;
 
 #[derive(Default, Clone)]
 pub(super) struct File {

@@ -36,6 +36,7 @@ struct Handle {
     life: u64,
     file: usize,
     place: Option<Place>,
+    is_segment: bool,
 }
 
 struct LockGuard {
@@ -70,7 +71,7 @@ impl Vfs for Mount {
         if is_segment && matches!(mode, OpenMode::Write) {
             inner.stats.segments_opened += 1;
         }
-        Ok(Box::new(Handle { disk: self.disk.clone(), life: self.life, file, place }))
+        Ok(Box::new(Handle { disk: self.disk.clone(), life: self.life, file, place, is_segment }))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
@@ -184,6 +185,9 @@ impl VfsFile for Handle {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        if self.is_segment && alive(&self.disk, self.life)?.spring_log_trap(self.file) {
+            return Err(gone());
+        }
         alive(&self.disk, self.life)?.step(Act::Sync, self.place, |inner| {
             let failing = inner.faults.sync_fails;
             let file = &mut inner.files[self.file];

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Target;
+use super::{Extent, SecondCrash, Target, Tear};
 
 /// What survives a crash of the writes that were not synced.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
@@ -191,6 +191,15 @@ pub enum Kind {
         step: Step,
         survival: Survival,
     },
+    /// Nodes crash while they sync their logs. They start when the fault's time is over, and then lose their power.
+    TornLog {
+        node: Target,
+        extent: Extent,
+        tear: Tear,
+        /// The first crash waits for the first write to a new segment.
+        at_new_segment: bool,
+        second_crash: SecondCrash,
+    },
     SyncFails {
         node: Target,
     },
@@ -350,6 +359,7 @@ pub const KINDS: &[Description] = &[
     plain("slow-node", "a disk and all links of its node become slow", 3),
     plain("slow-cpu", "a node's CPU is slow: each byte received or sent takes time", 3),
     plain("crash-at-step", "the power fails at a durability point", 6),
+    plain("torn-log", "a crash tears a write to the log, and the power fails again after the restart", 0),
     plain("sync-fails", "fsync fails", 3),
     plain("read-fails", "some reads of a disk fail", 2),
     plain("read-flips", "some reads of a disk silently return a wrong bit", 2),
@@ -412,6 +422,7 @@ impl Kind {
             Kind::SlowNode { .. } => "slow-node",
             Kind::SlowCpu { .. } => "slow-cpu",
             Kind::CrashAtStep { .. } => "crash-at-step",
+            Kind::TornLog { .. } => "torn-log",
             Kind::ReadFails { .. } => "read-fails",
             Kind::ReadFlips { .. } => "read-flips",
             Kind::RotAlive { .. } => "rot-alive",

@@ -1,8 +1,8 @@
 //! Generates a random plan from a seed.
 
 use super::{
-    Act, ClientPlan, DataCenter, Description, End, Engine, Fault, GrowthStage, HABITS, Habit, KINDS, Kind, Network,
-    Place, Plan, STEPS, Step, Survival, TERMS, Target, Tuning,
+    Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
+    Network, Place, Plan, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear, Tuning,
 };
 use crate::random::Rng;
 
@@ -31,6 +31,7 @@ impl Plan {
         let clients = clients(seed, &mut rng);
         let mut faults = faults(nodes, duration_ms, &mut rng);
         faults.extend(frequent_faults(seed, duration_ms));
+        faults.extend(torn_logs(seed, nodes, duration_ms, tuning.segment_bytes));
         faults.sort_by_key(|fault| fault.at_ms);
         // RocksDB is slower and its files are real: one seed in twelve.
         let engine = if rng.below(12) == 0 { Engine::Rocks } else { Engine::Memory };
@@ -241,6 +242,46 @@ fn frequent_faults(seed: u64, duration_ms: u64) -> impl Iterator<Item = Fault> {
     })
 }
 
+/// Draws several torn logs, in two seeds of five. They spare the beginning and the end of the load, where depositions
+/// need a healthy cluster.
+fn torn_logs(seed: u64, nodes: usize, duration_ms: u64, segment_bytes: u64) -> Vec<Fault> {
+    let mut rng = Rng::new(seed, "torn logs");
+    if !rng.percent(40) {
+        return Vec::new();
+    }
+    let has_small_segments = segment_bytes <= 128 << 10;
+    let mut faults = Vec::new();
+    for _ in 0..2 + duration_ms / 6_000 {
+        let node = target(nodes, &mut rng);
+        let kind = torn_log(node, has_small_segments, &mut rng);
+        faults.push(Fault { at_ms: rng.range(1_500, duration_ms - 2_000), for_ms: rng.range(10, 200), kind });
+    }
+    faults
+}
+
+/// Draws one torn log. Only with small segments does a new segment begin soon enough for a crash to wait for it.
+fn torn_log(node: Target, has_small_segments: bool, rng: &mut Rng) -> Kind {
+    let extent = match rng.below(10) {
+        0 => Extent::All,
+        1 => Extent::Majority,
+        _ => Extent::One,
+    };
+    // A hole leaves the most for recovery to get wrong.
+    let tear = match rng.below(6) {
+        0 => Tear::Kill,
+        1 => Tear::Hole,
+        _ => *rng.pick(Tear::OF_POWER_FAILURE),
+    };
+    let second_crash = match rng.below(5) {
+        0 => SecondCrash::InRecovery,
+        1 => SecondCrash::AfterRecovery,
+        2 if has_small_segments => SecondCrash::NextSegment,
+        _ => SecondCrash::FirstAppends,
+    };
+    let at_new_segment = has_small_segments && rng.percent(30);
+    Kind::TornLog { node, extent, tear, at_new_segment, second_crash }
+}
+
 impl Kind {
     /// Draws the details of a fault of this kind.
     pub fn draw(name: &str, nodes: usize, rng: &mut Rng) -> Kind {
@@ -284,6 +325,7 @@ impl Kind {
                 let step = Step { act, place, skip, before: rng.percent(50) };
                 Kind::CrashAtStep { node, step, survival: *rng.pick(&[Survival::Nothing, Survival::Some]) }
             }
+            "torn-log" => torn_log(node, true, rng),
             "read-fails" => Kind::ReadFails { node, percent: *rng.pick(&[1, 10, 100]) },
             "read-flips" => Kind::ReadFlips { node, percent: *rng.pick(&[1, 10, 100]), restart: rng.percent(60) },
             "rot-alive" => Kind::RotAlive { node },
