@@ -81,7 +81,12 @@ impl Cluster<'_> {
     fn rot_log(&mut self, place: usize) {
         self.look_at_disks();
         self.mark_lost(place);
-        let rot = self.nodes[place].disk.rot("/log/", 90);
+        // Only in the newest segment can damage be mistaken for a torn tail.
+        let part = match self.nodes[place].disk.durable_log_tail() {
+            Some(newest) if self.rng.percent(50) => newest.path.display().to_string(),
+            _ => "/log/".to_owned(),
+        };
+        let rot = self.nodes[place].disk.rot(&part, 90);
         let text = rot.map_or("nothing to rot".into(), |(_, offset)| format!("a bit flips at byte {offset}"));
         self.recorder.line("faults", "rot", text);
         // Before the node reads it: what it then accepts as its log must be what was written.

@@ -364,7 +364,7 @@ pub const KINDS: &[Description] = &[
     plain("read-fails", "some reads of a disk fail", 2),
     plain("read-flips", "some reads of a disk silently return a wrong bit", 2),
     plain("disk-full", "no space is left on a disk", 2),
-    plain("bit-rot", "a bit flips in a synced log while its node is down", 1),
+    plain("bit-rot", "a bit flips in a synced log while its node is down", 3),
     plain("rot-alive", "a bit flips in a synced log under a node that runs", 1),
     plain("clock-offset", "a wall clock has a temporary offset", 3),
     plain("clocks-offset", "all wall clocks have the same temporary offset", 2),

@@ -41,6 +41,7 @@ impl Plan {
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
         plan.add_transactions();
+        plan.narrow_limits_of_holds();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
         plan.with_short_pages().with_further_callers().with_forger().with_depositions().with_places()
     }
@@ -51,6 +52,27 @@ impl Plan {
         if rng.percent(40) {
             self.clients.extend([ClientPlan::transacting(60), ClientPlan::linking(100)]);
             self.tuning.cached_pendings_max = rng.percent(50).then(|| rng.range(3, 30) as usize);
+        }
+    }
+
+    /// Makes the cache of pending transfers and an expiry entry smaller than some holds, in many seeds with
+    /// transactions.
+    fn narrow_limits_of_holds(&mut self) {
+        let mut rng = Rng::new(self.seed, "limits of holds");
+        if !self.links_steps() {
+            return;
+        }
+        if rng.percent(50) {
+            self.tuning.cached_pendings_max = Some(rng.range(3, 15) as usize);
+        }
+        // Small entries work off a backlog slowly, and the final checks wait only a limited time for an expiry.
+        let makes_backlog = |client: &ClientPlan| {
+            let sets_timeouts = |habit: &Habit| matches!(habit, Habit::Expire | Habit::TwoPhase | Habit::Close);
+            let events_per_second_max = client.events_max * 1_000 / client.think_ms.max(1);
+            client.habits.iter().any(sets_timeouts) && events_per_second_max > 100
+        };
+        if !self.clients.iter().any(makes_backlog) {
+            self.tuning.expiries_per_entry_max = Some(2);
         }
     }
 
