@@ -46,10 +46,10 @@ impl Plan {
         plan.with_short_pages().with_further_callers().with_forger().with_depositions().with_places()
     }
 
-    /// Adds two clients that send transactions, in some seeds. The other clients keep their habits and their pace.
+    /// Adds two clients that send transactions, in most seeds. The other clients keep their habits and their pace.
     fn add_transactions(&mut self) {
         let mut rng = Rng::new(self.seed, "transactions");
-        if rng.percent(40) {
+        if rng.percent(75) {
             self.clients.extend([ClientPlan::transacting(60), ClientPlan::linking(100)]);
             self.tuning.cached_pendings_max = rng.percent(50).then(|| rng.range(3, 30) as usize);
         }
