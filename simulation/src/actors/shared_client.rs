@@ -7,6 +7,7 @@
 //! Invariants
 //! * A call ends by its own deadline, and isn't timed out by a much shorter one of another call.
 //! * An unknown outcome names the ids of its own call.
+//! * A call with one step is refused as malformed exactly if that step is malformed.
 //! * A read with bounded staleness shows all that the client had seen before.
 
 use std::{cell::Cell, time::Duration};
@@ -28,6 +29,9 @@ use crate::{
 
 /// All callers begin their calls within a few milliseconds after each multiple of this.
 const BEAT_MS: u64 = 300;
+
+/// The callers send steps in every fifth beat and in the beat after it. So some of these beats have short deadlines.
+const STEPS_EVERY_BEATS: u64 = 5;
 
 /// Timers and the simulated clock have steps of a millisecond.
 const SLACK: Duration = Duration::from_millis(2);
@@ -76,22 +80,60 @@ impl Callers {
         while self.recorder.phase() <= Phase::Load {
             let late_ms = *rng.pick(&[0, 0, 1, 4]);
             sleep(Duration::from_millis(BEAT_MS - now_ns() / 1_000_000 % BEAT_MS + late_ms)).await;
+            let beat = now_ns() / 1_000_000 / BEAT_MS;
+            if beat % STEPS_EVERY_BEATS < 2 && self.recorder.is_under_load() {
+                self.send_steps(number, &mut generator, &mut rng).await;
+                continue;
+            }
             for _ in 0..rng.range(1, 2) {
                 if !self.recorder.is_under_load() {
                     break;
                 }
                 match rng.below(50) {
                     0 => burst(&self.recorder, &self.client, &self.config, &mut generator, &self.workload).await,
-                    1 => self.cancel_at_once(number, generator.id()),
+                    1 => self.cancel_at_once(number, Op::CreateTransfers(vec![small_payment(generator.id())])),
                     _ => self.call(number, generator.small_request(), &mut rng).await,
                 }
             }
         }
     }
 
+    /// Makes several calls at once, each with one step. The client has a queue for each kind of step, so it takes more
+    /// calls to form a batch than with transfers.
+    async fn send_steps(&self, number: u32, generator: &mut Generator, rng: &mut Rng) {
+        if let Some(op) = generator.missing_accounts() {
+            return self.call(number, (op, Level::Linearizable), rng).await;
+        }
+        let mut calls = Vec::new();
+        for step in generator.concurrent_steps() {
+            calls.push(self.send_step(number, step, Rng::new(rng.next_u64(), "step")));
+        }
+        join_all(calls).await;
+    }
+
+    async fn send_step(&self, number: u32, step: Step, mut rng: Rng) {
+        match rng.below(30) {
+            0 => self.cancel_at_once(number, Op::CreateSteps(vec![step])),
+            // In a batch, this step would be linked to the step of another caller.
+            1 => self.send_malformed(Step { linked: true, ..step }).await,
+            2 => self.send_malformed(Step { transaction: TransactionId { name: 0, ..step.transaction }, ..step }).await,
+            _ => self.call(number, (Op::CreateSteps(vec![step]), Level::Linearizable), &mut rng).await,
+        }
+    }
+
+    /// Sends a step that the client must refuse. The call isn't recorded, so any effect is a phantom to the auditor.
+    async fn send_malformed(&self, step: Step) {
+        let op = Op::CreateSteps(vec![step]);
+        let answer = client_adapter::call(&self.client, &op, Level::Linearizable).await;
+        if !matches!(answer, Answer::Malformed(_)) {
+            let text = format!("a malformed step was answered with {answer:?}; the call was {op:?}");
+            self.recorder.violation("a_call_has_its_own_errors", text);
+        }
+    }
+
     /// A call that is dropped while it is queued must never be sent.
-    fn cancel_at_once(&self, number: u32, id: u128) {
-        let (op, level) = (Op::CreateTransfers(vec![small_payment(id)]), Level::Linearizable);
+    fn cancel_at_once(&self, number: u32, op: Op) {
+        let level = Level::Linearizable;
         let answer = client_adapter::call(&self.client, &op, level).now_or_never();
         let answer = answer.unwrap_or_else(|| Answer::Unavailable("cancelled before it was sent".into()));
         self.record(number, op, level, now_ns(), answer);
@@ -146,6 +188,10 @@ impl Callers {
                 let text = format!("an unknown outcome names the ids {ids:?}; the call was {op:?}");
                 self.recorder.violation("a_call_has_its_own_errors", text);
             }
+            ClientError::InvalidRequest(why) if has_only_valid_steps(op) => {
+                let text = format!("a valid step was refused as malformed: {why}; the call was {op:?}");
+                self.recorder.violation("a_call_has_its_own_errors", text);
+            }
             ClientError::Overloaded { .. } => self.recorder.mark(&marks::CALL_NOT_SENT),
             _ => {}
         }
@@ -156,7 +202,10 @@ impl Callers {
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = answer {
             self.seen.set(self.seen.get().max(log_index));
             if op.is_write() && self.last_written.replace((answered_ns, log_index)) == (answered_ns, log_index) {
-                self.recorder.mark(&marks::CALLS_BATCHED);
+                match op {
+                    Op::CreateSteps(_) => self.recorder.mark(&marks::STEPS_BATCHED),
+                    _ => self.recorder.mark(&marks::CALLS_BATCHED),
+                }
             }
         }
         self.workload.borrow_mut().learn(&op, &answer);
@@ -164,4 +213,9 @@ impl Callers {
         let call = Call { client: number, op, level, invoked_ns, answered_ns, answer, retried };
         self.recorder.call(call);
     }
+}
+
+fn has_only_valid_steps(op: &Op) -> bool {
+    let Op::CreateSteps(steps) = op else { return false };
+    steps.iter().all(|step| client_adapter::step_out(step).validate().is_ok())
 }

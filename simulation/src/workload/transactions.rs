@@ -115,6 +115,24 @@ impl Generator {
         (op, Level::Linearizable)
     }
 
+    /// Returns the request that creates the accounts of transactions, until a response has shown that they exist.
+    pub fn missing_accounts(&self) -> Option<Op> {
+        let has_accounts = self.workload.borrow().transactions.has_accounts;
+        (!has_accounts).then(|| Op::CreateAccounts(items::accounts()))
+    }
+
+    /// Draws two lone steps that are sent at the same moment. Often both belong to the same transaction.
+    pub fn concurrent_steps(&mut self) -> [Step; 2] {
+        let first = self.step();
+        let second = match self.rng.below(10) {
+            0 => self.with_nearby_attempt(first.clone()),
+            1 => self.with_other_body(first.clone()),
+            2 => self.step_in_any_state(first.transaction),
+            _ => self.step(),
+        };
+        [first, second]
+    }
+
     /// Draws from one of the shared lists: mostly one of its last elements, and otherwise any.
     fn recall<T: Clone>(&mut self, list: fn(&Transactions) -> &Vec<T>) -> Option<T> {
         let workload = self.workload.borrow();
