@@ -8,6 +8,7 @@ pub mod consumer;
 pub mod deposition;
 pub mod forger;
 mod operator_api;
+pub mod pendings_quota;
 pub mod quota;
 pub mod repeated_chains;
 pub mod shared_client;

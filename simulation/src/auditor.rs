@@ -22,7 +22,9 @@
 
 #![expect(clippy::disallowed_types, reason = "these maps are never iterated")]
 
+mod blanks;
 pub mod codes;
+pub mod limits;
 pub mod model;
 mod real_time;
 pub mod records;
@@ -35,12 +37,13 @@ mod unacknowledged;
 
 use std::collections::{BTreeMap, HashMap};
 
+use limits::Limits;
 use model::{Model, is_over_limit};
 use real_time::Told;
 use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
 
-/// The only ledger whose quota a run reaches (`actors/quota.rs`).
+/// The only ledger whose quota of accounts a run reaches (`actors/quota.rs`).
 pub const QUOTA_LEDGER: u32 = 7;
 
 /// The final state of the replicas.
@@ -85,9 +88,20 @@ const VIOLATIONS_MAX: usize = 20;
 /// Audits a whole run. `page_text_bytes_max`: the text with which a page of change events ends, if the plan has lowered
 /// it.
 pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>) -> Verdict {
+    judge_at_limits(history, books, page_text_bytes_max, &Limits::default())
+}
+
+/// Audits a whole run, in which these limits may have refused requests.
+pub fn judge_at_limits(
+    history: &[Call],
+    books: &Books,
+    page_text_bytes_max: Option<usize>,
+    limits: &Limits,
+) -> Verdict {
     let mut judge = Judge {
         history,
         books,
+        limits,
         place_of: books.events.iter().enumerate().map(|(place, event)| (event.timestamp, place)).collect(),
         opened_at: books.accounts.iter().map(|account| (account.timestamp, account.id)).collect(),
         unburnt_until: unacknowledged::unburnt_until(history, books),
@@ -112,6 +126,7 @@ pub fn judge(history: &[Call], books: &Books, page_text_bytes_max: Option<usize>
     }
     judge.verdict.silent = judge.silent.len();
     real_time::check(history, &judge.told, &judge.silent, &mut judge.verdict.violations);
+    judge.verdict.violations.extend(limits::check(history, books, &judge.told, limits));
     judge.verdict.violations.truncate(VIOLATIONS_MAX);
     judge.verdict
 }
@@ -160,6 +175,7 @@ impl Happening {
 struct Judge<'a> {
     history: &'a [Call],
     books: &'a Books,
+    limits: &'a Limits,
     /// The index of each change event, by log time.
     place_of: HashMap<u64, usize>,
     /// When each account was opened.
@@ -212,7 +228,7 @@ impl Judge<'_> {
     fn check_log_order(&mut self, writes: &[(u64, usize)]) {
         for pair in writes.windows(2) {
             let [(earlier_at, earlier), (later_at, later)] = [pair[0], pair[1]];
-            let count = self.history[later].op.log_time_ns();
+            let count = self.history[later].log_time_ns();
             if later_at - earlier_at < count {
                 let text = format!("two requests share log time: {earlier_at} and the {count} ns up to {later_at}");
                 self.violate("log_time_is_unique", Some(later), text);
@@ -267,13 +283,13 @@ impl Judge<'_> {
             return self.violate("one_result_per_event", Some(call), text);
         }
         let mut expected = match &history[call].op {
-            Op::CreateAccounts(events) => self.create_admitted_accounts(timestamp, events, results),
+            Op::CreateAccounts(events) => self.create_admitted_accounts(timestamp, call, events, results),
             Op::CreateTransfers(events) => {
                 self.believe_burnt(call, events, results);
                 for result in results {
                     *self.verdict.statuses.entry(result.status).or_default() += 1;
                 }
-                self.model.create_transfers(timestamp, events)
+                self.create_admitted_transfers(timestamp, call, events, results)
             }
             _ => unreachable!("only writes are written"),
         };
@@ -290,25 +306,6 @@ impl Judge<'_> {
             );
             self.violate("every_result_is_right", Some(call), text);
         }
-    }
-
-    /// Creates the accounts of a request, except those that the quota has refused. A node decides that before the
-    /// request is in the log, so the replay can't tell whether the refusal was right; `actors/quota.rs` checks that.
-    fn create_admitted_accounts(&mut self, timestamp: u64, events: &[Account], results: &[Outcome]) -> Vec<Outcome> {
-        let is_refused = |index: &usize| {
-            events[*index].ledger == QUOTA_LEDGER && results[*index].status == codes::account::QUOTA_EXCEEDED
-        };
-        let refused: Vec<usize> = (0..events.len()).filter(is_refused).collect();
-        let mut admitted = events.to_vec();
-        for &index in &refused {
-            // An account without an id creates nothing, and the others keep their timestamps.
-            admitted[index] = Account::default();
-        }
-        let mut expected = self.model.create_accounts(timestamp, &admitted);
-        for &index in &refused {
-            expected[index].status = codes::account::QUOTA_EXCEEDED;
-        }
-        expected
     }
 
     /// Corrects the events of a chain that follow one whose id exists: if their own id existed before them, they get

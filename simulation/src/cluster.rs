@@ -49,7 +49,7 @@ use crate::{
         self, CallerConfig, consumer,
         deposition::{self, Split},
         forger::{self, LogFiles},
-        quota, repeated_chains, shared_client,
+        pendings_quota, quota, repeated_chains, shared_client,
     },
     environment::relay,
     invariants::{Disks, DurableNode, Loss},
@@ -215,6 +215,15 @@ impl<'a> Cluster<'a> {
         if self.plan.reaches_quota {
             let config = self.caller_config(quota::NUMBER, &mut rng);
             self.caller(config.host(), quota::fill_ledger(self.recorder.clone(), config, self.lives.clone()));
+        }
+        if let Some(quota) = self.plan.pendings_quota {
+            let config = self.caller_config(pendings_quota::NUMBER, &mut rng);
+            let host = config.host();
+            let recorder = self.recorder.clone();
+            self.caller(
+                host,
+                pendings_quota::caller(recorder, config, quota, self.workload.clone(), self.lives.clone()),
+            );
         }
         if self.plan.forges_records {
             let config = self.caller_config(forger::NUMBER, &mut rng);

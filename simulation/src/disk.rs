@@ -35,7 +35,7 @@ use mount::{ANY_LIFE, Mount};
 pub use tears::{LogTrap, Moment};
 
 use crate::{
-    plan::{Step, Survival},
+    plan::{RoomFor, Step, Survival},
     random::Rng,
 };
 
@@ -55,6 +55,8 @@ struct Inner {
     life: u64,
     rng: Rng,
     faults: DiskFaults,
+    /// The free space of a low disk. It is not among `faults`, because the node stays healthy.
+    low_space: Option<RoomFor>,
     stats: DiskStats,
     trap: Option<Trap>,
     /// The step at which the power failed, until it was reported.
@@ -123,6 +125,7 @@ impl SimDisk {
             life: 0,
             rng,
             faults: DiskFaults::default(),
+            low_space: None,
             stats: DiskStats::default(),
             trap: None,
             sprung: None,
@@ -217,6 +220,11 @@ impl SimDisk {
 
     pub fn set_faults(&self, faults: DiskFaults) {
         self.lock().faults = faults;
+    }
+
+    /// Lets the disk report little free space, or plenty again with `None`.
+    pub fn set_low_space(&self, room_for: Option<RoomFor>) {
+        self.lock().low_space = room_for;
     }
 
     pub fn faults(&self) -> DiskFaults {

@@ -236,6 +236,14 @@ pub const TABLE: &[Entry] = &[
         about: "only a full ledger refuses an account, and only a new one; a node that has shown it full creates no more",
     },
     Entry {
+        name: crate::auditor::limits::REFUSE_RIGHTLY,
+        about: "only a full quota or a majority of low disks refuses, and never a retry or the end of a hold",
+    },
+    Entry {
+        name: crate::auditor::limits::ARE_KEPT,
+        about: "a node admits no hold beyond the quota that it has seen, and only the ends of holds on low disks",
+    },
+    Entry {
         name: "a_payout_is_answered_once",
         about: "each row of the bank's answer is booked once, as paid or as rejected; the opposite answer is declined",
     },

@@ -7,6 +7,7 @@
 //! or [`look_back`] if it shows in a node's status or in the responses.
 
 mod groups;
+pub mod limits;
 pub mod places;
 
 use std::collections::BTreeMap;
@@ -122,6 +123,14 @@ marks! {
     PAGE_CUT = "a page of change events ended early, for its text or a chain" within 100;
     QUOTA_REFUSED = "a quota refused a new account" within 100;
     QUOTA_REFUSED_PART = "a quota refused one account of a request, and not the other" within 100;
+    QUOTA_REFUSED_TRANSFER = "a quota refused a pending transfer" within 150;
+    QUOTA_REFUSED_STEP = "a quota refused a step" within 60;
+    QUOTA_REFUSED_GROUP = "a quota refused a group" within 60;
+    LOW_DISK_REFUSED_TRANSFER = "low disks refused a transfer" within 80;
+    LOW_DISK_REFUSED_STEP = "low disks refused a step" within 80;
+    LOW_DISK_REFUSED_GROUP = "low disks refused a group" within 80;
+    LOW_DISK_ENDED_HOLD = "a step ended a hold on low disks" within 150;
+    BOOKED_AFTER_LIMIT = "an attempt that a limit had refused was booked later" within 80;
     FORGERY_SEARCHED = "recovery searched a segment that held a forged record" within 600;
     ANSWER_BOOKED = "the bank's answer to a payout file was booked" within 60;
     NOTE_EXPIRED = "a paper note was expired" within 60;

@@ -131,6 +131,7 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         self.attempt(Plan { callers_sharing: 0, ..self.plan().clone() });
         self.attempt(Plan { repeats_chains: false, ..self.plan().clone() });
         self.attempt(Plan { reaches_quota: false, ..self.plan().clone() });
+        self.attempt(Plan { pendings_quota: None, ..self.plan().clone() });
         self.attempt(Plan { forges_records: false, ..self.plan().clone() });
         self.attempt(Plan { vouchers: None, crowd: None, ..self.plan().clone() });
         let mut client = 0;

@@ -14,11 +14,13 @@
 mod drill;
 mod faults;
 mod generate;
+mod limits;
 mod places;
 mod torn_log;
 
 pub use drill::{Crowd, LoadPhase, MEASURING_MS};
 pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
+pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};
 use serde::{Deserialize, Serialize};
 pub use torn_log::{Extent, SecondCrash, Tear};
@@ -56,6 +58,9 @@ pub struct Plan {
     /// Whether a further caller fills a ledger to its quota of accounts.
     #[serde(default)]
     pub reaches_quota: bool,
+    /// The quota of pending transfers that a further caller sets for all clients.
+    #[serde(default)]
+    pub pendings_quota: Option<PendingsQuota>,
     /// Whether a further caller sends transfers that have the bytes of log records.
     #[serde(default)]
     pub forges_records: bool,
@@ -251,6 +256,7 @@ impl Plan {
             callers_sharing: 0,
             repeats_chains: false,
             reaches_quota: false,
+            pendings_quota: None,
             forges_records: false,
             faults: Vec::new(),
             older: 0,

@@ -18,7 +18,7 @@ use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    auditor::{Books, describe, records::*},
+    auditor::{Books, describe, limits::Limits, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
     marks::{self, Mark},
@@ -125,6 +125,8 @@ pub struct RunData {
     /// A binary was refused as too old for the cluster's version.
     pub older_refused: bool,
     pub books: Option<Books>,
+    /// The quota and the low disks that the run has had.
+    pub limits: Limits,
     /// What the consumer of change events has stored, if the run has one.
     pub consumed: Option<Consumed>,
     /// Requests with an unknown outcome, as indexes of `history`.

@@ -73,8 +73,13 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         let mut data = recorder.data();
         (std::mem::take(&mut data.history), data.books.take(), data.consumed.take())
     };
-    let verdict =
-        auditor::judge(&history, books.as_ref().unwrap_or(&auditor::Books::default()), plan.tuning.page_text_bytes_max);
+    let limits = std::mem::take(&mut recorder.data().limits);
+    let verdict = auditor::judge_at_limits(
+        &history,
+        books.as_ref().unwrap_or(&auditor::Books::default()),
+        plan.tuning.page_text_bytes_max,
+        &limits,
+    );
     if books.is_some() {
         for violation in &verdict.violations {
             let call = violation.call.map_or(String::new(), |index| describe_call(&history[index], index));
@@ -109,6 +114,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let mut shown = marks::look_back(&history, books.as_ref().unwrap_or(&auditor::Books::default()), &data.leaders);
     let reads_count = marks::places::reads_in_lost_data_center(plan, &history, &data.faults);
     shown.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
+    shown.extend(marks::limits::reached(&history).into_iter().map(|mark| (mark, 1)));
     shown.push((&marks::SILENT, verdict.silent as u64));
     shown.push((&marks::CHAIN_FOUND, verdict.chain_events_found as u64));
     shown.push((&marks::CHAIN_CHANGED, verdict.chain_events_changed as u64));

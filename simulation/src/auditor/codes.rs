@@ -25,7 +25,7 @@ pub mod account {
         FLAGS_ARE_MUTUALLY_EXCLUSIVE = 8, DEBITS_PENDING_MUST_BE_ZERO = 9, DEBITS_POSTED_MUST_BE_ZERO = 10,
         CREDITS_PENDING_MUST_BE_ZERO = 11, CREDITS_POSTED_MUST_BE_ZERO = 12, LEDGER_MUST_NOT_BE_ZERO = 13,
         CODE_MUST_NOT_BE_ZERO = 14, IMPORTED_EVENT_TIMESTAMP_MUST_NOT_REGRESS = 26, EXISTS_WITH_DIFFERENT_TEXT = 1_011,
-        QUOTA_EXCEEDED = 1_000,
+        QUOTA_EXCEEDED = 1_000, LOW_DISK_SPACE = 1_001,
     }
 }
 
@@ -64,7 +64,7 @@ pub mod transfer {
         ORIGINAL_ID_MUST_NOT_BE_ZERO = 1_015, ORIGINAL_ID_MUST_NOT_BE_INT_MAX = 1_016,
         ORIGINAL_ID_MUST_BE_DIFFERENT = 1_017, ID_IS_RESERVED = 1_018, BELONGS_TO_TRANSACTION = 1_019,
         EXISTS_WITH_DIFFERENT_CLOSED_UNTIL = 1_020, CLOSED_UNTIL_MUST_BE_PAST = 1_021,
-        CLOSED_UNTIL_MUST_ADVANCE = 1_022,
+        CLOSED_UNTIL_MUST_ADVANCE = 1_022, QUOTA_EXCEEDED = 1_000, LOW_DISK_SPACE = 1_001,
     }
 
     /// Whether a transfer refused with this status burns its id.
@@ -82,6 +82,11 @@ pub mod step {
         EFFECTIVE_AT_BEFORE_PAYMENT = 2_010, ITEM_NOT_FOUND = 2_011, ITEMS_DIFFER = 2_012, ACCOUNT_NOT_FOUND = 2_013,
         SOURCES_INSUFFICIENT = 2_014, SPLITS_EXCEED_AMOUNT = 2_015, TOO_MANY_LEGS = 2_016, STEP_ALREADY_BOOKED = 2_017,
     }
+}
+
+/// Returns whether a node has refused an account, a transfer or a step at a limit, before the rules saw it.
+pub fn is_limit(code: u32) -> bool {
+    matches!(code, transfer::QUOTA_EXCEEDED | transfer::LOW_DISK_SPACE)
 }
 
 pub fn step_status_name(code: u32) -> &'static str {

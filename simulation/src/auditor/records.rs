@@ -343,6 +343,13 @@ pub struct Call {
 }
 
 impl Call {
+    /// Returns the nanoseconds of log time that the answered attempt took. A step that a limit refuses takes none.
+    pub fn log_time_ns(&self) -> u64 {
+        let Answer::Written { steps, .. } = &self.answer else { return 0 };
+        let refused_count = steps.iter().filter(|result| super::codes::is_limit(result.status)).count();
+        self.op.log_time_ns().saturating_sub((refused_count * LEGS_MAX) as u64)
+    }
+
     /// Returns whether an attempt of this write may have been applied without a response to its client.
     pub fn may_have_unanswered_attempt(&self) -> bool {
         match self.answer {

@@ -38,10 +38,15 @@ impl<'a> Judge<'a> {
             return self.violate("one_result_per_event", Some(call), text);
         }
         let mut first = 0;
+        let mut now = timestamp + 1 - self.history[call].log_time_ns();
         for members in groups_of(steps) {
-            let now = timestamp + 1 - steps_time_ns(&steps[first..]);
-            self.replay_group(now, call, members, &results[first..first + members.len()]);
+            let results = &results[first..first + members.len()];
             first += members.len();
+            // A limit refuses a whole group, which then isn't in the log. `limits.rs` checks that refusal.
+            if !results.iter().all(|result| codes::is_limit(result.status)) {
+                self.replay_group(now, call, members, results);
+                now += steps_time_ns(members);
+            }
         }
     }
 
@@ -83,7 +88,7 @@ impl<'a> Judge<'a> {
     pub(super) fn find_unanswered_steps(&self, writes: &[(u64, usize)]) -> Vec<Happening> {
         let is_answered = |at: u64| {
             let next = writes.get(writes.partition_point(|(timestamp, _)| *timestamp < at));
-            next.is_some_and(|&(timestamp, call)| timestamp - at < self.history[call].op.log_time_ns())
+            next.is_some_and(|&(timestamp, call)| timestamp - at < self.history[call].log_time_ns())
         };
         let mut found = Vec::new();
         for (event, ChangeEvent { timestamp, kind, transfer, .. }) in self.books.events.iter().enumerate() {

@@ -17,7 +17,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Books, Happening, Judge, codes, describe, records::*};
+use super::{Books, Happening, Judge, blanks::blank_transfers, codes, describe, records::*};
 
 /// Something in the state that belongs to no response.
 #[derive(Debug, Clone)]
@@ -138,9 +138,8 @@ impl Judge<'_> {
         let last_at = happened_at + (op.events_count() - 1 - place) as u64;
         let first_at = first_of(last_at, op);
         let next = writes.partition_point(|(timestamp, _)| *timestamp < first_at);
-        let is_free = writes
-            .get(next)
-            .is_none_or(|(timestamp, told)| *timestamp >= last_at + self.history[*told].op.log_time_ns());
+        let is_free =
+            writes.get(next).is_none_or(|(timestamp, told)| *timestamp >= last_at + self.history[*told].log_time_ns());
         is_free && self.history[call].may_have_unanswered_attempt()
     }
 
@@ -213,7 +212,10 @@ impl Judge<'_> {
     fn carry_out(&mut self, last_at: u64, call: usize) -> Vec<Outcome> {
         match &self.history[call].op {
             Op::CreateAccounts(events) => self.model.create_accounts(last_at, events),
-            Op::CreateTransfers(events) => self.model.create_transfers(last_at, events),
+            Op::CreateTransfers(events) => {
+                let blanked = self.blanked_without_response(first_of(last_at, &self.history[call].op), call, events);
+                self.model.create_transfers(last_at, &blank_transfers(events, &blanked))
+            }
             _ => unreachable!("only writes have effects"),
         }
     }

@@ -7,7 +7,7 @@ use super::{
 use crate::{
     disk::DiskFaults,
     marks,
-    plan::{Step, Survival, Target},
+    plan::{RoomFor, Step, Survival, Target},
 };
 
 /// How long a node is down before it reads from a disk that returns wrong bits.
@@ -46,6 +46,24 @@ impl Cluster<'_> {
         node.disk.set_faults(faults);
         node.disk_suffered = true;
         Revert::Disk(place)
+    }
+
+    pub(super) fn lower_disk_space(&mut self, node: Target, count: usize, room_for: RoomFor) -> Revert {
+        let first = self.resolve(node);
+        let mut places = self.members.borrow().clone();
+        let position = places.iter().position(|place| *place == first).unwrap_or(0);
+        places.rotate_left(position);
+        places.truncate(count);
+        for place in &places {
+            self.nodes[*place].disk.set_low_space(Some(room_for));
+        }
+
+        let mut data = self.recorder.data();
+        let limits = &mut data.limits;
+        limits.low_disks.extend(&places);
+        limits.may_lack_space = 2 * limits.low_disks.len() >= self.plan.nodes;
+        limits.may_refuse_splits |= room_for == RoomFor::Nothing;
+        Revert::DiskSpace(places)
     }
 
     pub(super) fn flip_reads(&mut self, node: Target, percent: u64, restart: bool, now_ms: u64) -> Revert {

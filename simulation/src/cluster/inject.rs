@@ -75,6 +75,7 @@ impl Cluster<'_> {
             Kind::ReadFails { node, percent } => self.break_disk(node, |faults| faults.reads_fail_percent = percent),
             Kind::ReadFlips { node, percent, restart } => self.flip_reads(node, percent, restart, now_ms),
             Kind::DiskFull { node } => self.break_disk(node, |faults| faults.full = true),
+            Kind::DiskLow { node, count, room_for } => self.lower_disk_space(node, count, room_for),
             Kind::CrashAtStep { node, step, survival } => self.set_trap(node, step, survival),
             Kind::TornLog { node, extent, tear, at_new_segment, second_crash } => {
                 let crashes = Crashes { tear, at_new_segment, second_crash, down_ms: for_ms };

@@ -42,6 +42,8 @@ pub(super) enum Revert {
     Pace(usize),
     Cpu(usize),
     Disk(usize),
+    /// The disks of these nodes have plenty of space again.
+    DiskSpace(Vec<usize>),
     SlowLink(String, String),
     /// Sets the clocks of these nodes by so many nanoseconds.
     Clocks(Vec<usize>, i64),
@@ -132,6 +134,11 @@ impl Cluster<'_> {
                 }
                 Revert::Pace(place) => self.nodes[place].pace.slow_down(0),
                 Revert::Cpu(place) => self.nodes[place].cpu.set_speed(None),
+                Revert::DiskSpace(places) => {
+                    for place in places {
+                        self.nodes[place].disk.set_low_space(None);
+                    }
+                }
                 Revert::Disk(place) => {
                     let node = &mut self.nodes[place];
                     node.disk.set_faults(DiskFaults::default());
@@ -172,6 +179,7 @@ impl Cluster<'_> {
         for place in 0..self.nodes.len() {
             let node = &mut self.nodes[place];
             node.disk.set_faults(DiskFaults::default());
+            node.disk.set_low_space(None);
             node.disk.remove_trap();
             node.pace.repair();
             node.cpu.set_speed(None);

@@ -6,7 +6,7 @@ use std::{
     sync::MutexGuard,
 };
 
-use jangbu_raft_store::vfs::{OpenMode, Vfs, VfsFile};
+use jangbu_raft_store::vfs::{OpenMode, Space, Vfs, VfsFile};
 
 use super::{
     Inner, SimDisk,
@@ -14,10 +14,19 @@ use super::{
     inner::{gone, not_found, place_of},
     log_tail::segment_number,
 };
-use crate::plan::{Act, Place};
+use crate::plan::{Act, Place, RoomFor};
 
 /// A mount with this number never ends.
 pub(super) const ANY_LIFE: u64 = u64::MAX;
+
+/// The size that every disk reports.
+const SIZE_BYTES: u64 = 1 << 40;
+
+/// The default margin of a disk of that size (docs/operating/quotas.md).
+const MARGIN_BYTES: u64 = 2 << 30;
+
+/// The reserve for 64 pending transfers.
+const FEW_HOLDS_BYTES: u64 = 64 << 10;
 
 /// The disk as one process sees it.
 pub(super) struct Mount {
@@ -60,6 +69,16 @@ fn alive(disk: &SimDisk, life: u64) -> io::Result<MutexGuard<'_, Inner>> {
 }
 
 impl Vfs for Mount {
+    fn space(&self, _path: &Path) -> Option<Space> {
+        let free_bytes = match self.disk.lock().low_space {
+            None => SIZE_BYTES / 2,
+            Some(RoomFor::FewHolds) => MARGIN_BYTES + FEW_HOLDS_BYTES,
+            Some(RoomFor::Splits) => MARGIN_BYTES / 4 * 3,
+            Some(RoomFor::Nothing) => MARGIN_BYTES / 4,
+        };
+        Some(Space { free_bytes, size_bytes: SIZE_BYTES })
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn VfsFile>> {
         let mut inner = alive(&self.disk, self.life)?;
         let place = place_of(path);

@@ -14,7 +14,7 @@
 use std::{collections::BTreeMap, iter};
 
 use crate::{
-    auditor::records::*,
+    auditor::{codes::transfer::LOW_DISK_SPACE, limits::limit_in, records::*},
     coverage::{Lasted, NO_FAULT},
 };
 
@@ -53,7 +53,14 @@ impl Pause {
 
 /// The longest pause of a run for each fault that was active when it began.
 pub fn longest(history: &[Call], healthy: &[Healthy], faults: &[Lasted]) -> BTreeMap<&'static str, Pause> {
-    let is_paid = |call: &&Call| matches!((&call.op, &call.answer), (Op::CreateTransfers(_), Answer::Written { .. }));
+    let is_paid = |call: &&Call| match (&call.op, &call.answer) {
+        (Op::CreateTransfers(_), Answer::Written { .. }) => true,
+        // A refusal for low disks needs a quorum too, and the auditor checks that it had a cause.
+        (Op::CreateTransfers(_), Answer::Unavailable(why) | Answer::Unknown(why)) => {
+            limit_in(why) == Some(LOW_DISK_SPACE)
+        }
+        _ => false,
+    };
     let mut paid: Vec<u64> = history.iter().filter(is_paid).map(|call| call.answered_ns).collect();
     paid.sort_unstable();
     let mut longest: BTreeMap<&'static str, Pause> = BTreeMap::new();

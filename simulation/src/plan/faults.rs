@@ -218,6 +218,12 @@ pub enum Kind {
     DiskFull {
         node: Target,
     },
+    /// The disks of `count` members report little free space: that of `node`, and those of the next members.
+    DiskLow {
+        node: Target,
+        count: usize,
+        room_for: super::RoomFor,
+    },
     /// A bit flips in the synced log of a running node.
     RotAlive {
         node: Target,
@@ -364,6 +370,7 @@ pub const KINDS: &[Description] = &[
     plain("read-fails", "some reads of a disk fail", 2),
     plain("read-flips", "some reads of a disk silently return a wrong bit", 2),
     plain("disk-full", "no space is left on a disk", 2),
+    plain("disk-low", "some disks have so little free space that a majority of them refuses new records", 0),
     plain("bit-rot", "a bit flips in a synced log while its node is down", 3),
     plain("rot-alive", "a bit flips in a synced log under a node that runs", 1),
     plain("clock-offset", "a wall clock has a temporary offset", 3),
@@ -439,6 +446,7 @@ impl Kind {
             Kind::Finalize => "finalize",
             Kind::SyncFails { .. } => "sync-fails",
             Kind::DiskFull { .. } => "disk-full",
+            Kind::DiskLow { .. } => "disk-low",
             Kind::BitRot { .. } => "bit-rot",
             Kind::ClockOffset { .. } => "clock-offset",
             Kind::ClocksOffset { .. } => "clocks-offset",

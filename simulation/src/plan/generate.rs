@@ -2,7 +2,8 @@
 
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
-    Network, Place, Plan, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear, Tuning,
+    Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear,
+    Tuning,
 };
 use crate::random::Rng;
 
@@ -43,7 +44,13 @@ impl Plan {
         plan.add_transactions();
         plan.narrow_limits_of_holds();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
-        plan.with_short_pages().with_further_callers().with_forger().with_depositions().with_places()
+        plan.with_short_pages()
+            .with_further_callers()
+            .with_pendings_quota()
+            .with_low_disks()
+            .with_forger()
+            .with_depositions()
+            .with_places()
     }
 
     /// Adds two clients that send transactions, in most seeds. The other clients keep their habits and their pace.
@@ -107,6 +114,29 @@ impl Plan {
         let vouchers = Rng::new(self.seed, "uses vouchers").percent(35).then(|| TERMS.into());
         let reaches_quota = Rng::new(self.seed, "reaches a quota").percent(25);
         Plan { callers_sharing, repeats_chains: rng.percent(35), reaches_quota, vouchers, ..self }
+    }
+
+    /// Adds a quota of pending transfers, in some seeds. It spares the voucher service, which could sell nothing.
+    fn with_pendings_quota(self) -> Plan {
+        let mut rng = Rng::new(self.seed, "quota of pending transfers");
+        let quota = match rng.below(3) {
+            0 if self.vouchers.is_none() => PendingsQuota { scope: QuotaScope::Cluster, max: rng.range(20, 60) },
+            1 if self.vouchers.is_none() => PendingsQuota { scope: QuotaScope::EachLedger, max: rng.range(8, 24) },
+            _ => PendingsQuota { scope: QuotaScope::OneLedger, max: rng.range(8, 24) },
+        };
+        Plan { pendings_quota: rng.percent(28).then_some(quota), ..self }
+    }
+
+    /// Adds low disks, in some seeds with transactions. They begin when holds are open, and last for several reports.
+    fn with_low_disks(mut self) -> Plan {
+        let mut rng = Rng::new(self.seed, "low disks");
+        if self.links_steps() && rng.percent(44) {
+            let for_ms = rng.range(2_500, 4_000);
+            let at_ms = rng.range(2_000, self.duration_ms - for_ms);
+            self.faults.push(Fault { at_ms, for_ms, kind: Kind::draw("disk-low", self.nodes, &mut rng) });
+            self.faults.sort_by_key(|fault| fault.at_ms);
+        }
+        self
     }
 
     /// Adds the forger, and the crashes that it waits for, to the plans whose logs reuse their files soonest.
@@ -373,6 +403,12 @@ impl Kind {
             "slow-disk" => Kind::SlowDisk { node, ms: *rng.pick(&[10, 50, 300]) },
             "sync-fails" => Kind::SyncFails { node },
             "disk-full" => Kind::DiskFull { node },
+            "disk-low" => {
+                let majority = nodes / 2 + 1;
+                let count = *rng.pick(&[1, majority, majority, nodes]);
+                let room_for = *rng.pick(&[RoomFor::FewHolds, RoomFor::Splits, RoomFor::Nothing]);
+                Kind::DiskLow { node, count, room_for }
+            }
             "bit-rot" => Kind::BitRot { node },
             "clock-offset" => Kind::ClockOffset { node, ms: skew_ms(rng) },
             "clocks-offset" => Kind::ClocksOffset { ms: skew_ms(rng) },

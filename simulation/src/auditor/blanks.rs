@@ -1,0 +1,108 @@
+//! Replays requests of accounts and transfers of which a limit has refused a part.
+//!
+//! A node replaces each refused event by a *blank*, which has no id and creates nothing. So the other events keep their
+//! timestamps.
+//!
+//! Not here: whether a refusal was right (`limits.rs`).
+
+use std::ops::Range;
+
+use super::{
+    Judge, codes,
+    codes::transfer::{LINKED_EVENT_CHAIN_OPEN, LINKED_EVENT_FAILED},
+    records::*,
+};
+
+impl Judge<'_> {
+    pub(super) fn create_admitted_accounts(
+        &mut self,
+        timestamp: u64,
+        call: usize,
+        events: &[Account],
+        results: &[Outcome],
+    ) -> Vec<Outcome> {
+        let exists = |id| self.model.accounts().iter().any(|account| account.id == id);
+        let blanked = self.blanked(call, results, exists);
+        let mut admitted = events.to_vec();
+        for &index in &blanked {
+            admitted[index] = Account { flags: events[index].flags & account_flags::IMPORTED, ..Account::default() };
+        }
+        with_refusals(self.model.create_accounts(timestamp, &admitted), &blanked, results)
+    }
+
+    pub(super) fn create_admitted_transfers(
+        &mut self,
+        timestamp: u64,
+        call: usize,
+        events: &[Transfer],
+        results: &[Outcome],
+    ) -> Vec<Outcome> {
+        let blanked = self.blanked(call, results, |id| self.model.is_known(id));
+        let admitted = blank_transfers(events, &blanked);
+        with_refusals(self.model.create_transfers(timestamp, &admitted), &blanked, results)
+    }
+
+    /// Returns the indexes of the blanks of an answered request.
+    fn blanked(&self, call: usize, results: &[Outcome], is_used: impl Fn(u128) -> bool) -> Vec<usize> {
+        let op = &self.history[call].op;
+        let mut blanked = Vec::new();
+        for chain in chains_of(op) {
+            let Some(cause) = chain.clone().find(|index| results[*index].status != LINKED_EVENT_FAILED) else {
+                continue;
+            };
+            if codes::is_limit(results[cause].status) {
+                blanked.extend(chain);
+            } else if cause > chain.start && self.limits.may_refuse(op) {
+                // The new events before a used id are blanked without a status that says so. Their chain fails anyway.
+                let fails_anyway = is_used(op.event_id(cause)) || results[cause].status == LINKED_EVENT_CHAIN_OPEN;
+                if fails_anyway {
+                    blanked.extend((chain.start..cause).take_while(|index| !is_used(op.event_id(*index))));
+                }
+            }
+        }
+        blanked
+    }
+
+    /// Returns the indexes of the possible blanks of an unanswered request that began at log time `first_at`. These are
+    /// the chains without an effect. If such a chain has burnt an id instead, a later response shows that.
+    pub(super) fn blanked_without_response(&self, first_at: u64, call: usize, events: &[Transfer]) -> Vec<usize> {
+        let op = &self.history[call].op;
+        if !self.limits.may_refuse(op) {
+            return Vec::new();
+        }
+        let has_effect = |index: usize| {
+            let place = self.place_of.get(&(first_at + index as u64));
+            place.is_some_and(|place| self.books.events[*place].transfer.id == events[index].id)
+        };
+        chains_of(op).into_iter().filter(|chain| !chain.clone().any(has_effect)).flatten().collect()
+    }
+}
+
+/// Returns the indexes of each chain of a request. An event that isn't linked counts as a chain.
+pub(super) fn chains_of(op: &Op) -> Vec<Range<usize>> {
+    let mut chains = Vec::new();
+    let mut start = 0;
+    while start < op.events_count() {
+        let chain = op.chain_of(start);
+        start = chain.end;
+        chains.push(chain);
+    }
+    chains
+}
+
+pub(super) fn blank_transfers(events: &[Transfer], blanked: &[usize]) -> Vec<Transfer> {
+    let mut admitted = events.to_vec();
+    for &index in blanked {
+        admitted[index] = Transfer { flags: events[index].flags & transfer_flags::IMPORTED, ..Transfer::default() };
+    }
+    admitted
+}
+
+/// Gives each blank its expected status: the limit that the response names, or else the failure of its chain.
+fn with_refusals(mut expected: Vec<Outcome>, blanked: &[usize], results: &[Outcome]) -> Vec<Outcome> {
+    for &index in blanked {
+        let status = results[index].status;
+        expected[index].status = if codes::is_limit(status) { status } else { LINKED_EVENT_FAILED };
+    }
+    expected
+}

@@ -1,0 +1,309 @@
+//! Checks what a quota of pending transfers and low disks have refused and admitted (docs/operating/quotas.md).
+//!
+//! A node decides that before a request is in the log, so the replay can't. But a node catches up with the leader
+//! before it refuses anything. So it has seen all that any response had shown when the call began.
+//!
+//! Invariants
+//! * No limit refuses a retry, or the end of a hold.
+//! * A quota refuses only what doesn't fit, and a node admits no more than fits into the usage that it has seen.
+//! * Low disks refuse nothing while they are a minority. A request that meets them creates only ends of holds.
+//! * After a refused step, its request books no step of the same transaction.
+//!
+//! Not here: that a refusal stores nothing (the replay leaves it out), and the quota of accounts (`actors/quota.rs`).
+
+mod parts;
+mod usage;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use parts::{Members, Part, limit_in, parts_of};
+use usage::Usage;
+
+use super::{
+    Books, QUOTA_LEDGER, Violation,
+    codes::transfer::LOW_DISK_SPACE,
+    real_time::Told,
+    records::{transfer_flags as tf, *},
+};
+use crate::plan::PendingsQuota;
+
+pub const REFUSE_RIGHTLY: &str = "limits_refuse_rightly";
+pub const ARE_KEPT: &str = "limits_are_kept";
+
+/// The limits that a run has had at any time.
+#[derive(Debug, Clone, Default)]
+pub struct Limits {
+    pub quota: Option<PendingsQuota>,
+    /// The log time of a read that a process had served under the quota, by the log time of a write that it took next.
+    pub read_before_write: BTreeMap<u64, u64>,
+    /// The nodes whose disks were ever low. Their peers keep that report for as long as they can't reach them.
+    pub low_disks: BTreeSet<usize>,
+    /// Whether the other nodes are too few for a quorum.
+    pub may_lack_space: bool,
+    /// Whether a disk has had less than half of its margin.
+    pub may_refuse_splits: bool,
+}
+
+impl Limits {
+    /// Returns whether low disks or the quota of pending transfers may have refused some events of a request.
+    pub(super) fn may_refuse(&self, op: &Op) -> bool {
+        self.may_lack_space || (self.quota.is_some() && matches!(op, Op::CreateTransfers(_)))
+    }
+}
+
+pub(super) fn check(history: &[Call], books: &Books, told: &Told, limits: &Limits) -> Vec<Violation> {
+    let checker = Checker::new(history, books, told, limits);
+    let mut violations = Vec::new();
+    for (index, call) in history.iter().enumerate() {
+        let parts = parts_of(call);
+        if let Some(text) =
+            (0..parts.len()).find_map(|place| checker.wrong_refusal(call, &parts[..place], &parts[place]))
+        {
+            violations.push(Violation { invariant: REFUSE_RIGHTLY, text, call: Some(index) });
+        }
+        if let Some(text) = wrong_admission(call, &parts).or_else(|| checker.exceeded_quota(call, &parts)) {
+            violations.push(Violation { invariant: ARE_KEPT, text, call: Some(index) });
+        }
+    }
+    violations
+}
+
+/// Describes what a request has created although its own refusals forbid that.
+fn wrong_admission(call: &Call, parts: &[Part<'_>]) -> Option<String> {
+    let Answer::Written { steps: results, .. } = &call.answer else { return None };
+    let is_disk_low = parts.iter().any(|part| part.limit == Some(LOW_DISK_SPACE));
+    if is_disk_low && results.iter().any(|result| result.status == CREATED && result.legs.is_empty()) {
+        return Some("a void without a hold was stored on a low disk".into());
+    }
+    let mut refused = BTreeSet::new();
+    for Part { members, limit, is_created } in parts {
+        let mut transactions = members.steps().iter().map(|step| step.transaction);
+        if limit.is_some() {
+            refused.extend(transactions);
+        } else if *is_created && is_disk_low && !members.only_end_holds() {
+            return Some(format!("a new record was created on a low disk: {members:?}"));
+        } else if *is_created && transactions.any(|id| refused.contains(&id)) {
+            return Some(format!("a step was booked after a limit had refused its transaction: {members:?}"));
+        }
+    }
+    None
+}
+
+/// A lone step or a member of a group, as one call has sent it.
+struct SentStep<'a> {
+    call: &'a Call,
+    step: &'a Step,
+    group: &'a [Step],
+    /// Whether the response has shown a stored refusal.
+    was_refused_by_rules: bool,
+}
+
+struct Checker<'a> {
+    history: &'a [Call],
+    told: &'a Told,
+    limits: &'a Limits,
+    usage: Option<Usage>,
+    /// The event that has created each transfer, except for legs.
+    transfers: BTreeMap<u128, &'a ChangeEvent>,
+    /// The event of a leg of each booked step.
+    booked: BTreeMap<StepKey, &'a ChangeEvent>,
+    /// The accounts that were closed at any time.
+    closed: BTreeSet<u128>,
+    sent: BTreeMap<TransactionId, Vec<SentStep<'a>>>,
+}
+
+impl<'a> Checker<'a> {
+    fn new(history: &'a [Call], books: &'a Books, told: &'a Told, limits: &'a Limits) -> Self {
+        let mut transfers = BTreeMap::new();
+        let mut booked = BTreeMap::new();
+        let mut closed = BTreeSet::new();
+        for event in books.events.iter().filter(|event| event.kind != EXPIRED) {
+            let transfer = &event.transfer;
+            match transfer.leg {
+                Some(leg) => booked.insert(leg.key(), event),
+                None => transfers.insert(transfer.id, event),
+            };
+            if transfer.flags & (tf::CLOSING_DEBIT | tf::CLOSING_CREDIT) != 0 {
+                closed.extend([transfer.debit_account_id, transfer.credit_account_id]);
+            }
+        }
+        let usage = limits.quota.map(|quota| Usage::new(quota, &books.events));
+        Checker { history, told, limits, usage, transfers, booked, closed, sent: sent_by_transaction(history) }
+    }
+
+    /// Describes why a part shouldn't have been refused, if it was. `earlier` are the parts before it in its request.
+    fn wrong_refusal(&self, call: &Call, earlier: &[Part<'_>], part: &Part<'_>) -> Option<String> {
+        let is_disk_low = part.limit? == LOW_DISK_SPACE;
+        let members = part.members;
+        let why = if is_disk_low && !self.limits.may_lack_space {
+            "a quorum has always had disk space"
+        } else if self.is_retry(call, members) {
+            "its outcome was stored before the call began"
+        } else if self.may_follow_refusal(call, members) {
+            return None;
+        } else if self.ends_hold(call, members) {
+            "it ends a hold"
+        } else if !is_disk_low && self.fits_quota(call, earlier, members) {
+            "the quota had room for it throughout the call"
+        } else {
+            return None;
+        };
+        Some(format!("a limit refused a part of a request, although {why}: {members:?}"))
+    }
+
+    /// Returns whether an event is older than a response that came before this call.
+    fn was_visible(&self, event: &ChangeEvent, call: &Call) -> bool {
+        event.timestamp <= self.told.before(call.invoked_ns).timestamp
+    }
+
+    fn is_retry(&self, call: &Call, members: Members<'_>) -> bool {
+        match members {
+            Members::Accounts(_) => false,
+            Members::Transfers(events) => {
+                self.transfers.get(&events[0].id).is_some_and(|event| self.was_visible(event, call))
+            }
+            Members::Steps(steps) => {
+                let mut legs = steps.iter().filter_map(|step| self.booked.get(&step.key()));
+                let covers_attempt = |sent: &SentStep<'_>| {
+                    sent.was_refused_by_rules
+                        && sent.call.answered_ns < call.invoked_ns
+                        && sent.step.attempt >= steps[0].attempt
+                        && group_key(sent.group) == group_key(steps)
+                };
+                legs.any(|leg| self.was_visible(leg, call))
+                    || self.sent[&steps[0].transaction].iter().any(covers_attempt)
+            }
+        }
+    }
+
+    /// Returns whether the members may have failed only because of another part of their request or of their batch.
+    fn may_follow_refusal(&self, call: &Call, members: Members<'_>) -> bool {
+        if let (Members::Transfers(events), Op::CreateTransfers(request)) = (members, &call.op) {
+            let names_new_transfer = |event: &Transfer| {
+                let named = self.transfers.get(&event.pending_id);
+                event.pending_id != 0 && !named.is_some_and(|named| self.was_visible(named, call))
+            };
+            let has_import = request.iter().any(|event| event.flags & tf::IMPORTED != 0);
+            // All events of a chain that repeats an id get `linked_event_failed`, which the client counts as refused.
+            let repeats_id = BTreeSet::from_iter(events.iter().map(|event| event.id)).len() < events.len();
+            return has_import || repeats_id || events.iter().any(names_new_transfer);
+        }
+        members.steps().iter().any(|step| {
+            let in_same_request = self.sent[&step.transaction].iter().filter(|sent| may_share_request(call, sent.call));
+            in_same_request.count() > 1
+        })
+    }
+
+    /// Returns whether the members certainly end a hold in a way that every limit admits.
+    fn ends_hold(&self, call: &Call, members: Members<'_>) -> bool {
+        match members {
+            Members::Transfers([event]) => {
+                let Some(pending) = self.transfers.get(&event.pending_id) else { return false };
+                let accounts = [pending.transfer.debit_account_id, pending.transfer.credit_account_id];
+                let may_be_closed = accounts.iter().any(|id| self.closed.contains(id));
+                let is_admitted = event.flags == tf::VOID || (event.flags == tf::POST && !may_be_closed);
+                is_admitted && self.was_visible(pending, call)
+            }
+            Members::Steps([step]) if members.only_end_holds() => {
+                let Some(opening) = self.booked.get(&step.transaction.key(StepKind::Hold)) else { return false };
+                let is_held = opening.transfer.flags & tf::PENDING != 0 && self.was_visible(opening, call);
+                let other_end = if step.kind() == StepKind::Void { StepKind::Capture } else { StepKind::Void };
+                let other_leg = self.booked.get(&step.transaction.key(other_end));
+                let may_have_ended = other_leg.is_some_and(|leg| leg.timestamp <= self.log_time_after(call));
+                let may_lack_space = match &step.body.action {
+                    Action::Capture(items) if self.limits.may_refuse_splits => {
+                        items.iter().any(|item| !item.splits.is_empty())
+                    }
+                    _ => false,
+                };
+                is_held && !may_have_ended && !may_lack_space
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether the members fit into the quota, whatever its usage was during the call.
+    fn fits_quota(&self, call: &Call, earlier: &[Part<'_>], members: Members<'_>) -> bool {
+        if let Members::Accounts(accounts) = members {
+            return accounts.iter().all(|account| account.ledger != QUOTA_LEDGER);
+        }
+        let Some(usage) = &self.usage else { return true };
+        let own_demand = members.demand();
+        // No quota is defined for a transfer without a ledger, which the rules would refuse anyway.
+        if own_demand.contains(&0) {
+            return false;
+        }
+        let mut demand = own_demand.clone();
+        demand.extend(earlier.iter().filter(|part| part.limit.is_none()).flat_map(|part| part.members.demand()));
+        for other in self.history {
+            if may_share_request(call, other) && !std::ptr::eq(call, other) {
+                demand.extend(parts_of(other).iter().flat_map(|part| part.members.demand()));
+            }
+        }
+
+        let demand = usage.by_pool(&demand);
+        let from = self.told.before(call.invoked_ns).timestamp;
+        let to = self.log_time_after(call);
+        let fits = |pool| usage.between(pool, from, to).iter().all(|used| used + demand[&pool] <= usage.quota.max);
+        usage.by_pool(&own_demand).into_keys().all(fits)
+    }
+
+    /// Describes how a request has exceeded the quota, if it is known which usage its node had seen.
+    fn exceeded_quota(&self, call: &Call, parts: &[Part<'_>]) -> Option<String> {
+        let usage = self.usage.as_ref()?;
+        let Answer::Written { timestamp, .. } = call.answer else { return None };
+        let read_at = *self.limits.read_before_write.get(&timestamp)?;
+        let created =
+            Vec::from_iter(parts.iter().filter(|part| part.is_created).flat_map(|part| part.members.demand()));
+        let max = usage.quota.max;
+        for (pool, count) in usage.by_pool(&created) {
+            let used = usage.between(pool, read_at, timestamp).into_iter().min()?;
+            if used + count > max {
+                return Some(format!("{count} pending transfers were admitted while {pool:?} had {used} of {max}"));
+            }
+        }
+        None
+    }
+
+    /// Returns a log time that no replica had passed when a call ended.
+    fn log_time_after(&self, call: &Call) -> u64 {
+        let of_later_write = |other: &Call| match other.answer {
+            Answer::Written { timestamp, .. } if other.invoked_ns > call.answered_ns => Some(timestamp),
+            _ => None,
+        };
+        // Calls are recorded when they end.
+        let first = self.history.partition_point(|other| other.answered_ns <= call.answered_ns);
+        self.history[first..].iter().find_map(of_later_write).unwrap_or(u64::MAX)
+    }
+}
+
+/// Returns whether two calls are the same, or a client may have batched them.
+fn may_share_request(call: &Call, other: &Call) -> bool {
+    if call.answered_ns < other.invoked_ns || other.answered_ns < call.invoked_ns {
+        return false;
+    }
+    match (&call.op, &other.op) {
+        (Op::CreateTransfers(_), Op::CreateTransfers(_)) => true,
+        (Op::CreateSteps(steps), Op::CreateSteps(others)) if steps.len() == 1 => others.len() == 1,
+        _ => std::ptr::eq(call, other),
+    }
+}
+
+fn sent_by_transaction(history: &[Call]) -> BTreeMap<TransactionId, Vec<SentStep<'_>>> {
+    let mut sent: BTreeMap<TransactionId, Vec<SentStep<'_>>> = BTreeMap::new();
+    for call in history {
+        let Op::CreateSteps(steps) = &call.op else { continue };
+        let results: &[StepResult] = match &call.answer {
+            Answer::Written { steps, .. } => steps,
+            _ => &[],
+        };
+        let mut results = results.iter();
+        for group in groups_of(steps) {
+            for step in group {
+                let was_refused_by_rules = results.next().is_some_and(|result| result.refusal.is_some());
+                sent.entry(step.transaction).or_default().push(SentStep { call, step, group, was_refused_by_rules });
+            }
+        }
+    }
+    sent
+}

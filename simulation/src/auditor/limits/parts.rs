@@ -1,0 +1,115 @@
+//! Splits a write into the parts that a limit admits or refuses as a whole: its chains, or its groups of steps.
+
+use crate::auditor::{
+    blanks::chains_of,
+    codes::{
+        self,
+        transfer::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
+    },
+    records::{transfer_flags as tf, *},
+};
+
+/// A chain, a group, or a lone event or step.
+#[derive(Debug, Clone, Copy)]
+pub enum Members<'a> {
+    Accounts(&'a [Account]),
+    Transfers(&'a [Transfer]),
+    Steps(&'a [Step]),
+}
+
+pub struct Part<'a> {
+    pub members: Members<'a>,
+    /// The status of the limit that has refused the part.
+    pub limit: Option<u32>,
+    pub is_created: bool,
+}
+
+pub fn parts_of(call: &Call) -> Vec<Part<'_>> {
+    let statuses: Vec<u32> = match &call.answer {
+        Answer::Written { results, steps, .. } if steps.is_empty() => {
+            results.iter().map(|result| result.status).collect()
+        }
+        Answer::Written { steps, .. } => steps.iter().map(|result| result.status).collect(),
+        _ => Vec::new(),
+    };
+    let limit_of_call = match &call.answer {
+        Answer::Unavailable(error) => limit_in(error),
+        _ => None,
+    };
+    let chains = chains_of(&call.op).into_iter();
+    let all_members: Vec<Members<'_>> = match &call.op {
+        Op::CreateAccounts(events) => chains.map(|chain| Members::Accounts(&events[chain])).collect(),
+        Op::CreateTransfers(events) => chains.map(|chain| Members::Transfers(&events[chain])).collect(),
+        Op::CreateSteps(steps) => groups_of(steps).map(Members::Steps).collect(),
+        _ => Vec::new(),
+    };
+
+    let mut parts = Vec::new();
+    let mut first = 0;
+    for members in all_members {
+        let own = statuses.get(first..first + members.count()).unwrap_or_default();
+        first += members.count();
+        let limit = own.iter().copied().find(|status| codes::is_limit(*status));
+        parts.push(Part { members, limit: limit.or(limit_of_call), is_created: own.contains(&CREATED) });
+    }
+    parts
+}
+
+/// Returns the status of the limit that an error names, by its reason or in the words of a node.
+pub fn limit_in(error: &str) -> Option<u32> {
+    if error.contains("LOW_DISK_SPACE") || error.contains("has disk space left") {
+        Some(LOW_DISK_SPACE)
+    } else if error.contains("QUOTA_EXCEEDED") || error.contains("has reached its quota") {
+        Some(QUOTA_EXCEEDED)
+    } else {
+        None
+    }
+}
+
+impl<'a> Members<'a> {
+    fn count(self) -> usize {
+        match self {
+            Members::Accounts(events) => events.len(),
+            Members::Transfers(events) => events.len(),
+            Members::Steps(steps) => steps.len(),
+        }
+    }
+
+    pub fn steps(self) -> &'a [Step] {
+        match self {
+            Members::Steps(steps) => steps,
+            _ => &[],
+        }
+    }
+
+    /// Returns the ledger of each pending transfer for which the members need room in a quota.
+    pub(super) fn demand(self) -> Vec<u32> {
+        if let Members::Transfers(events) = self {
+            return events.iter().filter(|event| can_expire(event)).map(|event| event.ledger).collect();
+        }
+        let mut ledgers = Vec::new();
+        for step in self.steps() {
+            if let Action::Hold { items, timeout: 1.. } = &step.body.action {
+                ledgers.extend(items.iter().flat_map(|item| &item.sources).map(|_| step.transaction.ledger));
+            }
+        }
+        ledgers
+    }
+
+    /// Returns whether the members are of a kind that a low disk admits.
+    pub(super) fn only_end_holds(self) -> bool {
+        match self {
+            Members::Transfers(events) => events.iter().all(|event| event.flags & (tf::POST | tf::VOID) != 0),
+            Members::Steps([step]) if step.attempt == 1 => match &step.body.action {
+                Action::Void | Action::CaptureAll => true,
+                Action::Capture(items) => items.iter().all(|item| item.sources.is_empty()),
+                _ => false,
+            },
+            _ => false,
+        }
+    }
+}
+
+pub(super) fn can_expire(transfer: &Transfer) -> bool {
+    transfer.flags & tf::PENDING != 0 && transfer.timeout > 0
+}

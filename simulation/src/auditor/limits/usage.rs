@@ -1,0 +1,69 @@
+//! Recounts from the change events how much of a quota of pending transfers was used at each log time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::parts::can_expire;
+use crate::{
+    auditor::records::{transfer_flags as tf, *},
+    plan::{PendingsQuota, QuotaScope},
+    workload::TRANSACTION_LEDGERS,
+};
+
+/// The pending transfers that count against the same maximum.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Pool {
+    Ledger(u32),
+    Cluster,
+}
+
+pub(super) struct Usage {
+    pub(super) quota: PendingsQuota,
+    /// The usage of each pool after each change, by log time.
+    changes: BTreeMap<Pool, BTreeMap<u64, u64>>,
+}
+
+impl Usage {
+    pub(super) fn new(quota: PendingsQuota, events: &[ChangeEvent]) -> Usage {
+        let mut usage = Usage { quota, changes: BTreeMap::new() };
+        let mut open_by_pool: BTreeMap<Pool, BTreeSet<u128>> = BTreeMap::new();
+        for ChangeEvent { timestamp, kind, transfer, .. } in events {
+            let Some(pool) = usage.pool_of(transfer.ledger) else { continue };
+            let open = open_by_pool.entry(pool).or_default();
+            if *kind == EXPIRED {
+                open.remove(&transfer.id);
+            } else if transfer.flags & (tf::POST | tf::VOID) != 0 {
+                open.remove(&transfer.pending_id);
+            } else if can_expire(transfer) {
+                open.insert(transfer.id);
+            } else {
+                continue;
+            }
+            usage.changes.entry(pool).or_default().insert(*timestamp, open.len() as u64);
+        }
+        usage
+    }
+
+    /// Counts pending transfers, each given by its ledger, in the pools that have the quota.
+    pub(super) fn by_pool(&self, ledgers: &[u32]) -> BTreeMap<Pool, u64> {
+        let mut counts = BTreeMap::new();
+        for pool in ledgers.iter().filter_map(|ledger| self.pool_of(*ledger)) {
+            *counts.entry(pool).or_default() += 1;
+        }
+        counts
+    }
+
+    /// Returns each value that a pool's usage had between two log times. There is at least one.
+    pub(super) fn between(&self, pool: Pool, from: u64, to: u64) -> Vec<u64> {
+        let Some(changes) = self.changes.get(&pool) else { return vec![0] };
+        let at_first = changes.range(..=from).next_back().map_or(0, |(_, used)| *used);
+        changes.range(from..=to.max(from)).map(|(_, used)| *used).chain([at_first]).collect()
+    }
+
+    fn pool_of(&self, ledger: u32) -> Option<Pool> {
+        match self.quota.scope {
+            QuotaScope::OneLedger if ledger != TRANSACTION_LEDGERS[0] => None,
+            QuotaScope::OneLedger | QuotaScope::EachLedger => Some(Pool::Ledger(ledger)),
+            QuotaScope::Cluster => Some(Pool::Cluster),
+        }
+    }
+}
