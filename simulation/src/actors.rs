@@ -10,6 +10,7 @@ pub mod forger;
 mod operator_api;
 pub mod pendings_quota;
 pub mod quota;
+pub mod read_replicas;
 pub mod repeated_chains;
 pub mod shared_client;
 pub mod skipped_entry;
@@ -94,6 +95,7 @@ pub async fn founder(recorder: Recorder, seed: u64, nodes: usize, founding: Vec<
         }
     }
     recorder.hear(&Notice::FinalizeOver { at_ns: now_ns() });
+    read_replicas::add_to_cluster(&recorder, &operator).await;
     // By then the nodes have compared their clocks, so that the first fault finds them confirmed.
     sleep(Duration::from_millis(500) + asking_all_peers_max(&recorder)).await;
     recorder.enter(Phase::Load);
@@ -126,6 +128,8 @@ pub struct CallerConfig {
     pub deadline: Duration,
     /// 1: every attempt is a call of its own, so its outcome is known exactly.
     pub attempts_max: u32,
+    /// The indexes of the read replicas that its reads try first.
+    pub read_endpoints: Vec<usize>,
     /// Whether the client now and then makes several writes at once.
     pub sends_bursts: bool,
     /// The faults on its messages, if the plan has any.
@@ -142,6 +146,7 @@ impl CallerConfig {
         let relayed = self.message_faults.clone().map(|faults| (self.host(), faults));
         ClientConfig {
             transport: Arc::new(SimTransport { relayed, ..SimTransport::default() }),
+            read_endpoints: self.read_endpoints.iter().copied().map(client_address).collect(),
             ..client_config(self.seed, &format!("caller {}", self.number), self.deadline, self.attempts_max)
         }
     }
@@ -266,6 +271,9 @@ pub async fn watcher(recorder: Recorder, lives: Rc<RefCell<Vec<u64>>>) {
             operators.push(Nodes::new([node], Duration::from_millis(80), 1));
         }
         for (node, operator) in operators.iter().enumerate() {
+            if recorder.data().read_replicas.contains(&node) {
+                continue;
+            }
             let life = lives.borrow()[node];
             if let Ok(status) = operator.call(Stub::status, StatusRequest {}).await
                 && lives.borrow()[node] == life
@@ -450,7 +458,9 @@ async fn finish(
     hold_ends(recorder, &client_of(&members, "holder")).await;
     resolve_unknown(recorder, &client_of(&members, "resolver"), workload).await?;
     agree(recorder, &members).await?;
-    read_books(recorder, seed, &members).await?;
+    let mut with_books = members.clone();
+    with_books.extend(read_replicas::catch_up(recorder, seed).await?);
+    read_books(recorder, seed, &with_books).await?;
     consumer::catch_up(recorder, &client_of(&members, "consumer calls")).await
 }
 

@@ -25,6 +25,7 @@ mod machines;
 mod messages;
 mod network;
 mod places;
+mod read_replicas;
 mod recovery;
 mod restarts;
 mod revert;
@@ -181,6 +182,7 @@ impl<'a> Cluster<'a> {
         for _ in 0..plan.nodes {
             cluster.add_node();
         }
+        cluster.add_read_replicas();
         cluster.members.borrow_mut().extend(0..plan.nodes);
         cluster.add_actors();
         cluster
@@ -209,7 +211,9 @@ impl<'a> Cluster<'a> {
         }
         // A crowd's load is a multiple of the measured capacity, of which a consumer would take a varying share.
         if self.plan.crowd.is_none() {
-            let config = self.caller_config(consumer::NUMBER, &mut rng);
+            let mut config = self.caller_config(consumer::NUMBER, &mut rng);
+            // An event stream ignores read endpoints, so the consumer has the read replicas as ordinary endpoints.
+            config.nodes.extend(self.plan.read_replica_indexes());
             self.caller(config.host(), consumer::consumer(self.recorder.clone(), config, self.plan.links_steps()));
         }
         if self.plan.reaches_quota {
@@ -230,6 +234,10 @@ impl<'a> Cluster<'a> {
             let log_of = |node: &Node| LogFiles { disk: node.disk.mount_for_ever(), dir: node.log_dir() };
             let logs = self.nodes.iter().map(log_of).collect();
             self.caller(config.host(), forger::forger(self.recorder.clone(), config, logs));
+        }
+        if self.plan.read_replicas > 0 {
+            let config = self.caller_config(actors::read_replicas::NUMBER, &mut rng);
+            self.caller(config.host(), actors::read_replicas::readers(self.recorder.clone(), config));
         }
         let deposes = |fault: &Fault| matches!(fault.kind, Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. });
         if self.plan.faults.iter().any(deposes) {
@@ -273,6 +281,7 @@ impl<'a> Cluster<'a> {
             nodes,
             deadline: Duration::from_millis(self.plan.tuning.deadline_ms),
             attempts_max: if rng.percent(50) { 1 } else { 6 },
+            read_endpoints: self.read_endpoints_of(number),
             sends_bursts: rng.percent(30),
             message_faults: self.message_faults.clone(),
         }
@@ -359,7 +368,7 @@ impl<'a> Cluster<'a> {
             .map(|(place, node)| DurableNode {
                 node: place,
                 id: self.ids.borrow()[place],
-                voter: !node.replaced,
+                voter: !node.replaced && !self.is_read_replica(place),
                 loss: match (node.lost, node.wiped) {
                     (false, _) => Loss::None,
                     (true, false) => Loss::Some,

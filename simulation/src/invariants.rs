@@ -14,6 +14,7 @@ mod leader_ids_rise;
 mod log_time_is_right;
 mod membership_changes_are_durable;
 pub mod payments_go_on;
+mod read_replicas_never_vote;
 mod term_is_monotone;
 mod version_is_known;
 mod version_is_known_to_all;
@@ -21,7 +22,7 @@ mod version_only_rises;
 mod voters;
 mod votes_are_durable;
 
-use jangbu_proto::cluster::v1::StatusReply;
+use jangbu_proto::cluster::v1::{MemberStatus, StatusReply};
 use jangbu_raft_store::log::Inspection;
 
 /// The status of one node at one moment.
@@ -33,6 +34,11 @@ pub struct Observation {
     /// Another number means that the node crashed or was restarted in between.
     pub life: u64,
     pub status: StatusReply,
+}
+
+/// Returns the voters and the ordinary learners that a status names.
+pub fn without_read_replicas(status: &StatusReply) -> impl Iterator<Item = &MemberStatus> {
+    status.members.iter().filter(|member| member.node.as_ref().is_none_or(|node| !node.read_replica))
 }
 
 /// The durable content of all disks, those of crashed nodes included.
@@ -64,7 +70,7 @@ pub enum Loss {
 pub struct DurableNode {
     pub node: usize,
     pub id: u64,
-    /// It was not replaced.
+    /// The node was not replaced, and is no read replica.
     pub voter: bool,
     pub loss: Loss,
     /// Its log as recovery would find it; `None`: there is none yet. An error: it is unusable.
@@ -85,6 +91,10 @@ impl DurableNode {
 #[derive(Debug, Clone)]
 pub enum Notice {
     Binary(Binary),
+    /// The node with this id is a read replica.
+    ReadReplica {
+        id: u64,
+    },
     /// An operator asks for the newest version that all nodes know.
     FinalizeAsked {
         at_ns: u64,
@@ -130,6 +140,10 @@ pub trait Invariant {
         None
     }
 }
+
+/// The names of the invariants that `actors/read_replicas.rs` checks.
+pub const READ_REPLICAS_REFUSE_RIGHTLY: &str = "read_replicas_refuse_rightly";
+pub const READ_ENDPOINTS_ARE_OPTIONAL: &str = "read_endpoints_are_optional";
 
 /// The name of the invariant that `actors/quota.rs` checks.
 pub const QUOTAS_REFUSE_RIGHTLY: &str = "quotas_refuse_rightly";
@@ -199,6 +213,15 @@ pub const TABLE: &[Entry] = &[
         about: "a read that would exceed its staleness bound is refused",
     },
     Entry { name: "a_session_is_monotone", about: "a read with bounded staleness shows all that its client had seen" },
+    Entry { name: "read_replicas_never_vote", about: "every node knows a read replica as one, and never as a voter" },
+    Entry {
+        name: READ_REPLICAS_REFUSE_RIGHTLY,
+        about: "a read replica refuses writes, operators' calls, and reads before it has first caught up",
+    },
+    Entry {
+        name: READ_ENDPOINTS_ARE_OPTIONAL,
+        about: "only reads try a read endpoint, once and briefly, and they ask the voters if it fails",
+    },
     Entry { name: "a_call_has_its_own_deadline", about: "a batched call ends by its deadline, and not long before" },
     Entry {
         name: "a_call_has_its_own_errors",
@@ -274,6 +297,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<applied_is_monotone::AppliedIsMonotone>::default(),
         Box::new(indexes_are_ordered::IndexesAreOrdered),
         Box::<digests_agree::DigestsAgree>::default(),
+        Box::<read_replicas_never_vote::ReadReplicasNeverVote>::default(),
         Box::<votes_are_durable::VotesAreDurable>::default(),
         Box::<committed_is_durable::CommittedIsDurable>::default(),
         Box::<membership_changes_are_durable::MembershipChangesAreDurable>::default(),

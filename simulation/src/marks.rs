@@ -89,6 +89,9 @@ marks! {
     UNKNOWN_WAS_NOT = "an outcome was unknown, and it had not happened" within 60;
     SILENT = "an attempt was applied without a response to its client" within 60;
     STALE_READ = "a stale read was answered" within 60;
+    READ_ENDPOINT_ANSWERED = "a read endpoint answered a read" within 30;
+    READ_FELL_BACK = "a read went from a read endpoint to the voters" within 30;
+    READ_REPLICA_INSTALLED = "a read replica installed a snapshot" within 200;
     POOR = "a transfer was refused for insufficient balance" within 30;
     OVERDRAWN = "an account drew on its overdraft limit" within 30;
     FROZEN_REFUSED = "a frozen account refused a debit or another freeze" within 30;

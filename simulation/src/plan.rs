@@ -44,6 +44,9 @@ pub struct Plan {
     /// How far apart the data centres are.
     #[serde(default)]
     pub network: Network,
+    /// How many read replicas the cluster has, besides its `nodes` voters.
+    #[serde(default)]
+    pub read_replicas: usize,
     /// Simulated milliseconds under faults and load.
     pub duration_ms: u64,
     pub engine: Engine,
@@ -233,6 +236,7 @@ impl Plan {
             scenario: None,
             nodes,
             network: Network::Metro,
+            read_replicas: 0,
             duration_ms,
             engine: Engine::Memory,
             tuning: Tuning {
@@ -298,6 +302,11 @@ impl Plan {
             plan.older = generate::older(nodes, &mut rng);
         }
         plan
+    }
+
+    /// Returns the indexes of the nodes that are read replicas.
+    pub fn read_replica_indexes(&self) -> std::ops::Range<usize> {
+        self.nodes..self.nodes + self.read_replicas
     }
 
     /// Whether messages must pass through a relay.

@@ -147,6 +147,8 @@ pub struct RunData {
     trace: u64,
     trace_lines: u64,
     invariants: Vec<Box<dyn Invariant>>,
+    /// The indexes of the nodes that are read replicas. They report no status.
+    pub read_replicas: Vec<usize>,
     /// Node ids by index.
     pub ids: BTreeMap<usize, u64>,
     /// Nodes whose synced data the plan took: no invariant applies to them until they are replaced.

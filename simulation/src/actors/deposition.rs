@@ -22,6 +22,7 @@ use tokio::{sync::mpsc, time::sleep};
 use super::{MERCHANT, Nodes, Stub, ask, client_address, client_config, peer_address, small_payment};
 use crate::{
     auditor::records::*,
+    invariants::without_read_replicas,
     marks,
     plan::GrowthStage,
     random::Rng,
@@ -129,8 +130,9 @@ pub(super) async fn interrupt_growth(
             };
             let (promoted, status) = join(at_leader.call(Stub::promote_member, promotion), status).await;
             if promoted.is_err()
-                && status
-                    .is_ok_and(|status| status.role == "Leader" && status.members.iter().all(|member| member.voter))
+                && status.is_ok_and(|status| {
+                    status.role == "Leader" && without_read_replicas(&status).all(|member| member.voter)
+                })
             {
                 recorder.mark(&marks::DEPOSED_JOINT);
             }
@@ -158,8 +160,8 @@ async fn add_learners(recorder: &Recorder, everyone: &Nodes, members_count: usiz
         sleep(Duration::from_millis(250)).await;
         let is_followed = |leader: &usize| {
             let data = recorder.data();
-            let members = &data.observations[leader].status.members;
-            members.iter().filter(|member| member.lag_entries.is_some_and(|lag| lag <= 1)).count() >= members_count
+            let members = without_read_replicas(&data.observations[leader].status);
+            members.filter(|member| member.lag_entries.is_some_and(|lag| lag <= 1)).count() >= members_count
         };
         if let Some(leader) = recorder.leader().filter(|leader| is_added && is_followed(leader)) {
             return Some(leader);

@@ -154,6 +154,7 @@ impl Cluster<'_> {
             pace: node.pace.clone(),
             engines: node.engines.clone(),
             real_files: self.root.is_some(),
+            is_read_replica: self.is_read_replica(place),
             entropy: Arc::new(SimEntropy::new(Rng::new(seed, &format!("entropy {name}")))),
             ended: node.ended.clone(),
         };
@@ -191,6 +192,7 @@ struct Host {
     pace: Pace,
     engines: Arc<dyn EngineFactory>,
     real_files: bool,
+    is_read_replica: bool,
     entropy: Arc<SimEntropy>,
     ended: Rc<RefCell<Option<String>>>,
 }
@@ -210,7 +212,7 @@ impl Host {
             term: Term::default(),
             traces: Traces::default(),
             client_runtime: None,
-            is_read_replica_without_tls: false,
+            is_read_replica_without_tls: self.is_read_replica,
             store: StoreEnv {
                 log_vfs: mount,
                 state_vfs,

@@ -128,6 +128,7 @@ impl Cluster<'_> {
         let leader = self.recorder.leader();
         let members = self.members.borrow().clone();
         match target {
+            Target::Node(place) if self.is_read_replica(place) => place,
             Target::Node(place) => members[place % members.len()],
             Target::Leader => leader.filter(|leader| members.contains(leader)).unwrap_or(members[0]),
             Target::Follower(index) => {

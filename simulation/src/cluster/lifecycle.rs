@@ -54,6 +54,9 @@ impl Cluster<'_> {
         if switched > node.switched && node.switched > 0 && !node.lost {
             self.recorder.line(&node.name, "installed", "a snapshot is its state now".into());
             self.recorder.mark(&marks::SNAPSHOT_INSTALLED);
+            if self.plan.read_replica_indexes().contains(&place) {
+                self.recorder.mark(&marks::READ_REPLICA_INSTALLED);
+            }
             if self.recorder.data().torn.contains(&place) {
                 self.recorder.mark(&marks::SNAPSHOT_OVER_TORN);
             }
@@ -225,6 +228,9 @@ impl Cluster<'_> {
 
     /// Replaces this node by a new one, for good.
     pub(super) fn replace(&mut self, old: usize) {
+        if self.is_read_replica(old) {
+            return self.retire_read_replica(old);
+        }
         self.replacements += 1;
         let new = self.add_node();
         self.stop(old, Survival::All);

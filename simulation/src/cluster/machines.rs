@@ -29,7 +29,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn power_cut(&mut self) -> Revert {
-        let members = self.members.borrow().clone();
+        let members = self.members_and_read_replicas();
         let survival = *self.rng.pick(&[Survival::Nothing, Survival::Some]);
         for &place in &members {
             self.take_down(place, survival);
@@ -41,14 +41,16 @@ impl Cluster<'_> {
     /// Stops all nodes. If a majority has the newest entry, lets an actor append a skipped entry to those logs.
     pub(super) fn skip_entry(&mut self, now_ms: u64) -> Revert {
         let members = self.members.borrow().clone();
-        for &place in &members {
+        // A read replica may hold an entry that no voter has synced, and whose log id must not be used again.
+        let stopped = self.members_and_read_replicas();
+        for &place in &stopped {
             self.take_down(place, Survival::Nothing);
         }
         let last_log_id = |place: &usize| {
             let log = durable_log(&self.nodes[*place]).ok()??;
             log.entries.last().map(|entry| entry.log_id)
         };
-        let newest = members.iter().filter_map(last_log_id).max();
+        let newest = stopped.iter().filter_map(last_log_id).max();
         let up_to_date = members.iter().filter(|place| last_log_id(place) == newest);
         let logs = Vec::from_iter(up_to_date.map(|place| self.stopped_log(*place)));
         if let Some(last) = newest
@@ -57,7 +59,7 @@ impl Cluster<'_> {
             let acts = skipped_entry::skip_and_retry(self.recorder.clone(), self.plan.seed, logs, last);
             self.actor(&format!("skipper{now_ms}"), acts);
         }
-        Revert::Up(members)
+        Revert::Up(stopped)
     }
 
     fn stopped_log(&self, place: usize) -> StoppedLog {
@@ -131,7 +133,7 @@ impl Cluster<'_> {
     }
 
     pub(super) fn restart_one_by_one(&mut self, for_ms: u64, now_ms: u64) -> Revert {
-        let members = self.members.borrow().clone();
+        let members = self.members_and_read_replicas();
         for (place, turn) in members.into_iter().zip(0..) {
             self.later(now_ms + turn * for_ms, FollowUp::Restart { place });
         }

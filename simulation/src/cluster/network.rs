@@ -41,7 +41,7 @@ impl Cluster<'_> {
 
     /// Splits the cluster in two. Bit i is set: node i is in the first half.
     pub(super) fn partition(&mut self, first: u32) -> Revert {
-        let members = self.members.borrow().clone();
+        let members = self.members_and_read_replicas();
         let (a, b): (Vec<usize>, Vec<usize>) = members.iter().partition(|place| first >> **place & 1 == 1);
         let mut smaller = self.side_of(&a, &b);
         let mut larger = self.side_of(&b, &a);
@@ -188,7 +188,9 @@ impl Cluster<'_> {
     }
 
     /// Cuts the links between both sides, and tells the prober.
-    fn split(&mut self, deposition: Deposition) -> Revert {
+    fn split(&mut self, mut deposition: Deposition) -> Revert {
+        // The read replicas stay with the deposed leader, which must not take them for a quorum.
+        deposition.companions.extend(self.plan.read_replica_indexes());
         let minority = [&[deposition.leader], &deposition.companions[..]].concat();
         let majority = self.majority_of(&deposition);
         let (cut_off, rest) = (self.hosts(&minority), self.hosts(&majority));
@@ -202,7 +204,7 @@ impl Cluster<'_> {
 
     /// Delays all links of one node after the other, in random order and for random times.
     pub(super) fn swizzle(&mut self, for_ms: u64, now_ms: u64) -> Revert {
-        let members = self.members.borrow().clone();
+        let members = self.members_and_read_replicas();
         let mut clogged: Vec<usize> = members.into_iter().filter(|_| self.rng.percent(60)).collect();
         self.rng.shuffle(&mut clogged);
         for (place, turn) in clogged.into_iter().zip(0..) {

@@ -4,7 +4,7 @@
 //! Two things can move log time all the same (decision 0022): a majority of wrong clocks, and a node that starts with a
 //! wrong clock and leads before the clocks are compared. After either, the rest of the run decides nothing here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Binary, Invariant, Notice};
 use crate::time::EPOCH_NS;
@@ -17,6 +17,8 @@ const BOUND_NS: u64 = 1_500_000_000;
 pub(super) struct LogTimeIsRight {
     /// By node id.
     clocks: BTreeMap<u64, Clock>,
+    /// The ids of the read replicas, whose clocks count for no majority.
+    read_replicas: BTreeSet<u64>,
     undecided: bool,
     wrong: Option<String>,
 }
@@ -34,6 +36,11 @@ impl Invariant for LogTimeIsRight {
 
     fn hear(&mut self, notice: &Notice) {
         match *notice {
+            Notice::ReadReplica { id } => {
+                self.clocks.remove(&id);
+                self.read_replicas.insert(id);
+            }
+            Notice::Binary(Binary { id, .. }) | Notice::Clock { id, .. } if self.read_replicas.contains(&id) => return,
             Notice::Binary(Binary { at_ns, id, knows: Some(_) }) => {
                 let clock = self.clocks.entry(id).or_insert(Clock { is_right: true, started_late: false });
                 clock.started_late |= at_ns > 0;

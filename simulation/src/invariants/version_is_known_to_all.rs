@@ -1,10 +1,10 @@
 //! The cluster's version rises only to what every member's binary knew at some moment of the operator's call. (Between
 //! that moment and the entry a node may go back to an older binary: it is then refused, and comes back with the newer
-//! one.)
+//! one.) Read replicas aren't asked.
 
 use std::collections::BTreeMap;
 
-use super::{Binary, Invariant, Notice, Observation};
+use super::{Binary, Invariant, Notice, Observation, without_read_replicas};
 
 /// A call that was cut off may go on at the leader for a moment.
 const GRACE_NS: u64 = 200_000_000;
@@ -45,7 +45,7 @@ impl Invariant for VersionIsKnownToAll {
         }
         self.version = version;
         let members: Vec<u64> =
-            status.members.iter().filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
+            without_read_replicas(status).filter_map(|member| Some(member.node.as_ref()?.node_id)).collect();
         let all_knew =
             |(from, to): &(u64, u64)| members.iter().all(|id| self.knew(*id, version, *from, *at_ns.min(to)));
         (!self.asked.iter().any(all_knew))

@@ -1,5 +1,7 @@
 //! Generates a random plan from a seed.
 
+mod read_replicas;
+
 use super::{
     Act, ClientPlan, DataCenter, Description, End, Engine, Extent, Fault, GrowthStage, HABITS, Habit, KINDS, Kind,
     Network, PendingsQuota, Place, Plan, QuotaScope, RoomFor, STEPS, SecondCrash, Step, Survival, TERMS, Target, Tear,
@@ -41,6 +43,7 @@ impl Plan {
             false => 0,
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
+        plan.add_read_replicas();
         plan.add_transactions();
         plan.narrow_limits_of_holds();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());

@@ -1,0 +1,276 @@
+//! Adds the read replicas to the cluster, and reads from them: through the library's read endpoints, and directly.
+//!
+//! Invariants
+//! * A read with bounded staleness shows all that its session has seen, whether at a voter or at a read replica.
+//! * A read makes at most one short attempt at a read endpoint, and fails only after it has asked a voter.
+//! * Writes, `resolve`, and a clone without read endpoints use only the voters.
+//! * A read replica refuses writes and operators' calls, and serves no read before it has first caught up.
+//!
+//! Not here: the check of what a read returns (`auditor.rs`), and the faults (`plan/generate/read_replicas.rs`).
+
+use std::{
+    ops::RangeFrom,
+    sync::{Arc, mpsc},
+    time::Duration,
+};
+
+use futures_util::future::{join, join_all};
+use jangbu_client::{AttemptHook, AttemptReport, Client, ClientConfig};
+use jangbu_ledger::TransferId;
+use jangbu_proto::cluster::v1::{AddMemberRequest, StatusRequest};
+use tokio::time::{sleep, timeout};
+
+use super::{
+    CallerConfig, HEALING_MAX, MERCHANT, Nodes, Stub, ask, client_address, client_config, peer_address, small_payment,
+};
+use crate::{
+    auditor::records::{Answer, Level, Op},
+    client_adapter,
+    invariants::{READ_ENDPOINTS_ARE_OPTIONAL, READ_REPLICAS_REFUSE_RIGHTLY},
+    marks,
+    random::Rng,
+    recorder::{Phase, Recorder},
+};
+
+/// The session's number among the clients. The direct readers have the numbers that follow.
+pub const NUMBER: u32 = 8_650;
+
+/// This deadline is long enough for the library to give a read endpoint its full 250 ms.
+const DEADLINE: Duration = Duration::from_millis(1_200);
+
+/// The documented limit of an attempt at a read endpoint, and a few steps of the simulated clock.
+const ATTEMPT_MAX: Duration = Duration::from_millis(255);
+
+/// Even a node that is cut off meets this bound, so only the session keeps such a read from going back in time.
+const LOOSELY_BOUNDED: Level = Level::Bounded { max_ms: 10_000 };
+
+const LEVELS: [Level; 4] = [Level::Linearizable, Level::Bounded { max_ms: 100 }, LOOSELY_BOUNDED, Level::Local];
+
+/// Makes the read replicas members, if the run has any. Repeats the call until it succeeds.
+pub(super) async fn add_to_cluster(recorder: &Recorder, operator: &Nodes) {
+    let peer_addresses: Vec<String> = recorder.data().read_replicas.iter().copied().map(peer_address).collect();
+    if peer_addresses.is_empty() {
+        return;
+    }
+    let request = AddMemberRequest { peer_addresses };
+    while let Err(error) = operator.call(Stub::add_member, request.clone()).await {
+        recorder.line("founder", "note", format!("add read replicas: {}", error.message()));
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+/// Runs one session with read endpoints, and one direct reader for each read replica, until the load ends.
+pub async fn readers(recorder: Recorder, config: CallerConfig) {
+    let replicas = recorder.data().read_replicas.clone();
+    let config = CallerConfig { deadline: DEADLINE, attempts_max: 1, ..config };
+    let session = Session::new(&recorder, &config, &replicas);
+    let direct_readers = replicas.iter().map(|replica| read_directly(&recorder, &config, *replica));
+    recorder.data().callers_running += 1;
+    join(session.run(), join_all(direct_readers)).await;
+    recorder.data().callers_running -= 1;
+}
+
+/// Pauses until the next call is due. Returns `false` if the load has ended.
+async fn wait_for_turn(recorder: &Recorder, rng: &mut Rng) -> bool {
+    while recorder.phase() <= Phase::Load {
+        sleep(Duration::from_millis(rng.range(50, 300))).await;
+        if recorder.is_under_load() {
+            return true;
+        }
+    }
+    false
+}
+
+fn client_of(config: &CallerConfig, node: usize) -> Client {
+    Client::connect([client_address(node)], config.client_config()).expect("the address is valid")
+}
+
+fn next_payment(ids: &mut RangeFrom<u128>) -> Op {
+    let id = ids.next().expect("the range has no end");
+    Op::CreateTransfers(vec![small_payment(id)])
+}
+
+fn balance_inquiry() -> Op {
+    Op::LookupAccounts(vec![MERCHANT])
+}
+
+/// Calls a read replica as its only endpoint, so that no voter hides what the read replica answers.
+async fn read_directly(recorder: &Recorder, config: &CallerConfig, replica: usize) {
+    let number = NUMBER + replica as u32;
+    let client = client_of(config, replica).with_deadline(DEADLINE / 3);
+    let mut rng = Rng::new(config.seed, &format!("reader of read replica {replica}"));
+    let mut ids = u128::from(number) << 64..;
+    while wait_for_turn(recorder, &mut rng).await {
+        let answer = if rng.percent(8) {
+            ask(recorder, &client, number, next_payment(&mut ids), Level::Linearizable, false).await
+        } else {
+            ask(recorder, &client, number, balance_inquiry(), *rng.pick(&LEVELS), false).await
+        };
+        let mistake = match answer {
+            Answer::Written { .. } => "accepted a write",
+            Answer::Read { staleness_ns: u64::MAX, .. } => "served a read before it had first caught up",
+            _ => continue,
+        };
+        recorder.violation(READ_REPLICAS_REFUSE_RIGHTLY, format!("the read replica n{} {mistake}", replica + 1));
+    }
+}
+
+/// A client with read endpoints that makes one call at a time, so that each attempt belongs to a known call.
+struct Session {
+    recorder: Recorder,
+    rng: Rng,
+    client: Client,
+    /// Each of these clients knows one voter. They take the session over by its token.
+    voter_clients: Vec<Client>,
+    read_endpoints: Vec<String>,
+    attempts: mpsc::Receiver<AttemptReport>,
+    /// The highest log index in a response to `client` so far.
+    seen_index: u64,
+}
+
+/// The attempts of one call.
+#[derive(Default)]
+struct Attempts {
+    /// How long each attempt at a read endpoint took.
+    at_read_endpoints: Vec<Duration>,
+    has_asked_voter: bool,
+}
+
+impl Session {
+    fn new(recorder: &Recorder, config: &CallerConfig, replicas: &[usize]) -> Self {
+        let read_endpoints: Vec<String> = replicas.iter().copied().map(client_address).collect();
+        let (sender, attempts) = mpsc::channel();
+        let hook: AttemptHook = Arc::new(move |attempt: &AttemptReport| {
+            let _ = sender.send(attempt.clone());
+        });
+        let client = config.connect(ClientConfig {
+            read_endpoints: read_endpoints.clone(),
+            on_attempt: Some(hook),
+            batching: false,
+            ..config.client_config()
+        });
+        Self {
+            recorder: recorder.clone(),
+            rng: Rng::new(config.seed, "session with read endpoints"),
+            client,
+            voter_clients: config.nodes.iter().map(|node| client_of(config, *node)).collect(),
+            read_endpoints,
+            attempts,
+            seen_index: 0,
+        }
+    }
+
+    async fn run(mut self) {
+        let mut ids = u128::from(NUMBER) << 64..;
+        while wait_for_turn(&self.recorder, &mut self.rng).await {
+            if self.rng.percent(40) {
+                self.call(&self.client.clone(), next_payment(&mut ids), Level::Linearizable).await;
+                self.expect_only_voters("a write");
+            }
+            self.read().await;
+            match self.rng.below(10) {
+                0 => {
+                    let _ = self.client.resolve(&[TransferId(ids.start)]).await;
+                    self.expect_only_voters("resolve");
+                }
+                1 | 2 => {
+                    self.call(&self.client.without_read_endpoints(), balance_inquiry(), LOOSELY_BOUNDED).await;
+                    self.expect_only_voters("a clone without read endpoints");
+                }
+                3..=6 => self.hand_over().await,
+                _ => self.read().await,
+            }
+        }
+    }
+
+    async fn read(&mut self) {
+        let level = if self.rng.percent(30) { LOOSELY_BOUNDED } else { *self.rng.pick(&LEVELS) };
+        let answer = self.call(&self.client.clone(), balance_inquiry(), level).await;
+        let attempts = self.take_attempts();
+        let durations = attempts.at_read_endpoints;
+        let Some(first) = durations.first() else { return };
+        if durations.len() > 1 || *first > ATTEMPT_MAX {
+            let text = format!("the attempts of one read at read endpoints took {durations:?}");
+            self.recorder.violation(READ_ENDPOINTS_ARE_OPTIONAL, text);
+        }
+        if attempts.has_asked_voter {
+            self.recorder.mark(&marks::READ_FELL_BACK);
+        } else if matches!(answer, Answer::Read { .. }) {
+            self.recorder.mark(&marks::READ_ENDPOINT_ANSWERED);
+        } else {
+            let text = format!("a read failed at a read endpoint, and no voter was asked: {answer:?}");
+            self.recorder.violation(READ_ENDPOINTS_ARE_OPTIONAL, text);
+        }
+    }
+
+    /// Continues the session at any voter, which may be behind the read replica that has just answered.
+    async fn hand_over(&mut self) {
+        let client = self.rng.pick(&self.voter_clients).with_deadline(DEADLINE / 3);
+        client.observe(&self.client.session());
+        let answer = ask(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, false).await;
+        self.check_monotone(&answer);
+    }
+
+    /// Makes a call through a clone of the session's client.
+    async fn call(&mut self, client: &Client, op: Op, level: Level) -> Answer {
+        let answer = ask(&self.recorder, client, NUMBER, op, level, false).await;
+        if matches!(level, Level::Bounded { .. }) {
+            self.check_monotone(&answer);
+        }
+        if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = answer {
+            self.seen_index = self.seen_index.max(log_index);
+        }
+        answer
+    }
+
+    fn check_monotone(&self, answer: &Answer) {
+        if let Answer::Read { log_index, .. } = answer
+            && *log_index < self.seen_index
+        {
+            let text = format!("c{NUMBER} read at log index {log_index}; its session had seen {}", self.seen_index);
+            self.recorder.violation("a_session_is_monotone", text);
+        }
+    }
+
+    fn expect_only_voters(&self, what: &str) {
+        if !self.take_attempts().at_read_endpoints.is_empty() {
+            self.recorder.violation(READ_ENDPOINTS_ARE_OPTIONAL, format!("{what} used a read endpoint"));
+        }
+    }
+
+    fn take_attempts(&self) -> Attempts {
+        let mut attempts = Attempts::default();
+        for attempt in self.attempts.try_iter() {
+            if self.read_endpoints.contains(&attempt.address) {
+                attempts.at_read_endpoints.push(attempt.duration);
+            } else {
+                attempts.has_asked_voter = true;
+            }
+        }
+        attempts
+    }
+}
+
+/// Waits until each read replica that the plan hasn't destroyed serves a linearizable read. Returns their indexes.
+pub(super) async fn catch_up(recorder: &Recorder, seed: u64) -> Result<Vec<usize>, String> {
+    let mut replicas = recorder.data().read_replicas.clone();
+    replicas.retain(|replica| !recorder.data().lost.contains(replica));
+    for &replica in &replicas {
+        let name = format!("the read replica n{}", replica + 1);
+        let config = client_config(seed, &name, DEADLINE, 1);
+        let client = Client::connect([client_address(replica)], config).expect("the address is valid");
+        let op = balance_inquiry();
+        let served = timeout(HEALING_MAX, async {
+            while !matches!(client_adapter::call(&client, &op, Level::Linearizable).await, Answer::Read { .. }) {
+                sleep(Duration::from_millis(100)).await;
+            }
+        });
+        served.await.map_err(|_| format!("{name} did not catch up within {HEALING_MAX:?}"))?;
+
+        let operator = Nodes::new([replica], DEADLINE, 1);
+        if operator.call(Stub::status, StatusRequest {}).await.is_ok() {
+            recorder.violation(READ_REPLICAS_REFUSE_RIGHTLY, format!("{name} answered an operator's call"));
+        }
+    }
+    Ok(replicas)
+}
