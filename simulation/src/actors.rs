@@ -4,6 +4,7 @@
 //!
 //! Not here: which requests clients send (`workload.rs`), which faults there are (`cluster.rs`).
 
+pub mod backup;
 pub mod consumer;
 pub mod deposition;
 pub mod forger;

@@ -47,7 +47,9 @@ use tokio::sync::mpsc;
 
 use crate::{
     actors::{
-        self, CallerConfig, consumer,
+        self, CallerConfig,
+        backup::Backup,
+        consumer,
         deposition::{self, Split},
         forger::{self, LogFiles},
         pendings_quota, quota, repeated_chains, shared_client,
@@ -255,6 +257,10 @@ impl<'a> Cluster<'a> {
             // A crowd must be served whichever data centre is lost.
             let site = if self.plan.crowd.is_some() { Site::Outside } else { Site::In(DataCenter::Daejeon) };
             self.spawn_at(site, "the voucher service".into(), people);
+        }
+        if self.plan.takes_backups {
+            let backup = Backup::new(self.recorder.clone(), &self.plan, self.members.clone(), self.lives.clone());
+            self.actor("backup", backup.run());
         }
         let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());
         self.actor("watcher", watcher);

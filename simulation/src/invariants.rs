@@ -6,6 +6,7 @@
 //! To add an invariant: a file with a type that implements [`Invariant`], and a line in [`all`] and [`TABLE`].
 
 mod applied_is_monotone;
+pub mod backups_are_true;
 mod committed_is_durable;
 mod digests_agree;
 pub mod each_event_arrives_once;
@@ -108,6 +109,10 @@ pub enum Notice {
         id: u64,
         is_right: bool,
     },
+    /// A backup has got this entry.
+    EntryArchived(jangbu_raft_store::Entry),
+    /// A backup has got this state, in a mark of the log or in the manifest of a snapshot.
+    StateArchived(backups_are_true::State),
     /// A write was answered, with this log time.
     Written {
         invoked_ns: u64,
@@ -189,6 +194,10 @@ pub const TABLE: &[Entry] = &[
     Entry {
         name: each_event_arrives_once::NAME,
         about: "a consumer gets each matching change event once, in order, and never HISTORY_CHANGED",
+    },
+    Entry {
+        name: backups_are_true::NAME,
+        about: "a backup gets only committed entries, without a gap, and the true digests; or it is rightly refused",
     },
     Entry { name: "no_phantom", about: "nothing is in the state that no request asked for" },
     Entry { name: "nothing_done_means_nothing_done", about: "after 'unavailable' nothing has happened, or ever will" },
@@ -296,6 +305,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<term_is_monotone::TermIsMonotone>::default(),
         Box::<applied_is_monotone::AppliedIsMonotone>::default(),
         Box::new(indexes_are_ordered::IndexesAreOrdered),
+        Box::<backups_are_true::BackupsAreTrue>::default(),
         Box::<digests_agree::DigestsAgree>::default(),
         Box::<read_replicas_never_vote::ReadReplicasNeverVote>::default(),
         Box::<votes_are_durable::VotesAreDurable>::default(),

@@ -69,6 +69,11 @@ marks! {
     DAMAGED_REFUSED = "a snapshot damaged in transit was refused" within 600;
     FOREIGN_REFUSED = "another cluster's snapshot was refused" within 600;
     OLD_SNAPSHOT_KNOWN = "an old snapshot was offered to a node that had it" within 600;
+    BACKUP_READ_SNAPSHOT = "a backup read a snapshot" within 30;
+    BACKUP_READ_LOG = "a backup read the log" within 30;
+    BACKUP_MET_PURGE = "a backup asked for entries that were purged" within 100;
+    BACKUP_MET_STALE = "a stale node refused a backup" within 200;
+    BACKUP_HISTORY_REFUSED = "a backup of another history was refused" within 60;
     HEARD_AGAIN = "an old message was replayed" within 100;
     LARGE_LOST = "a leader's entries were lost, but not its heartbeats" within 800;
     DISK_HUNG = "a node reported a stalled disk" within 400;

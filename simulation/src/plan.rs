@@ -58,6 +58,9 @@ pub struct Plan {
     /// Whether further callers repeat linked chains, over HTTP and through the library.
     #[serde(default)]
     pub repeats_chains: bool,
+    /// Whether a backup reads snapshots and the log from the voters.
+    #[serde(default)]
+    pub takes_backups: bool,
     /// Whether a further caller fills a ledger to its quota of accounts.
     #[serde(default)]
     pub reaches_quota: bool,
@@ -259,6 +262,7 @@ impl Plan {
             ],
             callers_sharing: 0,
             repeats_chains: false,
+            takes_backups: false,
             reaches_quota: false,
             pendings_quota: None,
             forges_records: false,

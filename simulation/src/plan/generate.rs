@@ -44,6 +44,7 @@ impl Plan {
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
         plan.add_read_replicas();
+        plan.add_backup();
         plan.add_transactions();
         plan.narrow_limits_of_holds();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
@@ -140,6 +141,18 @@ impl Plan {
             self.faults.sort_by_key(|fault| fault.at_ms);
         }
         self
+    }
+
+    /// Adds a backup, in a third of the seeds. Some of those cut a leader off until it is too stale to serve its log.
+    fn add_backup(&mut self) {
+        let mut rng = Rng::new(self.seed, "takes backups");
+        self.takes_backups = rng.percent(33);
+        let for_ms = 8_000;
+        if self.takes_backups && self.duration_ms > for_ms + 2_000 && rng.percent(40) {
+            let at_ms = rng.range(2_000, self.duration_ms - for_ms);
+            self.faults.push(Fault { at_ms, for_ms, kind: Kind::LeaderAlone });
+            self.faults.sort_by_key(|fault| fault.at_ms);
+        }
     }
 
     /// Adds the forger, and the crashes that it waits for, to the plans whose logs reuse their files soonest.

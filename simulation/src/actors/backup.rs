@@ -1,0 +1,369 @@
+//! A backup, which reads a snapshot and then the log with the calls of `jangbu backup run`.
+//!
+//! It visits one member after the other, also those that are cut off from their peers. Mostly it continues after its
+//! last entry, and reads another snapshot if the next entry was purged. Sometimes it reads older entries again.
+//!
+//! Invariants
+//! * Entries arrive without a gap or a repetition, and a mark belongs to the last entry before it.
+//! * A call without `follow` ends with a mark, and not before what the node had applied. One with `follow` never ends.
+//! * A node refuses another history and purged entries, and a stale node refuses to finish a call.
+//! * After healing, the backup catches up.
+//!
+//! Not here: the contents of entries and marks (`invariants/backups_are_true.rs`), and snapshots (`snapshot.rs`).
+
+mod snapshot;
+
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
+
+use jangbu_proto::{
+    PEER_MESSAGE_BYTES_MAX,
+    cluster::v1::{AuditRequest, EntryId, ReadLogReply, ReadLogRequest, StateMark, StatusReply, StatusRequest},
+    reason,
+};
+use jangbu_raft_store::{LogId, log_id, manifest::hex, type_config::decode_entry};
+use jangbu_transport::channel;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Status, Streaming};
+
+use super::{HEALING_MAX, PAGE, Stub, client_address};
+use crate::{
+    environment::{SimTransport, http2},
+    invariants::{
+        Notice,
+        backups_are_true::{self, State},
+    },
+    marks,
+    plan::{Kind, Plan},
+    random::Rng,
+    recorder::{Phase, Recorder},
+};
+
+/// The longest visit to a node. A node that is cut off first tries for two seconds to record the call.
+const VISIT_MAX: Duration = Duration::from_secs(4);
+
+/// A node that takes longer to report its status is passed over. A far node needs a few round trips.
+const STATUS_MAX: Duration = Duration::from_millis(600);
+
+/// The staleness above which a node must not serve its log, and a few steps of the simulated clock.
+const STALENESS_MAX: Duration = Duration::from_millis(5_010);
+
+/// Why a visit has ended early.
+enum Failure {
+    /// The call failed, as any call may under faults.
+    Call(Status),
+    /// The node broke a promise. The text continues a sentence that begins with the node's name.
+    Violation(String),
+}
+
+impl From<Status> for Failure {
+    fn from(status: Status) -> Self {
+        Self::Call(status)
+    }
+}
+
+/// The node that the backup is visiting.
+struct Source {
+    node: usize,
+    stub: Stub,
+    /// The node's life when the visit began.
+    life: u64,
+    /// The node's applied index when the visit began.
+    applied_index: u64,
+}
+
+/// How far one call has read the log.
+struct Position {
+    last_index: u64,
+    /// Whether entries have arrived since the last mark.
+    awaits_mark: bool,
+}
+
+pub struct Backup {
+    recorder: Recorder,
+    rng: Rng,
+    members: Rc<RefCell<Vec<usize>>>,
+    lives: Rc<RefCell<Vec<u64>>>,
+    /// Whether the plan flips bits, so that two reads of a snapshot's file may differ.
+    may_files_change: bool,
+    /// The ids of the entries that were read and of those at which a snapshot ended, by their indexes.
+    archived: BTreeMap<u64, LogId>,
+    state_marks: Vec<StateMark>,
+    needs_snapshot: bool,
+    /// After the load, the backup must reach this index.
+    final_index: Option<u64>,
+    is_done: bool,
+}
+
+impl Backup {
+    pub fn new(
+        recorder: Recorder,
+        plan: &Plan,
+        members: Rc<RefCell<Vec<usize>>>,
+        lives: Rc<RefCell<Vec<u64>>>,
+    ) -> Self {
+        let flips_bits = |kind: &Kind| matches!(kind, Kind::ReadFlips { .. } | Kind::SnapshotDamaged { .. });
+        Self {
+            recorder,
+            rng: Rng::new(plan.seed, "backup"),
+            members,
+            lives,
+            may_files_change: plan.faults.iter().any(|fault| flips_bits(&fault.kind)),
+            archived: BTreeMap::new(),
+            state_marks: Vec::new(),
+            needs_snapshot: true,
+            final_index: None,
+            is_done: false,
+        }
+    }
+
+    /// Reads until the load ends, and then catches up.
+    pub async fn run(mut self) {
+        self.recorder.data().callers_running += 1;
+        while self.recorder.phase() <= Phase::Load {
+            sleep(Duration::from_millis(self.rng.range(20, 200))).await;
+            if self.recorder.is_under_load() && !self.is_done {
+                self.visit_a_member().await;
+            }
+        }
+
+        let final_index = self.recorder.data().committed;
+        self.final_index = Some(final_index);
+        // The backup gives up before the finisher does, so that the violation names the backup.
+        let deadline = Instant::now() + HEALING_MAX - 3 * VISIT_MAX;
+        while !self.is_done && Instant::now() < deadline {
+            sleep(Duration::from_millis(100)).await;
+            self.visit_a_member().await;
+        }
+        if !self.is_done {
+            self.recorder.violation("the_cluster_heals", format!("the backup did not reach entry {final_index}"));
+        }
+        self.recorder.data().callers_running -= 1;
+    }
+
+    async fn visit_a_member(&mut self) {
+        let members = self.members.borrow().clone();
+        let node = *self.rng.pick(&members);
+        let visited = timeout(VISIT_MAX, self.visit(node)).await;
+        let name = format!("n{}", node + 1);
+        match visited {
+            Ok(Ok(())) => self.recorder.line("backup", "answered", format!("{name}: up to {}", self.last_index())),
+            Ok(Err(Failure::Call(status))) => {
+                // The message may name a real file, and the trace must not.
+                let text = format!("{name}: {:?} {}", status.code(), reason::details(&status).reason);
+                self.recorder.line("backup", "unavailable", text);
+            }
+            Ok(Err(Failure::Violation(text))) => {
+                self.recorder.violation(backups_are_true::NAME, format!("{name} {text}"));
+                self.is_done = true;
+            }
+            Err(_) => self.recorder.line("backup", "unavailable", format!("{name}: no reply in time")),
+        }
+    }
+
+    async fn visit(&mut self, node: usize) -> Result<(), Failure> {
+        let mut source = self.connect(node).await?;
+        if source.applied_index < self.final_index.unwrap_or(1) {
+            return Ok(());
+        }
+        if self.needs_snapshot {
+            self.read_snapshot(&mut source).await?;
+        }
+        let last = self.archived_up_to(u64::MAX);
+        if self.final_index.is_some() {
+            self.read_log(&mut source, last, false).await?;
+            self.check_audit_hashes(&mut source).await?;
+            self.is_done = true;
+            return Ok(());
+        }
+
+        // A node that is behind the backup has something to send only after an earlier entry.
+        let applied = self.archived_up_to(source.applied_index);
+        let entries_back = *self.rng.pick(&[1, 10, 100, 500]);
+        let earlier = self.archived_up_to(applied.index.saturating_sub(entries_back));
+        match self.rng.below(16) {
+            0 => self.read_snapshot(&mut source).await,
+            1 | 2 => self.claim_other_history(&mut source, earlier).await,
+            3..=6 => self.read_log(&mut source, earlier, false).await,
+            7..=10 => self.read_log(&mut source, applied, false).await,
+            11 | 12 => self.read_log(&mut source, applied, true).await,
+            _ => self.read_log(&mut source, last, true).await,
+        }
+    }
+
+    async fn connect(&self, node: usize) -> Result<Source, Failure> {
+        let transport = Arc::new(SimTransport::default());
+        let channel = channel(transport, &client_address(node), &http2()).expect("the address is valid");
+        let mut stub = Stub::new(channel).max_decoding_message_size(PEER_MESSAGE_BYTES_MAX);
+        let life = self.lives.borrow()[node];
+        let reply = timeout(STATUS_MAX, stub.status(StatusRequest {})).await;
+        let status = reply.map_err(|_| Status::deadline_exceeded("no status in time"))??.into_inner();
+        Ok(Source { node, stub, life, applied_index: status.applied_index })
+    }
+
+    fn last_index(&self) -> u64 {
+        self.archived.keys().next_back().copied().unwrap_or(0)
+    }
+
+    /// Returns the last archived id up to `index`, or the first archived id if all are later.
+    fn archived_up_to(&self, index: u64) -> LogId {
+        match self.archived.range(..=index).next_back() {
+            Some((_, id)) => *id,
+            None => *self.archived.values().next().expect("a snapshot was read first"),
+        }
+    }
+
+    /// Reads the log to its end, or follows it for a while.
+    async fn read_log(&mut self, source: &mut Source, after: LogId, follow: bool) -> Result<(), Failure> {
+        let began = Instant::now();
+        let mut replies = source.open_log(after, follow).await?;
+        let mut position = Position { last_index: after.index, awaits_mark: false };
+        let patience = if follow { Duration::from_millis(self.rng.range(200, 1_500)) } else { VISIT_MAX };
+        let received = timeout(patience, self.receive(&mut replies, &mut position)).await;
+        match received {
+            Ok(Ok(())) if follow => Err(Failure::Violation("ended a log that it was asked to follow".into())),
+            Ok(Ok(())) => self.check_end(source, &position, began).await,
+            Ok(Err(Failure::Call(status))) => {
+                self.check_refusal(source, &status, position.last_index).await?;
+                Err(Failure::Call(status))
+            }
+            Ok(Err(violation)) => Err(violation),
+            Err(_) if follow => Ok(()),
+            Err(_) => Err(Status::deadline_exceeded("the log did not end in time").into()),
+        }
+    }
+
+    async fn receive(&mut self, replies: &mut Streaming<ReadLogReply>, position: &mut Position) -> Result<(), Failure> {
+        while let Some(reply) = replies.message().await? {
+            self.archive(reply, position).map_err(Failure::Violation)?;
+            self.recorder.mark(&marks::BACKUP_READ_LOG);
+        }
+        Ok(())
+    }
+
+    fn archive(&mut self, reply: ReadLogReply, position: &mut Position) -> Result<(), String> {
+        for bytes in reply.entries {
+            let entry = decode_entry(bytes).map_err(|error| format!("sent a malformed entry: {error}"))?;
+            if entry.log_id.index != position.last_index + 1 {
+                return Err(format!("sent entry {} after entry {}", entry.log_id.index, position.last_index));
+            }
+            position.last_index += 1;
+            self.archived.insert(entry.log_id.index, entry.log_id);
+            self.recorder.hear(&Notice::EntryArchived(entry));
+        }
+        // From now on, `committed_is_durable` demands these entries of a quorum.
+        let committed = self.recorder.data().committed;
+        self.recorder.data().committed = committed.max(position.last_index);
+
+        position.awaits_mark = reply.mark.is_none();
+        let Some(mark) = reply.mark else { return Ok(()) };
+        if mark.log_index != position.last_index {
+            return Err(format!("sent the mark of entry {} after entry {}", mark.log_index, position.last_index));
+        }
+        let state = State { log_index: mark.log_index, digest: hex(&mark.digest), timestamp: mark.timestamp };
+        self.recorder.hear(&Notice::StateArchived(state));
+        self.state_marks.push(mark);
+        Ok(())
+    }
+
+    /// Checks a call that has ended without an error, and so claims that the backup is complete.
+    async fn check_end(&self, source: &mut Source, position: &Position, began: Instant) -> Result<(), Failure> {
+        let status = self.status_in_same_life(source).await?;
+        let staleness = Duration::from_nanos(status.staleness_ns);
+        let mistake = if position.awaits_mark {
+            "without a mark".to_owned()
+        } else if !(source.applied_index..=status.applied_index).contains(&position.last_index) {
+            format!("while its applied index went from {} to {}", source.applied_index, status.applied_index)
+        } else if staleness > STALENESS_MAX + began.elapsed() {
+            format!("although it is {staleness:?} stale")
+        } else {
+            return Ok(());
+        };
+        Err(Failure::Violation(format!("ended its log at entry {} {mistake}", position.last_index)))
+    }
+
+    /// Checks the error of a call that has read up to `last_index`.
+    async fn check_refusal(&mut self, source: &mut Source, error: &Status, last_index: u64) -> Result<(), Failure> {
+        let cause = reason::details(error).reason;
+        if cause == reason::HISTORY_DIFFERS {
+            return Err(Failure::Violation(format!("refused the cluster's own history: {}", error.message())));
+        }
+        if cause == reason::STALE {
+            self.recorder.mark(&marks::BACKUP_MET_STALE);
+        }
+        if cause != reason::GONE_BY {
+            return Ok(());
+        }
+        self.recorder.mark(&marks::BACKUP_MET_PURGE);
+        self.needs_snapshot = last_index == self.last_index();
+        let status = self.status_in_same_life(source).await?;
+        // While a snapshot is installed, the state may be ahead of what the status says about the log.
+        let is_installing = status.applied_index > status.committed_index.min(status.last_log_index);
+        if !is_installing && status.snapshot_index.max(status.purged_index) <= last_index {
+            return Err(Failure::Violation(format!("says that entry {} was purged, and has it", last_index + 1)));
+        }
+        Ok(())
+    }
+
+    /// Returns the node's status. Fails if the node has restarted during the visit, because its indexes may then fall.
+    async fn status_in_same_life(&self, source: &mut Source) -> Result<StatusReply, Failure> {
+        let status = source.stub.status(StatusRequest {}).await?.into_inner();
+        if self.lives.borrow()[source.node] != source.life {
+            return Err(Status::unavailable("the node has restarted").into());
+        }
+        Ok(status)
+    }
+
+    /// Asks for the log after an entry that has the index of `real`, and a leader that never was.
+    async fn claim_other_history(&mut self, source: &mut Source, real: LogId) -> Result<(), Failure> {
+        let leader = real.leader_id;
+        let forged = match self.rng.below(3) {
+            0 => log_id(0, leader.node_id, real.index),
+            1 => log_id(leader.term + 1_000, leader.node_id, real.index),
+            _ => log_id(leader.term, leader.node_id + 1_000, real.index),
+        };
+        let mut replies = source.open_log(forged, false).await?;
+        match replies.message().await {
+            Ok(Some(_)) => Err(Failure::Violation(format!("continued after entry {forged}, which is {real}"))),
+            Ok(None) => Ok(()),
+            Err(status) => {
+                if reason::details(&status).reason == reason::HISTORY_DIFFERS {
+                    self.recorder.mark(&marks::BACKUP_HISTORY_REFUSED);
+                }
+                Err(status.into())
+            }
+        }
+    }
+
+    /// Compares the marks with the audit trail of a node that has applied all archived entries.
+    async fn check_audit_hashes(&self, source: &mut Source) -> Result<(), Failure> {
+        let mut records = Vec::new();
+        loop {
+            let request = AuditRequest { from_number: records.len() as u64 + 1, limit: PAGE };
+            let page = source.stub.audit(request).await?.into_inner();
+            records.extend(page.records);
+            if records.len() as u64 >= page.records_count {
+                break;
+            }
+        }
+        self.status_in_same_life(source).await?;
+        for mark in &self.state_marks {
+            let is_right = match records.iter().rfind(|record| record.log_index <= mark.log_index) {
+                Some(record) => mark.audit_hash == record.hash,
+                None => mark.audit_hash[..] == [0u8; 32],
+            };
+            if !is_right {
+                let text = format!("has another audit trail than the backup's mark of entry {}", mark.log_index);
+                return Err(Failure::Violation(text));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Source {
+    async fn open_log(&mut self, after: LogId, follow: bool) -> Result<Streaming<ReadLogReply>, Status> {
+        let after = EntryId { term: after.leader_id.term, node_id: after.leader_id.node_id, index: after.index };
+        let response = self.stub.read_log(ReadLogRequest { after: Some(after), follow }).await?;
+        Ok(response.into_inner())
+    }
+}
