@@ -234,7 +234,7 @@ impl<'a> Cluster<'a> {
         if self.plan.forges_records {
             let config = self.caller_config(forger::NUMBER, &mut rng);
             let log_of = |node: &Node| LogFiles { disk: node.disk.mount_for_ever(), dir: node.log_dir() };
-            let logs = self.nodes.iter().map(log_of).collect();
+            let logs = self.nodes[..self.plan.nodes].iter().map(log_of).collect();
             self.caller(config.host(), forger::forger(self.recorder.clone(), config, logs));
         }
         if self.plan.read_replicas > 0 {
