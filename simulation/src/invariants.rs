@@ -23,6 +23,8 @@ mod version_only_rises;
 mod voters;
 mod votes_are_durable;
 
+use std::collections::BTreeSet;
+
 use jangbu_proto::cluster::v1::{MemberStatus, StatusReply};
 use jangbu_raft_store::log::Inspection;
 
@@ -104,6 +106,13 @@ pub enum Notice {
     FinalizeOver {
         at_ns: u64,
     },
+    /// From now on, an operator asks for arbitrary changes of members.
+    MemberChangesBegin,
+    /// These nodes were the voters at a log index that is committed.
+    VotersCommitted {
+        log_index: u64,
+        voters: BTreeSet<u64>,
+    },
     /// The wall clock of a node has become wrong, or right again.
     Clock {
         id: u64,
@@ -150,6 +159,9 @@ pub trait Invariant {
 pub const READ_REPLICAS_REFUSE_RIGHTLY: &str = "read_replicas_refuse_rightly";
 pub const READ_ENDPOINTS_ARE_OPTIONAL: &str = "read_endpoints_are_optional";
 
+/// The name of the invariant that `actors/member_changes.rs` checks.
+pub const MEMBERS_CHANGE_BY_THE_RULES: &str = "members_change_by_the_rules";
+
 /// The name of the invariant that `actors/quota.rs` checks.
 pub const QUOTAS_REFUSE_RIGHTLY: &str = "quotas_refuse_rightly";
 
@@ -175,6 +187,10 @@ pub const TABLE: &[Entry] = &[
     Entry {
         name: "membership_changes_are_durable",
         about: "an acknowledged membership change is on a majority's disks",
+    },
+    Entry {
+        name: MEMBERS_CHANGE_BY_THE_RULES,
+        about: "a forbidden change of members is refused, a refused one has no effect, an acknowledged one holds",
     },
     Entry { name: "version_is_known", about: "no node has applied data of a version that its binary doesn't support" },
     Entry {

@@ -13,7 +13,7 @@ use std::{
 use jangbu_raft_store::{Command, Entry, LeaderId, log::Inspection};
 use openraft::EntryPayload;
 
-use super::{Disks, DurableNode, Invariant, Loss, Observation, voters::Voters};
+use super::{Disks, DurableNode, Invariant, Loss, Notice, Observation, voters::Voters};
 
 /// Nothing proves that the newest entries of a damaged log were synced, so recovery may cut them: as many as one write
 /// holds.
@@ -71,6 +71,10 @@ fn content(entry: &Entry) -> (LeaderId, u64) {
 impl Invariant for CommittedIsDurable {
     fn name(&self) -> &'static str {
         "committed_is_durable"
+    }
+
+    fn hear(&mut self, notice: &Notice) {
+        self.voters.confirm(notice);
     }
 
     fn check(&mut self, observation: &Observation) -> Option<String> {

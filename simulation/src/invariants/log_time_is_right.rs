@@ -20,6 +20,8 @@ pub(super) struct LogTimeIsRight {
     /// The ids of the read replicas, whose clocks count for no majority.
     read_replicas: BTreeSet<u64>,
     undecided: bool,
+    /// Whether the voters change arbitrarily, so that any wrong clock may be that of a majority.
+    voters_vary: bool,
     wrong: Option<String>,
 }
 
@@ -48,6 +50,7 @@ impl Invariant for LogTimeIsRight {
             Notice::Clock { id, is_right } => {
                 self.clocks.get_mut(&id).expect("its binary was started before").is_right = is_right;
             }
+            Notice::MemberChangesBegin => self.voters_vary = true,
             Notice::Written { invoked_ns, answered_ns, timestamp } => {
                 let range = EPOCH_NS + invoked_ns - BOUND_NS..=EPOCH_NS + answered_ns + BOUND_NS;
                 if !self.undecided && !range.contains(&timestamp) {
@@ -61,6 +64,7 @@ impl Invariant for LogTimeIsRight {
         }
         let wrong = || self.clocks.values().filter(|clock| !clock.is_right);
         self.undecided |= wrong().count() * 2 >= self.clocks.len() || wrong().any(|clock| clock.started_late);
+        self.undecided |= self.voters_vary && wrong().next().is_some();
     }
 
     fn check(&mut self, _: &super::Observation) -> Option<String> {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jangbu_raft_store::log::Inspection;
 use openraft::EntryPayload;
 
-use super::Observation;
+use super::{Notice, Observation};
 
 /// A majority of each of these must agree. Two sets while one replaces the other (joint consensus).
 type Configuration = Vec<BTreeSet<u64>>;
@@ -20,6 +20,8 @@ pub(super) struct Voters {
     /// The indexes of those that were acknowledged to an operator. Any other may be one that a deposed leader never
     /// committed, so it doesn't replace those before it.
     acknowledged: BTreeSet<u64>,
+    /// The indexes at which the voters are known for certain. A removed node may keep another entry there for good.
+    confirmed: BTreeSet<u64>,
 }
 
 impl Voters {
@@ -40,9 +42,20 @@ impl Voters {
 
     pub(super) fn read(&mut self, log: &Inspection) {
         for entry in &log.entries {
-            if let EntryPayload::Membership(membership) = &entry.payload {
+            if let EntryPayload::Membership(membership) = &entry.payload
+                && !self.confirmed.contains(&entry.log_id.index)
+            {
                 self.configurations.insert(entry.log_id.index, membership.get_joint_config().clone());
             }
+        }
+    }
+
+    /// Notes the voters that an operator has found committed.
+    pub(super) fn confirm(&mut self, notice: &Notice) {
+        if let Notice::VotersCommitted { log_index, voters } = notice {
+            self.configurations.insert(*log_index, vec![voters.clone()]);
+            self.acknowledged.insert(*log_index);
+            self.confirmed.insert(*log_index);
         }
     }
 

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Disks, DurableNode, Invariant, Loss, Observation, voters::Voters};
+use super::{Disks, DurableNode, Invariant, Loss, Notice, Observation, voters::Voters};
 
 #[derive(Default)]
 pub(super) struct VotesAreDurable {
@@ -18,6 +18,10 @@ pub(super) struct VotesAreDurable {
 impl Invariant for VotesAreDurable {
     fn name(&self) -> &'static str {
         "votes_are_durable"
+    }
+
+    fn hear(&mut self, notice: &Notice) {
+        self.voters.confirm(notice);
     }
 
     fn check(&mut self, observation: &Observation) -> Option<String> {
