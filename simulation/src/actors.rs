@@ -8,6 +8,7 @@ pub mod backup;
 pub mod consumer;
 pub mod deposition;
 pub mod forger;
+pub mod member_changes;
 mod operator_api;
 pub mod pendings_quota;
 pub mod quota;
@@ -273,6 +274,9 @@ pub async fn watcher(recorder: Recorder, lives: Rc<RefCell<Vec<u64>>>) {
         }
         for (node, operator) in operators.iter().enumerate() {
             if recorder.data().read_replicas.contains(&node) {
+                continue;
+            }
+            if recorder.data().member_changes.unwatched.contains(&node) {
                 continue;
             }
             let life = lives.borrow()[node];

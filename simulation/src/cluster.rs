@@ -22,6 +22,7 @@ mod hosts;
 mod inject;
 mod lifecycle;
 mod machines;
+mod member_changes;
 mod messages;
 mod network;
 mod places;
@@ -265,6 +266,12 @@ impl<'a> Cluster<'a> {
         let watcher = actors::watcher(self.recorder.clone(), self.lives.clone());
         self.actor("watcher", watcher);
         self.actor("operator", actors::operator(self.recorder.clone(), seed, self.ids.clone(), self.members.clone()));
+        if self.plan.changes_members_from_ms.is_some() {
+            let recorder = self.recorder.clone();
+            let voters = self.members.clone();
+            let operator = actors::member_changes::operator(recorder, self.plan.clone(), self.lives.clone(), voters);
+            self.actor("members", operator);
+        }
         if let Some(message_faults) = self.message_faults.clone() {
             self.actor("replayer", relay::replayer(self.recorder.clone(), message_faults));
         }
@@ -339,6 +346,7 @@ impl<'a> Cluster<'a> {
                 Phase::Healing => self.drop_distances_after_recovery(),
                 Phase::Done => break,
             }
+            self.perform_host_actions(now_ms);
             self.revert_expired_faults(now_ms);
             self.note_message_faults(now_ms);
             self.tend(now_ms);

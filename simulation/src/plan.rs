@@ -74,6 +74,9 @@ pub struct Plan {
     /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
     #[serde(default)]
     pub older: u32,
+    /// From this time of the load on, an operator asks for arbitrary changes of members.
+    #[serde(default)]
+    pub changes_members_from_ms: Option<u64>,
     /// How many leaders may be elected, the first included; `None`: any number.
     #[serde(default)]
     pub leaders_max: Option<usize>,
@@ -268,6 +271,7 @@ impl Plan {
             forges_records: false,
             faults: Vec::new(),
             older: 0,
+            changes_members_from_ms: None,
             leaders_max: None,
             vouchers: None,
             crowd: None,
@@ -313,6 +317,15 @@ impl Plan {
         self.nodes..self.nodes + self.read_replicas
     }
 
+    /// Returns whether the faults allow arbitrary changes of members. No fault may change the members itself, write to
+    /// the logs, or destroy a node's data, which a cluster of one or two voters doesn't survive.
+    pub fn allows_member_changes(&self) -> bool {
+        let interferes = |kind: &Kind| {
+            kind.loses_memory() || kind.grows() || matches!(kind, Kind::Replace { .. } | Kind::EntrySkipped)
+        };
+        !self.faults.iter().any(|fault| interferes(&fault.kind))
+    }
+
     /// Whether messages must pass through a relay.
     pub fn needs_relay(&self) -> bool {
         self.faults.iter().any(|fault| fault.kind.needs_relay())
@@ -330,7 +343,7 @@ impl Plan {
             .faults
             .iter()
             .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
-        is_one_kind && !loses_entries
+        is_one_kind && !loses_entries && self.changes_members_from_ms.is_none()
     }
 
     /// Adds a power failure right after a node has next synced its log's directory. Mostly, that sync makes a reused

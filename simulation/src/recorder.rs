@@ -18,6 +18,7 @@ use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    actors::member_changes::MemberChanges,
     auditor::{Books, describe, limits::Limits, records::*},
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
@@ -113,6 +114,7 @@ pub struct RunData {
     pub deposition: Option<Deposition>,
     /// Membership changes that were acknowledged to an operator, until the disks were checked for them.
     pub acknowledged_members: Vec<AcknowledgedMember>,
+    pub member_changes: MemberChanges,
     /// A new leader was seen: the votes for it must be durable already, so the disks are checked at once.
     pub disks_wanted: bool,
     pub callers_running: usize,

@@ -36,7 +36,9 @@ impl Cluster<'_> {
     /// The smallest majorities. Bit i is set: node i belongs to it.
     fn healthy_majorities(&self, now_ns: u64) -> Vec<u32> {
         let members = self.members.borrow();
-        let quorum = members.len() as u32 / 2 + 1;
+        // A change with an unknown outcome may have made any of the voters necessary.
+        let needs_all = self.recorder.data().member_changes.have_begun;
+        let quorum = if needs_all { members.len() as u32 } else { members.len() as u32 / 2 + 1 };
         let healthy: Vec<usize> = members.iter().copied().filter(|place| self.is_healthy(*place, now_ns)).collect();
         let mut reached = vec![0u32; self.nodes.len()];
         for &a in &healthy {

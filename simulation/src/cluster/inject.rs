@@ -61,6 +61,8 @@ impl Cluster<'_> {
             Kind::Bridge { node } => self.leave_a_bridge(node),
             Kind::Ring => self.leave_a_ring(),
             Kind::LeaderAlone => self.leave_leader_alone(),
+            // Fewer than three voters have no majority without their leader.
+            Kind::LeaderDeposed if self.members.borrow().len() < 3 => Revert::Nothing,
             Kind::LeaderDeposed => self.depose_leader(for_ms),
             Kind::LeaderDeposedGrowing { stage } => self.grow(Some((stage, for_ms))),
             Kind::Swizzle => self.swizzle(for_ms, now_ms),
@@ -131,6 +133,7 @@ impl Cluster<'_> {
             Target::Node(place) if self.is_read_replica(place) => place,
             Target::Node(place) => members[place % members.len()],
             Target::Leader => leader.filter(|leader| members.contains(leader)).unwrap_or(members[0]),
+            Target::Follower(_) if members.len() == 1 => members[0],
             Target::Follower(index) => {
                 let followers: Vec<usize> = members.iter().copied().filter(|place| Some(*place) != leader).collect();
                 followers[index % followers.len()]
@@ -156,6 +159,7 @@ impl Cluster<'_> {
             FollowUp::RestoreVolume(snapshot) => self.restore_volume(snapshot, now_ms),
             FollowUp::Clog { place, for_ms } => self.clog(place, now_ms + for_ms),
             FollowUp::Restart { place } => self.request_stop(place, now_ms),
+            FollowUp::Kill { place, for_ms } => self.kill_until(place, now_ms + for_ms),
             FollowUp::Install { place, knows } => self.install(place, knows, now_ms),
             FollowUp::Finalize => drop(self.finalize()),
             FollowUp::MuteLeader(deposition) => self.mute_leader(deposition, now_ms),

@@ -13,6 +13,9 @@ use crate::{
 /// Part of the error of a binary that is too old for its cluster (`StoreError::TooNew`).
 const TOO_OLD: &str = "start the newer binary again";
 
+/// Part of the error of a node that has learnt of its removal (`NodeError::Removed`).
+const REMOVED: &str = "was removed from the cluster";
+
 impl Cluster<'_> {
     /// Notices nodes that have ended, and starts those that are due.
     pub(super) fn tend(&mut self, now_ms: u64) {
@@ -96,6 +99,9 @@ impl Cluster<'_> {
             self.recorder.mark(&marks::ROT_STOPPED);
         } else if read_wrongly && node.disk.stats().flips > 0 {
             self.recorder.mark(&marks::FLIP_STOPPED);
+        }
+        if why.contains(REMOVED) && self.plan.changes_members_from_ms.is_some() {
+            return self.end_as_removed(place);
         }
         if why.contains(TOO_OLD) {
             return self.bring_newer_back(place, now_ms);

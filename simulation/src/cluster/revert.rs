@@ -69,6 +69,7 @@ pub(super) enum FollowUp {
     RestoreVolume(VolumeSnapshot),
     Clog { place: usize, for_ms: u64 },
     Restart { place: usize },
+    Kill { place: usize, for_ms: u64 },
     Install { place: usize, knows: u32 },
     Finalize,
     MuteLeader(Deposition),

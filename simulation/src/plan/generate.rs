@@ -55,6 +55,7 @@ impl Plan {
             .with_forger()
             .with_depositions()
             .with_places()
+            .with_member_changes()
     }
 
     /// Adds two clients that send transactions, in most seeds. The other clients keep their habits and their pace.
@@ -193,6 +194,16 @@ impl Plan {
                 }
                 _ => {}
             }
+        }
+        self
+    }
+
+    /// Lets an operator change the members in each plan whose faults allow that. The changes come late, so that a
+    /// deposition and the early faults meet as many nodes as they were drawn for.
+    fn with_member_changes(mut self) -> Plan {
+        if self.allows_member_changes() {
+            let for_ms = Rng::new(self.seed, "time for changes of members").range(6_000, 9_000);
+            self.changes_members_from_ms = Some(self.duration_ms.saturating_sub(for_ms).max(2_500));
         }
         self
     }
