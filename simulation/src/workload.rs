@@ -290,15 +290,17 @@ impl Generator {
 
     fn payment(&mut self) -> Transfer {
         let (from, to) = match self.rng.below(10) {
-            0 | 1 => (BANK, self.wallet()),
+            0..3 => (BANK, self.wallet()),
             _ => (self.wallet(), self.anyone()),
         };
         let to = if to == from && self.rng.percent(95) { *self.rng.pick(MERCHANTS) } else { to };
+        // One large top-up would end the competition for a wallet's money for the rest of the run.
+        let amount = if from == BANK { self.rng.range(1, 9).into() } else { self.amount() };
         Transfer {
             id: self.id(),
             debit_account_id: from,
             credit_account_id: to,
-            amount: self.amount(),
+            amount,
             user_data_128: u128::from(self.rng.below(3)),
             user_data_64: self.rng.below(3),
             user_data_32: self.rng.below(3) as u32,
@@ -441,8 +443,8 @@ impl Generator {
             let length = self.rng.range(1, 5);
             for place in 0..length {
                 let mut event = one(self);
-                // The second half of a chain that moves money there and back.
-                if self.rng.percent(15) {
+                // No wallet has this amount, so the chain fails. The bank would pay it.
+                if self.rng.percent(10) && event.debit_account_id != BANK {
                     event.amount = 100_000;
                 }
                 if place + 1 < length || self.rng.percent(4) {
