@@ -1,5 +1,6 @@
 pub mod actors;
 pub mod auditor;
+pub mod call_text;
 pub mod client_adapter;
 pub mod cluster;
 pub mod coverage;

@@ -7,7 +7,11 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use crate::plan::{Engine, Fault, Plan};
+use crate::{
+    auditor::records::Call,
+    call_text,
+    plan::{Engine, Fault, Plan},
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verbosity {
@@ -45,6 +49,14 @@ impl Printer {
         }
         writeln!(out, "{:>10.3} s  {lane:<9} {kind:<12} {text}", at_ns as f64 / 1e9).expect(WRITES);
         out
+    }
+
+    /// Returns the line that a full trace prints after an abbreviated call. The line isn't part of the trace's hash.
+    pub fn whole_call(&mut self, lane: &str, call: &Call) -> String {
+        if self.verbosity != Verbosity::Full || !call_text::is_abbreviated(call) {
+            return String::new();
+        }
+        self.line(call.answered_ns, lane, "in full", &call_text::full(call))
     }
 
     fn sum_up(&mut self) -> String {

@@ -19,7 +19,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     actors::member_changes::MemberChanges,
-    auditor::{Books, describe, limits::Limits, records::*},
+    auditor::{Books, limits::Limits, records::*},
+    call_text,
     coverage::{self, Lasted},
     invariants::{self, AcknowledgedMember, Invariant, Notice, Observation, payments_go_on::Healthy},
     marks::{self, Mark},
@@ -255,15 +256,7 @@ impl Recorder {
             let (invoked_ns, answered_ns) = (call.invoked_ns, call.answered_ns);
             self.hear(&Notice::Written { invoked_ns, answered_ns, timestamp });
         }
-        let text = format!(
-            "{}{} -> {}",
-            call.op.name(),
-            match call.level {
-                Level::Linearizable => String::new(),
-                level => format!(" {level:?}"),
-            },
-            describe(&call.answer)
-        );
+        let text = call_text::short(&call);
         let kind = coverage::outcome(&call.answer);
         let lane = format!("c{}", call.client);
         let digest = match &call.answer {
@@ -273,6 +266,7 @@ impl Recorder {
         };
         self.data().note(call.answered_ns, &lane, "answer", &digest);
         self.line(&lane, kind, text);
+        print!("{}", self.printer.borrow_mut().whole_call(&lane, &call));
         let mut data = self.data();
         if let Answer::Written { log_index, .. } | Answer::Read { log_index, .. } = call.answer {
             data.committed = data.committed.max(log_index);

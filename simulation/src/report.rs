@@ -5,9 +5,9 @@
 //!
 //! Not here: what is recorded (`recorder.rs`).
 
-use std::fmt::Write;
+use std::{collections::BTreeSet, fmt::Write};
 
-use crate::{auditor::describe, coverage, invariants, printer, recorder::Violation, run::Story};
+use crate::{call_text, coverage, invariants, printer, recorder::Violation, run::Story};
 
 const STYLE: &str = include_str!("report/report.css");
 const SCRIPT: &str = include_str!("report/report.js");
@@ -115,18 +115,22 @@ fn timeline(out: &mut String, story: &Story) {
         open_lane(out, if place == 0 { "faults" } else { "" }, "fault-lane");
         for fault in lane {
             let (from, to) = (fault.from_ns, fault.to_ns.min(end_ns));
-            let title = format!("{} from {:.3} s to {:.3} s", fault.fault, from as f64 / 1e9, to as f64 / 1e9);
-            item(out, &axis.place(from, to), "fault", from, &title, fault.fault);
+            let label = format!("{}: {}", fault.fault, fault.text);
+            let title = format!("{label}, from {:.3} s to {:.3} s", from as f64 / 1e9, to as f64 / 1e9);
+            item(out, &axis.place(from, to), "fault", from, &title, &label);
         }
         out.push_str("</div>\n");
     }
     for node in node_lanes(story) {
         open_lane(out, &node, "node-lane");
         node_lane(out, story, &node, &axis, end_ns);
+        faults_of_node(out, story, &node, &axis, end_ns);
         out.push_str("</div>\n");
     }
     let first_bad = story.outcome.violations.iter().find_map(|violation| violation.call);
-    for client in 0..story.plan.clients.len() {
+    let mut clients = BTreeSet::from_iter(0..story.plan.clients.len());
+    clients.extend(first_bad.map(|index| story.history[index].client as usize));
+    for client in clients {
         open_lane(out, &format!("c{client}"), "caller-lane");
         for (index, call) in story.history.iter().enumerate().filter(|(_, call)| call.client as usize == client) {
             let class = format!(
@@ -135,11 +139,10 @@ fn timeline(out: &mut String, story: &Story) {
                 if first_bad == Some(index) { " first-bad" } else { "" }
             );
             let title = format!(
-                "{} {:.3} s to {:.3} s: {}",
-                call.op.name(),
+                "call {index}, {:.3} s to {:.3} s: {}",
                 call.invoked_ns as f64 / 1e9,
                 call.answered_ns as f64 / 1e9,
-                describe(&call.answer)
+                if first_bad == Some(index) { call_text::full(call) } else { call_text::short(call) }
             );
             item(out, &axis.place(call.invoked_ns, call.answered_ns), &class, call.answered_ns, &title, "");
         }
@@ -151,6 +154,20 @@ fn timeline(out: &mut String, story: &Story) {
             .expect(WRITES);
     }
     out.push_str("<i id=\"cursor\" hidden></i>\n</div></div>\n");
+    out.push_str(
+        "<p>A bar under a node shows a fault that struck it. A lane shows the role that its node reports, so a leader \
+         that is cut off can stay green beside the leader of a higher term. Without a quorum, the old leader can \
+         neither commit a write nor confirm a read.</p>\n",
+    );
+}
+
+/// Underlines a node's lane during each fault that struck the node.
+fn faults_of_node(out: &mut String, story: &Story, lane: &str, axis: &Axis, end_ns: u64) {
+    for fault in &story.faults {
+        if fault.nodes.iter().any(|node| format!("n{}", node + 1) == lane) {
+            item(out, &axis.place(fault.from_ns, fault.to_ns.min(end_ns)), "struck", fault.from_ns, &fault.text, "");
+        }
+    }
 }
 
 fn seconds(out: &mut String, axis: &Axis, end_ns: u64) {

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     auditor::{self, records::*},
+    call_text,
     cluster::Cluster,
     coverage::{self, Coverage, Lasted},
     invariants::{each_event_arrives_once, payments_go_on},
@@ -157,11 +158,11 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
 
 fn describe_call(call: &Call, index: usize) -> String {
     format!(
-        "\n    call {index} of c{}: {} called at {:.3} s, answered at {:.3} s{}",
+        "\n    call {index} of c{}, called at {:.3} s, answered at {:.3} s{}:\n    {}",
         call.client,
-        call.op.name(),
         call.invoked_ns as f64 / 1e9,
         call.answered_ns as f64 / 1e9,
-        if call.retried { ", may have been attempted more than once" } else { "" }
+        if call.retried { ", may have been attempted more than once" } else { "" },
+        call_text::short(call)
     )
 }

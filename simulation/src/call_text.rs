@@ -1,0 +1,127 @@
+//! Describes a call in one line, with its ids, accounts, amounts and statuses, for the trace and the timeline.
+//!
+//! Ids are decimal numbers, as in violations and in the history file, so one search finds an id everywhere.
+
+use crate::auditor::{self, codes, records::*};
+
+/// How many events, steps or ids of a request a short description has.
+const PARTS_MAX: usize = 4;
+
+/// Describes a call, and abbreviates a long request.
+pub fn short(call: &Call) -> String {
+    describe(call, PARTS_MAX)
+}
+
+/// Describes a call with its whole request.
+pub fn full(call: &Call) -> String {
+    describe(call, usize::MAX)
+}
+
+pub fn is_abbreviated(call: &Call) -> bool {
+    parts_count(&call.op) > PARTS_MAX
+}
+
+fn describe(call: &Call, parts_max: usize) -> String {
+    let mut words = vec![call.op.name().to_owned()];
+    if call.level != Level::Linearizable {
+        words.push(format!("{:?}", call.level));
+    }
+    let count = parts_count(&call.op);
+    words.extend((0..count.min(parts_max)).map(|index| match result(call, index) {
+        Some(result) => format!("[{}: {result}]", part(&call.op, index)),
+        None => format!("[{}]", part(&call.op, index)),
+    }));
+    if count > parts_max {
+        words.push(format!("and {} more", count - parts_max));
+    }
+    words.push(match &call.answer {
+        Answer::Written { log_index, timestamp, .. } => format!("at log index {log_index}, log time {timestamp}"),
+        answer => format!("-> {}", auditor::describe(answer)),
+    });
+    words.join(" ")
+}
+
+fn parts_count(op: &Op) -> usize {
+    match op {
+        Op::CreateAccounts(_) | Op::CreateTransfers(_) => op.events_count(),
+        Op::CreateSteps(steps) => steps.len(),
+        Op::LookupAccounts(ids) | Op::LookupTransfers(ids) => ids.len(),
+        _ => 1,
+    }
+}
+
+fn part(op: &Op, index: usize) -> String {
+    match op {
+        Op::CreateAccounts(accounts) => format!("account {}", accounts[index].id),
+        Op::CreateTransfers(transfers) => describe_transfer(&transfers[index]),
+        Op::CreateSteps(steps) => describe_step(&steps[index]),
+        Op::GetTransaction(id) => format!("id {}", id.name),
+        Op::LookupAccounts(ids) => format!("account {}", ids[index]),
+        Op::LookupTransfers(ids) => format!("id {}", ids[index]),
+        Op::GetTransfer(id) => format!("id {id}"),
+        Op::BalanceAt { account_id, at } => format!("account {account_id} at {at}"),
+        Op::AccountTransfers(filter) | Op::AccountBalances(filter) => format!("account {}", filter.account_id),
+        Op::QueryAccounts(filter) | Op::QueryTransfers(filter) => format!("limit {}", filter.limit),
+        Op::ChangeEvents(filter) => format!("limit {}", filter.limit),
+    }
+}
+
+fn describe_transfer(transfer: &Transfer) -> String {
+    let Transfer { id, amount, debit_account_id, credit_account_id, .. } = transfer;
+    let mut text = format!("id {id}, {amount} from {debit_account_id} to {credit_account_id}");
+    if transfer.flags != 0 {
+        text += &format!(", flags {:#x}", transfer.flags);
+    }
+    if transfer.pending_id != 0 {
+        text += &format!(", of id {}", transfer.pending_id);
+    }
+    text
+}
+
+fn describe_step(step: &Step) -> String {
+    let mut text = format!("id {}, {:?}", step.transaction.name, step.kind()).to_lowercase();
+    if let Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items) = &step.body.action {
+        let items = Vec::from_iter(items.iter().map(describe_item));
+        text += &format!(" {}", items.join(" and "));
+    }
+    if step.attempt != 1 {
+        text += &format!(", attempt {}", step.attempt);
+    }
+    if step.linked {
+        text += ", linked";
+    }
+    text
+}
+
+fn describe_item(item: &Item) -> String {
+    let mut text = match item.amount {
+        ItemAmount::Exactly(amount) => amount.to_string(),
+        ItemAmount::All => "all".to_owned(),
+    };
+    if !item.sources.is_empty() {
+        let sources = Vec::from_iter(item.sources.iter().map(|source| source.account_id.to_string()));
+        text += &format!(" from {}", sources.join("+"));
+    }
+    if let Some(to) = item.to {
+        text += &format!(" to {to}");
+    }
+    text
+}
+
+/// Returns the status of an event or a step, or the posted balance of an account that was looked up.
+fn result(call: &Call, index: usize) -> Option<String> {
+    match (&call.op, &call.answer) {
+        (Op::CreateSteps(_), Answer::Written { steps, .. }) => {
+            Some(codes::step_status_name(steps.get(index)?.status).to_lowercase())
+        }
+        (op, Answer::Written { results, .. }) => {
+            Some(auditor::status_name(op, results.get(index)?.status).to_lowercase())
+        }
+        (Op::LookupAccounts(ids), Answer::Read { rows: Rows::Accounts(accounts), .. }) => {
+            let account = accounts.iter().find(|account| account.id == ids[index])?;
+            let sign = if account.credits_posted < account.debits_posted { "-" } else { "" };
+            Some(format!("balance {sign}{}", account.credits_posted.abs_diff(account.debits_posted)))
+        }
+        _ => None,
+    }
+}
