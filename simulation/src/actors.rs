@@ -12,6 +12,7 @@ pub mod member_changes;
 mod operator_api;
 pub mod pendings_quota;
 pub mod quota;
+pub mod race;
 pub mod read_replicas;
 pub mod repeated_chains;
 pub mod shared_client;
@@ -460,8 +461,14 @@ async fn finish(
         fresh_payment(recorder, &client, node).await?;
     }
     recorder.data().has_recovered = true;
-    hold_ends(recorder, &client_of(&members, "holder")).await;
+    let only_races = workload.borrow().race.is_exclusive;
+    if !only_races {
+        hold_ends(recorder, &client_of(&members, "holder")).await;
+    }
     resolve_unknown(recorder, &client_of(&members, "resolver"), workload).await?;
+    if only_races {
+        race::final_calls(recorder, &client_of(&members, "final calls"), workload).await?;
+    }
     agree(recorder, &members).await?;
     let mut with_books = members.clone();
     with_books.extend(read_replicas::catch_up(recorder, seed).await?);

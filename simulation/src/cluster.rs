@@ -193,7 +193,7 @@ impl<'a> Cluster<'a> {
 
     fn add_actors(&mut self) {
         let (seed, nodes) = (self.plan.seed, self.plan.nodes);
-        let founding = self.workload.borrow().initial_requests();
+        let founding = self.workload.borrow_mut().set_up(&self.plan);
         let (recorder, workload) = (self.recorder.clone(), self.workload.clone());
         self.actor("founder", actors::founder(recorder, seed, nodes, founding, workload));
         let mut rng = Rng::new(seed, "callers");
@@ -213,7 +213,7 @@ impl<'a> Cluster<'a> {
             self.caller(config.host(), repeated_chains::callers(self.recorder.clone(), config));
         }
         // A crowd's load is a multiple of the measured capacity, of which a consumer would take a varying share.
-        if self.plan.crowd.is_none() {
+        if self.plan.crowd.is_none() && !self.plan.only_races() {
             let mut config = self.caller_config(consumer::NUMBER, &mut rng);
             // An event stream ignores read endpoints, so the consumer has the read replicas as ordinary endpoints.
             config.nodes.extend(self.plan.read_replica_indexes());
@@ -248,11 +248,7 @@ impl<'a> Cluster<'a> {
             self.splits = Some(sender);
             self.actor("prober", deposition::prober(self.recorder.clone(), seed, splits));
         }
-        for node in 0..nodes {
-            let name = format!("c{}", actors::customer_number(node));
-            let customer = actors::customer(self.recorder.clone(), seed, node, (node + 1) % nodes);
-            self.spawn_at(Site::In(DataCenter::of_node(node)), name, customer);
-        }
+        self.add_customers();
         if let Some(scheme) = vouchers::scheme(&self.plan) {
             let people = vouchers::people(self.recorder.clone(), self.plan.clone(), scheme, self.vouchers.clone());
             // A crowd must be served whichever data centre is lost.
@@ -277,6 +273,20 @@ impl<'a> Cluster<'a> {
         }
         let finisher = actors::finisher(self.recorder.clone(), seed, self.members.clone(), self.workload.clone());
         self.actor("finisher", finisher);
+    }
+
+    /// Adds the customers, who pay through each node all the time.
+    fn add_customers(&mut self) {
+        let Plan { seed, nodes, .. } = self.plan;
+        if self.plan.only_races() {
+            let customers = actors::race::customers(self.recorder.clone(), seed, nodes, self.workload.clone());
+            return self.actor("customers", customers);
+        }
+        for node in 0..nodes {
+            let name = format!("c{}", actors::customer_number(node));
+            let customer = actors::customer(self.recorder.clone(), seed, node, (node + 1) % nodes);
+            self.spawn_at(Site::In(DataCenter::of_node(node)), name, customer);
+        }
     }
 
     fn caller_config(&self, number: u32, rng: &mut Rng) -> CallerConfig {

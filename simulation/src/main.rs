@@ -266,6 +266,9 @@ fn run_many(
                 });
             }
         }
+        if totals.seeds == 0 && plan.scenario.is_some() {
+            outcome.print_race_story();
+        }
         totals.add(&outcome);
         progress(&totals, began);
         if !outcome.violations.is_empty() {
@@ -314,6 +317,7 @@ fn print_summary(outcome: &Outcome, again: &str) {
     for (mark, count) in &outcome.marks {
         println!("  {mark} ({count})");
     }
+    outcome.print_race_story();
     match outcome.violations.is_empty() {
         true => println!("All invariants held."),
         false => print_failure(outcome, again),

@@ -98,6 +98,7 @@ marks! {
     READ_FELL_BACK = "a read went from a read endpoint to the voters" within 30;
     READ_REPLICA_INSTALLED = "a read replica installed a snapshot" within 200;
     POOR = "a transfer was refused for insufficient balance" within 30;
+    RACED_OFTEN = "both sides of a cut often raced for a wallet's last money" within NEVER;
     OVERDRAWN = "an account drew on its overdraft limit" within 30;
     FROZEN_REFUSED = "a frozen account refused a debit or another freeze" within 30;
     POSTED_FROZEN = "a pending transfer of a frozen account was posted" within 60;

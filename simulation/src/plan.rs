@@ -142,6 +142,10 @@ impl ClientPlan {
         ClientPlan { habits: vec![Habit::Transact], think_ms, events_max: 4, data_center: None }
     }
 
+    pub fn only_races(&self) -> bool {
+        self.habits.iter().all(|habit| *habit == Habit::Race)
+    }
+
     /// Creates a client that only works on transactions, and links steps in half of its requests.
     pub fn linking(think_ms: u64) -> ClientPlan {
         ClientPlan { habits: vec![Habit::Transact, Habit::Link], ..ClientPlan::transacting(think_ms) }
@@ -153,6 +157,9 @@ impl ClientPlan {
 pub enum Habit {
     /// Pays from accounts with almost no balance, so that many clients compete for the last unit.
     Pay,
+    /// Races for the last money of a few wallets, with transfers and payments of one leg, in a ledger of its own. Also
+    /// tops the wallets up, reads them, and repeats the writes of all racing clients.
+    Race,
     /// Makes pending transfers, then posts or voids them.
     TwoPhase,
     /// Makes pending transfers that expire after a second or two, or posts them at the last moment.
@@ -187,12 +194,13 @@ pub enum Habit {
 
 impl Habit {
     pub fn sends_steps(self) -> bool {
-        matches!(self, Habit::Transact | Habit::Link)
+        matches!(self, Habit::Transact | Habit::Link | Habit::Race)
     }
 }
 
 pub const HABITS: &[Habit] = &[
     Habit::Pay,
+    Habit::Race,
     Habit::TwoPhase,
     Habit::Expire,
     Habit::Chain,
@@ -277,6 +285,22 @@ impl Plan {
             crowd: None,
             must_reach: Vec::new(),
         }
+    }
+
+    /// Returns whether a client has the habit `Race`.
+    pub fn races(&self) -> bool {
+        self.clients.iter().any(|client| client.habits.contains(&Habit::Race))
+    }
+
+    /// Returns whether the race is the only workload. Such a run sends only calls that the outside checker knows.
+    pub fn only_races(&self) -> bool {
+        let has_other_callers = self.callers_sharing > 0
+            || self.repeats_chains
+            || self.reaches_quota
+            || self.forges_records
+            || self.vouchers.is_some()
+            || self.faults.iter().any(|fault| fault.kind == Kind::EntrySkipped);
+        self.races() && self.clients.iter().all(ClientPlan::only_races) && !has_other_callers
     }
 
     /// Returns whether a client sends groups of linked steps.

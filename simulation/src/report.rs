@@ -34,6 +34,7 @@ pub fn html(story: &Story, commit: &str, again: &str) -> String {
     .expect(WRITES);
     figures(&mut out, story, commit);
     violations(&mut out, story, again);
+    race(&mut out, story);
     timeline(&mut out, story);
     plan(&mut out, story);
     lines(&mut out, story);
@@ -80,6 +81,12 @@ fn violations(out: &mut String, story: &Story, again: &str) {
         .expect(WRITES);
     }
     writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(again)).expect(WRITES);
+}
+
+fn race(out: &mut String, story: &Story) {
+    if !story.outcome.race_story.is_empty() {
+        writeln!(out, "<h2>The race</h2>\n<pre>{}</pre>", escape(&story.outcome.race_story.join("\n"))).expect(WRITES);
+    }
 }
 
 /// The time axis.

@@ -18,6 +18,7 @@ use crate::{
     marks,
     plan::Plan,
     printer::Verbosity,
+    race_story::{self, RaceStory},
     recorder::{Line, Recorder, Violation},
 };
 
@@ -41,6 +42,9 @@ pub struct Outcome {
     pub statuses: BTreeMap<String, u64>,
     pub faults: BTreeMap<String, u64>,
     pub marks: BTreeMap<String, u64>,
+    /// The summary of the race for the wallets, line by line, if clients race.
+    #[serde(default)]
+    pub race_story: Vec<String>,
     pub unknown_resolved: u64,
     pub silent: u64,
     pub assumed_burnt: u64,
@@ -53,6 +57,15 @@ pub struct Outcome {
     pub real_ms: u64,
     #[serde(default)]
     pub cpu_us: u64,
+}
+
+impl Outcome {
+    /// Prints the summary of the race, if there is one.
+    pub fn print_race_story(&self) {
+        if !self.race_story.is_empty() {
+            println!("\nThe race of seed {}\n  {}\n", self.seed, self.race_story.join("\n  "));
+        }
+    }
 }
 
 /// A run with its whole trace, for the report.
@@ -116,6 +129,13 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     let reads_count = marks::places::reads_in_lost_data_center(plan, &history, &data.faults);
     shown.push((&marks::READ_IN_LOST_DATA_CENTER, reads_count));
     shown.extend(marks::limits::reached(&history).into_iter().map(|mark| (mark, 1)));
+    let race = match &books {
+        Some(books) => race_story::tell(plan, &history, &data.faults, books),
+        None => RaceStory::default(),
+    };
+    if race.races_count >= race_story::RACES_MIN {
+        shown.push((&marks::RACED_OFTEN, race.races_count as u64));
+    }
     shown.push((&marks::SILENT, verdict.silent as u64));
     shown.push((&marks::CHAIN_FOUND, verdict.chain_events_found as u64));
     shown.push((&marks::CHAIN_CHANGED, verdict.chain_events_changed as u64));
@@ -142,6 +162,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         statuses: verdict.statuses.iter().map(|(status, count)| (name(status), *count)).collect(),
         faults: ran.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
         marks: data.marks.iter().map(|(mark, count)| ((*mark).to_owned(), *count)).collect(),
+        race_story: race.lines,
         unknown_resolved: data.unknown_resolved as u64,
         silent: verdict.silent as u64,
         assumed_burnt: verdict.assumed_burnt as u64,

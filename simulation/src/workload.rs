@@ -7,6 +7,7 @@
 //! Not here: how requests are sent (`client_adapter.rs`), and when clients stop (`cluster.rs`).
 
 mod items;
+pub mod race;
 mod transactions;
 
 use std::{cell::RefCell, collections::VecDeque, rc::Rc};
@@ -14,7 +15,7 @@ use std::{cell::RefCell, collections::VecDeque, rc::Rc};
 pub(crate) use self::items::LEDGERS as TRANSACTION_LEDGERS;
 use crate::{
     auditor::records::{account_flags as af, transfer_flags as tf, *},
-    plan::{ClientPlan, Habit, Tuning},
+    plan::{ClientPlan, Habit, Plan, Tuning},
     random::Rng,
 };
 
@@ -59,6 +60,7 @@ pub struct Workload {
     asked: VecDeque<Transfer>,
     requests: VecDeque<Op>,
     transactions: transactions::Transactions,
+    pub race: race::Race,
     /// The newest log time in a response.
     told: u64,
     /// All clients repeat requests without pause while this is set.
@@ -70,6 +72,16 @@ pub type SharedWorkload = Rc<RefCell<Workload>>;
 impl Workload {
     pub fn new(tuning: &Tuning) -> Self {
         Self { wallets: tuning.wallets, ..Self::default() }
+    }
+
+    /// Prepares the workloads of a plan, and returns the requests that the founder sends for them.
+    pub fn set_up(&mut self, plan: &Plan) -> Vec<Op> {
+        let mut requests = if plan.only_races() { Vec::new() } else { self.initial_requests() };
+        if plan.races() {
+            self.race = race::Race::new(self.wallets, plan.only_races());
+            requests.extend(self.race.initial_requests());
+        }
+        requests
     }
 
     /// The requests that create the accounts and their balances. Imported accounts come first, as their timestamps lie
@@ -129,6 +141,9 @@ impl Workload {
         let (Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. }) = answer else { return };
         self.told = self.told.max(*timestamp);
         let Answer::Written { results, steps: step_results, .. } = answer else { return };
+        if race::owns(op) {
+            return self.race.note_answered(op);
+        }
         let made = results.iter().enumerate().filter(|(_, result)| result.status == CREATED).map(|(index, _)| index);
         match op {
             Op::CreateTransfers(events) => {
@@ -176,7 +191,7 @@ impl Generator {
 
     /// The next request, and the consistency it asks for.
     pub fn request(&mut self) -> (Op, Level) {
-        let storm = self.workload.borrow().storm;
+        let storm = self.workload.borrow().storm && !self.plan.only_races();
         let habit = if storm && self.rng.percent(80) { Habit::Repeat } else { *self.rng.pick(&self.plan.habits) };
         let mut level = Level::Linearizable;
         let op = match habit {
@@ -189,6 +204,7 @@ impl Generator {
             // The other habits neither repeat nor vary these requests, so they stay as dense as without them.
             Habit::Transact => return self.around_transactions(),
             Habit::Link => return (self.request_with_groups(), level),
+            Habit::Race => return (self.racing_request(), level),
             Habit::Balance => self.many(Self::balancing),
             Habit::Close => self.many(Self::closing),
             Habit::Import => self.imports(),
@@ -665,7 +681,7 @@ mod tests {
     use crate::{
         auditor::model::Model,
         client_adapter::{account_in, account_out, step_out, step_result_in, transfer_out},
-        plan::{HABITS, Plan},
+        plan::HABITS,
         time::EPOCH_NS,
     };
 

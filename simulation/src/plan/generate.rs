@@ -47,6 +47,7 @@ impl Plan {
         plan.add_backup();
         plan.add_transactions();
         plan.narrow_limits_of_holds();
+        plan.add_racers();
         plan.tuning.flush_events = plan.tuning.flush_events.max(plan.flush_events_min());
         plan.with_short_pages()
             .with_further_callers()
@@ -85,6 +86,14 @@ impl Plan {
         };
         if !self.clients.iter().any(makes_backlog) {
             self.tuning.expiries_per_entry_max = Some(2);
+        }
+    }
+
+    /// Adds two clients that race for the last money of the same wallets, in some seeds with few wallets.
+    fn add_racers(&mut self) {
+        if self.tuning.wallets <= 12 && Rng::new(self.seed, "racers").percent(25) {
+            let racer = ClientPlan { habits: vec![Habit::Race], events_max: 1, ..ClientPlan::transacting(80) };
+            self.clients.extend([racer.clone(), racer]);
         }
     }
 

@@ -1,0 +1,218 @@
+//! Summarizes the race for the wallets in a few lines, and counts how often both sides of a cut wanted the same money.
+//!
+//! Not here: any check. The auditor and `simulation/checker` judge the responses.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{
+    auditor::{Books, codes, records::*},
+    coverage::Lasted,
+    plan::{DataCenter, Plan},
+    workload::race::{BANK, LEDGER, Movement, SHOP},
+};
+
+/// With this many races, a run reaches `marks::RACED_OFTEN`.
+pub const RACES_MIN: usize = 10;
+
+/// Two calls compete if they overlap, or if at most this time is between them.
+const RACE_GAP_NS: u64 = 100_000_000;
+
+#[derive(Default)]
+pub struct RaceStory {
+    /// The story has no lines if no client races.
+    pub lines: Vec<String>,
+    pub races_count: usize,
+}
+
+/// A call that tries to spend from a wallet.
+#[derive(Clone, Copy)]
+struct Spend<'a> {
+    call: &'a Call,
+    movement: Movement,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Response {
+    Booked,
+    BookedBefore,
+    Refused,
+    Unavailable,
+    Unknown,
+}
+
+impl<'a> Spend<'a> {
+    fn of(call: &'a Call) -> Option<Self> {
+        let movement = Movement::of(&call.op).filter(|movement| movement.to == SHOP)?;
+        Some(Spend { call, movement })
+    }
+
+    fn response(&self) -> Response {
+        let status = match &self.call.answer {
+            Answer::Written { steps, .. } if !steps.is_empty() => Some(steps[0].status),
+            Answer::Written { results, .. } => results.first().map(|result| result.status),
+            Answer::Unknown(_) => return Response::Unknown,
+            _ => return Response::Unavailable,
+        };
+        match status {
+            Some(CREATED) => Response::Booked,
+            Some(codes::transfer::EXISTS) => Response::BookedBefore,
+            _ => Response::Refused,
+        }
+    }
+
+    fn competes_with(&self, other: &Spend<'_>) -> bool {
+        self.movement.from == other.movement.from
+            && self.movement.id != other.movement.id
+            && self.call.invoked_ns <= other.call.answered_ns + RACE_GAP_NS
+            && other.call.invoked_ns <= self.call.answered_ns + RACE_GAP_NS
+    }
+}
+
+/// Tells the story of a run whose final state could be read.
+pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> RaceStory {
+    let mut story = RaceStory::default();
+    if !plan.races() {
+        return story;
+    }
+    let spends = Vec::from_iter(history.iter().filter_map(Spend::of));
+    for fault in faults {
+        let from_s = fault.from_ns as f64 / 1e9;
+        let to_s = fault.to_ns as f64 / 1e9;
+        let heading = format!("From {from_s:.3} s to {to_s:.3} s: {}", fault.text);
+        let cut_off = clients_near(plan, |node| fault.nodes.contains(&node));
+        let is_cut = matches!(fault.fault, "data-center-lost" | "partition");
+        if !is_cut || cut_off.is_empty() {
+            if plan.only_races() {
+                story.lines.push(heading);
+            }
+            continue;
+        }
+        let inside = Side::new(cut_off, &spends, fault);
+        let outside = Side::new(clients_near(plan, |node| !fault.nodes.contains(&node)), &spends, fault);
+        let races_count = inside.spends.iter().filter(|spend| is_race(spend, &outside, history, books)).count();
+        story.races_count += races_count;
+        story.lines.extend([
+            heading,
+            format!("  Cut off, {}", inside.describe()),
+            format!("  On the other side, {}", outside.describe()),
+            format!("  {races_count} times, both sides together tried to spend more than a wallet still held."),
+        ]);
+    }
+    story.lines.push(format!("In the whole run, all callers {}", describe_spends(&spends)));
+    story.lines.push(describe_unknown(&spends));
+    story.lines.push(describe_money(&spends, books));
+    story
+}
+
+/// Returns the clients whose data centre has only nodes of one side.
+fn clients_near(plan: &Plan, is_on_side: impl Fn(usize) -> bool) -> Vec<usize> {
+    let is_near = |client: &usize| {
+        let data_center = plan.data_center_of_client(*client);
+        let nodes = Vec::from_iter((0..plan.nodes).filter(|node| DataCenter::of_node(*node) == data_center));
+        !nodes.is_empty() && nodes.iter().all(|node| is_on_side(*node))
+    };
+    (0..plan.clients.len()).filter(is_near).collect()
+}
+
+/// The clients on one side of a cut, and their calls that began and ended during the cut.
+struct Side<'a> {
+    clients: Vec<usize>,
+    spends: Vec<Spend<'a>>,
+}
+
+impl<'a> Side<'a> {
+    fn new(clients: Vec<usize>, all: &[Spend<'a>], cut: &Lasted) -> Self {
+        let mut spends = all.to_vec();
+        spends.retain(|spend| clients.contains(&(spend.call.client as usize)));
+        spends.retain(|spend| cut.from_ns < spend.call.invoked_ns && spend.call.answered_ns < cut.to_ns);
+        Side { clients, spends }
+    }
+
+    fn describe(&self) -> String {
+        if self.clients.is_empty() {
+            return "there was no client.".into();
+        }
+        let names = Vec::from_iter(self.clients.iter().map(|client| format!("c{client}")));
+        format!("{} {}", names.join(" "), describe_spends(&self.spends))
+    }
+}
+
+/// Returns whether the wallet had money when a call began, but too little for the call and its rivals together.
+fn is_race(spend: &Spend<'_>, other_side: &Side<'_>, history: &[Call], books: &Books) -> bool {
+    let rivals_amount = total(other_side.spends.iter().filter(|other| spend.competes_with(other)));
+    let held = balance_at(spend.movement.from, spend.call.invoked_ns, history, books);
+    rivals_amount > 0 && held > 0 && spend.movement.amount + rivals_amount > held
+}
+
+/// Returns a wallet's balance after the newest write that had been acknowledged at a time.
+fn balance_at(wallet: u128, at_ns: u64, history: &[Call], books: &Books) -> u128 {
+    let acknowledged = history.iter().filter_map(|call| match call.answer {
+        Answer::Written { timestamp, .. } if call.answered_ns <= at_ns => Some(timestamp),
+        _ => None,
+    });
+    let log_time = acknowledged.max().unwrap_or(0);
+    let newest_first = books.events.iter().rev().filter(|event| event.timestamp <= log_time);
+    let mut accounts = newest_first.flat_map(|event| [&event.debit_account, &event.credit_account]);
+    accounts.find(|account| account.id == wallet).map_or(0, balance)
+}
+
+fn balance(account: &Account) -> u128 {
+    account.credits_posted.saturating_sub(account.debits_posted)
+}
+
+/// Sums the amounts, and counts each id once.
+fn total<'a, 'call: 'a>(spends: impl Iterator<Item = &'a Spend<'call>>) -> u128 {
+    let amounts = BTreeMap::from_iter(spends.map(|spend| (spend.movement.id, spend.movement.amount)));
+    amounts.values().sum()
+}
+
+fn ids_with(spends: &[Spend<'_>], responses: &[Response]) -> BTreeSet<u128> {
+    spends.iter().filter(|spend| responses.contains(&spend.response())).map(|spend| spend.movement.id).collect()
+}
+
+fn describe_spends(spends: &[Spend<'_>]) -> String {
+    let count = |response: Response| spends.iter().filter(|spend| spend.response() == response).count();
+    format!(
+        "tried to spend {} units in {} calls: {} booked, {} already booked, {} refused, {} unavailable, {} unknown.",
+        total(spends.iter()),
+        spends.len(),
+        count(Response::Booked),
+        count(Response::BookedBefore),
+        count(Response::Refused),
+        count(Response::Unavailable),
+        count(Response::Unknown),
+    )
+}
+
+fn describe_unknown(spends: &[Spend<'_>]) -> String {
+    let unknown = ids_with(spends, &[Response::Unknown]);
+    let booked = ids_with(spends, &[Response::Booked, Response::BookedBefore]);
+    let refused = ids_with(spends, &[Response::Refused]);
+    format!(
+        "{} ids had a call with an unknown outcome. Other calls with these ids showed {} as booked, and {} as refused.",
+        unknown.len(),
+        unknown.intersection(&booked).count(),
+        unknown.intersection(&refused).count(),
+    )
+}
+
+/// Compares the final state with the responses. An overdrawn wallet counts as empty, so it makes the sums differ.
+fn describe_money(spends: &[Spend<'_>], books: &Books) -> String {
+    let mut paid_in: u128 = 0;
+    let mut received: u128 = 0;
+    let mut left: u128 = 0;
+    for account in books.accounts.iter().filter(|account| account.ledger == LEDGER) {
+        match account.id {
+            BANK => paid_in = account.debits_posted,
+            SHOP => received = account.credits_posted,
+            _ => left += balance(account),
+        }
+    }
+    let booked = ids_with(spends, &[Response::Booked, Response::BookedBefore]);
+    let confirmed = total(spends.iter().filter(|spend| booked.contains(&spend.movement.id)));
+    let verdict = if paid_in == received + left && received == confirmed { "adds up" } else { "DOES NOT ADD UP" };
+    format!(
+        "The money {verdict}: the wallets got {paid_in} units and still hold {left}. \
+         The shop has {received}, and responses confirmed {confirmed}."
+    )
+}
