@@ -8,6 +8,7 @@ pub mod cpu;
 pub mod determinism;
 pub mod disk;
 pub mod environment;
+pub mod history;
 pub mod http_adapter;
 pub mod invariants;
 pub mod links;

@@ -72,6 +72,9 @@ enum Command {
         /// Prints every call, including successful ones.
         #[arg(long)]
         everything: bool,
+        /// Writes each call with its response and its times to a file, as lines of JSON.
+        #[arg(long, value_name = "FILE")]
+        history: Option<PathBuf>,
         /// Saves the plan to a file, which can be edited and run with `--plan`.
         #[arg(long)]
         save_plan: Option<PathBuf>,
@@ -169,7 +172,7 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
             }
             Ok(totals.is_good())
         }
-        Command::Replay { which, everything, save_plan, json } => {
+        Command::Replay { which, everything, history, save_plan, json } => {
             log_if_asked();
             let plan = which.plan()?;
             if let Some(file) = save_plan {
@@ -178,6 +181,10 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
             println!("{}", printer::plan(&plan));
             let story = run::run(&plan, if everything { Verbosity::Full } else { Verbosity::Brief });
             print_summary(&story.outcome, &which.again());
+            if let Some(file) = history {
+                std::fs::write(&file, jangbu_simulation::history::json_lines(&story.history))
+                    .with_context(|| format!("the history could not be written to {}", file.display()))?;
+            }
             if json {
                 println!("{}", serde_json::to_string(&story.outcome)?);
             }
