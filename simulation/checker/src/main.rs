@@ -1,0 +1,91 @@
+//! `jangbu-check-history`: checks a history of the simulator for linearizability, with Porcupine.
+//!
+//! Read `model.rs` first. `history.rs` translates calls into the model's operations, and `search.rs` calls Porcupine.
+
+mod format;
+mod history;
+mod model;
+mod search;
+#[cfg(test)]
+mod tests;
+
+use std::{error::Error, process::ExitCode, time::Duration};
+
+use history::History;
+use search::Verdict;
+
+const USAGE: &str = "usage: jangbu-check-history FILE [--timeout-seconds N]
+
+Checks a file of `jangbu-sim replay --history FILE`. The timeout is for each wallet, and is 10 seconds by default.
+Exit codes: 0 linearizable, 1 not linearizable, 2 bad input, 3 timeout.";
+
+/// The search keeps each state that it has seen, so the timeout also limits its memory.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Exit {
+    Success = 0,
+    NotLinearizable = 1,
+    BadInput = 2,
+    TimedOut = 3,
+}
+
+struct Report {
+    exit: Exit,
+    text: String,
+}
+
+fn main() -> ExitCode {
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    match run(&arguments) {
+        Ok(report) => {
+            println!("{}", report.text);
+            ExitCode::from(report.exit as u8)
+        }
+        Err(error) => {
+            eprintln!("jangbu-check-history: {error}");
+            ExitCode::from(Exit::BadInput as u8)
+        }
+    }
+}
+
+fn run(arguments: &[String]) -> Result<Report, Box<dyn Error>> {
+    let timeout = match arguments {
+        [option] if option == "--help" => return Ok(Report { exit: Exit::Success, text: USAGE.into() }),
+        [_] => TIMEOUT,
+        [_, option, seconds] if option == "--timeout-seconds" => {
+            Duration::from_secs(seconds.parse().map_err(|_| format!("{seconds} is not a number of seconds"))?)
+        }
+        _ => return Err(USAGE.into()),
+    };
+    let file = &arguments[0];
+    let text = std::fs::read_to_string(file).map_err(|error| format!("{file}: {error}"))?;
+    let history = History::parse(&text).map_err(|error| {
+        format!("{file}: {error}\nNothing was checked. Use the whole history of a scenario whose clients only `race`.")
+    })?;
+    Ok(judge(&history, timeout))
+}
+
+fn judge(history: &History, timeout: Duration) -> Report {
+    let mut rejections = Vec::new();
+    let mut timeouts = Vec::new();
+    for (wallet, entries) in history.wallets.iter().filter(|(_, entries)| !entries.is_empty()) {
+        match search::check(entries, timeout) {
+            Verdict::Linearizable => {}
+            Verdict::NotLinearizable { at_ns, explanation } => {
+                rejections.push((at_ns, format!("NOT LINEARIZABLE: wallet {wallet}\n{explanation}")));
+            }
+            Verdict::TimedOut => timeouts.push(format!(
+                "UNDECIDED: wallet {wallet} took more than {timeout:?}. Use fewer clients, or --timeout-seconds."
+            )),
+        }
+    }
+    if rejections.is_empty() && timeouts.is_empty() {
+        let text = format!("Linearizable: {} calls, {} wallets.", history.calls_count, history.wallets.len());
+        return Report { exit: Exit::Success, text };
+    }
+    let exit = if rejections.is_empty() { Exit::TimedOut } else { Exit::NotLinearizable };
+    rejections.sort();
+    let paragraphs = Vec::from_iter(rejections.into_iter().map(|(_, text)| text).chain(timeouts));
+    Report { exit, text: paragraphs.join("\n") }
+}

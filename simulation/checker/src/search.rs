@@ -1,0 +1,120 @@
+//! Gives one wallet's operations to Porcupine, and explains a rejection.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use porcupine_rs::CheckResult;
+
+use crate::{
+    history::Entry,
+    model::{Decision, Id, Operation, Response, Totals, Wallet},
+};
+
+pub enum Verdict {
+    Linearizable,
+    NotLinearizable { at_ns: i64, explanation: String },
+    TimedOut,
+}
+
+pub fn check(recorded: &[Entry], timeout: Duration) -> Verdict {
+    if timeout.is_zero() {
+        return Verdict::TimedOut;
+    }
+    let entries = with_unknown_writes_extended(recorded);
+    let operations = Vec::from_iter(entries.iter().map(|entry| porcupine_rs::Operation::<Wallet> {
+        client_id: None,
+        call_time: entry.invoked_ns,
+        return_time: entry.returned_ns,
+        op: entry.operation,
+        metadata: None,
+    }));
+    // `check_operations_info_timeout` of porcupine-rs 0.3.0 reports a timeout as `Illegal`. So the verdict comes from
+    // a search without details, and only a search that is known to end is repeated with details.
+    match porcupine_rs::check_operations_timeout(&operations, timeout) {
+        CheckResult::Ok => Verdict::Linearizable,
+        CheckResult::Unknown => Verdict::TimedOut,
+        CheckResult::Illegal => {
+            let details = porcupine_rs::check_operations_info(&operations).1;
+            let orders = details.partial_linearizations.into_iter().flatten();
+            let furthest = orders.max_by_key(|order| (first_missing(&entries, order).returned_ns, order.len()));
+            explain(recorded, &entries, &furthest.unwrap_or_default())
+        }
+    }
+}
+
+/// Lets each write with an unknown outcome take effect after its call has returned.
+///
+/// Such a write may take effect at any later time, or never, which equals an effect after all other operations. Each
+/// open write doubles the search. The model decides an id only once, so two shortcuts can't change the verdict:
+/// * Only the earliest unknown write of an id is kept. It can take effect whenever a later one can.
+/// * The write ends with the first response that shows its id's decision, and has that decision. Later it does nothing.
+fn with_unknown_writes_extended(recorded: &[Entry]) -> Vec<Entry> {
+    let mut entries = Vec::from_iter(recorded.iter().filter(|entry| !is_unknown(entry)).cloned());
+    let mut unknown = Vec::from_iter(recorded.iter().filter(|entry| is_unknown(entry)).cloned());
+    unknown.sort_by_key(|entry| entry.invoked_ns);
+    let mut seen_ids = BTreeSet::new();
+    unknown.retain(|entry| seen_ids.insert(id_of(entry)));
+    for mut entry in unknown {
+        let answered = recorded.iter().filter(|other| id_of(other) == id_of(&entry) && !is_unknown(other));
+        let first_answered = answered.min_by_key(|other| other.returned_ns);
+        entry.returned_ns = first_answered.map_or(i64::MAX, |other| other.returned_ns);
+        if let Operation::Write { response, .. } = &mut entry.operation {
+            *response = first_answered.and_then(decision_of).map_or(Response::Unknown, Response::Decided);
+        }
+        if entry.invoked_ns <= entry.returned_ns {
+            entries.push(entry);
+        }
+    }
+    entries
+}
+
+fn is_unknown(entry: &Entry) -> bool {
+    matches!(entry.operation, Operation::Write { response: Response::Unknown, .. })
+}
+
+fn id_of(entry: &Entry) -> Option<Id> {
+    match entry.operation {
+        Operation::Write { id, .. } => Some(id),
+        Operation::Read(_) => None,
+    }
+}
+
+fn decision_of(entry: &Entry) -> Option<Decision> {
+    let Operation::Write { response, .. } = entry.operation else { return None };
+    match response {
+        Response::DecidedNow(told) | Response::DecidedBefore(told) | Response::Decided(told) => Some(told),
+        Response::Unknown => None,
+    }
+}
+
+/// Returns the entry at which a valid but incomplete order is stuck: the first to return that the order lacks.
+fn first_missing<'a>(entries: &'a [Entry], order: &[usize]) -> &'a Entry {
+    let placed = BTreeSet::from_iter(order.iter().copied());
+    let missing = (0..entries.len()).filter(|index| !placed.contains(index)).map(|index| &entries[index]);
+    missing.min_by_key(|entry| entry.returned_ns).expect("no valid order of an illegal history is complete")
+}
+
+fn explain(recorded: &[Entry], entries: &[Entry], order: &[usize]) -> Verdict {
+    let mut wallet = Wallet::default();
+    let mut last_booking = None;
+    for &index in order {
+        let before = wallet.totals;
+        wallet.execute(entries[index].operation);
+        if wallet.totals != before {
+            last_booking = Some(&entries[index]);
+        }
+    }
+    let stuck = first_missing(entries, order);
+    let Totals { received, spent } = wallet.totals;
+    let mut lines = vec![
+        format!("  The first call that can't be explained:\n    {}", stuck.description),
+        format!("  In the valid order that gets furthest, the wallet has received {received} and spent {spent}."),
+    ];
+    if let Some(id) = id_of(stuck) {
+        lines.push("  All calls with this id that can have had an effect:".into());
+        let calls = recorded.iter().filter(|entry| id_of(entry) == Some(id));
+        lines.extend(calls.map(|entry| format!("    {}", entry.description)));
+    } else if let Some(booking) = last_booking {
+        lines.push(format!("  The last booking in that order:\n    {}", booking.description));
+    }
+    Verdict::NotLinearizable { at_ns: stuck.returned_ns, explanation: lines.join("\n") }
+}

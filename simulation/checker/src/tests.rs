@@ -1,0 +1,152 @@
+//! Small histories, written by hand. In each, wallet 7 has received 10 units by time 3.
+
+use std::{ops::Range, time::Duration};
+
+use serde_json::{Value, json};
+
+use crate::{Exit, History, Report, TIMEOUT, judge};
+
+fn call(time: Range<i64>, operation: &str, request: Value, response: Value) -> Value {
+    json!({
+        "call": 0, "client": "c0", "invoked_ns": time.start, "returned_ns": time.end, "operation": operation,
+        "consistency": "linearizable", "may_retry": false, "request": [request], "response": response,
+    })
+}
+
+fn response(status: &str) -> Value {
+    match status {
+        "unknown" | "unavailable" => json!({ "outcome": status }),
+        _ => json!({ "outcome": "written", "results": [{ "status": status }] }),
+    }
+}
+
+fn top_up(time: Range<i64>, id: &str) -> Value {
+    let request = json!({ "id": id, "debit_account_id": "1", "credit_account_id": "7", "amount": "10" });
+    call(time, "create_transfers", request, response("created"))
+}
+
+fn transfer(time: Range<i64>, id: &str, amount: u32, status: &str) -> Value {
+    let request = json!({ "id": id, "debit_account_id": "7", "credit_account_id": "1", "amount": amount.to_string() });
+    call(time, "create_transfers", request, response(status))
+}
+
+fn payment(time: Range<i64>, id: &str, amount: u32, status: &str) -> Value {
+    let item = json!({ "amount": amount.to_string(), "sources": [{ "account_id": "7" }], "to": "1" });
+    let request = json!({ "id": id, "attempt": 1, "action": { "kind": "pay", "items": [item] } });
+    call(time, "create_steps", request, response(status))
+}
+
+fn read(time: Range<i64>, spent: u32) -> Value {
+    let row = json!({ "id": "7", "credits_posted": "10", "debits_posted": spent.to_string() });
+    call(time, "lookup_accounts", json!("7"), json!({ "outcome": "read", "rows": [row] }))
+}
+
+fn file(calls: &[Value]) -> String {
+    let setup = [
+        json!({ "format": "jangbu-history-1", "calls": calls.len() + 3 }),
+        call(0..1, "create_accounts", json!({ "id": "1" }), response("created")),
+        call(0..1, "create_accounts", json!({ "id": "7", "flags": 2 }), response("created")),
+        top_up(2..3, "funds"),
+    ];
+    Vec::from_iter(setup.iter().chain(calls).map(Value::to_string)).join("\n")
+}
+
+fn report(calls: &[Value]) -> Report {
+    judge(&History::parse(&file(calls)).unwrap(), TIMEOUT)
+}
+
+#[track_caller]
+fn accepts(calls: &[Value]) {
+    assert_eq!(report(calls).exit, Exit::Success);
+}
+
+#[track_caller]
+fn rejects(calls: &[Value]) {
+    assert_eq!(report(calls).exit, Exit::NotLinearizable);
+}
+
+#[test]
+fn exactly_one_of_two_racers_gets_the_last_money() {
+    accepts(&[transfer(4..8, "a", 10, "exceeds_credits"), payment(5..9, "b", 10, "created")]);
+    rejects(&[transfer(4..8, "a", 10, "created"), payment(5..9, "b", 10, "created")]);
+    rejects(&[transfer(4..8, "a", 10, "exceeds_credits"), payment(5..9, "b", 10, "exceeds_credits")]);
+}
+
+#[test]
+fn a_rejection_names_the_wallet_and_the_payment() {
+    let text = report(&[transfer(4..5, "a", 8, "created"), payment(6..7, "b", 8, "created"), read(8..9, 16)]).text;
+    assert!(text.starts_with("NOT LINEARIZABLE: wallet 7\n"), "{text}");
+    assert!(text.lines().nth(2).unwrap().ends_with("[id b, 8 from 7 to 1: created]"), "{text}");
+}
+
+#[test]
+fn a_stale_read_is_rejected_and_equal_times_are_concurrent() {
+    rejects(&[transfer(4..5, "a", 3, "created"), read(6..7, 0)]);
+    accepts(&[transfer(4..5, "a", 3, "created"), read(5..7, 0)]);
+}
+
+#[test]
+fn an_id_is_booked_once() {
+    accepts(&[transfer(4..5, "a", 3, "created"), transfer(6..7, "a", 3, "exists"), read(8..9, 3)]);
+    rejects(&[transfer(4..5, "a", 3, "created"), transfer(6..7, "a", 3, "created")]);
+    rejects(&[transfer(4..5, "a", 3, "created"), transfer(6..7, "a", 3, "unknown"), read(8..9, 6)]);
+}
+
+#[test]
+fn a_refused_id_stays_refused_after_a_top_up() {
+    let refused = || transfer(4..5, "a", 15, "exceeds_credits");
+    accepts(&[refused(), top_up(6..7, "b"), transfer(8..9, "a", 15, "id_already_failed")]);
+    rejects(&[refused(), top_up(6..7, "b"), transfer(8..9, "a", 15, "created")]);
+    let refused_payment = |time| payment(time, "a", 15, "exceeds_credits");
+    accepts(&[refused_payment(4..5), top_up(6..7, "b"), refused_payment(8..9)]);
+}
+
+#[test]
+fn an_unknown_write_takes_effect_later_or_never() {
+    let unknown = || transfer(4..5, "a", 3, "unknown");
+    accepts(&[unknown(), read(6..7, 0)]);
+    accepts(&[unknown(), read(6..7, 0), read(8..9, 3)]);
+    accepts(&[unknown(), read(6..7, 0), transfer(8..9, "a", 3, "created")]);
+    accepts(&[unknown(), read(6..7, 3), transfer(8..9, "a", 3, "exists")]);
+    rejects(&[unknown(), read(6..7, 3), transfer(8..9, "a", 3, "created")]);
+    rejects(&[unknown(), read(6..7, 3), read(8..9, 0)]);
+}
+
+#[test]
+fn an_unavailable_write_has_no_effect() {
+    rejects(&[transfer(4..5, "a", 3, "unavailable"), read(6..7, 3)]);
+}
+
+#[test]
+fn only_a_call_that_may_retry_can_find_its_own_write() {
+    let mut found = [transfer(4..5, "a", 3, "exists")];
+    rejects(&found);
+    found[0]["may_retry"] = json!(true);
+    accepts(&found);
+}
+
+#[test]
+fn input_that_the_model_does_not_cover_is_refused() {
+    let good = file(&[transfer(4..5, "a", 3, "exists"), read(6..7, 3)]);
+    assert!(History::parse(&good).is_ok());
+    for bad in [
+        String::new(),
+        good[..good.rfind('\n').unwrap()].to_owned(),
+        good[..good.len() - 1].to_owned(),
+        good.replace("lookup_accounts", "query_accounts"),
+        good.replace("exists", "debit_account_frozen"),
+        good.replace("linearizable", "local"),
+        good.replace("\"amount\"", "\"flags\":2,\"amount\""),
+        good.replace("funds", "a"),
+    ] {
+        assert!(History::parse(&bad).is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn a_timeout_is_neither_a_pass_nor_a_rejection() {
+    let mut calls = Vec::from_iter((0..60).map(|id| transfer(4..5, &id.to_string(), 1, "unknown")));
+    calls.push(read(6..7, 11));
+    let history = History::parse(&file(&calls)).unwrap();
+    assert_eq!(judge(&history, Duration::from_millis(20)).exit, Exit::TimedOut);
+}
