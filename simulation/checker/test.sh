@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests the outside checker: it must accept clean runs of `double-spend`, and reject the histories of three planted bugs.
+# Tests the outside checker: it must accept clean runs of `double-spend`, and reject those of three planted bugs.
 #
 #   simulation/checker/test.sh SIM SIM_BUGS      the paths of jangbu-sim and jangbu-sim-bugs
 set -euo pipefail

@@ -294,12 +294,15 @@ impl Plan {
 
     /// Returns whether the race is the only workload. Such a run sends only calls that the outside checker knows.
     pub fn only_races(&self) -> bool {
+        let has_own_caller = |fault: &Fault| {
+            matches!(fault.kind, Kind::EntrySkipped | Kind::LeaderDeposed | Kind::LeaderDeposedGrowing { .. })
+        };
         let has_other_callers = self.callers_sharing > 0
             || self.repeats_chains
             || self.reaches_quota
             || self.forges_records
             || self.vouchers.is_some()
-            || self.faults.iter().any(|fault| fault.kind == Kind::EntrySkipped);
+            || self.faults.iter().any(has_own_caller);
         self.races() && self.clients.iter().all(ClientPlan::only_races) && !has_other_callers
     }
 

@@ -100,7 +100,7 @@ impl Race {
         let account = |id, ledger, flags| Account { id, ledger, code: 10, flags, ..Account::default() };
         let mut accounts = vec![account(BANK, LEDGER, 0), account(SHOP, LEDGER, 0)];
         if self.is_exclusive {
-            // The finisher and the prober pay this merchant. With a limit, it is one more wallet for the checker.
+            // The finisher pays this merchant. With a limit, it is one more wallet for the checker.
             accounts.push(account(super::BANK, 1, 0));
             accounts.push(account(super::MERCHANTS[0], 1, DEBITS_MUST_NOT_EXCEED_CREDITS));
         }
