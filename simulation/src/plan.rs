@@ -1,7 +1,7 @@
 //! The plan of a run: the size of the cluster, its clients, and which faults happen when.
 //!
 //! A plan follows from the seed alone: it is drawn before the run begins, so the code under test can't shift it. As
-//! JSON it can be saved, edited and shrunk (`minimize.rs`).
+//! a scenario file (`plan/file.rs`) it can be saved, edited and shrunk (`minimize.rs`).
 //!
 //! Each seed enables a random subset of all faults ("swarm testing"): faults that are always on together hide what each
 //! of them alone would show, and long quiet periods matter too.
@@ -13,10 +13,14 @@
 
 mod drill;
 mod faults;
+pub mod file;
 mod generate;
 mod limits;
 mod places;
+pub mod reference;
+mod spelling;
 mod torn_log;
+mod validate;
 
 pub use drill::{Crowd, LoadPhase, MEASURING_MS};
 pub use faults::{Act, Description, End, GrowthStage, KINDS, Kind, Place, STEPS, Step, Survival};
@@ -24,6 +28,7 @@ pub use limits::{PendingsQuota, QuotaScope, RoomFor};
 pub use places::{DataCenter, Latency, Network};
 use serde::{Deserialize, Serialize};
 pub use torn_log::{Extent, SecondCrash, Tear};
+pub use validate::fit_faults;
 
 use crate::{
     marks::{self, Mark},
@@ -35,6 +40,7 @@ pub const TERMS: &str = include_str!("../../services/vouchers/terms.toml");
 
 /// One run, complete.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
 pub struct Plan {
     pub seed: u64,
     /// The name of the scenario, if it is one.
@@ -51,6 +57,7 @@ pub struct Plan {
     pub duration_ms: u64,
     pub engine: Engine,
     pub tuning: Tuning,
+    #[serde(rename = "client")]
     pub clients: Vec<ClientPlan>,
     /// How many further callers share one client.
     #[serde(default)]
@@ -70,9 +77,10 @@ pub struct Plan {
     /// Whether a further caller sends transfers that have the bytes of log records.
     #[serde(default)]
     pub forges_records: bool,
+    #[serde(rename = "fault")]
     pub faults: Vec<Fault>,
     /// Bit i is set: node i begins as an older binary, which does not know the newest version of the cluster.
-    #[serde(default)]
+    #[serde(with = "spelling::node_names")]
     pub older: u32,
     /// From this time of the load on, an operator asks for arbitrary changes of members.
     #[serde(default)]
@@ -81,7 +89,7 @@ pub struct Plan {
     #[serde(default)]
     pub leaders_max: Option<usize>,
     /// The terms of the vouchers as TOML, if people use that service as well.
-    #[serde(default)]
+    #[serde(with = "spelling::terms")]
     pub vouchers: Option<String>,
     /// How they use it; `None`: a few people whose requests race, and a hostile customer.
     #[serde(default)]
@@ -92,6 +100,7 @@ pub struct Plan {
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
 pub enum Engine {
     Memory,
     Rocks,
@@ -99,6 +108,7 @@ pub enum Engine {
 
 /// Sizes small enough that what is rare in production happens every few seconds.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
 pub struct Tuning {
     pub segment_bytes: u64,
     pub cache_bytes: u64,
@@ -124,6 +134,7 @@ pub struct Tuning {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
 pub struct ClientPlan {
     /// What this client does, each as often as the others.
     pub habits: Vec<Habit>,
@@ -154,6 +165,7 @@ impl ClientPlan {
 
 /// A habit of a client.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(rename_all = "kebab-case")]
 pub enum Habit {
     /// Pays from accounts with almost no balance, so that many clients compete for the last unit.
     Pay,
@@ -222,6 +234,7 @@ pub const HABITS: &[Habit] = &[
 
 /// The node that a fault affects, resolved when the fault begins.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(try_from = "String", into = "String")]
 pub enum Target {
     /// The node with this index, from 0.
     Node(usize),
@@ -232,6 +245,7 @@ pub enum Target {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
 pub struct Fault {
     /// Milliseconds from the beginning of the load.
     pub at_ms: u64,
@@ -330,6 +344,7 @@ impl Plan {
                 break;
             }
         }
+        fit_faults(&mut plan.faults, nodes, plan.duration_ms);
         if plan.faults[0].kind == Kind::EntrySkipped {
             plan = plan.reaching(&marks::SKIPPED_RETRIED);
         }

@@ -10,7 +10,7 @@ use std::{collections::BTreeMap, fmt::Write};
 use crate::{
     auditor::records::Call,
     call_text,
-    plan::{Engine, Fault, Plan},
+    plan::{Engine, Fault, Plan, file},
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,11 +75,10 @@ impl Printer {
     }
 }
 
-/// A plan, in words.
+/// Describes a plan in the spelling of scenario files.
 pub fn plan(plan: &Plan) -> String {
     let mut out = String::new();
     let of = plan.scenario.as_ref().map_or(String::new(), |name| format!(", scenario {name}"));
-    let tuning = &plan.tuning;
     let engine = match plan.engine {
         Engine::Memory => "in memory",
         Engine::Rocks => "in RocksDB",
@@ -92,27 +91,14 @@ pub fn plan(plan: &Plan) -> String {
         plan.duration_ms as f64 / 1e3
     )
     .expect(WRITES);
-    writeln!(
-        out,
-        "  deadline {} ms, network {}, segments of {} KiB, {} entries kept behind a snapshot, a flush each {} events, {} wallets",
-        tuning.deadline_ms,
-        plan.network,
-        tuning.segment_bytes >> 10,
-        tuning.log_entries_kept,
-        tuning.flush_events,
-        tuning.wallets,
-    )
-    .expect(WRITES);
+    let mut settings = file::settings(plan);
+    settings.retain(|name, _| !matches!(name.as_str(), "nodes" | "engine" | "duration_ms"));
+    for setting in file::assignments(&settings) {
+        writeln!(out, "  {setting}").expect(WRITES);
+    }
     for (index, client) in plan.clients.iter().enumerate() {
-        let habits: Vec<String> = client.habits.iter().map(|habit| format!("{habit:?}")).collect();
-        writeln!(
-            out,
-            "  c{index} sends a request every {} ms, up to {} events: {}",
-            client.think_ms,
-            client.events_max,
-            habits.join(" ")
-        )
-        .expect(WRITES);
+        let fields = file::assignments(&file::fields_of(client));
+        writeln!(out, "  c{index}: {}", fields.join(", ")).expect(WRITES);
     }
     match plan.faults.is_empty() {
         true => out.push_str("  no faults\n"),
@@ -123,7 +109,12 @@ pub fn plan(plan: &Plan) -> String {
 }
 
 pub fn fault(fault: &Fault) -> String {
-    format!("{:>7.3} s  {:?} for {:.3} s", fault.at_ms as f64 / 1e3, fault.kind, fault.for_ms as f64 / 1e3)
+    let mut parts = vec![fault.kind.name().to_owned()];
+    parts.extend(file::assignments(&file::kind_fields(&fault.kind)));
+    if fault.for_ms > 0 {
+        parts.push(format!("for {:.3} s", fault.for_ms as f64 / 1e3));
+    }
+    format!("{:>7.3} s  {}", fault.at_ms as f64 / 1e3, parts.join(", "))
 }
 
 const WRITES: &str = "writing to a String can't fail";
@@ -149,7 +140,7 @@ mod tests {
     fn a_printed_plan_lists_clients_and_faults() {
         let plan = Plan::quiet(7, 3, 8_000).with(1_500, 300, Kind::Kill { node: Target::Leader });
         let text = super::plan(&plan);
-        assert!(text.contains("Seed 7: 3 nodes") && text.contains("Kill { node: Leader } for 0.300 s"), "{text}");
-        assert!(text.contains("Pay Repeat"));
+        assert!(text.contains("Seed 7: 3 nodes") && text.contains(r#"kill, node = "leader", for 0.300 s"#), "{text}");
+        assert!(text.contains(r#"["pay", "repeat"]"#));
     }
 }

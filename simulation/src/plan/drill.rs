@@ -24,6 +24,7 @@ const OVERLOAD_PERCENT: u64 = 1_000;
 
 /// An open loop of requests to the voucher service. Times count from the beginning of the load, as those of faults do.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
 pub struct Crowd {
     pub wallets: u64,
     /// Of the service; each has one client of the ledger.
@@ -34,12 +35,15 @@ pub struct Crowd {
     pub requests: [u32; 3],
     pub phases: Vec<LoadPhase>,
     /// When, and how many balances.
+    #[serde(default)]
     pub imports: Vec<(u64, u64)>,
     /// When the first instance is down.
+    #[serde(default)]
     pub outages_ms: Vec<Range<u64>>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq)]
+#[serde(deny_unknown_fields)]
 pub struct LoadPhase {
     pub for_ms: u64,
     /// Of the measured capacity.
@@ -78,7 +82,9 @@ impl Plan {
             ..Crowd::default()
         };
         let mut plan = Plan::crowded(seed, terms, crowd.clone());
-        for event in &drill.event {
+        let mut events = drill.event.clone();
+        events.sort_by_key(|event| event.at);
+        for event in &events {
             let (at_ms, for_ms) = (MEASURING_MS.end + ms(event.at), ms(event.lasts.unwrap_or_default()));
             match event.what {
                 What::Import => {

@@ -6,6 +6,7 @@ use super::{Extent, SecondCrash, Target, Tear};
 
 /// What survives a crash of the writes that were not synced.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
 pub enum Survival {
     /// The process crashed, the machine did not: all of it, still without being durable.
     All,
@@ -17,6 +18,7 @@ pub enum Survival {
 
 /// One operation on a disk, at which the power can fail.
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
 pub struct Step {
     pub act: Act,
     /// What it is done to.
@@ -29,6 +31,7 @@ pub struct Step {
 
 /// An operation on a disk.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(rename_all = "kebab-case")]
 pub enum Act {
     Create,
     Write,
@@ -41,6 +44,7 @@ pub enum Act {
 
 /// A part of the data directory.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[serde(rename_all = "kebab-case")]
 pub enum Place {
     Log,
     State,
@@ -53,6 +57,7 @@ pub enum Place {
 
 /// An end of a transfer.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
 pub enum End {
     Sender,
     Receiver,
@@ -60,6 +65,7 @@ pub enum End {
 
 /// When the leader of three voters is deposed while two nodes join, and which nodes it still reaches.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum GrowthStage {
     /// Before their promotion. It reaches both.
     Learners,
@@ -86,6 +92,7 @@ pub const STEPS: &[(Act, Place)] = &[
 ];
 
 #[derive(Debug, Clone, Serialize, Deserialize, PartialEq)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Kind {
     /// A process is killed; unsynced writes survive.
     Kill {
@@ -112,6 +119,7 @@ pub enum Kind {
     },
     /// The cluster is split in two; bit i set: node i is in the first half.
     Partition {
+        #[serde(with = "super::spelling::node_names")]
         first: u32,
     },
     /// A link is cut in one direction.

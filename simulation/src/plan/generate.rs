@@ -248,7 +248,7 @@ impl Plan {
 /// Which nodes begin as an older binary: mostly all, as before an upgrade, or some, as after an interrupted one.
 pub(super) fn older(nodes: usize, rng: &mut Rng) -> u32 {
     let all = (1 << nodes) - 1;
-    if rng.percent(60) { all } else { rng.range(0, u64::from(all)) as u32 }
+    if rng.percent(60) { all } else { rng.range(1, u64::from(all)) as u32 }
 }
 
 fn clients(seed: u64, rng: &mut Rng) -> Vec<ClientPlan> {
@@ -311,6 +311,7 @@ fn faults(nodes: usize, duration_ms: u64, rng: &mut Rng) -> Vec<Fault> {
         })
         .collect();
     faults.sort_by_key(|fault| fault.at_ms);
+    super::fit_faults(&mut faults, nodes, duration_ms);
     let mut lost = 0;
     faults.retain(|fault| {
         let loses = fault.kind.loses_memory();

@@ -1,0 +1,201 @@
+//! Describes the fields of faults and the habits of clients, for `jangbu-sim list`.
+//!
+//! `validate.rs` enforces the same ranges that are shown here.
+
+use super::{Habit, KINDS, Kind, STEPS, file};
+use crate::random::Rng;
+
+/// A field of a fault.
+pub(super) struct Field {
+    /// The name of the fault, or [`ANY`].
+    kind: &'static str,
+    name: &'static str,
+    about: &'static str,
+    pub(super) values: Values,
+}
+
+/// The values that a field may have.
+#[derive(Clone, Copy)]
+pub(super) enum Values {
+    Node,
+    /// A number from the first to the second.
+    Between(i64, i64),
+    /// A positive or negative number of at most this size.
+    Signed(i64),
+    /// One of [`STEPS`].
+    Step,
+    /// The text lists the values, and the field's type enforces them.
+    Other(&'static str),
+}
+
+/// Stands for each fault that has the field and no earlier row for it.
+const ANY: &str = "";
+
+const BOOLEAN: Values = Values::Other("true or false");
+const PERCENT: Values = Values::Between(1, 100);
+const DELAY_MS: Values = Values::Between(1, 10_000);
+/// A clock is wrong by at most a year.
+const OFFSET_MS: Values = Values::Signed(365 * 86_400_000);
+const STAGES: Values = Values::Other(r#""learners", "joint" or { promoting = { after_ms = 0 to 1000 } }"#);
+
+const fn row(kind: &'static str, name: &'static str, about: &'static str, values: Values) -> Field {
+    Field { kind, name, about, values }
+}
+
+const FIELDS: &[Field] = &[
+    row("crash-loop", "times", "how often the node crashes again", Values::Between(1, 100)),
+    row("data-center-lost", "of", "a node in that data centre", Values::Node),
+    row("partition", "first", "the nodes on one side", Values::Other(r#"a list such as ["n1", "n4"]"#)),
+    row("one-way", "from", "the sender of the lost messages", Values::Node),
+    row("one-way", "to", "the receiver of the lost messages", Values::Node),
+    row("bridge", "node", "the node that reaches both halves", Values::Node),
+    row("leader-deposed-growing", "stage", "when the leader is cut off", STAGES),
+    row("slow-link", "ms", "the longest delay of a message", DELAY_MS),
+    row("loss", "permille", "how many of 1000 packets are lost", Values::Between(1, 1_000)),
+    row("slow-disk", "ms", "the delay of the disk", DELAY_MS),
+    row("slow-node", "ms", "the delay of the disk and of each link", DELAY_MS),
+    row("slow-cpu", "bytes_per_ms", "how fast the node receives and sends", Values::Between(1, 1_000_000)),
+    row("crash-at-step", "step", "the disk operation", Values::Step),
+    row("crash-at-step", "survival", "which unsynced writes survive", Values::Other(r#""all", "some" or "nothing""#)),
+    row("read-fails", "percent", "the share of reads that fail", PERCENT),
+    row("read-flips", "percent", "the share of reads with a wrong bit", PERCENT),
+    row("read-flips", "restart", "whether the node crashes first, so that its recovery reads", BOOLEAN),
+    row("clock-offset", "ms", "how far the clock is ahead", OFFSET_MS),
+    row("clocks-offset", "ms", "how far the clocks are ahead", OFFSET_MS),
+    row("clock-drift", "ppm", "how much faster the clock runs, in parts per million", Values::Signed(1_000_000)),
+    row("clock-jump", "ms", "how far the clock jumps ahead", OFFSET_MS),
+    row("snapshot-cut", "end", "which node crashes", Values::Other(r#""sender" or "receiver""#)),
+    row("snapshot-cut", "after", "how many messages of the transfer pass first", Values::Between(0, 1_000)),
+    row("snapshot-damaged", "on_disk", "whether the damage is on the sender's disk, and not in transit", BOOLEAN),
+    row("duplicate", "percent", "the share of messages that arrive twice", PERCENT),
+    row("replay", "calls", "how many earlier calls are sent again", Values::Between(1, 1_000)),
+    row("rolling-upgrade", "back", "whether the older binary is installed", BOOLEAN),
+    row(
+        "rolling-upgrade",
+        "finalize_percent",
+        "optional: when the version is raised, in percent of `for_ms` times the voters",
+        Values::Between(0, 1_000),
+    ),
+    row(ANY, "node", "the affected node", Values::Node),
+    row(ANY, "a", "one end of the link", Values::Node),
+    row(ANY, "b", "the other end of the link", Values::Node),
+];
+
+const HABIT_TEXTS: &[(Habit, &str)] = &[
+    (Habit::Pay, "pays from wallets with small balances, and tops them up"),
+    (Habit::TwoPhase, "makes pending transfers, then posts or voids them"),
+    (Habit::Expire, "makes pending transfers that expire soon, or posts them at the last moment"),
+    (Habit::Chain, "sends chains of linked transfers"),
+    (Habit::Balance, "sends balancing transfers, which move as much as the balance allows"),
+    (Habit::Close, "closes accounts"),
+    (Habit::Import, "imports events with timestamps of its own"),
+    (Habit::Open, "creates accounts, and uses some before they exist"),
+    (Habit::Repeat, "repeats earlier requests, its own and those of other clients"),
+    (Habit::Conflict, "uses an id again for another transfer"),
+    (Habit::Nonsense, "sends malformed events"),
+    (Habit::Lookup, "looks accounts and transfers up by id"),
+    (Habit::Query, "reads history, by queries and change events"),
+    (Habit::Stale, "reads with weaker consistency"),
+    (Habit::Control, "freezes and unfreezes accounts, and sets their limits"),
+    (Habit::Refund, "refunds parts of the same transfers as other clients"),
+    (Habit::Transact, "sends the steps of transactions, and reads them"),
+    (Habit::Link, "sends groups of linked steps, and repeats, reorders and regroups them"),
+];
+
+impl Kind {
+    /// Returns some fault of a kind in [`KINDS`], which shows the fields of that kind.
+    pub(super) fn example(name: &str) -> Kind {
+        Kind::draw(name, 5, &mut Rng::new(0, "example"))
+    }
+}
+
+pub(super) fn field(kind: &str, name: &str) -> Option<&'static Field> {
+    FIELDS.iter().find(|field| field.name == name && (field.kind == kind || field.kind == ANY))
+}
+
+/// Returns what `for_ms` means for a fault, or `None` if the fault has no duration.
+pub(super) fn duration(kind: &Kind) -> Option<&'static str> {
+    match kind {
+        Kind::ClockJump { .. } | Kind::CrashAtStep { .. } | Kind::RotAlive { .. } => None,
+        Kind::Snapshot { .. } | Kind::SnapshotOlder { .. } => None,
+        Kind::MoveLeader | Kind::Finalize | Kind::Replace { .. } | Kind::Grow => None,
+        Kind::RollingRestart | Kind::RollingUpgrade { .. } => Some("the time from one node's turn to the next"),
+        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
+            Some("how long follower-1 is down before the transfer; less than 1500 counts as 1500")
+        }
+        Kind::Kill { .. } | Kind::PowerOff { .. } | Kind::Wipe { .. } | Kind::BitRot { .. } => {
+            Some("how long the node is down")
+        }
+        Kind::CrashLoop { .. } => Some("how long the node is down after its first crash"),
+        Kind::DiskRestored { .. } => Some("the time from the snapshot of the disk to its restore"),
+        _ => Some("how long the fault lasts"),
+    }
+}
+
+/// Lists the acts and places at which the power can fail.
+pub(super) fn steps() -> String {
+    let steps = STEPS.iter().map(|(act, place)| format!("{} {}", file::name_of(act), file::name_of(place)));
+    Vec::from_iter(steps).join(", ")
+}
+
+/// Returns a line for each fault, and below it a line for each of its fields.
+pub fn faults() -> String {
+    let mut lines = Vec::new();
+    for kind in KINDS {
+        lines.push(format!("  {:<28} {}", kind.name, kind.about));
+        let example = Kind::example(kind.name);
+        if let Some(about) = duration(&example) {
+            lines.push(format!("      {:<26} {about}", "for_ms"));
+        }
+        for field in file::kind_fields(&example).keys().filter_map(|name| field(kind.name, name)) {
+            lines.push(format!("      {:<26} {}: {}", field.name, field.about, describe(field.values)));
+        }
+    }
+    lines.join("\n")
+}
+
+/// Returns a line for each habit.
+pub fn habits() -> String {
+    let lines = HABIT_TEXTS.iter().map(|(habit, about)| format!("  {:<28} {about}", file::name_of(habit)));
+    Vec::from_iter(lines).join("\n")
+}
+
+fn describe(values: Values) -> String {
+    match values {
+        Values::Node => r#""leader", "follower-1", … or "n1", …"#.into(),
+        Values::Between(min, max) => format!("{min} to {max}"),
+        Values::Signed(max) => format!("-{max} to {max}, but not 0"),
+        Values::Step => {
+            let lines = [
+                r#"{ act = "sync", place = "log", skip = 0, before = true }"#,
+                "`skip` such operations pass first; with `before`, the next one has no effect",
+                "the acts and their places are:",
+            ];
+            let separator = format!("\n{:35}", "");
+            format!("{} {}", lines.join(separator.as_str()), steps())
+        }
+        Values::Other(text) => text.into(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::HABITS;
+
+    #[test]
+    fn every_field_of_every_fault_is_described() {
+        for kind in KINDS {
+            for name in file::kind_fields(&Kind::example(kind.name)).keys() {
+                assert!(field(kind.name, name).is_some(), "FIELDS lacks `{name}` of `{}`", kind.name);
+            }
+        }
+    }
+
+    #[test]
+    fn every_habit_is_described() {
+        for habit in HABITS {
+            assert!(HABIT_TEXTS.iter().any(|row| row.0 == *habit), "HABIT_TEXTS lacks {habit:?}");
+        }
+    }
+}

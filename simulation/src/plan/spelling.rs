@@ -1,0 +1,86 @@
+//! How a scenario file spells targets, sets of nodes and the terms of vouchers.
+
+use super::Target;
+
+impl From<Target> for String {
+    fn from(target: Target) -> String {
+        match target {
+            Target::Leader => "leader".into(),
+            Target::Follower(index) => format!("follower-{}", index + 1),
+            Target::Node(index) => format!("n{}", index + 1),
+        }
+    }
+}
+
+impl TryFrom<String> for Target {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Target, String> {
+        if name == "leader" {
+            return Ok(Target::Leader);
+        }
+        if let Some(index) = index_after("follower-", &name) {
+            return Ok(Target::Follower(index));
+        }
+        match index_after("n", &name) {
+            Some(index) => Ok(Target::Node(index)),
+            None => Err(format!("`{name}` is not a node; write `leader`, `follower-1`, … or `n1`, …")),
+        }
+    }
+}
+
+/// Returns the index that a name such as `n1` stands for. Names count from 1, and indexes from 0.
+fn index_after(prefix: &str, name: &str) -> Option<usize> {
+    let number: usize = name.strip_prefix(prefix)?.parse().ok()?;
+    number.checked_sub(1)
+}
+
+/// Spells a bit mask of nodes as a list of their names.
+pub(super) mod node_names {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+
+    pub(crate) fn serialize<S: Serializer>(mask: &u32, serializer: S) -> Result<S::Ok, S::Error> {
+        let indexes = (0..u32::BITS).filter(|index| (*mask >> *index) & 1 == 1);
+        serializer.collect_seq(indexes.map(|index| format!("n{}", index + 1)))
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+        let mut mask = 0_u32;
+        for name in Vec::<String>::deserialize(deserializer)? {
+            let bit = match super::index_after("n", &name) {
+                Some(index) if index < u32::BITS as usize => 1_u32 << index,
+                _ => return Err(D::Error::custom(format!("`{name}` is not the name of a node, such as `n1`"))),
+            };
+            if mask & bit != 0 {
+                return Err(D::Error::custom(format!("`{name}` is listed twice")));
+            }
+            mask |= bit;
+        }
+        Ok(mask)
+    }
+}
+
+/// Spells the shipped terms as `true`, no vouchers as `false`, and other terms as their text.
+pub(super) mod terms {
+    use serde::{Deserialize, Deserializer, Serializer, de::Error};
+    use serde_json::Value;
+
+    use crate::plan::TERMS;
+
+    pub(crate) fn serialize<S: Serializer>(terms: &Option<String>, serializer: S) -> Result<S::Ok, S::Error> {
+        match terms.as_deref() {
+            None => serializer.serialize_bool(false),
+            Some(TERMS) => serializer.serialize_bool(true),
+            Some(text) => serializer.serialize_str(text),
+        }
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+        match Value::deserialize(deserializer)? {
+            Value::Bool(false) => Ok(None),
+            Value::Bool(true) => Ok(Some(TERMS.into())),
+            Value::String(text) => Ok(Some(text)),
+            _ => Err(D::Error::custom("write `true`, `false`, or the text of a file of terms")),
+        }
+    }
+}

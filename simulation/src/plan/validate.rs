@@ -1,0 +1,280 @@
+//! Refuses plans that would panic, or would test something else than they say.
+//!
+//! Each error begins with the field as a scenario file spells it.
+//!
+//! Not here: the ranges of the fields of faults (`reference.rs`), and faults that turn out to be impossible only during
+//! the run (`cluster/skipped.rs`).
+
+use std::{fmt::Display, ops::RangeInclusive};
+
+use anyhow::{Result, anyhow, bail, ensure};
+use jangbu_vouchers::terms::Scheme;
+
+use super::{
+    ClientPlan, Crowd, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, STEPS, Target, Tuning, file,
+    reference::{self, Values},
+};
+use crate::{cluster::STARVE_MIN_MS, marks};
+
+/// No time in a plan exceeds a day, so that sums of times fit into nanoseconds.
+const TIME_MS_MAX: u64 = 86_400_000;
+
+/// `fit_faults` makes no fault shorter than the shortest that is drawn.
+const FITTED_MS_MIN: u64 = 10;
+
+/// The cluster as the earlier faults of a plan leave it.
+struct Shape {
+    voters_count: usize,
+    /// How many nodes have a name, including read replicas and replaced nodes.
+    nodes_count: usize,
+    has_replaced: bool,
+}
+
+impl Plan {
+    /// Checks that the plan can run as it is written. Its faults need not be sorted.
+    pub fn validate(&self) -> Result<()> {
+        ensure!(matches!(self.nodes, 3 | 5), "nodes: a cluster begins with 3 or 5 voters, not {}", self.nodes);
+        within("read_replicas", self.read_replicas, 0..=4)?;
+        within("duration_ms", self.duration_ms, 1..=TIME_MS_MAX)?;
+        within("callers_sharing", self.callers_sharing, 0..=100)?;
+        ensure!(self.older >> self.nodes == 0, "older: the cluster begins with the voters n1 to n{}", self.nodes);
+        ensure!(self.leaders_max != Some(0), "leaders_max: the first leader counts too, so write at least 1");
+        for (index, name) in self.must_reach.iter().enumerate() {
+            let is_known = marks::TABLE.iter().any(|mark| mark.name == name.as_str());
+            ensure!(is_known, "must_reach[{index}]: there is no mark `{name}`; `list` names them");
+        }
+        validate_tuning(&self.tuning).map_err(|error| anyhow!("tuning.{error}"))?;
+        ensure!(self.clients.len() <= 100, "client: a plan has at most 100 clients");
+        for (index, client) in self.clients.iter().enumerate() {
+            validate_client(client).map_err(|error| anyhow!("client[{index}].{error}"))?;
+        }
+        if let Some(terms) = &self.vouchers {
+            Scheme::parse(terms).map_err(|error| anyhow!("vouchers: expected `true` or the text of terms: {error}"))?;
+        }
+        if let Some(crowd) = &self.crowd {
+            ensure!(self.vouchers.is_some(), "crowd: a crowd uses the voucher service, so set `vouchers = true`");
+            validate_crowd(crowd, self.duration_ms).map_err(|error| anyhow!("crowd.{error}"))?;
+        }
+        self.validate_faults()
+    }
+
+    fn validate_faults(&self) -> Result<()> {
+        let nodes_count = self.nodes + self.read_replicas;
+        let mut shape = Shape { voters_count: self.nodes, nodes_count, has_replaced: false };
+        let mut order = Vec::from_iter(0..self.faults.len());
+        order.sort_by_key(|index| self.faults[*index].at_ms);
+        for index in order {
+            let fault = &self.faults[index];
+            validate_fields(&fault.kind, &shape)
+                .and_then(|()| self.validate_kind(&fault.kind, &shape))
+                .and_then(|()| self.validate_times(fault, &shape))
+                .map_err(|error| anyhow!("fault[{index}].{error}"))?;
+            if fault.kind.grows() {
+                shape.voters_count += 2;
+                shape.nodes_count += 2;
+            }
+            if matches!(fault.kind, Kind::Replace { .. }) {
+                shape.nodes_count += 1;
+                shape.has_replaced = true;
+            }
+        }
+        Ok(())
+    }
+
+    fn validate_times(&self, fault: &Fault, shape: &Shape) -> Result<()> {
+        let end_ms = self.duration_ms;
+        ensure!(fault.at_ms < end_ms, "at_ms: {} is not before the end, as `duration_ms` is {end_ms}", fault.at_ms);
+        within("for_ms", fault.for_ms, 0..=TIME_MS_MAX)?;
+        let needs_duration = reference::duration(&fault.kind).is_some();
+        ensure!(fault.for_ms > 0 || !needs_duration, "for_ms: `{}` needs a duration above 0", fault.kind.name());
+        let last_ms = last_step_ms(fault, shape.voters_count);
+        ensure!(last_ms < end_ms, "for_ms: the fault's last step is at {last_ms} ms, but `duration_ms` is {end_ms}");
+        Ok(())
+    }
+
+    /// Checks what a fault needs of its other fields, and of the rest of the plan.
+    fn validate_kind(&self, kind: &Kind, shape: &Shape) -> Result<()> {
+        let replicas = self.read_replica_indexes();
+        if let Some([first, second]) = kind.link_ends() {
+            let field = if matches!(kind, Kind::OneWay { .. }) { "to" } else { "b" };
+            ensure!(first != second, "{field}: a link needs two different nodes");
+        }
+        match kind {
+            Kind::Partition { first } => {
+                ensure!(*first >> shape.nodes_count == 0, "first: the nodes are n1 to n{}", shape.nodes_count);
+                let voters = (0..shape.nodes_count).filter(|index| !replicas.contains(index));
+                let listed_count = voters.filter(|index| (*first >> *index) & 1 == 1).count();
+                ensure!((1..shape.voters_count).contains(&listed_count), "first: each side needs a voter");
+            }
+            Kind::Ring if shape.voters_count == 3 => bail!("kind: a ring of 3 nodes cuts no link; set `nodes = 5`"),
+            Kind::CrashAtStep { step, .. } if !STEPS.contains(&(step.act, step.place)) => {
+                bail!("step: expected one of these acts and places: {}", reference::steps())
+            }
+            Kind::Grow if shape.voters_count > 5 => bail!("kind: a cluster grows to at most 7 voters"),
+            Kind::LeaderDeposedGrowing { stage } => {
+                ensure!(shape.voters_count == 3, "kind: `leader-deposed-growing` needs a cluster of 3 voters");
+                if let GrowthStage::Promoting { after_ms } = stage {
+                    within("stage.promoting.after_ms", *after_ms, 0..=1_000)?;
+                }
+            }
+            Kind::Replace { .. } if shape.has_replaced => bail!("kind: `replace` happens at most once in a run"),
+            Kind::Replace { node: Target::Node(index) } if replicas.contains(index) => {
+                bail!("node: only a voter can be replaced, and this node is a read replica")
+            }
+            Kind::DiskRestored { node } => {
+                ensure!(*node != Target::Leader, "node: only the disk of a follower can be restored");
+                ensure!(self.engine == Engine::Memory, "kind: `disk-restored` needs the engine `memory`");
+            }
+            Kind::Finalize | Kind::RollingUpgrade { back: false, .. } if self.older == 0 => {
+                bail!("kind: `{}` needs nodes that begin as the older binary; list them in `older`", kind.name())
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl Kind {
+    /// Returns the two nodes of a fault that affects one link.
+    pub fn link_ends(&self) -> Option<[Target; 2]> {
+        match *self {
+            Kind::OneWay { from, to } => Some([from, to]),
+            Kind::Partial { a, b } | Kind::Hold { a, b } => Some([a, b]),
+            Kind::SlowLink { a, b, .. } | Kind::Loss { a, b, .. } => Some([a, b]),
+            _ => None,
+        }
+    }
+}
+
+/// Shortens the faults whose last step would come after the end, and removes those that can't happen. The faults must
+/// be sorted.
+pub fn fit_faults(faults: &mut Vec<Fault>, voters_count: usize, duration_ms: u64) {
+    let is_late = |fault: &Fault| last_step_ms(fault, voters_count) >= duration_ms;
+    for fault in faults.iter_mut() {
+        while is_late(fault) && fault.for_ms / 2 >= FITTED_MS_MIN {
+            fault.for_ms /= 2;
+        }
+    }
+    faults.retain(|fault| !is_late(fault));
+    let mut replacements_count = 0;
+    faults.retain(|fault| match fault.kind {
+        Kind::Ring => voters_count > 3,
+        Kind::Replace { .. } => {
+            replacements_count += 1;
+            replacements_count == 1
+        }
+        _ => true,
+    });
+}
+
+/// Returns when a fault takes its last step. Being lifted is no step, because the end of the load lifts all faults.
+fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
+    let all_turns_ms = fault.for_ms * voters_count as u64;
+    let last_turn_ms = all_turns_ms - fault.for_ms;
+    let after_ms = match fault.kind {
+        Kind::RollingUpgrade { finalize_percent: Some(percent), .. } => last_turn_ms.max(all_turns_ms * percent / 100),
+        Kind::RollingRestart | Kind::RollingUpgrade { .. } => last_turn_ms,
+        Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
+            fault.for_ms.max(STARVE_MIN_MS)
+        }
+        Kind::DiskRestored { .. } | Kind::CrashLoop { .. } => fault.for_ms,
+        _ => 0,
+    };
+    fault.at_ms + after_ms
+}
+
+/// Checks each field of a fault against the values that `list` shows for it.
+fn validate_fields(kind: &Kind, shape: &Shape) -> Result<()> {
+    for (name, value) in file::kind_fields(kind) {
+        let Some(field) = reference::field(kind.name(), &name) else { continue };
+        let number = value.as_i64().unwrap_or(i64::MAX);
+        match field.values {
+            _ if value.is_null() => {}
+            Values::Node => validate_target(&name, serde_json::from_value(value)?, shape)?,
+            Values::Between(min, max) => within(&name, number, min..=max)?,
+            Values::Signed(max) => {
+                within(&name, number, -max..=max)?;
+                ensure!(number != 0, "{name}: 0 would have no effect");
+            }
+            Values::Step | Values::Other(_) => {}
+        }
+    }
+    Ok(())
+}
+
+fn validate_target(field: &str, target: Target, shape: &Shape) -> Result<()> {
+    let name = String::from(target);
+    let followers_count = shape.voters_count - 1;
+    match target {
+        Target::Node(index) if index >= shape.nodes_count => {
+            bail!("{field}: there is no {name} at that time; the nodes are n1 to n{}", shape.nodes_count)
+        }
+        Target::Follower(index) if index >= followers_count => {
+            bail!("{field}: there is no {name} at that time; the leader has {followers_count} followers")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Keeps the sizes within what a node accepts in its configuration.
+fn validate_tuning(tuning: &Tuning) -> Result<()> {
+    // Simulated disks are in memory, so a segment is smaller than a node would allow.
+    within("segment_bytes", tuning.segment_bytes, 16 << 10..=64 << 20)?;
+    within("cache_bytes", tuning.cache_bytes, 4 << 10..=1 << 30)?;
+    within("snapshot_after_log_bytes", tuning.snapshot_after_log_bytes, 4 << 10..=1 << 40)?;
+    within("log_entries_kept", tuning.log_entries_kept, 0..=1_000_000)?;
+    within("flush_events", tuning.flush_events, 1..=10_000_000)?;
+    within("deadline_ms", tuning.deadline_ms, 10..=60_000)?;
+    // The ids of more wallets would be those of the merchants.
+    within("wallets", tuning.wallets, 1..=900)?;
+    let optional = |field: &str, size: Option<usize>| size.map_or(Ok(()), |size| within(field, size, 1..=10_000_000));
+    optional("accounts_per_stripe", tuning.accounts_per_stripe)?;
+    optional("page_text_bytes_max", tuning.page_text_bytes_max)?;
+    optional("expiries_per_entry_max", tuning.expiries_per_entry_max)?;
+    optional("cached_pendings_max", tuning.cached_pendings_max)?;
+    let has_whole_pages = tuning.accounts_per_stripe.is_none_or(|count| count.is_multiple_of(32));
+    ensure!(has_whole_pages, "accounts_per_stripe: expected a multiple of 32");
+    Ok(())
+}
+
+fn validate_client(client: &ClientPlan) -> Result<()> {
+    ensure!(!client.habits.is_empty(), "habits: a client needs at least one; `list` names them");
+    within("think_ms", client.think_ms, 1..=2_000)?;
+    within("events_max", client.events_max, 1..=1_000)
+}
+
+fn validate_crowd(crowd: &Crowd, duration_ms: u64) -> Result<()> {
+    within("wallets", crowd.wallets, 1..=100_000)?;
+    within("instances", crowd.instances, 1..=10_000)?;
+    within("in_flight", crowd.in_flight, 1..=1_000)?;
+    let percent: u64 = crowd.requests.into_iter().map(u64::from).sum();
+    ensure!(percent <= 100, "requests: they are shares of 100, and their sum is {percent}");
+    ensure!(crowd.requests[1] > 0, "requests: without payments there is nothing to judge");
+    ensure!(percent == 100 || crowd.requests[2] > 0, "requests: the rest are refunds, which need purchases");
+    ensure!(!crowd.phases.is_empty(), "phases: a crowd needs at least one");
+    let mut end_ms = MEASURING_MS.end;
+    for (index, phase) in crowd.phases.iter().enumerate() {
+        within(&format!("phases[{index}].for_ms"), phase.for_ms, 1_000..=TIME_MS_MAX)?;
+        within(&format!("phases[{index}].percent"), phase.percent, 1..=2_000)?;
+        end_ms += phase.for_ms;
+    }
+    ensure!(end_ms <= duration_ms, "phases: they end at {end_ms} ms, but `duration_ms` is {duration_ms}");
+    for (index, import) in crowd.imports.iter().enumerate() {
+        within(&format!("imports[{index}][0]"), import.0, MEASURING_MS.end..=end_ms - 1)?;
+        within(&format!("imports[{index}][1]"), import.1, 1..=100_000)?;
+    }
+    ensure!(crowd.imports.is_sorted_by_key(|import| import.0), "imports: list them in the order of their times");
+    for (index, outage) in crowd.outages_ms.iter().enumerate() {
+        ensure!(crowd.instances > 1, "outages_ms: an outage needs a second instance");
+        within(&format!("outages_ms[{index}].start"), outage.start, MEASURING_MS.end..=end_ms - 1)?;
+        within(&format!("outages_ms[{index}].end"), outage.end, outage.start + 1..=end_ms)?;
+    }
+    let is_sorted = crowd.outages_ms.is_sorted_by_key(|outage| outage.start);
+    ensure!(is_sorted, "outages_ms: list them in the order of their times");
+    Ok(())
+}
+
+fn within<T: PartialOrd + Display>(field: &str, value: T, range: RangeInclusive<T>) -> Result<()> {
+    ensure!(range.contains(&value), "{field}: {value} is not between {} and {}", range.start(), range.end());
+    Ok(())
+}
