@@ -67,6 +67,8 @@ pub struct Violation {
 #[derive(Debug, Clone, Default)]
 pub struct Verdict {
     pub violations: Vec<Violation>,
+    /// The log time of each violation that a write caused, by its index in `violations`.
+    pub log_times: BTreeMap<usize, u64>,
     pub writes: usize,
     pub reads: usize,
     pub events: usize,
@@ -113,10 +115,19 @@ pub fn judge_at_limits(
         verdict: Verdict::default(),
         model: Model::new(page_text_bytes_max),
     };
-    judge.verdict.violations.extend(stored_legs::check(&books.events));
+    if let Some(found) = stored_legs::check(&books.events) {
+        judge.verdict.log_times.insert(judge.verdict.violations.len(), found.log_time);
+        judge.verdict.violations.push(found.violation);
+    }
     let happenings = judge.order();
     for happening in &happenings {
+        let known_count = judge.verdict.violations.len();
         judge.replay(happening);
+        if !matches!(happening, Happening::Read { .. }) {
+            for index in known_count..judge.verdict.violations.len() {
+                judge.verdict.log_times.insert(index, happening.key().0);
+            }
+        }
         if judge.verdict.violations.len() >= VIOLATIONS_MAX {
             break;
         }

@@ -30,6 +30,7 @@ mod read_replicas;
 mod recovery;
 mod restarts;
 mod revert;
+mod skipped;
 mod torn_log;
 
 use std::{
@@ -78,7 +79,7 @@ const RUN_MAX: Duration = Duration::from_secs(900);
 const STOPPING_MAX_MS: u64 = 60_000;
 
 /// How long a node that is to need a snapshot is down at least, and how long before its return the others take theirs.
-const STARVE_MIN_MS: u64 = 1_500;
+pub(crate) const STARVE_MIN_MS: u64 = 1_500;
 const SNAPSHOT_AHEAD_MS: u64 = 700;
 
 /// The first numbers of the callers that share a client, and of those that repeat chains. Their ids derive from these.
@@ -346,10 +347,12 @@ impl<'a> Cluster<'a> {
                     while let Some(fault) = self.plan.faults.get(next_fault).filter(|fault| fault.at_ms <= load_ms) {
                         let fault = fault.clone();
                         next_fault += 1;
+                        self.report_obstacle(&fault.kind);
                         self.inject(&fault, now_ms);
                     }
                     self.depose_on_request(now_ms);
                     if load_ms >= self.plan.duration_ms {
+                        self.report_unfinished_faults();
                         self.heal(now_ms);
                     }
                 }

@@ -1,15 +1,18 @@
 //! Shrinks a failing plan to the fewest faults and the least work that still violate the same invariant.
 //!
 //! Delta debugging: first removes the time after the violation, which makes all that follows faster. Then removes a
-//! half, a quarter, … of the faults; then clients, habits, and the length of faults. Each attempt is a run in its own
-//! process, and counts only if it violates the invariant that was violated at first. Ends when nothing can be left out
-//! any more.
+//! half, a quarter, … of the faults; then resets settings to their defaults; then removes clients and habits, and
+//! shortens faults. Each attempt is a valid plan that runs in its own process. It counts only if its earliest violation
+//! is of the same invariant as that of the first run. The search ends when nothing can be left out any more.
 
 #![expect(clippy::disallowed_methods, reason = "how long a search may take is real time")]
 
 use std::time::Instant;
 
-use crate::{plan::Plan, run::Outcome};
+use crate::{
+    plan::{Plan, file, fit_faults},
+    run::{Outcome, SCENARIO_HAPPENS},
+};
 
 pub struct Minimized {
     pub plan: Plan,
@@ -28,11 +31,13 @@ pub fn minimize(
     progress: impl FnMut(usize, &Plan),
 ) -> Option<Minimized> {
     let mut search = Search { run, progress, until, found: None };
-    search.begin(plan)?;
+    // A smaller plan need not reach the marks of its scenario.
+    search.begin(&Plan { must_reach: Vec::new(), ..plan.clone() })?;
     loop {
         let before = search.plan().clone();
         search.shorten();
         search.shrink_faults();
+        search.reset_settings();
         search.shrink_callers();
         search.shorten_faults();
         if *search.plan() == before || search.is_late() {
@@ -53,7 +58,7 @@ struct Search<Run, Progress> {
 impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Progress> {
     fn begin(&mut self, plan: &Plan) -> Option<()> {
         let outcome = (self.run)(plan);
-        let first = outcome.violations.first()?;
+        let first = outcome.violations.first().filter(|violation| violation.invariant != SCENARIO_HAPPENS)?;
         self.found = Some(Minimized {
             plan: plan.clone(),
             invariant: first.invariant.clone(),
@@ -64,7 +69,7 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         // What was violated later doesn't matter. A violation found only at the end leaves the duration as it is.
         let at_ms = first.at_ns / 1_000_000;
         if at_ms > 0 && at_ms < plan.duration_ms {
-            self.attempt(Plan { duration_ms: at_ms, ..plan.clone() });
+            self.attempt_duration(at_ms);
         }
         Some(())
     }
@@ -77,16 +82,17 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         self.until.is_some_and(|until| Instant::now() >= until)
     }
 
-    /// Tries a smaller plan. If it still violates the invariant, it becomes the current one.
+    /// Tries a smaller plan. If it still violates the same invariant first, it becomes the current one.
     fn attempt(&mut self, smaller: Plan) -> bool {
-        if self.is_late() || smaller == *self.plan() || smaller.clients.is_empty() {
+        if self.is_late() || smaller == *self.plan() || smaller.validate().is_err() {
             return false;
         }
         let found = self.found.as_mut().expect("it has begun");
         found.tries += 1;
         (self.progress)(found.tries, &smaller);
         let outcome = (self.run)(&smaller);
-        let Some(violation) = outcome.violations.iter().find(|violation| violation.invariant == found.invariant) else {
+        let Some(violation) = outcome.violations.first().filter(|violation| violation.invariant == found.invariant)
+        else {
             return false;
         };
         found.text = violation.text.clone();
@@ -99,13 +105,15 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         let last_fault_ms = plan.faults.iter().map(|fault| fault.at_ms + fault.for_ms).max().unwrap_or(0);
         for duration_ms in [plan.duration_ms / 2, last_fault_ms + 500] {
             if (500..self.plan().duration_ms).contains(&duration_ms) {
-                self.attempt(Plan { duration_ms, ..self.plan().clone() });
+                self.attempt_duration(duration_ms);
             }
         }
-        // Faults after the end do nothing.
-        let mut plan = self.plan().clone();
-        plan.faults.retain(|fault| fault.at_ms < plan.duration_ms);
-        self.found.as_mut().expect("it has begun").plan = plan;
+    }
+
+    fn attempt_duration(&mut self, duration_ms: u64) {
+        let mut smaller = Plan { duration_ms, ..self.plan().clone() };
+        fit_faults(&mut smaller.faults, smaller.nodes, duration_ms);
+        self.attempt(smaller);
     }
 
     fn shrink_faults(&mut self) {
@@ -127,13 +135,26 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         }
     }
 
+    /// Tries the default of each setting. A table is tried as a whole first, and then field by field.
+    fn reset_settings(&mut self) {
+        let mut settings = file::settings(self.plan());
+        // The default duration may be longer than the current one.
+        settings.remove("duration_ms");
+        for (name, value) in settings {
+            self.attempt_default(&format!("/{name}"));
+            for field in file::fields_of(&value).keys() {
+                self.attempt_default(&format!("/{name}/{field}"));
+            }
+        }
+    }
+
+    fn attempt_default(&mut self, pointer: &str) {
+        if let Some(smaller) = file::with_default(self.plan(), pointer) {
+            self.attempt(smaller);
+        }
+    }
+
     fn shrink_callers(&mut self) {
-        self.attempt(Plan { callers_sharing: 0, ..self.plan().clone() });
-        self.attempt(Plan { repeats_chains: false, ..self.plan().clone() });
-        self.attempt(Plan { reaches_quota: false, ..self.plan().clone() });
-        self.attempt(Plan { pendings_quota: None, ..self.plan().clone() });
-        self.attempt(Plan { forges_records: false, ..self.plan().clone() });
-        self.attempt(Plan { vouchers: None, crowd: None, ..self.plan().clone() });
         let mut client = 0;
         while client < self.plan().clients.len() {
             let mut smaller = self.plan().clone();
@@ -180,7 +201,7 @@ mod tests {
         recorder::Violation,
     };
 
-    /// A cluster that loses money when a wipe meets a client that closes accounts, and has another bug with one client.
+    /// A cluster that loses money when a wipe meets a client that closes accounts, and fails earlier with one client.
     fn broken_cluster(plan: &Plan) -> Outcome {
         let wiped = plan.faults.iter().any(|fault| matches!(fault.kind, Kind::Wipe { .. }) && fault.for_ms >= 100);
         let closes = plan.clients.iter().any(|client| client.habits.contains(&Habit::Close));
@@ -191,7 +212,7 @@ mod tests {
             violations.push(invariant("money_is_lost", 5_000_000_000));
         }
         if plan.clients.len() == 1 {
-            violations.push(invariant("another_invariant", 1));
+            violations.insert(0, invariant("another_invariant", 1));
         }
         Outcome { violations, ..Outcome::default() }
     }
@@ -213,10 +234,27 @@ mod tests {
         assert_eq!(found.plan.faults.len(), 1);
         assert!(matches!(found.plan.faults[0].kind, Kind::Wipe { .. }));
         assert_eq!(found.plan.faults[0].for_ms, 100);
-        assert_eq!(found.plan.clients.len(), 1);
+        assert_eq!(found.plan.clients.len(), 2, "with one client, another invariant is violated first");
         assert_eq!(found.plan.clients[0].habits, [Habit::Close]);
         assert!(found.plan.duration_ms <= 5_000, "{}", found.plan.duration_ms);
         assert!(broken_cluster(&found.plan).violations.iter().any(|violation| violation.invariant == "money_is_lost"));
+    }
+
+    #[test]
+    fn every_attempt_is_valid_and_needless_settings_are_reset() {
+        let always_fails = |plan: &Plan| {
+            plan.validate().unwrap();
+            let violation =
+                Violation { invariant: "any".into(), text: String::new(), at_ns: 4_000_000_000, call: None };
+            Outcome { violations: vec![violation], ..Outcome::default() }
+        };
+        for seed in 0..50 {
+            let plan = Plan::of_seed(seed).reaching(&crate::marks::POWER_CUT);
+            let found = minimize(&plan, None, always_fails, |_, _| {}).unwrap();
+            let mut settings = file::settings(&found.plan);
+            settings.remove("duration_ms");
+            assert!(settings.is_empty(), "{settings:?}");
+        }
     }
 
     #[test]

@@ -22,10 +22,17 @@ use crate::{
     recorder::{Line, Recorder, Violation},
 };
 
+/// The invariant that a run violates if it doesn't reach the situation that its scenario is for.
+pub const SCENARIO_HAPPENS: &str = "the_scenario_happens";
+
+/// The kind of the trace's lines about faults that didn't happen as planned.
+pub const SKIPPED: &str = "skipped";
+
 /// The outcome of a run, which the child process reports to its parent.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Outcome {
     pub seed: u64,
+    /// The violations are sorted by time.
     pub violations: Vec<Violation>,
     pub simulated_ms: u64,
     /// A hash of everything that was recorded, and the number of lines.
@@ -41,6 +48,8 @@ pub struct Outcome {
     /// Transfers by status.
     pub statuses: BTreeMap<String, u64>,
     pub faults: BTreeMap<String, u64>,
+    /// How many faults didn't happen as planned, by fault and reason.
+    pub faults_skipped: BTreeMap<String, u64>,
     pub marks: BTreeMap<String, u64>,
     /// The summary of the race for the wallets, line by line, if clients race.
     #[serde(default)]
@@ -95,9 +104,10 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         &limits,
     );
     if books.is_some() {
-        for violation in &verdict.violations {
+        for (index, violation) in verdict.violations.iter().enumerate() {
             let call = violation.call.map_or(String::new(), |index| describe_call(&history[index], index));
-            let at_ns = violation.call.map_or(recorder.now_ns(), |index| history[index].answered_ns);
+            let log_time = verdict.log_times.get(&index).copied();
+            let at_ns = first_visible_ns(&history, violation.call, log_time).unwrap_or(recorder.now_ns());
             recorder.violation_at(violation.invariant, format!("{}{call}", violation.text), at_ns, violation.call);
         }
     } else if recorder.data().violations.is_empty() {
@@ -144,14 +154,14 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     }
     for mark in &plan.must_reach {
         if !data.marks.contains_key(mark.as_str()) {
-            let (invariant, text) = ("the_scenario_happens".into(), format!("never reached: {mark}"));
+            let (invariant, text) = (SCENARIO_HAPPENS.into(), format!("never reached: {mark}"));
             data.violations.push(Violation { invariant, text, at_ns: recorder.now_ns(), call: None });
         }
     }
     let name = |status: &u32| auditor::codes::transfer::name(*status).to_lowercase();
     let outcome = Outcome {
         seed: plan.seed,
-        violations: data.violations.clone(),
+        violations: earliest_first(data.violations.clone()),
         simulated_ms: ran.simulated_ms,
         trace: format!("{trace:016x}"),
         trace_lines,
@@ -161,6 +171,7 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         pauses_ms: pauses.iter().map(|(fault, pause)| ((*fault).to_owned(), pause.ms())).collect(),
         statuses: verdict.statuses.iter().map(|(status, count)| (name(status), *count)).collect(),
         faults: ran.faults.iter().map(|(kind, count)| ((*kind).to_owned(), *count)).collect(),
+        faults_skipped: count_skipped(&data.story),
         marks: data.marks.iter().map(|(mark, count)| ((*mark).to_owned(), *count)).collect(),
         race_story: race.lines,
         unknown_resolved: data.unknown_resolved as u64,
@@ -175,6 +186,39 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
     };
     let (lines, faults) = (std::mem::take(&mut data.story), std::mem::take(&mut data.faults));
     Story { plan: plan.clone(), outcome, lines, history, faults }
+}
+
+/// Returns when a client could first see a violation that the auditor found. Returns `None` if only the final state
+/// shows it.
+///
+/// Log time follows clocks that may be wrong, so it is converted by the first response that includes it.
+fn first_visible_ns(history: &[Call], call: Option<usize>, log_time: Option<u64>) -> Option<u64> {
+    let own_call = call.map(|index| &history[index]);
+    let includes_it = |other: &&Call| match other.answer {
+        Answer::Written { timestamp, .. } | Answer::Read { timestamp, .. } => {
+            log_time.is_some_and(|time| time <= timestamp)
+        }
+        _ => false,
+    };
+    let first_ns = history.iter().filter(includes_it).chain(own_call).map(|call| call.answered_ns).min()?;
+    Some(first_ns.max(own_call.map_or(0, |call| call.invoked_ns)))
+}
+
+/// Sorts violations by time. A run that has found a violation needs no further proof that it tested something.
+fn earliest_first(mut violations: Vec<Violation>) -> Vec<Violation> {
+    if violations.iter().any(|violation| violation.invariant != SCENARIO_HAPPENS) {
+        violations.retain(|violation| violation.invariant != SCENARIO_HAPPENS);
+    }
+    violations.sort_by_key(|violation| violation.at_ns);
+    violations
+}
+
+fn count_skipped(lines: &[Line]) -> BTreeMap<String, u64> {
+    let mut counts: BTreeMap<String, u64> = BTreeMap::new();
+    for line in lines.iter().filter(|line| line.lane == "faults" && line.kind == SKIPPED) {
+        *counts.entry(line.text.clone()).or_default() += 1;
+    }
+    counts
 }
 
 fn describe_call(call: &Call, index: usize) -> String {

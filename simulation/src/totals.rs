@@ -19,6 +19,8 @@ pub struct Totals {
     pub seeds: u64,
     /// Seeds with a violation.
     pub failed: Vec<u64>,
+    /// In how many seeds each scenario failed.
+    pub failed_scenarios: BTreeMap<String, u64>,
     /// In how many seeds each invariant was violated.
     pub violations: BTreeMap<String, u64>,
     /// Seeds that were run twice and gave the same trace.
@@ -44,6 +46,8 @@ pub struct Totals {
     pub writes_lost: u64,
     pub disk_failures: u64,
     pub faults: BTreeMap<String, u64>,
+    /// How many faults didn't happen as planned, by fault and reason.
+    pub faults_skipped: BTreeMap<String, u64>,
     /// Transfers by status.
     pub statuses: BTreeMap<String, u64>,
     pub marks: BTreeMap<String, u64>,
@@ -72,6 +76,7 @@ impl Totals {
         self.disk_failures += outcome.disk_failures;
         for (into, from) in [
             (&mut self.faults, &outcome.faults),
+            (&mut self.faults_skipped, &outcome.faults_skipped),
             (&mut self.statuses, &outcome.statuses),
             (&mut self.marks, &outcome.marks),
         ] {
@@ -139,6 +144,12 @@ impl Totals {
         row("disk: injected failures", &self.disk_failures);
         if details {
             self.write_details(&mut out);
+        }
+        if !self.faults_skipped.is_empty() {
+            write_counts(&mut out, "skipped faults", &self.faults_skipped);
+        }
+        if !self.failed_scenarios.is_empty() {
+            write_counts(&mut out, "failed scenarios, by seeds", &self.failed_scenarios);
         }
         if !self.violations.is_empty() {
             write_counts(&mut out, "violations, by seeds", &self.violations);

@@ -12,14 +12,21 @@ use super::{
     records::{transfer_flags as tf, *},
 };
 
+/// A violation, and the log time of the chain that shows it.
+pub(super) struct Found {
+    pub(super) violation: Violation,
+    pub(super) log_time: u64,
+}
+
 /// Returns the first violation, if there is one.
-pub(super) fn check(events: &[ChangeEvent]) -> Option<Violation> {
+pub(super) fn check(events: &[ChangeEvent]) -> Option<Found> {
     let mut journal = Journal::default();
     for chain in events.split_inclusive(|event| !event.continues) {
         if let Err(invariant) = journal.add_chain(chain) {
             let text =
                 format!("the {} change events from {} on: {:?}", chain.len(), chain[0].number, chain[0].transfer);
-            return Some(Violation { invariant, text, call: None });
+            let violation = Violation { invariant, text, call: None };
+            return Some(Found { violation, log_time: chain[0].timestamp });
         }
     }
     None

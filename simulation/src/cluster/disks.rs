@@ -150,6 +150,7 @@ impl Cluster<'_> {
     pub(super) fn restore_volume(&mut self, VolumeSnapshot { place, disk, rows }: VolumeSnapshot, now_ms: u64) {
         let follows_a_leader = self.recorder.leader().is_some_and(|leader| leader != place);
         if !follows_a_leader || self.nodes.iter().any(|node| node.lost) {
+            self.report_skipped("disk-restored", "its node was no follower, or a node was lost");
             return;
         }
         let up = self.take_down(place, Survival::Nothing);

@@ -131,6 +131,7 @@ impl Cluster<'_> {
         let members = self.members.borrow().clone();
         match target {
             Target::Node(place) if self.is_read_replica(place) => place,
+            Target::Node(place) if members.contains(&place) => place,
             Target::Node(place) => members[place % members.len()],
             Target::Leader => leader.filter(|leader| members.contains(leader)).unwrap_or(members[0]),
             Target::Follower(_) if members.len() == 1 => members[0],

@@ -19,7 +19,7 @@ pub(super) struct ActiveFault {
     until_ms: u64,
     pub(super) revert: Revert,
     /// The index of the fault in `RunData::faults`.
-    fault: usize,
+    pub(super) fault: usize,
 }
 
 /// A snapshot of a node's volume.

@@ -61,7 +61,7 @@ fn a_group_is_one_chain_whose_holds_expire_separately() {
     assert_eq!(continues, [true, true, false, false, false]);
     assert!(stored_legs::check(&events).is_none());
     events[2].timestamp += 1;
-    assert_eq!(stored_legs::check(&events).unwrap().invariant, "a_group_is_one_chain");
+    assert_eq!(stored_legs::check(&events).unwrap().violation.invariant, "a_group_is_one_chain");
 }
 
 #[test]

@@ -44,7 +44,7 @@ fn damaged_legs_violate_their_invariant() {
     let violated_by = |damage: fn(&mut Vec<ChangeEvent>)| {
         let mut events = books_of(&ride()).events;
         damage(&mut events);
-        stored_legs::check(&events).map(|violation| violation.invariant)
+        stored_legs::check(&events).map(|found| found.violation.invariant)
     };
     assert_eq!(violated_by(|_| {}), None);
     assert_eq!(violated_by(|events| events[0].continues = false), Some("a_step_is_whole"));

@@ -1,0 +1,54 @@
+//! Reports the faults that don't happen as the plan says, for reasons that show only during the run.
+//!
+//! Not here: faults that can never happen, which are refused before the run (`plan/validate.rs`).
+
+use super::{Cluster, revert::Revert};
+use crate::{
+    marks,
+    plan::{Kind, Target, file},
+    run::SKIPPED,
+};
+
+impl Cluster<'_> {
+    pub(super) fn report_skipped(&self, fault: &str, reason: &str) {
+        self.recorder.line("faults", SKIPPED, format!("{fault}: {reason}"));
+    }
+
+    /// Reports a fault that is about to be injected, if it will miss its target.
+    pub(super) fn report_obstacle(&self, kind: &Kind) {
+        let is_loop =
+            kind.link_ends().is_some_and(|[first, second]| self.place_of_target(first) == self.place_of_target(second));
+        let has_lost_node = self.replacements > 0 || self.nodes.iter().any(|node| node.lost);
+        let names_absent_node = self.names_absent_node(kind);
+        let reason = match kind {
+            Kind::BitRot { .. } | Kind::RotAlive { .. } | Kind::Wipe { .. } if self.is_replacing() => {
+                "a node was being replaced"
+            }
+            Kind::Replace { .. } if has_lost_node => "a node was lost or replaced already",
+            _ if is_loop => "both ends were the same node",
+            _ if names_absent_node => "its node was no member, so another was struck",
+            _ => return,
+        };
+        self.report_skipped(kind.name(), reason);
+    }
+
+    fn names_absent_node(&self, kind: &Kind) -> bool {
+        file::kind_fields(kind).into_values().any(|value| match serde_json::from_value::<Target>(value) {
+            Ok(Target::Node(index)) => self.place_of_target(Target::Node(index)) != index,
+            _ => false,
+        })
+    }
+
+    /// Reports the faults that still wait for something at the end of the load.
+    pub(super) fn report_unfinished_faults(&self) {
+        let traps_count = self.faults_injected.get("crash-at-step").copied().unwrap_or(0);
+        let sprung_count = self.recorder.data().marks.get(marks::STEP_SPRUNG.name).copied().unwrap_or(0);
+        for _ in sprung_count..traps_count {
+            self.report_skipped("crash-at-step", "the node didn't reach the step");
+        }
+        for active in self.active_faults.iter().filter(|active| matches!(active.revert, Revert::Then(_))) {
+            let fault = self.recorder.data().faults[active.fault].fault;
+            self.report_skipped(fault, "the load ended before one of its steps");
+        }
+    }
+}
