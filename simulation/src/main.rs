@@ -4,7 +4,8 @@
 
 use std::{
     cell::Cell,
-    io::{IsTerminal, Read, Write},
+    io::{IsTerminal, Write},
+    num::NonZeroUsize,
     path::{Path, PathBuf},
     process::ExitCode,
     time::{Duration, Instant},
@@ -14,20 +15,33 @@ use anyhow::{Context, anyhow, bail};
 use clap::{Args, Parser, Subcommand};
 use jangbu_simulation::{
     determinism, invariants, marks, minimize,
-    plan::{HABITS, KINDS, Plan},
+    plan::{Plan, file, reference},
     printer::{self, Verbosity},
     recorder::Violation,
     report,
     run::{self, Outcome},
-    runner::{self, OUTCOME_MARK},
+    runner::{self, Finished, OUTCOME_MARK},
     scenarios::{self, Scenario},
     totals::Totals,
 };
+
+const EXAMPLES: &str = "\
+Examples:
+  jangbu-sim run --seeds 0..100                        Runs 100 random plans
+  jangbu-sim run --scenario all --seeds 0..1           Runs every built-in scenario with seed 0
+  jangbu-sim replay 0 --scenario wiped --save-scenario mine.toml
+                                                       Writes a scenario file to start from
+  jangbu-sim run --scenario mine.toml --seeds 0..20    Runs that file with 20 seeds
+  jangbu-sim minimize 7 --scenario mine.toml           Shrinks the failure of seed 7
+
+The exit code is 1 if an invariant is violated, and 2 if an argument or a file is wrong.
+Scenario files are described in docs/internals/simulation-scenarios.md.";
 
 #[derive(Parser)]
 #[command(
     name = "jangbu-sim",
     version,
+    after_help = EXAMPLES,
     about = "Simulates a whole Jangbu cluster in one thread, from one seed, and checks it."
 )]
 struct Arguments {
@@ -42,18 +56,18 @@ enum Command {
         /// As A..B; B is not included.
         #[arg(long, default_value = "0..100", value_parser = parse_seeds)]
         seeds: std::ops::Range<u64>,
-        /// Runs a scenario instead of random plans: a name, a plan file of `jangbu-lab drill`, or `all` for each in
-        /// turn.
-        #[arg(long)]
+        /// Runs a scenario with each seed, instead of random plans: a name from `list`, a scenario file, a plan file of
+        /// `jangbu-lab drill`, or `all` for every built-in scenario.
+        #[arg(long, value_name = "NAME|FILE")]
         scenario: Option<String>,
         /// Ends after this many minutes.
-        #[arg(long)]
+        #[arg(long, value_parser = parse_minutes)]
         minutes: Option<f64>,
         /// Parallel runs.
-        #[arg(long, default_value_t = 2)]
-        jobs: usize,
-        /// Percentage of seeds that are run twice, and must give the same trace.
-        #[arg(long, default_value_t = 5)]
+        #[arg(long, default_value = "2")]
+        jobs: NonZeroUsize,
+        /// Percentage of runs that are made twice, and must give the same trace.
+        #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=100))]
         twice_percent: u64,
         /// Starts no further run once one has failed.
         #[arg(long)]
@@ -75,9 +89,9 @@ enum Command {
         /// Writes each call with its response and its times to a file, as lines of JSON.
         #[arg(long, value_name = "FILE")]
         history: Option<PathBuf>,
-        /// Saves the plan to a file, which can be edited and run with `--plan`.
-        #[arg(long)]
-        save_plan: Option<PathBuf>,
+        /// Saves the plan as a scenario file, which can be edited and run with `--scenario`.
+        #[arg(long, value_name = "FILE")]
+        save_scenario: Option<PathBuf>,
         /// Prints the outcome as JSON on the last line.
         #[arg(long)]
         json: bool,
@@ -86,11 +100,11 @@ enum Command {
     Minimize {
         #[command(flatten)]
         which: Which,
-        /// The file for the shrunk plan.
+        /// The scenario file for the shrunk plan. The default is seed-SEED-minimal.toml.
         #[arg(long)]
         out: Option<PathBuf>,
         /// Ends after this many minutes, with the smallest plan found so far.
-        #[arg(long)]
+        #[arg(long, value_parser = parse_minutes)]
         minutes: Option<f64>,
     },
     /// Writes one HTML file with the timeline of a seed.
@@ -100,34 +114,25 @@ enum Command {
         #[arg(long)]
         out: Option<PathBuf>,
     },
-    /// Lists scenarios, faults, client behaviours, invariants and marks.
+    /// Lists scenarios, faults with their fields, habits of clients, invariants and marks.
     List,
-    /// Runs one plan and prints its outcome; `run` starts these processes.
+    /// Runs the plan on standard input and prints its outcome; `run` starts these processes.
     #[command(hide = true)]
-    One {
-        #[arg(long)]
-        plan: String,
-    },
+    One,
 }
 
-/// One run: of a seed, of a scenario with a seed, or of a plan from a file.
+/// One run: the random plan of a seed, or a scenario with a seed.
 #[derive(Args)]
 struct Which {
+    /// Decides all that is random in the run, and without a scenario also the plan.
     seed: u64,
-    /// Runs this scenario, or this plan file of `jangbu-lab drill`; the seed draws the rest.
-    #[arg(long)]
+    /// Runs a scenario: a name from `list`, a scenario file, or a plan file of `jangbu-lab drill`.
+    #[arg(long, value_name = "NAME|FILE")]
     scenario: Option<String>,
-    /// Runs a plan from a file, as written by `minimize` and `replay --save-plan`.
-    #[arg(long)]
-    plan: Option<PathBuf>,
 }
 
 impl Which {
     fn plan(&self) -> anyhow::Result<Plan> {
-        if let Some(file) = &self.plan {
-            let text = std::fs::read_to_string(file).with_context(|| format!("{}", file.display()))?;
-            return Ok(serde_json::from_str(&text)?);
-        }
         match &self.scenario {
             Some(name) => Ok(find(name)?.plan_of(self.seed)),
             None => Ok(Plan::of_seed(self.seed)),
@@ -136,14 +141,25 @@ impl Which {
 
     /// The command that repeats the run.
     fn again(&self) -> String {
-        again(self.seed, self.scenario.as_deref(), self.plan.as_deref())
+        again(self.seed, self.scenario.as_deref())
     }
 }
 
 fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
     let (first, end) = text.split_once("..").ok_or("seeds are given as A..B")?;
     let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
-    Ok(number(first)?..number(end)?)
+    let seeds = number(first)?..number(end)?;
+    if seeds.is_empty() {
+        return Err("A..B doesn't include B, so B must be greater than A".into());
+    }
+    Ok(seeds)
+}
+
+fn parse_minutes(text: &str) -> Result<f64, String> {
+    match text.parse::<f64>() {
+        Ok(minutes) if (0.001..=1e6).contains(&minutes) => Ok(minutes),
+        _ => Err("expected a number from 0.001 to 1000000".into()),
+    }
 }
 
 fn main() -> ExitCode {
@@ -165,22 +181,22 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
             let has_failed = Cell::new(false);
             let plans = plans(seeds, scenario.as_deref())?.take_while(|_| !(until_failure && has_failed.get()));
             let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
-            let totals = run_many(plans, &has_failed, jobs, until, twice_percent, must_meet);
+            let totals = run_many(plans, &has_failed, jobs.get(), until, twice_percent, must_meet);
             print!("{}", totals.table(details));
             if json {
                 println!("{}", serde_json::to_string(&totals)?);
             }
             Ok(totals.is_good())
         }
-        Command::Replay { which, everything, history, save_plan, json } => {
+        Command::Replay { which, everything, history, save_scenario, json } => {
             log_if_asked();
             let plan = which.plan()?;
-            if let Some(file) = save_plan {
-                std::fs::write(&file, serde_json::to_string_pretty(&plan)?).context("the plan could not be written")?;
+            if let Some(file) = save_scenario {
+                save(&file, &format!("The plan of {}.", origin(&plan)), &plan)?;
             }
             println!("{}", printer::plan(&plan));
             let story = run::run(&plan, if everything { Verbosity::Full } else { Verbosity::Brief });
-            print_summary(&story.outcome, &which.again());
+            print_summary(&story.outcome, which.scenario.as_deref());
             if let Some(file) = history {
                 std::fs::write(&file, jangbu_simulation::history::json_lines(&story.history))
                     .with_context(|| format!("the history could not be written to {}", file.display()))?;
@@ -203,13 +219,9 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
             list();
             Ok(true)
         }
-        Command::One { plan } => {
-            let mut text = plan;
-            if text == "-" {
-                text.clear();
-                std::io::stdin().read_to_string(&mut text)?;
-            }
-            let plan: Plan = serde_json::from_str(&text)?;
+        Command::One => {
+            runner::report_time_of_panic();
+            let plan: Plan = serde_json::from_str(&std::io::read_to_string(std::io::stdin())?)?;
             let story = run::run(&plan, Verbosity::Silent);
             println!("{OUTCOME_MARK}{}", serde_json::to_string(&story.outcome)?);
             Ok(true)
@@ -220,12 +232,10 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
 fn plans(seeds: std::ops::Range<u64>, scenario: Option<&str>) -> anyhow::Result<Box<dyn Iterator<Item = Plan>>> {
     Ok(match scenario {
         None => Box::new(seeds.map(Plan::of_seed)),
-        // Each scenario gets seeds of its own, because outcomes are identified by seed.
-        Some("all") => Box::new(seeds.flat_map(|seed| {
+        Some("all") => {
             let all = scenarios::all();
-            let count = all.len() as u64;
-            all.into_iter().zip(0..).map(move |(scenario, index)| scenario.plan_of(seed * count + index))
-        })),
+            Box::new(seeds.flat_map(move |seed| Vec::from_iter(all.iter().map(|scenario| scenario.plan_of(seed)))))
+        }
         Some(name) => {
             let scenario = find(name)?;
             Box::new(seeds.map(move |seed| scenario.plan_of(seed)))
@@ -233,11 +243,31 @@ fn plans(seeds: std::ops::Range<u64>, scenario: Option<&str>) -> anyhow::Result<
     })
 }
 
+/// Returns the scenario that `--scenario` names. No built-in name has a dot or a slash.
 fn find(name: &str) -> anyhow::Result<Scenario> {
-    if name.ends_with(".toml") {
+    if name == "all" {
+        bail!("only `run` takes `--scenario all`; name one scenario");
+    }
+    if name.contains(['.', '/']) {
         return Scenario::read(name);
     }
-    scenarios::find(name).ok_or_else(|| anyhow!("there is no scenario {name}; `{} list` names them", invocation()))
+    match scenarios::find(name) {
+        Some(scenario) => Ok(scenario),
+        None if Path::new(name).is_file() => Scenario::read(name),
+        None => Err(anyhow!("there is no scenario {name}; `{} list` names them", invocation())),
+    }
+}
+
+fn save(path: &Path, story: &str, plan: &Plan) -> anyhow::Result<()> {
+    std::fs::write(path, file::write(story, plan)).with_context(|| format!("{} could not be written", path.display()))
+}
+
+/// Names the seed and the scenario of a plan.
+fn origin(plan: &Plan) -> String {
+    match &plan.scenario {
+        Some(name) => format!("seed {} of {name}", plan.seed),
+        None => format!("seed {}", plan.seed),
+    }
 }
 
 /// For debugging: `JANGBU_SIM_LOG` is a filter for what nodes and clients log.
@@ -260,11 +290,11 @@ fn run_many(
 ) -> Totals {
     let began = Instant::now();
     let mut totals = Totals::default();
-    runner::run_all(plans, jobs, until, |plan, mut outcome| {
-        // Spread evenly over the seeds rather than drawn, so that the same seeds are chosen each time.
-        if outcome.violations.is_empty() && plan.seed * twice_percent % 100 < twice_percent {
+    runner::run_all(plans, jobs, until, |Finished { index, plan, mut outcome }| {
+        // The sample is spread evenly over the runs, and not over the seeds, which several scenarios may share.
+        if outcome.violations.is_empty() && index as u64 * twice_percent % 100 < twice_percent {
             totals.twice += 1;
-            if let Some(text) = determinism::check(plan, &outcome) {
+            if let Some(text) = determinism::check(&plan, &outcome) {
                 outcome.violations.push(Violation {
                     invariant: "a_seed_gives_one_trace".into(),
                     text,
@@ -281,7 +311,10 @@ fn run_many(
         if !outcome.violations.is_empty() {
             has_failed.set(true);
             clear_progress();
-            print_failure(&outcome, &again(plan.seed, plan.scenario.as_deref(), None));
+            print_failure(&outcome, plan.scenario.as_deref());
+            if let Some(name) = plan.scenario {
+                *totals.failed_scenarios.entry(name).or_default() += 1;
+            }
         }
     });
     clear_progress();
@@ -311,7 +344,7 @@ fn clear_progress() {
 }
 
 /// Prints the summary at the end of a replay.
-fn print_summary(outcome: &Outcome, again: &str) {
+fn print_summary(outcome: &Outcome, scenario: Option<&str>) {
     println!(
         "\n{:.1} s simulated, {} calls, {} transfers checked, {} unknown outcomes resolved, trace {} over {} lines",
         outcome.simulated_ms as f64 / 1e3,
@@ -325,17 +358,19 @@ fn print_summary(outcome: &Outcome, again: &str) {
         println!("  {mark} ({count})");
     }
     outcome.print_race_story();
+    for (fault, count) in &outcome.faults_skipped {
+        println!("Skipped {fault} ({count})");
+    }
     match outcome.violations.is_empty() {
         true => println!("All invariants held."),
-        false => print_failure(outcome, again),
+        false => print_failure(outcome, scenario),
     }
 }
 
 /// The command that repeats a run.
-fn again(seed: u64, scenario: Option<&str>, plan: Option<&Path>) -> String {
+fn again(seed: u64, scenario: Option<&str>) -> String {
     let scenario = scenario.map_or(String::new(), |name| format!(" --scenario {name}"));
-    let plan = plan.map_or(String::new(), |file| format!(" --plan {}", file.display()));
-    format!("{} replay {seed}{scenario}{plan}", invocation())
+    format!("{} replay {seed}{scenario}", invocation())
 }
 
 /// The start of a command that runs this binary as it runs now.
@@ -362,15 +397,16 @@ fn describe_build(bug: Option<String>) -> String {
     }
 }
 
-fn print_failure(outcome: &Outcome, again: &str) {
+fn print_failure(outcome: &Outcome, scenario: Option<&str>) {
     if outcome.violations.is_empty() {
         return;
     }
-    println!("\nFAILED  seed {}  commit {}", outcome.seed, runner::commit());
+    let of = scenario.map_or(String::new(), |name| format!("  scenario {name}"));
+    println!("\nFAILED  seed {}{of}  commit {}", outcome.seed, runner::commit());
     for violation in outcome.violations.iter().take(3) {
         println!("  {} at {:.3} s\n    {}", violation.invariant, violation.at_ns as f64 / 1e9, violation.text);
     }
-    println!("  again: {again}");
+    println!("  again: {}", again(outcome.seed, scenario));
 }
 
 fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Result<bool> {
@@ -384,17 +420,17 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
         );
     });
     let Some(found) = minimized else {
-        bail!("seed {} violates no invariant", plan.seed);
+        bail!("there is nothing to shrink: {} violates no invariant, and missed marks don't count", origin(plan));
     };
-    let text = serde_json::to_string_pretty(&found.plan)?;
-    let out = out.unwrap_or_else(|| format!("seed-{}-minimal.json", plan.seed).into());
-    std::fs::write(&out, &text).context("the plan could not be written")?;
+    let out = out.unwrap_or_else(|| format!("seed-{}-minimal.toml", plan.seed).into());
+    let story = format!("Shrunk from {}, which violates {}.", origin(plan), found.invariant);
+    save(&out, &story, &found.plan)?;
     println!("{} after {} tries:\n  {}", found.invariant, found.tries, found.text);
     print!("{}", printer::plan(&found.plan));
     if found.unfinished {
         println!("  stopped at the time limit");
     }
-    println!("  again: {}", again(plan.seed, None, Some(&out)));
+    println!("  again: {}", again(plan.seed, out.to_str()));
     Ok(false)
 }
 
@@ -403,11 +439,9 @@ fn list() {
     for scenario in scenarios::all() {
         println!("  {:<28} {}", scenario.name, scenario.story);
     }
-    println!("\nFaults");
-    for kind in KINDS {
-        println!("  {:<28} {}", kind.name, kind.about);
-    }
-    println!("\nClient habits\n  {HABITS:?}\n\nInvariants");
+    println!("\nFaults, and the fields that each has beside `at_ms` and `kind`\n{}", reference::faults());
+    println!("\nClient habits\n{}", reference::habits());
+    println!("\nInvariants");
     for invariant in invariants::TABLE {
         println!("  {:<44} {}", invariant.name, invariant.about);
     }

@@ -8,72 +8,89 @@
 #![expect(clippy::disallowed_methods, reason = "runs are processes, and these watch them in real time")]
 
 use std::{
-    collections::VecDeque,
     io::{BufRead, BufReader, Read, Write},
     os::unix::process::ExitStatusExt,
-    path::Path,
     process::{Child, Command, ExitStatus, Stdio},
     sync::mpsc,
     thread,
     time::{Duration, Instant},
 };
 
-use crate::{plan::Plan, recorder::Violation, run::Outcome};
+use crate::{plan::Plan, recorder::Violation, run::Outcome, system_clock};
 
 /// Starts the line on which a child reports its outcome.
 pub const OUTCOME_MARK: &str = "OUTCOME ";
+
+/// Starts the line on which a child reports the simulated time of a panic, in nanoseconds.
+const PANIC_MARK: &str = "PANIC ";
 
 /// Real time after which a run is killed and has failed. A run takes seconds; this allows for a busy machine, and ends
 /// an endless loop.
 const CHILD_MAX: Duration = Duration::from_secs(1_800);
 
-/// Runs one plan in its own process and waits for it.
-pub fn run_in_child(plan: &Plan) -> Outcome {
-    let (sender, receiver) = mpsc::channel();
-    start(plan.clone(), sender);
-    receiver.recv().expect("every child reports an outcome")
+/// A run that has ended.
+pub struct Finished {
+    /// The position of the plan among all plans.
+    pub index: usize,
+    pub plan: Plan,
+    pub outcome: Outcome,
 }
 
-/// Runs all plans, or as many as begin before `until`; calls `told` with each outcome.
+/// Runs one plan in its own process and waits for it.
+pub fn run_in_child(plan: &Plan) -> Outcome {
+    let began = Instant::now();
+    let outcome = match child(plan) {
+        Ok(child) => wait(child, plan.seed),
+        Err(error) => failed(plan.seed, "process", format!("the run could not be started: {error}"), 0),
+    };
+    Outcome { real_ms: began.elapsed().as_millis() as u64, ..outcome }
+}
+
+/// Runs all plans, or as many as begin before `until`. Calls `report` for each run that has ended.
 pub fn run_all(
-    mut plans: impl Iterator<Item = Plan>,
+    plans: impl Iterator<Item = Plan>,
     jobs: usize,
     until: Option<Instant>,
-    mut told: impl FnMut(&Plan, Outcome),
+    mut report: impl FnMut(Finished),
 ) {
     let (sender, receiver) = mpsc::channel();
-    let mut running: VecDeque<Plan> = VecDeque::new();
+    let mut plans = plans.enumerate();
+    let mut running_count = 0;
     loop {
-        while running.len() < jobs && until.is_none_or(|until| Instant::now() < until) {
-            let Some(plan) = plans.next() else { break };
-            start(plan.clone(), sender.clone());
-            running.push_back(plan);
+        while running_count < jobs && until.is_none_or(|until| Instant::now() < until) {
+            let Some((index, plan)) = plans.next() else { break };
+            start(index, plan, sender.clone());
+            running_count += 1;
         }
-        if running.is_empty() {
+        if running_count == 0 {
             return;
         }
-        let outcome = receiver.recv().expect("a sender is kept here");
-        let place = running.iter().position(|plan| plan.seed == outcome.seed).expect("it was started here");
-        let plan = running.remove(place).expect("it was just found");
-        told(&plan, outcome);
+        report(receiver.recv().expect("a sender is kept here"));
+        running_count -= 1;
     }
 }
 
-fn start(plan: Plan, sender: mpsc::Sender<Outcome>) {
+/// Makes this child process tell its parent the simulated time of a panic.
+pub fn report_time_of_panic() {
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if let Some(elapsed) = system_clock::elapsed() {
+            let _ = writeln!(std::io::stdout(), "{PANIC_MARK}{}", elapsed.as_nanos());
+        }
+        print_panic(panic);
+    }));
+}
+
+fn start(index: usize, plan: Plan, sender: mpsc::Sender<Finished>) {
     thread::spawn(move || {
-        let began = Instant::now();
-        let mut outcome = match child(&plan) {
-            Ok(child) => wait(child, plan.seed),
-            Err(error) => failed(plan.seed, "process", format!("the run could not be started: {error}")),
-        };
-        outcome.real_ms = began.elapsed().as_millis() as u64;
-        let _ = sender.send(outcome);
+        let outcome = run_in_child(&plan);
+        let _ = sender.send(Finished { index, plan, outcome });
     });
 }
 
 fn child(plan: &Plan) -> std::io::Result<Child> {
     let mut child = Command::new(std::env::current_exe()?)
-        .args(["one", "--plan", "-"])
+        .arg("one")
         .env_remove("JANGBU_SIM_TELL")
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -101,7 +118,11 @@ fn wait(mut child: Child, seed: u64) -> Outcome {
     });
     let stdout = BufReader::new(child.stdout.take().expect("it is piped"));
     let mut outcome = None;
+    let mut panic_ns: Option<u64> = None;
     for line in stdout.lines().map_while(Result::ok) {
+        if let Some(text) = line.strip_prefix(PANIC_MARK) {
+            panic_ns = panic_ns.or(text.parse().ok());
+        }
         if let Some(text) = line.strip_prefix(OUTCOME_MARK) {
             outcome = serde_json::from_str::<Outcome>(text).ok();
         }
@@ -115,7 +136,7 @@ fn wait(mut child: Child, seed: u64) -> Outcome {
         (_, status) => {
             let status = status.map_or_else(|error| error.to_string(), |status| status.to_string());
             let panic = errors.lines().filter(|line| !line.trim().is_empty()).take(3).collect::<Vec<_>>().join(" | ");
-            failed(seed, "the_process_lives", format!("the run ended with {status}: {panic}"))
+            failed(seed, "the_process_lives", format!("the run ended with {status}: {panic}"), panic_ns.unwrap_or(0))
         }
     };
     Outcome { cpu_us, ..outcome }
@@ -135,20 +156,12 @@ fn wait_for_end(child: Child) -> (std::io::Result<ExitStatus>, u64) {
     (Ok(ExitStatus::from_raw(status)), us(usage.ru_utime) + us(usage.ru_stime))
 }
 
-fn failed(seed: u64, invariant: &str, text: String) -> Outcome {
-    let violation = Violation { invariant: invariant.into(), text, at_ns: 0, call: None };
+fn failed(seed: u64, invariant: &str, text: String, at_ns: u64) -> Outcome {
+    let violation = Violation { invariant: invariant.into(), text, at_ns, call: None };
     Outcome { seed, violations: vec![violation], ..Outcome::default() }
 }
 
-/// The commit of the code; empty without git.
+/// Returns the commit from which this binary was built (`build.rs`).
 pub fn commit() -> String {
-    let asked = Command::new("git").args(["rev-parse", "--short", "HEAD"]).current_dir(here()).output();
-    asked
-        .ok()
-        .filter(|output| output.status.success())
-        .map_or_else(|| "unknown".into(), |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
-}
-
-fn here() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    env!("JANGBU_SIM_COMMIT").into()
 }

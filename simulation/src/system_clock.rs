@@ -42,6 +42,11 @@ impl Drop for SystemClock {
     }
 }
 
+/// Returns the simulated time since the run began, or `None` if this thread is not in a run.
+pub fn elapsed() -> Option<Duration> {
+    ELAPSED.get()
+}
+
 /// Reads a clock, as `man 2 clock_gettime` describes.
 ///
 /// # Safety
