@@ -112,6 +112,7 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
 
     fn attempt_duration(&mut self, duration_ms: u64) {
         let mut smaller = Plan { duration_ms, ..self.plan().clone() };
+        smaller.changes_members_from_ms = smaller.changes_members_from_ms.filter(|from_ms| *from_ms < duration_ms);
         fit_faults(&mut smaller.faults, smaller.nodes, duration_ms);
         self.attempt(smaller);
     }

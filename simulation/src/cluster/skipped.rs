@@ -25,6 +25,7 @@ impl Cluster<'_> {
                 "a node was being replaced"
             }
             Kind::Replace { .. } if has_lost_node => "a node was lost or replaced already",
+            Kind::LeaderDeposed if self.members.borrow().len() < 3 => "the cluster had fewer than three voters",
             _ if is_loop => "both ends were the same node",
             _ if names_absent_node => "its node was no member, so another was struck",
             _ => return,

@@ -24,7 +24,7 @@ pub(super) enum Values {
     Signed(i64),
     /// One of [`STEPS`].
     Step,
-    /// The text lists the values, and the field's type enforces them.
+    /// The text lists the values. The field's type or a rule in `validate.rs` enforces them.
     Other(&'static str),
 }
 
@@ -36,6 +36,8 @@ const PERCENT: Values = Values::Between(1, 100);
 const DELAY_MS: Values = Values::Between(1, 10_000);
 /// A clock is wrong by at most a year.
 const OFFSET_MS: Values = Values::Signed(365 * 86_400_000);
+const TEARS: Values = Values::Other(r#""prefix", "hole", "cut-header", "garbage", "scattered" or "kill""#);
+const SECOND_CRASHES: Values = Values::Other(r#""in-recovery", "after-recovery", "first-appends" or "next-segment""#);
 const STAGES: Values = Values::Other(r#""learners", "joint" or { promoting = { after_ms = 0 to 1000 } }"#);
 
 const fn row(kind: &'static str, name: &'static str, about: &'static str, values: Values) -> Field {
@@ -57,6 +59,12 @@ const FIELDS: &[Field] = &[
     row("slow-cpu", "bytes_per_ms", "how fast the node receives and sends", Values::Between(1, 1_000_000)),
     row("crash-at-step", "step", "the disk operation", Values::Step),
     row("crash-at-step", "survival", "which unsynced writes survive", Values::Other(r#""all", "some" or "nothing""#)),
+    row("torn-log", "extent", "how many nodes crash", Values::Other(r#""one", "majority" or "all""#)),
+    row("torn-log", "tear", "what the crash leaves of the write", TEARS),
+    row("torn-log", "at_new_segment", "whether the crash waits for the first write to a new segment", BOOLEAN),
+    row("torn-log", "second_crash", "when the power fails after the restart", SECOND_CRASHES),
+    row("disk-low", "count", "how many disks are low, from `node` on", Values::Other("1 to the number of voters")),
+    row("disk-low", "room_for", "what still fits", Values::Other(r#""few-holds", "splits" or "nothing""#)),
     row("read-fails", "percent", "the share of reads that fail", PERCENT),
     row("read-flips", "percent", "the share of reads with a wrong bit", PERCENT),
     row("read-flips", "restart", "whether the node crashes first, so that its recovery reads", BOOLEAN),
@@ -100,6 +108,7 @@ const HABIT_TEXTS: &[(Habit, &str)] = &[
     (Habit::Refund, "refunds parts of the same transfers as other clients"),
     (Habit::Transact, "sends the steps of transactions, and reads them"),
     (Habit::Link, "sends groups of linked steps, and repeats, reorders and regroups them"),
+    (Habit::Race, "races for the last money of a few wallets, with transfers and payments of one leg"),
 ];
 
 impl Kind {
@@ -126,7 +135,7 @@ pub(super) fn duration(kind: &Kind) -> Option<&'static str> {
         Kind::Kill { .. } | Kind::PowerOff { .. } | Kind::Wipe { .. } | Kind::BitRot { .. } => {
             Some("how long the node is down")
         }
-        Kind::CrashLoop { .. } => Some("how long the node is down after its first crash"),
+        Kind::CrashLoop { .. } | Kind::TornLog { .. } => Some("how long the node is down after its first crash"),
         Kind::DiskRestored { .. } => Some("the time from the snapshot of the disk to its restore"),
         _ => Some("how long the fault lasts"),
     }

@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow, bail, ensure};
 use jangbu_vouchers::terms::Scheme;
 
 use super::{
-    ClientPlan, Crowd, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, STEPS, Target, Tuning, file,
+    ClientPlan, Crowd, Engine, Fault, GrowthStage, Kind, MEASURING_MS, Plan, QuotaScope, STEPS, Target, Tuning, file,
     reference::{self, Values},
 };
 use crate::{cluster::STARVE_MIN_MS, marks};
@@ -54,6 +54,18 @@ impl Plan {
         if let Some(crowd) = &self.crowd {
             ensure!(self.vouchers.is_some(), "crowd: a crowd uses the voucher service, so set `vouchers = true`");
             validate_crowd(crowd, self.duration_ms).map_err(|error| anyhow!("crowd.{error}"))?;
+        }
+        if let Some(quota) = &self.pendings_quota {
+            within("pendings_quota.max", quota.max, 1..=1_000_000)?;
+            let spares_vouchers = self.vouchers.is_none() || quota.scope == QuotaScope::OneLedger;
+            ensure!(spares_vouchers, "pendings_quota.scope: with `vouchers`, the scope must be `one-ledger`");
+        }
+        if let Some(from_ms) = self.changes_members_from_ms {
+            within("changes_members_from_ms", from_ms, 0..=self.duration_ms - 1)?;
+            ensure!(
+                self.allows_member_changes(),
+                "changes_members_from_ms: no fault may then add a node, skip an entry, or destroy synced data"
+            );
         }
         self.validate_faults()
     }
@@ -102,10 +114,11 @@ impl Plan {
         match kind {
             Kind::Partition { first } => {
                 ensure!(*first >> shape.nodes_count == 0, "first: the nodes are n1 to n{}", shape.nodes_count);
-                let voters = (0..shape.nodes_count).filter(|index| !replicas.contains(index));
-                let listed_count = voters.filter(|index| (*first >> *index) & 1 == 1).count();
-                ensure!((1..shape.voters_count).contains(&listed_count), "first: each side needs a voter");
+                let members_count = shape.voters_count + self.read_replicas;
+                let listed_count = first.count_ones() as usize;
+                ensure!((1..members_count).contains(&listed_count), "first: each side needs a node");
             }
+            Kind::DiskLow { count, .. } => within("count", *count, 1..=shape.voters_count)?,
             Kind::Ring if shape.voters_count == 3 => bail!("kind: a ring of 3 nodes cuts no link; set `nodes = 5`"),
             Kind::CrashAtStep { step, .. } if !STEPS.contains(&(step.act, step.place)) => {
                 bail!("step: expected one of these acts and places: {}", reference::steps())
@@ -177,7 +190,7 @@ fn last_step_ms(fault: &Fault, voters_count: usize) -> u64 {
         Kind::SnapshotCut { .. } | Kind::SnapshotDamaged { .. } | Kind::SnapshotForeign => {
             fault.for_ms.max(STARVE_MIN_MS)
         }
-        Kind::DiskRestored { .. } | Kind::CrashLoop { .. } => fault.for_ms,
+        Kind::DiskRestored { .. } | Kind::CrashLoop { .. } | Kind::TornLog { .. } => fault.for_ms,
         _ => 0,
     };
     fault.at_ms + after_ms
