@@ -173,7 +173,9 @@ impl Membership {
                 }
             }
         }
-        if !fresh.is_empty() {
+        if fresh.is_empty() {
+            check_committed(&self.metrics())?;
+        } else {
             check_learners_count(&self.metrics().membership_config, &fresh)?;
             self.change(ChangeMembers::AddNodes(fresh), deadline).await?;
         }
@@ -185,7 +187,9 @@ impl Membership {
     pub async fn update(&self, peer_address: &str, deadline: Instant) -> Result<u64, CallError> {
         let _changes_lock = self.try_lock_changes()?;
         let IdentifiedMember { id, known, reported } = self.identify_member(peer_address, deadline).await?;
-        if known != reported {
+        if known == reported {
+            check_committed(&self.metrics())?;
+        } else {
             self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, reported)])), deadline).await?;
         }
         Ok(id)
@@ -259,7 +263,11 @@ impl Membership {
         let _changes_lock = self.try_lock_changes()?;
         if self.member(id).is_none() {
             // An id that may have been used before counts as removed, so that a retry succeeds.
-            return if id <= self.state.highest_node_id() { Ok(()) } else { Err(unknown_node(id)) };
+            return if id <= self.state.highest_node_id() {
+                check_committed(&self.metrics())
+            } else {
+                Err(unknown_node(id))
+            };
         }
         if is_joint(&self.metrics().membership_config) {
             self.finish_change(deadline).await?;
@@ -662,6 +670,12 @@ fn final_voters(metrics: &RaftMetrics<TypeConfig>) -> BTreeSet<u64> {
 /// Returns whether no change of the members is in progress.
 fn is_settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     metrics.membership_config == metrics.committed_membership_config && !is_joint(&metrics.membership_config)
+}
+
+/// Fails while the newest membership is not committed. A retry that finds its change in such a membership must not be
+/// acknowledged, because the next leader may discard that change.
+fn check_committed(metrics: &RaftMetrics<TypeConfig>) -> Result<(), CallError> {
+    if metrics.membership_config == metrics.committed_membership_config { Ok(()) } else { Err(busy()) }
 }
 
 /// Returns how many entries a node has yet to receive. Only a leader that the node has answered knows that.

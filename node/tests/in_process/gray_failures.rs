@@ -136,7 +136,7 @@ async fn adjusted(adjust: fn(&mut NodeConfig)) -> (Cluster, [Arc<Faults>; 3]) {
     let faults: [Arc<Faults>; 3] = Default::default();
     let kept = faults.clone();
     let world = move |id| {
-        let faults = kept[id as usize - 1].clone();
+        let faults = kept.get(id as usize - 1).cloned().unwrap_or_default();
         let mut environment = Environment::production();
         environment.transport = Arc::new(Network(faults.clone()));
         intercepted(environment, move |lane, work| Some(on_faulty_disk(faults.clone(), lane, work)))
@@ -197,6 +197,34 @@ async fn a_leader_whose_large_entries_are_lost_is_replaced_although_its_heartbea
     }
     assert_eq!(cluster.paid(healthy, None).await.expect("a read"), 101, "each once");
     cluster.until_equal().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retry_of_an_uncommitted_change_of_members_is_not_acknowledged() {
+    let (mut cluster, faults) = adjusted(|config| {
+        long_leases(config);
+        // In later versions the retry first commits an audit record, so only a race reaches the same check.
+        config.limits.cluster_version_max = 1;
+    })
+    .await;
+    cluster.start(4).await;
+    let leader = cluster.leader(1).await;
+    faults[leader as usize - 1].loses_large_packets.store(true, Ordering::Relaxed);
+    let transfers = (100..200).map(|id| payment(id, 1)).collect();
+    let mut large = Request::new(CreateTransfersRequest { transfers });
+    large.set_timeout(Duration::from_millis(500));
+    cluster.ledger(leader).await.create_transfers(large).await.expect_err("this entry and all later ones are lost");
+
+    let mut operator = cluster.operator(leader).await;
+    let addition = AddMemberRequest { peer_addresses: vec![cluster.nodes[&4].peer_address.clone()] };
+    let mut first_attempt = Request::new(addition.clone());
+    first_attempt.set_timeout(Duration::from_secs(1));
+    operator.add_member(first_attempt).await.expect_err("no quorum stores the change");
+    cluster.until(leader, "its log has the change", |status| status.members.len() == 4).await;
+
+    let status = operator.add_member(addition).await.unwrap_err();
+
+    assert_eq!(reason_of(&status), reason::MEMBERSHIP_BUSY, "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
