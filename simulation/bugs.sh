@@ -65,6 +65,7 @@ sed -i 's/^name = "jangbu-sim"$/name = "jangbu-sim-bugs"/' simulation/Cargo.toml
 find . -type f | while read -r file; do
     if cmp -s "$file" "$tree/$file"; then touch -r "$tree/$file" "$file"; else touch "$file"; fi
 done
+touch -r "$root/simulation/scenarios" simulation/scenarios
 rm -rf "$tree"
 mv "$copy" "$tree"
 cd "$tree"

@@ -314,6 +314,8 @@ impl Plan {
         let has_other_callers = self.callers_sharing > 0
             || self.repeats_chains
             || self.reaches_quota
+            || self.pendings_quota.is_some()
+            || self.read_replicas > 0
             || self.forges_records
             || self.vouchers.is_some()
             || self.faults.iter().any(has_own_caller);

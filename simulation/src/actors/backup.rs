@@ -129,7 +129,7 @@ impl Backup {
         let final_index = self.recorder.data().committed;
         self.final_index = Some(final_index);
         // The backup gives up before the finisher does, so that the violation names the backup.
-        let deadline = Instant::now() + HEALING_MAX - 3 * VISIT_MAX;
+        let deadline = Instant::now() + self.recorder.network().scale(HEALING_MAX) - 3 * VISIT_MAX;
         while !self.is_done && Instant::now() < deadline {
             sleep(Duration::from_millis(100)).await;
             self.visit_a_member().await;

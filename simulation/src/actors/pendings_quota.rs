@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// The client's number. The ids of its transfers derive from it.
-pub const NUMBER: u32 = 8_650;
+pub const NUMBER: u32 = 8_620;
 
 const HABITS: &[Habit] = &[Habit::Transact, Habit::Transact, Habit::Link, Habit::Link, Habit::Expire];
 

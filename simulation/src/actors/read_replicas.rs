@@ -260,12 +260,13 @@ pub(super) async fn catch_up(recorder: &Recorder, seed: u64) -> Result<Vec<usize
         let config = client_config(seed, &name, DEADLINE, 1);
         let client = Client::connect([client_address(replica)], config).expect("the address is valid");
         let op = balance_inquiry();
-        let served = timeout(HEALING_MAX, async {
+        let limit = recorder.network().scale(HEALING_MAX);
+        let served = timeout(limit, async {
             while !matches!(client_adapter::call(&client, &op, Level::Linearizable).await, Answer::Read { .. }) {
                 sleep(Duration::from_millis(100)).await;
             }
         });
-        served.await.map_err(|_| format!("{name} did not catch up within {HEALING_MAX:?}"))?;
+        served.await.map_err(|_| format!("{name} did not catch up within {limit:?}"))?;
 
         let operator = Nodes::new([replica], DEADLINE, 1);
         if operator.call(Stub::status, StatusRequest {}).await.is_ok() {

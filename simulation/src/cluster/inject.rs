@@ -126,7 +126,7 @@ impl Cluster<'_> {
         place
     }
 
-    fn place_of_target(&self, target: Target) -> usize {
+    pub(super) fn place_of_target(&self, target: Target) -> usize {
         let leader = self.recorder.leader();
         let members = self.members.borrow().clone();
         match target {

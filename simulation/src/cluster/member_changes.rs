@@ -40,6 +40,7 @@ impl Cluster<'_> {
             }
             HostAction::Kill { node, after_ms, for_ms } => {
                 self.begin_fault("kill", now_ms + after_ms, for_ms);
+                self.note_struck(&[node]);
                 self.later(now_ms + after_ms, FollowUp::Kill { place: node, for_ms });
             }
             HostAction::CutOff { node, for_ms } => {
@@ -62,7 +63,6 @@ impl Cluster<'_> {
     /// Adds a node, which reads its configuration at the next step.
     fn start_new_node(&mut self, how: String) -> usize {
         let place = self.add_node();
-        self.usual_latencies();
         self.recorder.line(&self.nodes[place].name, "start", how);
         place
     }
@@ -74,7 +74,7 @@ impl Cluster<'_> {
 
     fn cut_off_until(&mut self, place: usize, until_ms: u64) {
         let own = self.nodes[place].name.clone();
-        self.recorder.line("faults", "partition", format!("{own} is cut off from all other nodes"));
+        self.describe_fault(&[place], format!("{own} is cut off from all other nodes"));
         let mut links = Vec::new();
         for peer in self.nodes.iter().filter(|node| node.name != own) {
             links.push((own.clone(), peer.name.clone()));

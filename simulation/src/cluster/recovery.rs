@@ -53,8 +53,7 @@ impl Recovery {
         if durable.has_headless_successor {
             return Some("a segment without a valid header is not durably removed".into());
         }
-        // If the sync of an earlier recovery failed, its zeros hide the tail, and this recovery can't find the tail.
-        if !self.found.stale.is_empty() && !durable.stale.is_empty() {
+        if !durable.stale.is_empty() {
             return Some(format!("{} records of the torn tail are not durably erased", durable.stale.len()));
         }
         None

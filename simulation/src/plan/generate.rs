@@ -64,7 +64,6 @@ impl Plan {
         let mut rng = Rng::new(self.seed, "transactions");
         if rng.percent(75) {
             self.clients.extend([ClientPlan::transacting(60), ClientPlan::linking(100)]);
-            self.tuning.cached_pendings_max = rng.percent(50).then(|| rng.range(3, 30) as usize);
         }
     }
 
@@ -75,8 +74,8 @@ impl Plan {
         if !self.links_steps() {
             return;
         }
-        if rng.percent(50) {
-            self.tuning.cached_pendings_max = Some(rng.range(3, 15) as usize);
+        if rng.percent(75) {
+            self.tuning.cached_pendings_max = Some(rng.range(3, 20) as usize);
         }
         // Small entries work off a backlog slowly, and the final checks wait only a limited time for an expiry.
         let makes_backlog = |client: &ClientPlan| {
@@ -193,6 +192,8 @@ impl Plan {
             return self;
         }
         self.network = Network::Continent;
+        // With long round trips, small entries would fall behind the expiries.
+        self.tuning.expiries_per_entry_max = None;
         let lease_ms = self.network.setting().timings().election_max.as_millis() as u64;
         for fault in &mut self.faults {
             match fault.kind {
