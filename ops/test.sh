@@ -14,13 +14,13 @@
 #       console    the console, in a browser
 #       vouchers   the voucher pages, in a browser; paper vouchers and settlement
 #       budget     instructions, allocations and bytes written for each transfer
-#       sim        every scenario of the simulation, and four minutes of seeds
+#       sim        every scenario of the simulation, two minutes of seeds, and the outside checker of histories
 #       kubernetes the Helm chart, its controller and auto scaling, on a real Kubernetes; as root
 #       compose    the commands of compose.yaml in the image, without a Docker engine; as root
 #   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
 #   ops/test.sh nightly    kubernetes, compose and long; hours, as root
 #   ops/test.sh long       ecosystems, migration, console, vouchers, budget, advisories, all faults, fuzzing, planted
-#                          bugs, and fresh seeds with openraft's assertions; hours, as root
+#                          bugs, and scenarios and random plans with fresh seeds and openraft's assertions; hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
@@ -120,7 +120,9 @@ suite_budget() {
 suite_sim() {
     build_for "all programs" --bins
     stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
-    stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 4
+    stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 2
+    stage "build the simulator with planted bugs" simulation/bugs.sh --build
+    stage "the outside checker" simulation/checker/test.sh "$binaries/jangbu-sim" "$binaries/jangbu-sim-bugs"
 }
 
 suite_kubernetes() {
@@ -147,6 +149,7 @@ suite_nightly() {
 # The public workflow runs this suite in a container, and tests Kubernetes and Compose in a job of their own.
 suite_long() {
     local first=$((RANDOM * 100000))
+    local seeds=$first..$((first + 100000))
     suite_ecosystems
     suite_migration
     suite_console
@@ -157,12 +160,14 @@ suite_long() {
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
     stage "planted bugs" simulation/bugs.sh
     build_for "the simulator with assertions" --bin jangbu-sim --config simulation/gate.toml
-    stage "seeds from $first, with assertions" "$binaries/jangbu-sim" run --seeds "$first..$((first + 100000))" --minutes 60
+    stage "scenarios with seeds from $first" "$binaries/jangbu-sim" run --scenario all --seeds "$seeds" --minutes 20
+    stage "random plans with seeds from $first" "$binaries/jangbu-sim" run --seeds "$seeds" --minutes 40
 }
 
 check_format() {
     cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
     cargo fmt --all --check
+    cargo fmt --check --manifest-path simulation/checker/Cargo.toml
 }
 
 clippy() {
