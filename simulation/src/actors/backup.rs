@@ -39,7 +39,10 @@ use crate::{
 };
 
 /// The longest visit to a node. A node that is cut off first tries for two seconds to record the call.
-const VISIT_MAX: Duration = Duration::from_secs(4);
+const VISIT_MAX: Duration = Duration::from_secs(6);
+
+/// A node that lacks more committed entries than this is followed for a whole visit, in which it may catch up.
+const LAG_ENTRIES: u64 = 20;
 
 /// A node that takes longer to report its status is passed over. A far node needs a few round trips.
 const STATUS_MAX: Duration = Duration::from_millis(600);
@@ -178,6 +181,9 @@ impl Backup {
 
         // A node that is behind the backup has something to send only after an earlier entry.
         let applied = self.archived_up_to(source.applied_index);
+        if self.lags(&source) && self.rng.percent(50) {
+            return self.read_log(&mut source, applied, true).await;
+        }
         let entries_back = *self.rng.pick(&[1, 10, 100, 500]);
         let earlier = self.archived_up_to(applied.index.saturating_sub(entries_back));
         match self.rng.below(16) {
@@ -200,6 +206,10 @@ impl Backup {
         Ok(Source { node, stub, life, applied_index: status.applied_index })
     }
 
+    fn lags(&self, source: &Source) -> bool {
+        source.applied_index + LAG_ENTRIES < self.recorder.data().committed
+    }
+
     fn last_index(&self) -> u64 {
         self.archived.keys().next_back().copied().unwrap_or(0)
     }
@@ -217,7 +227,8 @@ impl Backup {
         let began = Instant::now();
         let mut replies = source.open_log(after, follow).await?;
         let mut position = Position { last_index: after.index, awaits_mark: false };
-        let patience = if follow { Duration::from_millis(self.rng.range(200, 1_500)) } else { VISIT_MAX };
+        let is_brief = follow && !self.lags(source);
+        let patience = if is_brief { Duration::from_millis(self.rng.range(200, 1_500)) } else { VISIT_MAX };
         let received = timeout(patience, self.receive(&mut replies, &mut position)).await;
         match received {
             Ok(Ok(())) if follow => Err(Failure::Violation("ended a log that it was asked to follow".into())),
