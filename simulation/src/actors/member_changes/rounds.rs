@@ -43,6 +43,11 @@ impl Operator {
             }
             10..12 if self.facts.unfit.len() < NEW_NODES_MAX => self.offer_unfit_node().await,
             12..17 if !has_learner && self.spares.len() < NEW_NODES_MAX => self.add_spares().await,
+            // Otherwise most learners would be removed before their promotion is drawn.
+            12..15 if has_learner => {
+                let learners = Vec::from_iter(self.membership.ids(Role::Learner));
+                self.round(vec![Request::Promote(learners)], &[]).await;
+            }
             17..20 => {
                 let requests = vec![self.any_request(), self.any_request()];
                 self.round(requests, &[]).await;
