@@ -30,7 +30,10 @@ mod read_replicas;
 mod recovery;
 mod restarts;
 mod revert;
+mod settings;
 mod skipped;
+#[cfg(test)]
+mod tests;
 mod torn_log;
 
 use std::{

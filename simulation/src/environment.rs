@@ -213,9 +213,10 @@ impl Pace {
         self.now().slow_ms = ms;
     }
 
-    /// Delays all work until this time.
+    /// Delays all work until this time, unless it is delayed for longer already.
     pub fn stand_still_until(&self, ns: u64) {
-        self.now().still_until_ns = ns;
+        let mut now = self.now();
+        now.still_until_ns = now.still_until_ns.max(ns);
     }
 
     /// Delays all writes until this time, unless they are delayed for longer already.
@@ -320,6 +321,7 @@ mod tests {
         assert_eq!([Lane::Log, Lane::Flush, Lane::Apply, Lane::Read].map(blocked_until), [9, 9, 0, 0]);
         assert_eq!([8, 9].map(|at_ns| pace.is_usual(at_ns)), [false, true]);
         pace.stand_still_until(12);
+        pace.stand_still_until(10);
         assert_eq!([Lane::Log, Lane::Apply].map(blocked_until), [12, 12]);
         pace.repair();
         assert!(pace.is_usual(0));

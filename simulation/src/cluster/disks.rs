@@ -3,6 +3,7 @@
 use super::{
     Cluster,
     revert::{FollowUp, Revert, VolumeSnapshot},
+    settings::Setting,
 };
 use crate::{
     disk::DiskFaults,
@@ -19,8 +20,7 @@ const DOWN_FOR_RESTORE_MS: u64 = 100;
 impl Cluster<'_> {
     pub(super) fn slow_disk(&mut self, node: Target, ms: u64) -> Revert {
         let place = self.resolve(node);
-        self.nodes[place].pace.slow_down(ms);
-        Revert::Pace(place)
+        Revert::Setting(Setting::SlowDisk { place, ms })
     }
 
     pub(super) fn hang_disk(&mut self, node: Target, until_ms: u64) -> Revert {
@@ -40,12 +40,10 @@ impl Cluster<'_> {
 
     pub(super) fn break_disk(&mut self, node: Target, break_it: impl FnOnce(&mut DiskFaults)) -> Revert {
         let place = self.resolve(node);
-        let node = &mut self.nodes[place];
-        let mut faults = node.disk.faults();
+        let mut faults = DiskFaults::default();
         break_it(&mut faults);
-        node.disk.set_faults(faults);
-        node.disk_suffered = true;
-        Revert::Disk(place)
+        self.nodes[place].disk_suffered = true;
+        Revert::Setting(Setting::BrokenDisk { place, faults })
     }
 
     pub(super) fn lower_disk_space(&mut self, node: Target, count: usize, room_for: RoomFor) -> Revert {
@@ -54,16 +52,14 @@ impl Cluster<'_> {
         let position = places.iter().position(|place| *place == first).unwrap_or(0);
         places.rotate_left(position);
         places.truncate(count);
-        for place in &places {
-            self.nodes[*place].disk.set_low_space(Some(room_for));
-        }
+        self.note_struck(&places);
 
         let mut data = self.recorder.data();
         let limits = &mut data.limits;
         limits.low_disks.extend(&places);
         limits.may_lack_space = 2 * limits.low_disks.len() >= self.plan.nodes;
         limits.may_refuse_splits |= room_for == RoomFor::Nothing;
-        Revert::DiskSpace(places)
+        Revert::Setting(Setting::LowDisks { places, room_for })
     }
 
     pub(super) fn flip_reads(&mut self, node: Target, percent: u64, restart: bool, now_ms: u64) -> Revert {

@@ -6,7 +6,7 @@
 //!
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
-use super::{Cluster, hosts::NodeState, revert::Revert};
+use super::{Cluster, hosts::NodeState, revert::Revert, settings::Setting};
 use crate::{disk::DiskFaults, invariants::payments_go_on::Healthy, recorder::Phase};
 
 /// Simulated time between two looks.
@@ -73,8 +73,10 @@ impl Cluster<'_> {
     fn are_connected(&self, a: usize, b: usize) -> bool {
         let (a, b) = (&self.nodes[a].name, &self.nodes[b].name);
         let is_impaired = self.active_faults.iter().any(|fault| match &fault.revert {
-            Revert::SlowLink(from, to) | Revert::Loss(from, to) => [(a, b), (b, a)].contains(&(from, to)),
-            Revert::LargeLost(from) | Revert::Firewall(from) => [a, b].contains(&from),
+            Revert::Setting(Setting::SlowLink { a: from, b: to, .. } | Setting::Loss { a: from, b: to, .. }) => {
+                [(a, b), (b, a)].contains(&(from, to))
+            }
+            Revert::Setting(Setting::LargeLost { host } | Setting::Firewall { host }) => [a, b].contains(&host),
             _ => false,
         });
         !is_impaired && self.links.is_open(a, b)

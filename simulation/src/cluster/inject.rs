@@ -10,6 +10,7 @@
 use super::{
     Cluster,
     revert::{FollowUp, Revert},
+    settings::Setting,
     torn_log::Crashes,
 };
 use crate::{
@@ -23,6 +24,9 @@ impl Cluster<'_> {
         *self.faults_injected.entry(fault.kind.name()).or_default() += 1;
         self.begin_fault(fault.kind.name(), now_ms, fault.for_ms);
         let revert = self.effect(fault, now_ms);
+        if let Revert::Setting(setting) = &revert {
+            self.apply_setting(setting, now_ms);
+        }
         self.links.apply(&self.sim);
         self.revert_at(now_ms + fault.for_ms, revert);
     }
@@ -45,7 +49,7 @@ impl Cluster<'_> {
                 self.jump_clock(node, ms);
                 Revert::Nothing
             }
-            Kind::ClockDrift { node, ppm } => self.drift_clock(node, ppm, now_ms),
+            Kind::ClockDrift { node, ppm } => self.drift_clock(node, ppm),
             Kind::RollingRestart => self.restart_one_by_one(for_ms, now_ms),
             Kind::RollingUpgrade { back, finalize_percent } => {
                 self.upgrade_one_by_one(back, finalize_percent, for_ms, now_ms)
@@ -112,10 +116,7 @@ impl Cluster<'_> {
                 self.recorder.data().commands.push_back(Command::MoveLeader);
                 Revert::Nothing
             }
-            Kind::RetryStorm => {
-                self.workload.borrow_mut().storm = true;
-                Revert::Storm
-            }
+            Kind::RetryStorm => Revert::Setting(Setting::Storm),
         }
     }
 

@@ -1,13 +1,12 @@
 //! Machine faults: crashed processes, power failures, other binary versions, wrong clocks.
 
-use std::time::Duration;
-
 use jangbu_raft_store::{ChecksumKey, LogSetup, control::VERSION_MAX};
 
 use super::{
     Cluster,
     hosts::{NodeState, OLDER, durable_log},
     revert::{FollowUp, Revert},
+    settings::Setting,
 };
 use crate::{
     actors::skipped_entry::{self, StoppedLog},
@@ -93,15 +92,12 @@ impl Cluster<'_> {
 
     pub(super) fn slow_node(&mut self, node: Target, ms: u64) -> Revert {
         let place = self.resolve(node);
-        self.nodes[place].pace.slow_down(ms);
-        self.set_added_delay_of(place, Duration::from_millis(ms));
-        Revert::Slow(place)
+        Revert::Setting(Setting::SlowNode { place, ms })
     }
 
     pub(super) fn slow_cpu(&mut self, node: Target, bytes_per_ms: u64) -> Revert {
         let place = self.resolve(node);
-        self.nodes[place].cpu.set_speed(Some(bytes_per_ms));
-        Revert::Cpu(place)
+        Revert::Setting(Setting::SlowCpu { place, bytes_per_ms })
     }
 
     /// Until it is reverted. The monotonic clock goes on.
@@ -126,10 +122,9 @@ impl Cluster<'_> {
         place
     }
 
-    pub(super) fn drift_clock(&mut self, node: Target, ppm: i64, now_ms: u64) -> Revert {
+    pub(super) fn drift_clock(&mut self, node: Target, ppm: i64) -> Revert {
         let place = self.resolve(node);
-        self.nodes[place].clock.drift(ppm, now_ms * 1_000_000);
-        Revert::Drift(place)
+        Revert::Setting(Setting::Drift { place, ppm })
     }
 
     pub(super) fn restart_one_by_one(&mut self, for_ms: u64, now_ms: u64) -> Revert {

@@ -4,6 +4,7 @@ use super::{
     Cluster, SNAPSHOT_AHEAD_MS, STARVE_MIN_MS,
     hosts::NodeState,
     revert::{FollowUp, Revert},
+    settings::Setting,
 };
 use crate::{
     marks,
@@ -54,20 +55,17 @@ impl Cluster<'_> {
 
     pub(super) fn duplicate(&mut self, node: Target, percent: u64) -> Revert {
         let host = self.host_of(node);
-        self.message_faults().duplicate(&host, percent);
-        Revert::Duplicate(host)
+        Revert::Setting(Setting::Duplicate { host, percent })
     }
 
     pub(super) fn lose_large_messages(&mut self, node: Target) -> Revert {
         let host = self.host_of(node);
-        self.message_faults().lose_large(&host, true);
-        Revert::LargeLost(host)
+        Revert::Setting(Setting::LargeLost { host })
     }
 
     pub(super) fn firewall(&mut self, node: Target) -> Revert {
         let host = self.host_of(node);
-        self.message_faults().firewall(&host, true);
-        Revert::Firewall(host)
+        Revert::Setting(Setting::Firewall { host })
     }
 
     pub(super) fn replay(&mut self, node: Target, calls: u64, for_ms: u64) -> Revert {

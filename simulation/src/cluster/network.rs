@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{
     Cluster,
     revert::{FollowUp, Revert},
+    settings::Setting,
 };
 use crate::{
     actors::deposition::Split,
@@ -171,6 +172,7 @@ impl Cluster<'_> {
     /// Cuts the links from the leader to the majority, and soon after those back.
     pub(super) fn mute_leader(&mut self, deposition: Deposition, now_ms: u64) {
         self.set_added_delay_of(deposition.leader, Duration::ZERO);
+        self.apply_active_settings(now_ms);
         let majority = self.hosts(&self.majority_of(&deposition));
         let revert = self.cut_links(product(&self.hosts(&[deposition.leader]), &majority));
         self.revert_at(now_ms + deposition.for_ms, revert);
@@ -228,14 +230,12 @@ impl Cluster<'_> {
 
     pub(super) fn slow_link(&mut self, a: Target, b: Target, ms: u64) -> Revert {
         let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
-        self.set_added_delay(&a, &b, Duration::from_millis(ms));
-        Revert::SlowLink(a, b)
+        Revert::Setting(Setting::SlowLink { a, b, ms })
     }
 
     pub(super) fn lose_messages(&mut self, a: Target, b: Target, permille: u64) -> Revert {
         let Some((a, b)) = self.link(a, b) else { return Revert::Nothing };
-        self.sim.set_link_fail_rate(a.as_str(), b.as_str(), permille as f64 / 1_000.0);
-        Revert::Loss(a, b)
+        Revert::Setting(Setting::Loss { a, b, permille })
     }
 
     /// The link between two, if they are two.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jangbu_raft_store::engine::memory::SavedRows;
 
-use super::{Cluster, hosts::NodeState};
+use super::{Cluster, hosts::NodeState, settings::Setting};
 use crate::{
     coverage::Lasted,
     disk::{DiskFaults, SavedDisk},
@@ -39,24 +39,10 @@ pub(super) enum Revert {
     Loop(usize, u64),
     /// Crashes a node in a crash loop.
     Die(usize, u64),
-    Pace(usize),
-    Cpu(usize),
-    Disk(usize),
-    /// The disks of these nodes have plenty of space again.
-    DiskSpace(Vec<usize>),
-    SlowLink(String, String),
+    /// Ends a setting, which `inject` applies.
+    Setting(Setting),
     /// Sets the clocks of these nodes by so many nanoseconds.
     Clocks(Vec<usize>, i64),
-    Drift(usize),
-    Storm,
-    Loss(String, String),
-    Slow(usize),
-    /// Messages to this host arrive once again.
-    Duplicate(String),
-    /// Large messages from this host arrive again.
-    LargeLost(String),
-    /// This host gets new connections again.
-    Firewall(String),
     /// Continues with the next step of the same fault.
     Then(Box<FollowUp>),
 }
@@ -133,32 +119,8 @@ impl Cluster<'_> {
                     let gap_ms = *self.rng.pick(&[1, 50, 400]);
                     self.revert_at(now_ms + gap_ms, Revert::Loop(place, times));
                 }
-                Revert::Pace(place) => self.nodes[place].pace.slow_down(0),
-                Revert::Cpu(place) => self.nodes[place].cpu.set_speed(None),
-                Revert::DiskSpace(places) => {
-                    for place in places {
-                        self.nodes[place].disk.set_low_space(None);
-                    }
-                }
-                Revert::Disk(place) => {
-                    let node = &mut self.nodes[place];
-                    node.disk.set_faults(DiskFaults::default());
-                    if node.state == NodeState::Down {
-                        node.up_at_ms = Some(now_ms);
-                    }
-                }
-                Revert::SlowLink(a, b) => self.set_added_delay(&a, &b, Duration::ZERO),
+                Revert::Setting(setting) => self.end_setting(setting, now_ms),
                 Revert::Clocks(places, ns) => places.iter().for_each(|place| self.nodes[*place].clock.jump(ns)),
-                Revert::Drift(place) => self.nodes[place].clock.drift(0, now_ms * 1_000_000),
-                Revert::Storm => self.workload.borrow_mut().storm = false,
-                Revert::Loss(a, b) => self.sim.set_link_fail_rate(a.as_str(), b.as_str(), 0.0),
-                Revert::Slow(place) => {
-                    self.nodes[place].pace.slow_down(0);
-                    self.set_added_delay_of(place, Duration::ZERO);
-                }
-                Revert::Duplicate(host) => self.message_faults().duplicate(&host, 0),
-                Revert::LargeLost(host) => self.message_faults().lose_large(&host, false),
-                Revert::Firewall(host) => self.message_faults().firewall(&host, false),
                 Revert::Then(next) => self.follow_up(*next, now_ms),
             }
         }
