@@ -111,6 +111,9 @@ impl Cluster<'_> {
         let place = self.resolve(Target::Leader);
         self.nodes[place].disk_suffered = true;
         let rot = self.nodes[place].disk.rot("/snapshots/", 100);
+        if rot.is_none() {
+            self.report_skipped("snapshot-damaged", "the leader had no snapshot on its simulated disk");
+        }
         let text = rot.map_or("no snapshot to rot".into(), |(_, offset)| format!("a bit flips at byte {offset}"));
         self.recorder.line("faults", "rot", text);
     }

@@ -57,6 +57,8 @@ impl Cluster<'_> {
         {
             let acts = skipped_entry::skip_and_retry(self.recorder.clone(), self.plan.seed, logs, last);
             self.actor(&format!("skipper{now_ms}"), acts);
+        } else {
+            self.report_skipped("entry-skipped", "no majority had the newest entry");
         }
         Revert::Up(stopped)
     }

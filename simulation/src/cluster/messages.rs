@@ -49,6 +49,9 @@ impl Cluster<'_> {
     pub(super) fn replay_snapshots(&mut self, node: Target) -> Revert {
         let host = self.host_of(node);
         let count = self.message_faults().replay_snapshots(&host);
+        if count == 0 {
+            self.report_skipped("snapshot-older", "there was no earlier transfer to repeat");
+        }
         self.recorder.line("faults", "line", format!("{count} transfers are made again"));
         Revert::Nothing
     }
@@ -71,6 +74,9 @@ impl Cluster<'_> {
     pub(super) fn replay(&mut self, node: Target, calls: u64, for_ms: u64) -> Revert {
         let host = self.host_of(node);
         let count = self.message_faults().replay(&host, calls, for_ms);
+        if count == 0 {
+            self.report_skipped("replay", "there was no earlier call to repeat");
+        }
         self.recorder.line("faults", "line", format!("{count} calls are made again"));
         Revert::Nothing
     }

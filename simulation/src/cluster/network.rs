@@ -208,6 +208,9 @@ impl Cluster<'_> {
     pub(super) fn swizzle(&mut self, for_ms: u64, now_ms: u64) -> Revert {
         let members = self.members_and_read_replicas();
         let mut clogged: Vec<usize> = members.into_iter().filter(|_| self.rng.percent(60)).collect();
+        if clogged.is_empty() {
+            self.report_skipped("swizzle", "no node was drawn");
+        }
         self.rng.shuffle(&mut clogged);
         for (place, turn) in clogged.into_iter().zip(0..) {
             let clogged_ms = self.rng.range(for_ms / 2, for_ms * 2 + 1);

@@ -26,11 +26,18 @@ impl Cluster<'_> {
             }
             Kind::Replace { .. } if has_lost_node => "a node was lost or replaced already",
             Kind::LeaderDeposed if self.members.borrow().len() < 3 => "the cluster had fewer than three voters",
+            Kind::Partition { first } if !self.are_members(*first) => "a node in `first` was no member",
             _ if is_loop => "both ends were the same node",
             _ if names_absent_node => "its node was no member, so another was struck",
             _ => return,
         };
         self.report_skipped(kind.name(), reason);
+    }
+
+    /// Returns whether each node whose bit is set is a voter or a read replica.
+    fn are_members(&self, node_bits: u32) -> bool {
+        let members = self.members_and_read_replicas();
+        (0..u32::BITS as usize).all(|place| node_bits >> place & 1 == 0 || members.contains(&place))
     }
 
     fn names_absent_node(&self, kind: &Kind) -> bool {
@@ -46,6 +53,12 @@ impl Cluster<'_> {
         let sprung_count = self.recorder.data().marks.get(marks::STEP_SPRUNG.name).copied().unwrap_or(0);
         for _ in sprung_count..traps_count {
             self.report_skipped("crash-at-step", "the node didn't reach the step");
+        }
+        // A plan has at most one such fault. Its growth and its cut are recorded separately.
+        let growth = "leader-deposed-growing";
+        let parts_count = self.recorder.data().faults.iter().filter(|lasted| lasted.fault == growth).count();
+        if parts_count == 1 {
+            self.report_skipped(growth, "the growth didn't reach its stage during the load");
         }
         for active in self.active_faults.iter().filter(|active| matches!(active.revert, Revert::Then(_))) {
             let fault = self.recorder.data().faults[active.fault].fault;

@@ -5,6 +5,7 @@ use crate::{
     disk::DiskFaults,
     plan::{RoomFor, Target},
     printer::Verbosity,
+    run::SKIPPED,
 };
 
 const N1: Target = Target::Node(0);
@@ -40,4 +41,34 @@ fn low_disks_name_all_their_nodes() {
     let mut cluster = cluster();
     inject(&mut cluster, 100, Kind::DiskLow { node: N1, count: 3, room_for: RoomFor::Nothing });
     assert_eq!(cluster.recorder.data().faults[0].nodes, [0, 1, 2]);
+}
+
+#[test]
+fn faults_that_do_not_happen_are_reported() {
+    let mut cluster = cluster();
+    let mut rng = Rng::new(0, "test");
+    let skipped_count =
+        |cluster: &Cluster<'_>| cluster.recorder.data().story.iter().filter(|line| line.kind == SKIPPED).count();
+
+    inject(&mut cluster, 0, Kind::Replace { node: N1 });
+    inject(&mut cluster, 100, Kind::Partition { first: 1 });
+    assert_eq!(skipped_count(&cluster), 1);
+
+    inject(&mut cluster, 100, Kind::draw("leader-deposed-growing", 3, &mut rng));
+    cluster.report_unfinished_faults();
+    assert_eq!(skipped_count(&cluster), 2);
+
+    inject(&mut cluster, 100, Kind::draw("torn-log", 3, &mut rng));
+    let count_before = skipped_count(&cluster);
+    for place in 0..cluster.nodes.len() {
+        cluster.continue_torn_log(place, 1);
+    }
+    assert!(skipped_count(&cluster) > count_before, "no log is torn outside of the load");
+}
+
+#[test]
+fn a_retry_storm_needs_a_client() {
+    let mut plan = Plan::quiet(0, 3, 1_000).with(0, 100, Kind::RetryStorm);
+    plan.clients.clear();
+    assert!(plan.validate().unwrap_err().to_string().contains("retry-storm"));
 }

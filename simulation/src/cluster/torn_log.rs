@@ -54,6 +54,7 @@ impl Cluster<'_> {
         for place in self.nodes_within(extent, node) {
             let node = &mut self.nodes[place];
             if node.torn_log.is_some() {
+                self.report_skipped("torn-log", "its node still awaited a crash of an earlier one");
                 continue;
             }
             let moment = if crashes.at_new_segment {
@@ -70,6 +71,7 @@ impl Cluster<'_> {
                 has_crashed: false,
                 recovery: None,
             });
+            self.note_struck(&[place]);
         }
         Revert::Nothing
     }
@@ -107,6 +109,9 @@ impl Cluster<'_> {
             self.crash_for_torn_log(place, torn, Survival::All, now_ms);
         } else if is_cancelled {
             node.disk.set_log_trap(None);
+            let ordinal = if torn.has_crashed { "second" } else { "first" };
+            let reason = format!("the load ended, or its node was down or lost, before the {ordinal} crash");
+            self.report_skipped("torn-log", &reason);
         } else if is_due || is_late {
             node.disk.set_log_trap(None);
             self.crash_for_torn_log(place, torn, Survival::Some, now_ms);

@@ -123,6 +123,7 @@ impl Plan {
             Kind::CrashAtStep { step, .. } if !STEPS.contains(&(step.act, step.place)) => {
                 bail!("step: expected one of these acts and places: {}", reference::steps())
             }
+            Kind::RetryStorm if self.clients.is_empty() => bail!("kind: `retry-storm` needs a `[[client]]`"),
             Kind::Grow if shape.voters_count > 5 => bail!("kind: a cluster grows to at most 7 voters"),
             Kind::LeaderDeposedGrowing { stage } => {
                 ensure!(shape.voters_count == 3, "kind: `leader-deposed-growing` needs a cluster of 3 voters");
