@@ -387,7 +387,7 @@ impl Plan {
             .faults
             .iter()
             .any(|fault| matches!(fault.kind, Kind::LargeMessagesLost { .. } | Kind::NoNewConnections { .. }));
-        is_one_kind && !loses_entries && self.changes_members_from_ms.is_none()
+        is_one_kind && !loses_entries
     }
 
     /// Adds a power failure right after a node has next synced its log's directory. Mostly, that sync makes a reused

@@ -125,8 +125,16 @@ pub fn run(plan: &Plan, verbosity: Verbosity) -> Story {
         let data = recorder.data();
         payments_go_on::longest(&history, &data.healthy, &data.faults)
     };
-    let pause_ms_max = plan.network.scale_ms(payments_go_on::bound_ms(plan.needs_only_an_election()));
-    if let Some((text, at_ns)) = payments_go_on::check(&pauses, pause_ms_max) {
+    // The operator who changes the members adds faults, so the bound for one kind of fault ends when they begin.
+    let early_pauses = {
+        let data = recorder.data();
+        let healthy = payments_go_on::before(&data.healthy, data.member_changes.began_ns.unwrap_or(u64::MAX));
+        payments_go_on::longest(&history, &healthy, &data.faults)
+    };
+    let early_pause_ms_max = plan.network.scale_ms(payments_go_on::bound_ms(plan.needs_only_an_election()));
+    let pause_ms_max = plan.network.scale_ms(payments_go_on::PAUSE_MAX_MS);
+    let early_violation = payments_go_on::check(&early_pauses, early_pause_ms_max);
+    if let Some((text, at_ns)) = early_violation.or_else(|| payments_go_on::check(&pauses, pause_ms_max)) {
         recorder.violation_at("payments_go_on", text, at_ns, None);
     }
     let leaders = recorder.data().leaders.len();

@@ -58,7 +58,9 @@ const TRANSFER_BEGUN: &str = "did not take over";
 /// What this operator and the cluster tell each other. Nodes are named by their indexes.
 #[derive(Default)]
 pub struct MemberChanges {
-    pub have_begun: bool,
+    pub began_ns: Option<u64>,
+    /// Whether a promotion or a removal is in flight or in doubt.
+    pub voters_may_change: bool,
     /// The actions that the cluster performs at its next step.
     pub actions: Vec<HostAction>,
     /// The result of [`HostAction::ReadVoters`]. It has two sets if the configuration is joint.
@@ -112,7 +114,8 @@ pub async fn operator(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>
         return;
     }
     recorder.data().callers_running += 1;
-    recorder.data().member_changes.have_begun = true;
+    let began_ns = recorder.now_ns();
+    recorder.data().member_changes.began_ns = Some(began_ns);
     recorder.hear(&Notice::MemberChangesBegin);
     let mut operator = Operator {
         recorder: recorder.clone(),
@@ -168,6 +171,7 @@ impl Operator {
         if self.has_failed || !self.keeps_enough_founders(&requests) {
             return;
         }
+        self.note_open_requests(&requests);
         let lives_before = self.lives.borrow().clone();
         let mut calls = Vec::new();
         for request in &requests {
@@ -194,6 +198,14 @@ impl Operator {
             }
         }
         self.check_membership(&accepted).await;
+        self.note_open_requests(&[]);
+    }
+
+    /// Tells the cluster whether these requests, or those in doubt, may change the voters.
+    fn note_open_requests(&self, in_flight: &[Request]) {
+        let changes_voters = |request: &Request| matches!(request, Request::Promote(_) | Request::Remove { .. });
+        let may_change = in_flight.iter().chain(&self.in_doubt).any(changes_voters);
+        self.recorder.data().member_changes.voters_may_change = may_change;
     }
 
     /// Records a response, and returns whether the cluster has accepted the request.

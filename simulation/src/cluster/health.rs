@@ -2,7 +2,8 @@
 //!
 //! A node is healthy while it runs and is not about to stop, its CPU and disk work as usual, and its clock is right.
 //! Two nodes are connected while messages pass between them both ways, at the usual pace and of any size. During a
-//! change of the members there is no such majority.
+//! replacement or an interrupted growth there is no such majority. While another promotion or removal is in flight or
+//! in doubt, a majority counts only if all voters are healthy and connected.
 //!
 //! Not here: what such a majority must achieve (`invariants/payments_go_on.rs`).
 
@@ -34,11 +35,9 @@ impl Cluster<'_> {
     }
 
     /// The smallest majorities. Bit i is set: node i belongs to it.
-    fn healthy_majorities(&self, now_ns: u64) -> Vec<u32> {
+    pub(super) fn healthy_majorities(&self, now_ns: u64) -> Vec<u32> {
         let members = self.members.borrow();
-        // A change with an unknown outcome may have made any of the voters necessary.
-        let needs_all = self.recorder.data().member_changes.have_begun;
-        let quorum = if needs_all { members.len() as u32 } else { members.len() as u32 / 2 + 1 };
+        let quorum = members.len() as u32 / 2 + 1;
         let healthy: Vec<usize> = members.iter().copied().filter(|place| self.is_healthy(*place, now_ns)).collect();
         let mut reached = vec![0u32; self.nodes.len()];
         for &a in &healthy {
@@ -50,6 +49,12 @@ impl Cluster<'_> {
         }
         let is_whole =
             |set: &u32| (0..reached.len()).all(|place| set >> place & 1 == 0 || reached[place] & set == *set);
+        // A change with an unknown outcome may have made any of the voters necessary.
+        let needs_all = self.recorder.data().member_changes.voters_may_change;
+        let all_voters: u32 = members.iter().map(|place| 1u32 << *place).sum();
+        if needs_all && !is_whole(&all_voters) {
+            return Vec::new();
+        }
         // Each founding node has a customer in its data centre. All other callers may be cut off from a majority.
         let has_customer = |set: &u32| (0..self.plan.nodes).any(|place| set >> place & 1 == 1);
         (1u32..1 << reached.len())

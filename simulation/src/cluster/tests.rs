@@ -72,3 +72,17 @@ fn a_retry_storm_needs_a_client() {
     plan.clients.clear();
     assert!(plan.validate().unwrap_err().to_string().contains("retry-storm"));
 }
+
+#[test]
+fn all_voters_must_be_healthy_only_while_they_may_change() {
+    let mut cluster = cluster();
+    cluster.recorder.data().member_changes.began_ns = Some(0);
+    cluster.recorder.data().member_changes.voters_may_change = true;
+    assert_eq!(cluster.healthy_majorities(0), [0b011, 0b101, 0b110]);
+
+    inject(&mut cluster, 100, Kind::DiskFull { node: N1 });
+    assert!(cluster.healthy_majorities(0).is_empty());
+
+    cluster.recorder.data().member_changes.voters_may_change = false;
+    assert_eq!(cluster.healthy_majorities(0), [0b110]);
+}

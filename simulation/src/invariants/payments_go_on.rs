@@ -20,7 +20,7 @@ use crate::{
 
 /// The longest pause. A leader whose entries are lost waits for up to 4.4 s before it lets another lead
 /// (`node/src/group/watchdog.rs`), and the election may take 3.2 s (`Timings::takeover_max`).
-const PAUSE_MAX_MS: u64 = 10_000;
+pub const PAUSE_MAX_MS: u64 = 10_000;
 
 /// The same in a run with one kind of fault, if that needs no more than an election.
 const PAUSE_MAX_ALONE_MS: u64 = 4_000;
@@ -75,6 +75,12 @@ pub fn longest(history: &[Call], healthy: &[Healthy], faults: &[Lasted]) -> BTre
         }
     }
     longest
+}
+
+/// Returns the parts of the healthy periods that lie before `end_ns`.
+pub fn before(healthy: &[Healthy], end_ns: u64) -> Vec<Healthy> {
+    let begun = healthy.iter().filter(|period| period.from_ns < end_ns);
+    begun.map(|period| Healthy { from_ns: period.from_ns, to_ns: period.to_ns.min(end_ns) }).collect()
 }
 
 fn fault_of(pause: &Pause, faults: &[Lasted]) -> &'static str {
