@@ -43,6 +43,7 @@ impl Plan {
             false => 0,
         };
         let mut plan = Plan { engine, tuning, clients, faults, older, ..Plan::quiet(seed, nodes, duration_ms) };
+        plan.add_complete_upgrade();
         plan.add_read_replicas();
         plan.add_backup();
         plan.add_transactions();
@@ -57,6 +58,28 @@ impl Plan {
             .with_depositions()
             .with_places()
             .with_member_changes()
+    }
+
+    /// Replaces the drawn faults about versions by a complete upgrade, in some seeds. The newer version is requested
+    /// while exactly one node is old, and again when none is. In the end, the older binary is installed again.
+    fn add_complete_upgrade(&mut self) {
+        let mut rng = Rng::new(self.seed, "complete upgrade");
+        if !rng.percent(15) {
+            return;
+        }
+        let nodes_count = self.nodes as u64;
+        self.older = 1 << rng.below(nodes_count);
+        let upgrade = Kind::RollingUpgrade { back: false, finalize_percent: Some(170) };
+        let downgrade = Kind::RollingUpgrade { back: true, finalize_percent: None };
+        self.faults.retain(|fault| !fault.kind.is_about_versions());
+        self.faults.extend([
+            Fault { at_ms: rng.below(300), for_ms: 0, kind: Kind::Finalize },
+            Fault { at_ms: 2_400, for_ms: 1_500 / nodes_count, kind: upgrade },
+            // Another fault may have kept a node from answering the upgrade's own request.
+            Fault { at_ms: self.duration_ms - 2_500, for_ms: 0, kind: Kind::Finalize },
+            Fault { at_ms: self.duration_ms - 1_700, for_ms: 600 / nodes_count, kind: downgrade },
+        ]);
+        self.faults.sort_by_key(|fault| fault.at_ms);
     }
 
     /// Adds two clients that send transactions, in most seeds. The other clients keep their habits and their pace.
@@ -510,6 +533,19 @@ mod tests {
         }
         assert!(plans.iter().any(|plan| plan.engine == Engine::Rocks));
         assert!(plans.iter().all(|plan| plan.faults.is_sorted_by_key(|fault| fault.at_ms)));
+    }
+
+    #[test]
+    fn many_plans_finalize_while_exactly_one_node_is_old() {
+        let mut count = 0;
+        for plan in (0..800).map(Plan::of_seed) {
+            let first = plan.faults.iter().find(|fault| fault.kind.is_about_versions());
+            if plan.older.count_ones() == 1 && first.is_some_and(|fault| fault.kind == Kind::Finalize) {
+                plan.validate().unwrap();
+                count += 1;
+            }
+        }
+        assert!((80..180).contains(&count), "{count}");
     }
 
     #[test]
