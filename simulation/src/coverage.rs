@@ -8,7 +8,10 @@ use std::{
     fmt::Write,
 };
 
-use crate::auditor::records::{Answer, Call};
+use crate::{
+    auditor::records::{Answer, Call},
+    plan::DataCenter,
+};
 
 /// Calls by fault, operation and outcome, each by its name.
 pub type Coverage = BTreeMap<String, BTreeMap<String, BTreeMap<String, u64>>>;
@@ -24,6 +27,10 @@ pub struct Lasted {
     pub to_ns: u64,
     /// The indexes of the nodes that the fault struck. For a partition, they are the side that was cut off.
     pub nodes: Vec<usize>,
+    /// The data centres whose callers were cut off with these nodes.
+    pub cut_off: Vec<DataCenter>,
+    /// The data centres whose callers were on the other side. A divided data centre is on neither side.
+    pub other_side: Vec<DataCenter>,
     /// What happened, in words and with names, but without the duration.
     pub text: String,
 }

@@ -28,4 +28,5 @@ pub mod system_clock;
 pub mod time;
 pub mod totals;
 pub mod vouchers;
+pub mod wording;
 pub mod workload;

@@ -8,6 +8,7 @@ use crate::{
     auditor::{Books, codes, records::*},
     coverage::Lasted,
     plan::{DataCenter, Plan},
+    wording::counted,
     workload::race::{BANK, LEDGER, Movement, SHOP},
 };
 
@@ -60,8 +61,10 @@ impl<'a> Spend<'a> {
         }
     }
 
+    /// Returns whether the other call wanted the same money at about the same time, and was booked or refused.
     fn competes_with(&self, other: &Spend<'_>) -> bool {
         self.movement.from == other.movement.from
+            && matches!(other.response(), Response::Booked | Response::Refused)
             && self.movement.id != other.movement.id
             && self.call.invoked_ns <= other.call.answered_ns + RACE_GAP_NS
             && other.call.invoked_ns <= self.call.answered_ns + RACE_GAP_NS
@@ -79,23 +82,26 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
         let from_s = fault.from_ns as f64 / 1e9;
         let to_s = fault.to_ns as f64 / 1e9;
         let heading = format!("From {from_s:.3} s to {to_s:.3} s: {}", fault.text);
-        let cut_off = clients_near(plan, |node| fault.nodes.contains(&node));
-        let is_cut = matches!(fault.fault, "data-center-lost" | "partition");
-        if !is_cut || cut_off.is_empty() {
+        let cut_off = clients_in(plan, &fault.cut_off);
+        if cut_off.is_empty() {
             if plan.only_races() {
                 story.lines.push(heading);
             }
             continue;
         }
         let inside = Side::new(cut_off, &spends, fault);
-        let outside = Side::new(clients_near(plan, |node| !fault.nodes.contains(&node)), &spends, fault);
+        let outside = Side::new(clients_in(plan, &fault.other_side), &spends, fault);
         let races_count = inside.spends.iter().filter(|spend| is_race(spend, &outside, history, books)).count();
         story.races_count += races_count;
         story.lines.extend([
             heading,
+            "  Only calls that began and ended during the cut count here.".to_owned(),
             format!("  Cut off, {}", inside.describe()),
             format!("  On the other side, {}", outside.describe()),
-            format!("  {races_count} times, both sides together tried to spend more than a wallet still held."),
+            format!(
+                "  {}, both sides together tried to spend more than a wallet still held.",
+                counted(races_count, "time")
+            ),
         ]);
     }
     story.lines.push(format!("In the whole run, all callers {}", describe_spends(&spends)));
@@ -104,14 +110,8 @@ pub fn tell(plan: &Plan, history: &[Call], faults: &[Lasted], books: &Books) -> 
     story
 }
 
-/// Returns the clients whose data centre has only nodes of one side.
-fn clients_near(plan: &Plan, is_on_side: impl Fn(usize) -> bool) -> Vec<usize> {
-    let is_near = |client: &usize| {
-        let data_center = plan.data_center_of_client(*client);
-        let nodes = Vec::from_iter((0..plan.nodes).filter(|node| DataCenter::of_node(*node) == data_center));
-        !nodes.is_empty() && nodes.iter().all(|node| is_on_side(*node))
-    };
-    (0..plan.clients.len()).filter(is_near).collect()
+fn clients_in(plan: &Plan, data_centers: &[DataCenter]) -> Vec<usize> {
+    (0..plan.clients.len()).filter(|client| data_centers.contains(&plan.data_center_of_client(*client))).collect()
 }
 
 /// The clients on one side of a cut, and their calls that began and ended during the cut.
@@ -173,9 +173,9 @@ fn ids_with(spends: &[Spend<'_>], responses: &[Response]) -> BTreeSet<u128> {
 fn describe_spends(spends: &[Spend<'_>]) -> String {
     let count = |response: Response| spends.iter().filter(|spend| spend.response() == response).count();
     format!(
-        "tried to spend {} units in {} calls: {} booked, {} already booked, {} refused, {} unavailable, {} unknown.",
-        total(spends.iter()),
-        spends.len(),
+        "tried to spend {} in {}: {} booked, {} already booked, {} refused, {} unavailable, {} unknown.",
+        counted(total(spends.iter()) as usize, "unit"),
+        counted(spends.len(), "call"),
         count(Response::Booked),
         count(Response::BookedBefore),
         count(Response::Refused),
@@ -189,8 +189,8 @@ fn describe_unknown(spends: &[Spend<'_>]) -> String {
     let booked = ids_with(spends, &[Response::Booked, Response::BookedBefore]);
     let refused = ids_with(spends, &[Response::Refused]);
     format!(
-        "{} ids had a call with an unknown outcome. Other calls with these ids showed {} as booked, and {} as refused.",
-        unknown.len(),
+        "{} had a call with an unknown outcome. Other calls showed {} as booked, and {} as refused.",
+        counted(unknown.len(), "id"),
         unknown.intersection(&booked).count(),
         unknown.intersection(&refused).count(),
     )
@@ -215,4 +215,49 @@ fn describe_money(spends: &[Spend<'_>], books: &Books) -> String {
         "The money {verdict}: the wallets got {paid_in} units and still hold {left}. \
          The shop has {received}, and responses confirmed {confirmed}."
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Habit;
+
+    fn call(id: u128, answer: Answer) -> Call {
+        let transfer = Transfer { id, credit_account_id: SHOP, amount: 1, ledger: LEDGER, ..Transfer::default() };
+        Call {
+            client: 0,
+            op: Op::CreateTransfers(vec![transfer]),
+            level: Level::Linearizable,
+            invoked_ns: 1,
+            answered_ns: 2,
+            answer,
+            retried: false,
+        }
+    }
+
+    #[test]
+    fn only_a_decided_call_is_a_rival() {
+        let own = call(1, Answer::Unknown(String::new()));
+        let is_rival = |answer: Answer| {
+            let other = call(2, answer);
+            Spend::of(&own).unwrap().competes_with(&Spend::of(&other).unwrap())
+        };
+        let results = vec![Outcome { status: CREATED, timestamp: 1 }];
+        assert!(is_rival(Answer::Written { log_index: 1, term: 1, timestamp: 1, results, steps: Vec::new() }));
+        assert!(!is_rival(Answer::Unavailable(String::new())));
+        assert!(!is_rival(Answer::Unknown(String::new())));
+    }
+
+    #[test]
+    fn a_client_is_cut_off_only_with_its_data_center() {
+        let mut plan = Plan::quiet(0, 3, 1_000);
+        plan.clients[0].habits = vec![Habit::Race];
+        let history = [call(1, Answer::Unknown(String::new()))];
+        let story = |cut_off: Vec<DataCenter>| {
+            let fault = Lasted { fault: "partition", to_ns: 3, nodes: vec![0], cut_off, ..Lasted::default() };
+            tell(&plan, &history, &[fault], &Books::default()).lines.join("\n")
+        };
+        assert!(!story(Vec::new()).contains("Cut off"));
+        assert!(story(vec![DataCenter::Seoul]).contains("Cut off, c0 tried to spend 1 unit in 1 call:"));
+    }
 }

@@ -72,7 +72,8 @@ impl Outcome {
     /// Prints the summary of the race, if there is one.
     pub fn print_race_story(&self) {
         if !self.race_story.is_empty() {
-            println!("\nThe race of seed {}\n  {}\n", self.seed, self.race_story.join("\n  "));
+            let verdict = if self.violations.is_empty() { "passed" } else { "failed" };
+            println!("\nThe race of seed {}, which {verdict}\n  {}\n", self.seed, self.race_story.join("\n  "));
         }
     }
 }

@@ -73,6 +73,14 @@ impl Cluster<'_> {
         lasted.text = text;
     }
 
+    /// Notes the data centres whose callers the current fault separates.
+    pub(super) fn note_sides(&self, cut_off: &[DataCenter], other_side: &[DataCenter]) {
+        let mut data = self.recorder.data();
+        let lasted = &mut data.faults[self.current_fault];
+        lasted.cut_off = cut_off.to_vec();
+        lasted.other_side = other_side.to_vec();
+    }
+
     /// Lists these nodes and the callers in these data centres, as in "n1, n4, c0".
     pub(super) fn list_names(&self, places: &[usize], data_centers: &[DataCenter]) -> String {
         let mut names = Vec::from_iter(places.iter().map(|place| self.nodes[*place].name.as_str()));

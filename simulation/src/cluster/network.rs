@@ -34,6 +34,8 @@ impl Cluster<'_> {
         let side = Side { nodes: self.nodes_in(lost), data_centers: vec![lost] };
         let names = self.list_names(&side.nodes, &side.data_centers);
         self.describe_fault(&side.nodes, format!("{lost} ({names}) is cut off"));
+        let others = Vec::from_iter(DataCenter::ALL.into_iter().filter(|data_center| *data_center != lost));
+        self.note_sides(&side.data_centers, &others);
         let inside = self.hosts_of_side(&side);
         let all_hosts = self.nodes.iter().map(|node| &node.name).chain(&self.callers);
         let outside = Vec::from_iter(all_hosts.filter(|host| !inside.contains(host)).cloned());
@@ -46,9 +48,10 @@ impl Cluster<'_> {
         let (a, b): (Vec<usize>, Vec<usize>) = members.iter().partition(|place| first >> **place & 1 == 1);
         let mut smaller = self.side_of(&a, &b);
         let mut larger = self.side_of(&b, &a);
-        if a.len() > b.len() {
+        if has_majority(&a, &self.members.borrow()) {
             std::mem::swap(&mut smaller, &mut larger);
         }
+        self.note_sides(&smaller.data_centers, &larger.data_centers);
         let cut_off = self.list_names(&smaller.nodes, &smaller.data_centers);
         let rest = self.list_names(&larger.nodes, &larger.data_centers);
         self.describe_fault(&smaller.nodes, format!("one side ({cut_off}) is cut off from the other ({rest})"));
@@ -280,6 +283,23 @@ impl Cluster<'_> {
     }
 }
 
+fn has_majority(side: &[usize], voters: &[usize]) -> bool {
+    let voters_count = side.iter().filter(|place| voters.contains(place)).count();
+    voters_count * 2 > voters.len()
+}
+
 fn product(a: &[String], b: &[String]) -> Vec<(String, String)> {
     a.iter().flat_map(|a| b.iter().map(move |b| (a.clone(), b.clone()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn read_replicas_do_not_make_a_side_the_majority() {
+        let voters = [0, 1, 2, 3, 4];
+        assert!(has_majority(&[0, 1, 2], &voters));
+        assert!(!has_majority(&[3, 4, 5, 6, 7, 8], &voters));
+    }
 }
