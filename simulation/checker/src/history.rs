@@ -24,6 +24,8 @@ const DEBITS_MUST_NOT_EXCEED_CREDITS: u16 = 2;
 pub struct History {
     pub calls_count: usize,
     pub wallets: BTreeMap<String, Vec<Entry>>,
+    /// The writes of each wallet that failed or may have been retried. They only serve to explain a rejection.
+    pub doubtful_writes: BTreeMap<String, Vec<DoubtfulWrite>>,
     unlimited_accounts: BTreeSet<String>,
     known_ids: BTreeMap<String, KnownId>,
 }
@@ -34,6 +36,13 @@ pub struct Entry {
     pub invoked_ns: i64,
     pub returned_ns: i64,
     pub operation: Operation,
+    pub description: String,
+}
+
+pub struct DoubtfulWrite {
+    pub invoked_ns: i64,
+    pub change: Change,
+    pub has_failed: bool,
     pub description: String,
 }
 
@@ -104,6 +113,14 @@ impl History {
             if !matches!(status, "created" | "exists") {
                 return Err(format!("the model doesn't know the status {status} of an account").into());
             }
+            check_spelling(&account.id)?;
+            let has_other_flags = match account.flags {
+                0 => self.wallets.contains_key(&account.id),
+                _ => self.unlimited_accounts.contains(&account.id),
+            };
+            if has_other_flags {
+                return Err(format!("account {} is created twice, with different flags", account.id).into());
+            }
             if account.flags == DEBITS_MUST_NOT_EXCEED_CREDITS {
                 self.wallets.entry(account.id).or_default();
             } else if account.flags == 0 {
@@ -124,25 +141,43 @@ impl History {
             if !is_top_up && !self.unlimited_accounts.contains(to) {
                 return Err(format!("id {} is not between a wallet and an account without a limit", write.id).into());
             }
-            let entries = self.entries_of(if is_top_up { to } else { from })?;
-            // "Unavailable" promises that nothing was done. If something was done, no operation will explain it.
-            if matches!(call.response, Reply::Unavailable { .. }) {
-                continue;
-            }
+            let wallet = if is_top_up { to } else { from };
             let change = if is_top_up { Change::TopUp(*amount) } else { Change::Spend(*amount) };
             let status = statuses.as_ref().map(|statuses| statuses[index]);
             let response = match status {
                 Some(status) => meaning(*kind, status, call.may_retry)?,
                 None => Response::Unknown,
             };
-            let text = format!("id {}, {amount} from {from} to {to}: {}", write.id, status.unwrap_or("unknown"));
-            entries.push(entry(call, Operation::Write { id, change, response }, &text));
+            let is_unavailable = matches!(call.response, Reply::Unavailable { .. });
+            let failure = if is_unavailable { "unavailable" } else { "unknown" };
+            let text = format!("id {}, {amount} from {from} to {to}: {}", write.id, status.unwrap_or(failure));
+            let entry = entry(call, Operation::Write { id, change, response }, &text);
+            let has_failed = status.is_none();
+            if has_failed || call.may_retry {
+                let description = entry.description.clone();
+                let doubtful = DoubtfulWrite { invoked_ns: call.invoked_ns, change, has_failed, description };
+                self.doubtful_writes.entry(wallet.clone()).or_default().push(doubtful);
+            }
+            let entries = self.entries_of(wallet)?;
+            // "Unavailable" promises that nothing was done. If something was done, no operation will explain it.
+            if !is_unavailable {
+                entries.push(entry);
+            }
         }
         Ok(())
     }
 
     fn add_reads(&mut self, call: &Call) -> Result<()> {
-        for wallet in request::<String>(call)? {
+        let wallets: Vec<String> = request(call)?;
+        if let Reply::Read { rows, .. } = &call.response {
+            let mut unseen = BTreeSet::from_iter(&wallets);
+            for row in rows {
+                if !unseen.remove(&row.id) {
+                    return Err(format!("the row of account {} is repeated, or was not requested", row.id).into());
+                }
+            }
+        }
+        for wallet in wallets {
             let entries = self.entries_of(&wallet)?;
             let rows = match &call.response {
                 Reply::Read { rows, .. } => rows,
@@ -165,12 +200,21 @@ impl History {
     }
 
     fn number_of(&mut self, write: &Write) -> Result<Id> {
+        check_spelling(&write.id)?;
         let number = Id::try_from(self.known_ids.len())?;
         let known = self.known_ids.entry(write.id.clone()).or_insert_with(|| KnownId { number, write: write.clone() });
         if known.write != *write {
             return Err(format!("id {} is sent with two different bodies", write.id).into());
         }
         Ok(known.number)
+    }
+}
+
+/// Ids are compared as text, so each number must have only one spelling.
+fn check_spelling(id: &str) -> Result<()> {
+    match id.parse::<u128>() {
+        Ok(number) if number.to_string() == id => Ok(()),
+        _ => Err(format!("the id {id} is not a decimal number without a sign or leading zeros").into()),
     }
 }
 

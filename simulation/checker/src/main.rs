@@ -70,7 +70,8 @@ fn judge(history: &History, timeout: Duration) -> Report {
     let mut rejections = Vec::new();
     let mut timeouts = Vec::new();
     for (wallet, entries) in history.wallets.iter().filter(|(_, entries)| !entries.is_empty()) {
-        match search::check(entries, timeout) {
+        let doubtful = history.doubtful_writes.get(wallet).map(Vec::as_slice).unwrap_or_default();
+        match search::check(entries, doubtful, timeout) {
             Verdict::Linearizable => {}
             Verdict::NotLinearizable { at_ns, explanation } => {
                 rejections.push((at_ns, format!("NOT LINEARIZABLE: wallet {wallet}\n{explanation}")));

@@ -5,9 +5,12 @@ use std::{collections::BTreeSet, time::Duration};
 use porcupine_rs::CheckResult;
 
 use crate::{
-    history::Entry,
-    model::{Decision, Id, Operation, Response, Totals, Wallet},
+    history::{DoubtfulWrite, Entry},
+    model::{Change, Decision, Id, Operation, Response, Totals, Wallet},
 };
+
+/// How many writes are named as possible causes of a wrong read.
+const CANDIDATES_MAX: usize = 3;
 
 pub enum Verdict {
     Linearizable,
@@ -15,7 +18,7 @@ pub enum Verdict {
     TimedOut,
 }
 
-pub fn check(recorded: &[Entry], timeout: Duration) -> Verdict {
+pub fn check(recorded: &[Entry], doubtful: &[DoubtfulWrite], timeout: Duration) -> Verdict {
     if timeout.is_zero() {
         return Verdict::TimedOut;
     }
@@ -36,7 +39,7 @@ pub fn check(recorded: &[Entry], timeout: Duration) -> Verdict {
             let details = porcupine_rs::check_operations_info(&operations).1;
             let orders = details.partial_linearizations.into_iter().flatten();
             let furthest = orders.max_by_key(|order| (first_missing(&entries, order).returned_ns, order.len()));
-            explain(recorded, &entries, &furthest.unwrap_or_default())
+            explain(recorded, doubtful, &entries, &furthest.unwrap_or_default())
         }
     }
 }
@@ -93,15 +96,10 @@ fn first_missing<'a>(entries: &'a [Entry], order: &[usize]) -> &'a Entry {
     missing.min_by_key(|entry| entry.returned_ns).expect("no valid order of an illegal history is complete")
 }
 
-fn explain(recorded: &[Entry], entries: &[Entry], order: &[usize]) -> Verdict {
+fn explain(recorded: &[Entry], doubtful: &[DoubtfulWrite], entries: &[Entry], order: &[usize]) -> Verdict {
     let mut wallet = Wallet::default();
-    let mut last_booking = None;
     for &index in order {
-        let before = wallet.totals;
         wallet.execute(entries[index].operation);
-        if wallet.totals != before {
-            last_booking = Some(&entries[index]);
-        }
     }
     let stuck = first_missing(entries, order);
     let Totals { received, spent } = wallet.totals;
@@ -113,8 +111,25 @@ fn explain(recorded: &[Entry], entries: &[Entry], order: &[usize]) -> Verdict {
         lines.push("  All calls with this id that can have had an effect:".into());
         let calls = recorded.iter().filter(|entry| id_of(entry) == Some(id));
         lines.extend(calls.map(|entry| format!("    {}", entry.description)));
-    } else if let Some(booking) = last_booking {
-        lines.push(format!("  The last booking in that order:\n    {}", booking.description));
+    } else if let Operation::Read(Some(seen)) = stuck.operation {
+        lines.extend(explain_read(seen, wallet.totals, stuck.returned_ns, doubtful));
     }
     Verdict::NotLinearizable { at_ns: stuck.returned_ns, explanation: lines.join("\n") }
+}
+
+/// Says how a read differs from the model, and which earlier writes may have caused that.
+fn explain_read(seen: Totals, expected: Totals, returned_ns: i64, doubtful: &[DoubtfulWrite]) -> Vec<String> {
+    let received = seen.received as i128 - expected.received as i128;
+    let spent = seen.spent as i128 - expected.spent as i128;
+    let mut lines = vec![format!("  The read differs by {received:+} received and {spent:+} spent.")];
+
+    let matching = [Change::TopUp(received.unsigned_abs()), Change::Spend(spent.unsigned_abs())];
+    let mut candidates = Vec::from_iter(doubtful.iter().filter(|write| write.invoked_ns <= returned_ns));
+    candidates.sort_by_key(|write| (matching.contains(&write.change), write.has_failed, write.invoked_ns));
+    if !candidates.is_empty() {
+        lines.push("  Candidates, among the earlier writes that failed or may have been retried:".into());
+    }
+    let likeliest = candidates.iter().rev().take(CANDIDATES_MAX);
+    lines.extend(likeliest.map(|write| format!("    {}", write.description)));
+    lines
 }

@@ -46,7 +46,7 @@ fn file(calls: &[Value]) -> String {
         json!({ "format": "jangbu-history-1", "calls": calls.len() + 3 }),
         call(0..1, "create_accounts", json!({ "id": "1" }), response("created")),
         call(0..1, "create_accounts", json!({ "id": "7", "flags": 2 }), response("created")),
-        top_up(2..3, "funds"),
+        top_up(2..3, "100"),
     ];
     Vec::from_iter(setup.iter().chain(calls).map(Value::to_string)).join("\n")
 }
@@ -67,59 +67,59 @@ fn rejects(calls: &[Value]) {
 
 #[test]
 fn exactly_one_of_two_racers_gets_the_last_money() {
-    accepts(&[transfer(4..8, "a", 10, "exceeds_credits"), payment(5..9, "b", 10, "created")]);
-    rejects(&[transfer(4..8, "a", 10, "created"), payment(5..9, "b", 10, "created")]);
-    rejects(&[transfer(4..8, "a", 10, "exceeds_credits"), payment(5..9, "b", 10, "exceeds_credits")]);
+    accepts(&[transfer(4..8, "101", 10, "exceeds_credits"), payment(5..9, "102", 10, "created")]);
+    rejects(&[transfer(4..8, "101", 10, "created"), payment(5..9, "102", 10, "created")]);
+    rejects(&[transfer(4..8, "101", 10, "exceeds_credits"), payment(5..9, "102", 10, "exceeds_credits")]);
 }
 
 #[test]
 fn a_rejection_names_the_wallet_and_the_payment() {
-    let text = report(&[transfer(4..5, "a", 8, "created"), payment(6..7, "b", 8, "created"), read(8..9, 16)]).text;
+    let text = report(&[transfer(4..5, "101", 8, "created"), payment(6..7, "102", 8, "created"), read(8..9, 16)]).text;
     assert!(text.starts_with("NOT LINEARIZABLE: wallet 7\n"), "{text}");
-    assert!(text.lines().nth(2).unwrap().ends_with("[id b, 8 from 7 to 1: created]"), "{text}");
+    assert!(text.lines().nth(2).unwrap().ends_with("[id 102, 8 from 7 to 1: created]"), "{text}");
 }
 
 #[test]
 fn a_stale_read_is_rejected_and_equal_times_are_concurrent() {
-    rejects(&[transfer(4..5, "a", 3, "created"), read(6..7, 0)]);
-    accepts(&[transfer(4..5, "a", 3, "created"), read(5..7, 0)]);
+    rejects(&[transfer(4..5, "101", 3, "created"), read(6..7, 0)]);
+    accepts(&[transfer(4..5, "101", 3, "created"), read(5..7, 0)]);
 }
 
 #[test]
 fn an_id_is_booked_once() {
-    accepts(&[transfer(4..5, "a", 3, "created"), transfer(6..7, "a", 3, "exists"), read(8..9, 3)]);
-    rejects(&[transfer(4..5, "a", 3, "created"), transfer(6..7, "a", 3, "created")]);
-    rejects(&[transfer(4..5, "a", 3, "created"), transfer(6..7, "a", 3, "unknown"), read(8..9, 6)]);
+    accepts(&[transfer(4..5, "101", 3, "created"), transfer(6..7, "101", 3, "exists"), read(8..9, 3)]);
+    rejects(&[transfer(4..5, "101", 3, "created"), transfer(6..7, "101", 3, "created")]);
+    rejects(&[transfer(4..5, "101", 3, "created"), transfer(6..7, "101", 3, "unknown"), read(8..9, 6)]);
 }
 
 #[test]
 fn a_refused_id_stays_refused_after_a_top_up() {
-    let refused = || transfer(4..5, "a", 15, "exceeds_credits");
-    accepts(&[refused(), top_up(6..7, "b"), transfer(8..9, "a", 15, "id_already_failed")]);
-    rejects(&[refused(), top_up(6..7, "b"), transfer(8..9, "a", 15, "created")]);
-    let refused_payment = |time| payment(time, "a", 15, "exceeds_credits");
-    accepts(&[refused_payment(4..5), top_up(6..7, "b"), refused_payment(8..9)]);
+    let refused = || transfer(4..5, "101", 15, "exceeds_credits");
+    accepts(&[refused(), top_up(6..7, "102"), transfer(8..9, "101", 15, "id_already_failed")]);
+    rejects(&[refused(), top_up(6..7, "102"), transfer(8..9, "101", 15, "created")]);
+    let refused_payment = |time| payment(time, "101", 15, "exceeds_credits");
+    accepts(&[refused_payment(4..5), top_up(6..7, "102"), refused_payment(8..9)]);
 }
 
 #[test]
 fn an_unknown_write_takes_effect_later_or_never() {
-    let unknown = || transfer(4..5, "a", 3, "unknown");
+    let unknown = || transfer(4..5, "101", 3, "unknown");
     accepts(&[unknown(), read(6..7, 0)]);
     accepts(&[unknown(), read(6..7, 0), read(8..9, 3)]);
-    accepts(&[unknown(), read(6..7, 0), transfer(8..9, "a", 3, "created")]);
-    accepts(&[unknown(), read(6..7, 3), transfer(8..9, "a", 3, "exists")]);
-    rejects(&[unknown(), read(6..7, 3), transfer(8..9, "a", 3, "created")]);
+    accepts(&[unknown(), read(6..7, 0), transfer(8..9, "101", 3, "created")]);
+    accepts(&[unknown(), read(6..7, 3), transfer(8..9, "101", 3, "exists")]);
+    rejects(&[unknown(), read(6..7, 3), transfer(8..9, "101", 3, "created")]);
     rejects(&[unknown(), read(6..7, 3), read(8..9, 0)]);
 }
 
 #[test]
 fn an_unavailable_write_has_no_effect() {
-    rejects(&[transfer(4..5, "a", 3, "unavailable"), read(6..7, 3)]);
+    rejects(&[transfer(4..5, "101", 3, "unavailable"), read(6..7, 3)]);
 }
 
 #[test]
 fn only_a_call_that_may_retry_can_find_its_own_write() {
-    let mut found = [transfer(4..5, "a", 3, "exists")];
+    let mut found = [transfer(4..5, "101", 3, "exists")];
     rejects(&found);
     found[0]["may_retry"] = json!(true);
     accepts(&found);
@@ -127,7 +127,7 @@ fn only_a_call_that_may_retry_can_find_its_own_write() {
 
 #[test]
 fn input_that_the_model_does_not_cover_is_refused() {
-    let good = file(&[transfer(4..5, "a", 3, "exists"), read(6..7, 3)]);
+    let good = file(&[transfer(4..5, "101", 3, "exists"), read(6..7, 3)]);
     assert!(History::parse(&good).is_ok());
     for bad in [
         String::new(),
@@ -137,7 +137,7 @@ fn input_that_the_model_does_not_cover_is_refused() {
         good.replace("exists", "debit_account_frozen"),
         good.replace("linearizable", "local"),
         good.replace("\"amount\"", "\"flags\":2,\"amount\""),
-        good.replace("funds", "a"),
+        good.replace("100", "101"),
     ] {
         assert!(History::parse(&bad).is_err(), "{bad}");
     }
@@ -149,4 +149,35 @@ fn a_timeout_is_neither_a_pass_nor_a_rejection() {
     calls.push(read(6..7, 11));
     let history = History::parse(&file(&calls)).unwrap();
     assert_eq!(judge(&history, Duration::from_millis(20)).exit, Exit::TimedOut);
+}
+
+#[test]
+fn ambiguous_accounts_ids_and_rows_are_refused() {
+    let mut two_rows = read(4..5, 0);
+    let row = two_rows["response"]["rows"][0].clone();
+    two_rows["response"]["rows"] = json!([row, { "id": "7", "debits_posted": "20" }]);
+    for forged in [
+        call(4..5, "create_accounts", json!({ "id": "7" }), response("created")),
+        call(4..5, "create_accounts", json!({ "id": "07" }), response("created")),
+        top_up(4..5, "0100"),
+        two_rows,
+    ] {
+        let text = file(&[forged]);
+        assert!(History::parse(&text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_wrong_read_names_the_failed_write_with_the_matching_amount_first() {
+    let calls = [
+        transfer(4..5, "101", 3, "unavailable"),
+        transfer(6..7, "102", 2, "unavailable"),
+        transfer(8..9, "103", 1, "created"),
+        read(10..11, 4),
+        transfer(12..13, "104", 3, "unavailable"),
+    ];
+    let text = report(&calls).text;
+    assert!(text.contains("differs by +0 received and +3 spent"), "{text}");
+    assert!(text.find("id 101").unwrap() < text.find("id 102").unwrap(), "{text}");
+    assert!(!text.contains("id 103") && !text.contains("id 104"), "{text}");
 }
