@@ -23,7 +23,11 @@ use jangbu_simulation::{
     runner::{self, Finished, OUTCOME_MARK},
     scenarios::{self, Scenario},
     totals::Totals,
+    wording::counted,
 };
+
+/// How many violations of a run are printed.
+const VIOLATIONS_MAX: usize = 3;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -195,6 +199,7 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
                 save(&file, &format!("The plan of {}.", origin(&plan)), &plan)?;
             }
             println!("{}", printer::plan(&plan));
+            fail_on_panic(&which, history.as_deref(), json)?;
             let story = run::run(&plan, if everything { Verbosity::Full } else { Verbosity::Brief });
             print_summary(&story.outcome, which.scenario.as_deref());
             if let Some(file) = history {
@@ -208,8 +213,10 @@ fn act(arguments: Arguments) -> anyhow::Result<bool> {
         }
         Command::Minimize { which, out, minutes } => shrink(&which.plan()?, out, minutes),
         Command::Report { which, out } => {
-            let story = run::run(&which.plan()?, Verbosity::Silent);
+            let plan = which.plan()?;
             let out = out.unwrap_or_else(|| format!("seed-{}.html", which.seed).into());
+            fail_on_panic(&which, Some(out.as_path()), false)?;
+            let story = run::run(&plan, Verbosity::Silent);
             std::fs::write(&out, report::html(&story, &runner::commit(), &which.again()))
                 .context("the report could not be written")?;
             println!("{}", out.display());
@@ -311,7 +318,7 @@ fn run_many(
         if !outcome.violations.is_empty() {
             has_failed.set(true);
             clear_progress();
-            print_failure(&outcome, plan.scenario.as_deref());
+            println!("{}", describe_failure(&outcome, plan.scenario.as_deref()));
             if let Some(name) = plan.scenario {
                 *totals.failed_scenarios.entry(name).or_default() += 1;
             }
@@ -363,7 +370,7 @@ fn print_summary(outcome: &Outcome, scenario: Option<&str>) {
     }
     match outcome.violations.is_empty() {
         true => println!("All invariants held."),
-        false => print_failure(outcome, scenario),
+        false => println!("{}", describe_failure(outcome, scenario)),
     }
 }
 
@@ -397,16 +404,44 @@ fn describe_build(bug: Option<String>) -> String {
     }
 }
 
-fn print_failure(outcome: &Outcome, scenario: Option<&str>) {
-    if outcome.violations.is_empty() {
-        return;
-    }
+fn describe_failure(outcome: &Outcome, scenario: Option<&str>) -> String {
     let of = scenario.map_or(String::new(), |name| format!("  scenario {name}"));
-    println!("\nFAILED  seed {}{of}  commit {}", outcome.seed, runner::commit());
-    for violation in outcome.violations.iter().take(3) {
-        println!("  {} at {:.3} s\n    {}", violation.invariant, violation.at_ns as f64 / 1e9, violation.text);
+    let mut lines = vec![format!("\nFAILED  seed {}{of}  commit {}", outcome.seed, runner::commit())];
+    for violation in outcome.violations.iter().take(VIOLATIONS_MAX) {
+        lines.push(format!("  {} at {:.3} s", violation.invariant, violation.at_ns as f64 / 1e9));
+        lines.push(format!("    {}", violation.text));
     }
-    println!("  again: {}", again(outcome.seed, scenario));
+    if outcome.violations.len() > VIOLATIONS_MAX {
+        lines.push(format!("  and {}", counted(outcome.violations.len() - VIOLATIONS_MAX, "more violation")));
+    }
+    lines.push(format!("  again: {}", again(outcome.seed, scenario)));
+    lines.join("\n")
+}
+
+/// Makes a panic end this process as a failed run. Unwinding through turmoil would end in an abort.
+///
+/// Empties the run's output file now, so that nobody takes the file of an earlier run for the file of this run.
+fn fail_on_panic(which: &Which, output: Option<&Path>, prints_json: bool) -> anyhow::Result<()> {
+    let mut note = String::new();
+    if let Some(path) = output {
+        std::fs::write(path, "").with_context(|| format!("{} could not be written", path.display()))?;
+        note = format!("\n  {} is empty, because the run didn't finish. `replay` prints its trace.", path.display());
+    }
+    let seed = which.seed;
+    let scenario = which.scenario.clone();
+    let print_panic = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        print_panic(panic);
+        let outcome = runner::outcome_of_panic(seed, &panic.to_string());
+        let mut stdout = std::io::stdout();
+        let _ = writeln!(stdout, "{}{note}", describe_failure(&outcome, scenario.as_deref()));
+        if prints_json && let Ok(line) = serde_json::to_string(&outcome) {
+            let _ = writeln!(stdout, "{line}");
+        }
+        let _ = stdout.flush();
+        runner::exit_as_failed();
+    }));
+    Ok(())
 }
 
 fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Result<bool> {
@@ -461,5 +496,14 @@ mod tests {
         assert_eq!(command_line(bug(), "./jangbu-sim-bugs"), "JANGBU_BUG=AckBeforeSync ./jangbu-sim-bugs");
         assert_eq!(command_line(None, "./jangbu-sim"), "./jangbu-sim");
         assert_eq!(describe_build(bug()), "with the planted bug AckBeforeSync");
+    }
+
+    #[test]
+    fn a_failure_names_a_panic_and_counts_the_violations_that_it_omits() {
+        let mut outcome = runner::outcome_of_panic(7, "panicked");
+        let text = describe_failure(&outcome, None);
+        assert!(text.contains("FAILED  seed 7") && text.contains("the_process_lives"), "{text}");
+        outcome.violations = vec![outcome.violations[0].clone(); 5];
+        assert!(describe_failure(&outcome, None).contains("and 2 more violations"));
     }
 }

@@ -81,6 +81,18 @@ pub fn report_time_of_panic() {
     }));
 }
 
+/// Returns the outcome of a run that is panicking in this thread.
+pub fn outcome_of_panic(seed: u64, message: &str) -> Outcome {
+    let at_ns = system_clock::elapsed().unwrap_or_default().as_nanos() as u64;
+    failed(seed, "the_process_lives", message.replace('\n', " "), at_ns)
+}
+
+/// Exits with 1. Runs no exit handlers, because they would destroy what the runtimes and RocksDB still use.
+pub fn exit_as_failed() -> ! {
+    // SAFETY: `_exit` has no preconditions.
+    unsafe { libc::_exit(1) }
+}
+
 fn start(index: usize, plan: Plan, sender: mpsc::Sender<Finished>) {
     thread::spawn(move || {
         let outcome = run_in_child(&plan);
