@@ -24,6 +24,7 @@
 
 mod blanks;
 pub mod codes;
+mod difference;
 pub mod limits;
 pub mod model;
 mod real_time;
@@ -37,11 +38,14 @@ mod unacknowledged;
 
 use std::collections::{BTreeMap, HashMap};
 
+use difference::{describe_row, describe_rows};
 use limits::Limits;
 use model::{Model, is_over_limit};
 use real_time::Told;
 use records::{Account, Answer, CREATED, Call, ChangeEvent, EXPIRED, Op, Outcome, Rows, Transfer};
 use unacknowledged::Effect;
+
+use crate::call_text;
 
 /// The only ledger whose quota of accounts a run reaches (`actors/quota.rs`).
 pub const QUOTA_LEDGER: u32 = 7;
@@ -313,7 +317,7 @@ impl Judge<'_> {
                 results[index].timestamp,
                 status_name(&history[call].op, expected[index].status),
                 expected[index].timestamp,
-                describe_event(&history[call].op, index),
+                call_text::part(&history[call].op, index),
             );
             self.violate("every_result_is_right", Some(call), text);
         }
@@ -405,9 +409,8 @@ impl Judge<'_> {
             let expected = (index < self.model.events_count()).then(|| self.model.event(index));
             let actual = self.books.events.get(index).copied();
             if expected != actual {
-                let text = format!(
-                    "change event {index}: the state has {actual:?}, by the responses it should be {expected:?}"
-                );
+                let text =
+                    format!("change event {index} of the state: {}", describe_row(actual.as_ref(), expected.as_ref()));
                 self.violate("the_state_matches_the_responses", None, text);
                 break;
             }
@@ -468,16 +471,10 @@ pub fn describe(answer: &Answer) -> String {
         }
         Answer::Read { log_index, rows, .. } => format!("{} rows at log index {log_index}", rows.count()),
         Answer::Malformed(why) => format!("malformed: {why}"),
+        Answer::Unavailable(why) if why.starts_with("unavailable") => why.clone(),
+        Answer::Unknown(why) if why.starts_with("the outcome is unknown") => why.clone(),
         Answer::Unavailable(why) => format!("unavailable: {why}"),
         Answer::Unknown(why) => format!("unknown: {why}"),
-    }
-}
-
-fn describe_event(op: &Op, index: usize) -> String {
-    match op {
-        Op::CreateAccounts(events) => format!("{:?}", events[index]),
-        Op::CreateTransfers(events) => format!("{:?}", events[index]),
-        _ => String::new(),
     }
 }
 
@@ -492,21 +489,7 @@ fn describe_difference(actual: &Rows, expected: &Rows) -> String {
             actual.cursor, actual.has_more, expected.cursor, expected.has_more
         ),
         (Rows::Events(actual), Rows::Events(expected)) => describe_rows(&actual.events, &expected.events),
-        (Rows::Transaction(actual), Rows::Transaction(expected)) => format!("{actual:?}, should be {expected:?}"),
+        (Rows::Transaction(_), Rows::Transaction(_)) => describe_row(Some(actual), Some(expected)),
         _ => "rows of another kind".into(),
     }
-}
-
-/// Describes the first row that differs.
-fn describe_rows<T: PartialEq + std::fmt::Debug>(actual: &[T], expected: &[T]) -> String {
-    let index = (0..actual.len().max(expected.len()))
-        .find(|&index| actual.get(index) != expected.get(index))
-        .unwrap_or_default();
-    format!(
-        "{} rows returned, expected {}; row {index} is {:?}, should be {:?}",
-        actual.len(),
-        expected.len(),
-        actual.get(index),
-        expected.get(index)
-    )
 }

@@ -50,7 +50,8 @@ fn parts_count(op: &Op) -> usize {
     }
 }
 
-fn part(op: &Op, index: usize) -> String {
+/// Describes one event, step or id of a request.
+pub fn part(op: &Op, index: usize) -> String {
     match op {
         Op::CreateAccounts(accounts) => format!("account {}", accounts[index].id),
         Op::CreateTransfers(transfers) => describe_transfer(&transfers[index]),
@@ -76,6 +77,10 @@ fn describe_transfer(transfer: &Transfer) -> String {
         text += &format!(", of id {}", transfer.pending_id);
     }
     text
+}
+
+pub fn describe_steps(steps: &[Step]) -> String {
+    Vec::from_iter(steps.iter().map(|step| format!("[{}]", describe_step(step)))).join(" ")
 }
 
 fn describe_step(step: &Step) -> String {

@@ -41,7 +41,7 @@ struct Line {
     response: Value,
 }
 
-trait ToJson {
+pub(crate) trait ToJson {
     fn to_json(&self) -> Value;
 }
 

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 
 use super::{Happening, Judge, codes, describe_rows, records::*};
+use crate::call_text::describe_steps;
 
 /// Every group that was sent, with the index of its call, by key and then by the start of the call.
 pub(super) type SentSteps<'a> = BTreeMap<GroupKey, Vec<(usize, &'a [Step])>>;
@@ -65,7 +66,7 @@ impl<'a> Judge<'a> {
         let expected = self.model.create_group(now, members);
         if let Some(index) = (0..members.len()).find(|&index| results[index] != expected[index]) {
             let difference = describe_result(&results[index], &expected[index]);
-            let text = format!("step {index} of those at log time {now}: {difference}; {members:?}");
+            let text = format!("step {index} of those at log time {now}: {difference}; {}", describe_steps(members));
             self.violate("every_result_is_right", Some(call), text);
         }
     }
@@ -121,7 +122,8 @@ impl<'a> Judge<'a> {
         let results = self.model.create_group(now, members);
         let expected = Vec::from_iter(results.into_iter().flat_map(|result| result.legs));
         if stored != expected {
-            let text = format!("the legs at log time {now}: {}; {members:?}", describe_rows(&stored, &expected));
+            let difference = describe_rows(&stored, &expected);
+            let text = format!("the legs at log time {now}: {difference}; {}", describe_steps(members));
             self.violate("the_state_matches_the_responses", Some(call), text);
         }
         self.silent.push((now, call));

@@ -464,3 +464,9 @@ fn an_effect_is_attributed_to_the_call_that_also_explains_the_next_one() {
     run.history[2] = unknown(vec![pay(9, 1, 1, 1), second], 3);
     assert_eq!(violated(&run), ["the_state_matches_the_responses"], "two requests would share a log time");
 }
+
+#[test]
+fn a_failed_call_names_its_outcome_once() {
+    assert_eq!(super::describe(&Answer::Unavailable("unavailable: n1".into())), "unavailable: n1");
+    assert_eq!(super::describe(&Answer::Unknown("the outcome is unknown".into())), "the outcome is unknown");
+}
