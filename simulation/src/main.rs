@@ -446,13 +446,13 @@ fn fail_on_panic(which: &Which, output: Option<&Path>, prints_json: bool) -> any
 
 fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Result<bool> {
     let until = minutes.map(|minutes| Instant::now() + Duration::from_secs_f64(minutes * 60.0));
+    let mut last_size = describe_size(plan);
     let minimized = minimize::minimize(plan, until, runner::run_in_child, |tries, smaller| {
-        eprintln!(
-            "try {tries}: {} faults, {} clients, {} ms",
-            smaller.faults.len(),
-            smaller.clients.len(),
-            smaller.duration_ms
-        );
+        let size = describe_size(smaller);
+        if size != last_size {
+            eprintln!("try {tries}: {size}");
+            last_size = size;
+        }
     });
     let Some(found) = minimized else {
         bail!("there is nothing to shrink: {} violates no invariant, and missed marks don't count", origin(plan));
@@ -469,6 +469,12 @@ fn shrink(plan: &Plan, out: Option<PathBuf>, minutes: Option<f64>) -> anyhow::Re
     Ok(false)
 }
 
+fn describe_size(plan: &Plan) -> String {
+    let faults = counted(plan.faults.len(), "fault");
+    let clients = counted(plan.clients.len(), "client");
+    format!("{faults}, {clients}, {} ms", plan.duration_ms)
+}
+
 fn list() {
     println!("Scenarios");
     for scenario in scenarios::all() {
@@ -482,7 +488,11 @@ fn list() {
     }
     println!("\nMarks, and within how many seeds each must be reached");
     for mark in marks::TABLE {
-        println!("  {:<64} {}", mark.name, mark.within);
+        let within = match mark.within {
+            marks::NEVER => "not required of random seeds".to_owned(),
+            seeds => seeds.to_string(),
+        };
+        println!("  {:<64} {within}", mark.name);
     }
 }
 

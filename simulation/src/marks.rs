@@ -25,7 +25,7 @@ pub struct Mark {
 }
 
 /// No run needs to have reached it.
-const NEVER: u64 = u64::MAX;
+pub const NEVER: u64 = u64::MAX;
 
 macro_rules! marks {
     ($($id:ident = $name:literal within $within:expr;)*) => {

@@ -9,6 +9,8 @@
 
 use std::time::Instant;
 
+use serde_json::{Value, json};
+
 use crate::{
     plan::{Plan, file, fit_faults},
     run::{Outcome, SCENARIO_HAPPENS},
@@ -23,7 +25,9 @@ pub struct Minimized {
     pub unfinished: bool,
 }
 
-/// Returns `None` if the plan violates no invariant. `run` makes a run; `progress` is called before each.
+/// Returns `None` if the plan violates no invariant.
+///
+/// `run` makes a run; `progress` is called with each smaller plan.
 pub fn minimize(
     plan: &Plan,
     until: Option<Instant>,
@@ -89,13 +93,13 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
         }
         let found = self.found.as_mut().expect("it has begun");
         found.tries += 1;
-        (self.progress)(found.tries, &smaller);
         let outcome = (self.run)(&smaller);
         let Some(violation) = outcome.violations.first().filter(|violation| violation.invariant == found.invariant)
         else {
             return false;
         };
         found.text = violation.text.clone();
+        (self.progress)(found.tries, &smaller);
         found.plan = smaller;
         true
     }
@@ -150,7 +154,9 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
     }
 
     fn attempt_default(&mut self, pointer: &str) {
-        if let Some(smaller) = file::with_default(self.plan(), pointer) {
+        if let Some(smaller) = file::with_default(self.plan(), pointer)
+            && !has_grown(&json!(self.plan()), &json!(smaller))
+        {
             self.attempt(smaller);
         }
     }
@@ -191,6 +197,15 @@ impl<Run: FnMut(&Plan) -> Outcome, Progress: FnMut(usize, &Plan)> Search<Run, Pr
                 self.attempt(smaller);
             }
         }
+    }
+}
+
+/// Returns whether a number has grown, also inside a table.
+fn has_grown(before: &Value, after: &Value) -> bool {
+    match before {
+        Value::Object(fields) => fields.iter().any(|(name, field)| has_grown(field, &after[name])),
+        Value::Number(number) => after.as_u64() > number.as_u64(),
+        _ => false,
     }
 }
 
@@ -254,6 +269,9 @@ mod tests {
             let found = minimize(&plan, None, always_fails, |_, _| {}).unwrap();
             let mut settings = file::settings(&found.plan);
             settings.remove("duration_ms");
+            settings.remove("tuning");
+            let default = Plan::quiet(seed, 3, 1_000).tuning;
+            assert!(!has_grown(&json!(default), &json!(found.plan.tuning)), "only smaller numbers stay");
             assert!(settings.is_empty(), "{settings:?}");
         }
     }
@@ -268,5 +286,15 @@ mod tests {
         let found = minimize(&plan(), Some(Instant::now()), broken_cluster, |_, _| {}).unwrap();
         assert!(found.unfinished);
         assert_eq!(found.plan, plan());
+    }
+
+    #[test]
+    fn no_number_grows_and_only_kept_plans_are_progress() {
+        let mut plan = plan();
+        plan.tuning.wallets = 2;
+        let progress = |_: usize, smaller: &Plan| assert!(!broken_cluster(smaller).violations.is_empty());
+        let found = minimize(&plan, None, broken_cluster, progress).unwrap();
+        assert_eq!(found.plan.tuning.wallets, 2);
+        assert_eq!(found.plan.faults.len(), 1);
     }
 }

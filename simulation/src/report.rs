@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeSet, fmt::Write};
 
-use crate::{call_text, coverage, invariants, printer, recorder::Violation, run::Story};
+use crate::{call_text, coverage, invariants, printer, recorder::Violation, run::Story, wording::counted};
 
 const STYLE: &str = include_str!("report/report.css");
 const SCRIPT: &str = include_str!("report/report.js");
@@ -62,7 +62,11 @@ fn figures(out: &mut String, story: &Story, commit: &str) {
 }
 
 fn violations(out: &mut String, story: &Story, again: &str) {
-    for (place, violation) in story.outcome.violations.iter().take(5).enumerate() {
+    let count = story.outcome.violations.len();
+    for (place, violation) in story.outcome.violations.iter().enumerate() {
+        if place == 1 {
+            writeln!(out, "<details><summary>{}</summary>", counted(count - 1, "more violation")).expect(WRITES);
+        }
         let about = invariants::TABLE
             .iter()
             .find(|invariant| invariant.name == violation.invariant)
@@ -79,6 +83,9 @@ fn violations(out: &mut String, story: &Story, again: &str) {
             escape(&violation.text),
         )
         .expect(WRITES);
+    }
+    if count > 1 {
+        out.push_str("</details>\n");
     }
     writeln!(out, "<p class=\"again\">To repeat it: <code>{}</code></p>", escape(again)).expect(WRITES);
 }
@@ -113,6 +120,7 @@ fn timeline(out: &mut String, story: &Story) {
         "<h2>Timeline</h2>\n<div class=\"tools\"><label>zoom <input id=\"zoom\" type=\"range\" min=\"1\" max=\"60\" value=\"1\"></label>\
          <span class=\"key leader\">leader</span><span class=\"key follower\">follower</span>\
          <span class=\"key candidate\">candidate</span><span class=\"key learner\">learner</span>\
+         <span class=\"key starting\">blank: a node has no role yet, or a client has no open call</span>\
          <span class=\"key down\">down</span><span class=\"key answered\">answered</span>\
          <span class=\"key unavailable\">unavailable</span><span class=\"key unknown\">outcome unknown</span>\
          <span class=\"key fault\">fault</span></div>\n<div class=\"scroll\"><div id=\"canvas\">\n",
@@ -223,6 +231,7 @@ fn node_lane(out: &mut String, story: &Story, lane: &str, axis: &Axis, end_ns: u
                     "Leader" => "leader",
                     "Candidate" => "candidate",
                     "Follower" => "follower",
+                    "Uninitialized" => "starting",
                     _ => "learner",
                 };
                 (class, format!("term {term}"))
@@ -257,7 +266,7 @@ fn plan(out: &mut String, story: &Story) {
     let json = serde_json::to_string_pretty(&story.plan).expect("a plan is serializable");
     write!(
         out,
-        "<h2>The plan</h2>\n<pre>{}</pre>\n<details><summary>as JSON, for <code>--plan FILE</code></summary><pre>{}</pre></details>\n",
+        "<h2>The plan</h2>\n<pre>{}</pre>\n<details><summary>as JSON</summary><pre>{}</pre></details>\n",
         escape(&printer::plan(&story.plan)),
         escape(&json)
     )
@@ -407,5 +416,15 @@ mod tests {
             let opened = count(&format!("<{tag}>")) + count(&format!("<{tag} "));
             assert_eq!(opened, count(&format!("</{tag}>")), "{tag}");
         }
+    }
+
+    #[test]
+    fn later_violations_are_folded_and_an_uninitialized_node_has_no_role() {
+        let mut story = story();
+        story.outcome.violations = vec![story.outcome.violations[0].clone(); 2];
+        story.lines[0].text = "Uninitialized term 0".into();
+        let html = html(&story, "abc1234", "jangbu-sim replay 7");
+        assert!(html.contains("<details><summary>1 more violation</summary>"));
+        assert!(!html.contains("class=\"learner\""));
     }
 }
