@@ -46,6 +46,9 @@ use crate::{
     recorder::{Phase, Recorder},
 };
 
+/// How many of the first nodes may be removed. Two let a cluster of three shrink to a single voter.
+pub const FOUNDERS_REMOVED_MAX: usize = 2;
+
 /// The deadline of a request. A leader waits half as long for a silent node before it refuses.
 const DEADLINE_MS: u64 = 1_000;
 

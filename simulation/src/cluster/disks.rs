@@ -6,6 +6,7 @@ use super::{
     settings::Setting,
 };
 use crate::{
+    actors::member_changes::FOUNDERS_REMOVED_MAX,
     disk::DiskFaults,
     marks,
     plan::{RoomFor, Step, Survival, Target},
@@ -57,7 +58,9 @@ impl Cluster<'_> {
         let mut data = self.recorder.data();
         let limits = &mut data.limits;
         limits.low_disks.extend(&places);
-        limits.may_lack_space = 2 * limits.low_disks.len() >= self.plan.nodes;
+        // An operator who changes the members may remove two voters, and so leave fewer disks with space.
+        let removed_max = if self.plan.changes_members_from_ms.is_some() { FOUNDERS_REMOVED_MAX } else { 0 };
+        limits.may_lack_space = 2 * limits.low_disks.len() >= self.plan.nodes - removed_max;
         limits.may_refuse_splits |= room_for == RoomFor::Nothing;
         Revert::Setting(Setting::LowDisks { places, room_for })
     }

@@ -6,16 +6,13 @@ use jangbu_raft_store::control::VERSION_MAX;
 use tokio::time::sleep;
 
 use super::{
-    DEADLINE_MS, HostAction, Operator, index_of,
+    DEADLINE_MS, FOUNDERS_REMOVED_MAX, HostAction, Operator, index_of,
     model::{Request, Role},
 };
 use crate::time::now_ns;
 
 /// The most spare nodes of a run, and the most unfit nodes. Each host costs CPU time.
 const NEW_NODES_MAX: usize = 4;
-
-/// How many of the first nodes may be removed. Two let a cluster of three shrink to a single voter.
-const FOUNDERS_REMOVED_MAX: usize = 2;
 
 /// An outage lasts longer than a request, so that its nodes are certainly silent.
 const OUTAGE_MS: u64 = DEADLINE_MS + 100;
