@@ -30,7 +30,7 @@ pub const NUMBER: u32 = 8_620;
 const HABITS: &[Habit] = &[Habit::Transact, Habit::Transact, Habit::Link, Habit::Link, Habit::Expire];
 
 /// The longest pause between two requests.
-const PAUSE_MS_MAX: u64 = 200;
+const PAUSE_MS_MAX: u64 = 60;
 
 /// Sends requests until the load ends. `lives` has a number for each node that changes when the node stops or starts.
 pub async fn caller(

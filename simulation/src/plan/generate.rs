@@ -160,13 +160,15 @@ impl Plan {
             1 if self.vouchers.is_none() => PendingsQuota { scope: QuotaScope::EachLedger, max: rng.range(8, 24) },
             _ => PendingsQuota { scope: QuotaScope::OneLedger, max: rng.range(8, 24) },
         };
-        Plan { pendings_quota: rng.percent(28).then_some(quota), ..self }
+        Plan { pendings_quota: rng.percent(45).then_some(quota), ..self }
     }
 
     /// Adds low disks, in some seeds with transactions. They begin when holds are open, and last for several reports.
     fn with_low_disks(mut self) -> Plan {
         let mut rng = Rng::new(self.seed, "low disks");
-        if self.links_steps() && rng.percent(44) {
+        if self.links_steps() && rng.percent(55) {
+            // This client opens enough holds for some to be ended while the disks are low.
+            self.clients.push(ClientPlan::transacting(30));
             let for_ms = rng.range(2_500, 4_000);
             let at_ms = rng.range(2_000, self.duration_ms - for_ms);
             self.faults.push(Fault { at_ms, for_ms, kind: Kind::draw("disk-low", self.nodes, &mut rng) });
