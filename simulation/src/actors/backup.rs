@@ -2,6 +2,7 @@
 //!
 //! It visits one member after the other, also those that are cut off from their peers. Mostly it continues after its
 //! last entry, and reads another snapshot if the next entry was purged. Sometimes it reads older entries again.
+//! It stays with a node that lags, to read at the moments when that node is stale and when it begins to catch up.
 //!
 //! Invariants
 //! * Entries arrive without a gap or a repetition, and a mark belongs to the last entry before it.
@@ -38,11 +39,15 @@ use crate::{
     recorder::{Phase, Recorder},
 };
 
-/// The longest visit to a node. A node that is cut off first tries for two seconds to record the call.
+/// The longest read from a node. A node that is cut off first tries for two seconds to record the call.
 const VISIT_MAX: Duration = Duration::from_secs(6);
 
-/// A node that lacks more committed entries than this is followed for a whole visit, in which it may catch up.
+/// A node that lacks more committed entries than this is watched until it applies some.
 const LAG_ENTRIES: u64 = 20;
+
+/// How long a node that lags is watched at most, and how often it is asked for its status.
+const WATCH_MAX: Duration = Duration::from_secs(12);
+const WATCH_EVERY: Duration = Duration::from_millis(25);
 
 /// A node that takes longer to report its status is passed over. A far node needs a few round trips.
 const STATUS_MAX: Duration = Duration::from_millis(600);
@@ -70,8 +75,10 @@ struct Source {
     stub: Stub,
     /// The node's life when the visit began.
     life: u64,
-    /// The node's applied index when the visit began.
+    /// The node's applied index before the current call.
     applied_index: u64,
+    /// The node's purged index when the visit began.
+    purged_index: u64,
 }
 
 /// How far one call has read the log.
@@ -92,6 +99,7 @@ pub struct Backup {
     archived: BTreeMap<u64, LogId>,
     state_marks: Vec<StateMark>,
     needs_snapshot: bool,
+    visits_count: usize,
     /// After the load, the backup must reach this index.
     final_index: Option<u64>,
     is_done: bool,
@@ -114,6 +122,7 @@ impl Backup {
             archived: BTreeMap::new(),
             state_marks: Vec::new(),
             needs_snapshot: true,
+            visits_count: 0,
             final_index: None,
             is_done: false,
         }
@@ -145,21 +154,21 @@ impl Backup {
 
     async fn visit_a_member(&mut self) {
         let members = self.members.borrow().clone();
-        let node = *self.rng.pick(&members);
-        let visited = timeout(VISIT_MAX, self.visit(node)).await;
+        let node = members[self.visits_count % members.len()];
+        self.visits_count += 1;
+        let visited = self.visit(node).await;
         let name = format!("n{}", node + 1);
         match visited {
-            Ok(Ok(())) => self.recorder.line("backup", "answered", format!("{name}: up to {}", self.last_index())),
-            Ok(Err(Failure::Call(status))) => {
+            Ok(()) => self.recorder.line("backup", "answered", format!("{name}: up to {}", self.last_index())),
+            Err(Failure::Call(status)) => {
                 // The message may name a real file, and the trace must not.
                 let text = format!("{name}: {:?} {}", status.code(), reason::details(&status).reason);
                 self.recorder.line("backup", "unavailable", text);
             }
-            Ok(Err(Failure::Violation(text))) => {
+            Err(Failure::Violation(text)) => {
                 self.recorder.violation(backups_are_true::NAME, format!("{name} {text}"));
                 self.is_done = true;
             }
-            Err(_) => self.recorder.line("backup", "unavailable", format!("{name}: no reply in time")),
         }
     }
 
@@ -168,6 +177,40 @@ impl Backup {
         if source.applied_index < self.final_index.unwrap_or(1) {
             return Ok(());
         }
+        if self.final_index.is_none() && !self.archived.is_empty() && self.lags(&source) {
+            return self.watch(&mut source).await;
+        }
+        within(VISIT_MAX, self.read(source)).await
+    }
+
+    /// Reads from a node that lags: once when it is stale, and again as soon as its state advances. If a snapshot has
+    /// advanced the state, the log either still has its superseded tail, or has just been purged.
+    async fn watch(&mut self, source: &mut Source) -> Result<(), Failure> {
+        let after = self.archived_up_to(source.applied_index);
+        let deadline = Instant::now() + WATCH_MAX;
+        let mut was_stale = false;
+        while self.recorder.phase() <= Phase::Load && Instant::now() < deadline {
+            let status = within(STATUS_MAX, self.status_in_same_life(source)).await?;
+            if status.applied_index > source.applied_index {
+                source.applied_index = status.applied_index;
+                let follow = self.rng.percent(25);
+                return within(VISIT_MAX, self.read_log(source, after, follow)).await;
+            }
+            // The margin covers the way of the replies, which `check_end` counts in the node's favour.
+            if !was_stale && Duration::from_nanos(status.staleness_ns) > STALENESS_MAX + STATUS_MAX / 2 {
+                was_stale = true;
+                let read = within(VISIT_MAX, self.read_log(source, after, false)).await;
+                if matches!(read, Err(Failure::Violation(_))) {
+                    return read;
+                }
+            }
+            sleep(WATCH_EVERY).await;
+        }
+        Ok(())
+    }
+
+    /// Makes a random call under load, and catches up afterwards.
+    async fn read(&mut self, mut source: Source) -> Result<(), Failure> {
         if self.needs_snapshot {
             self.read_snapshot(&mut source).await?;
         }
@@ -176,20 +219,18 @@ impl Backup {
             self.read_log(&mut source, last, false).await?;
             self.check_audit_hashes(&mut source).await?;
             self.is_done = true;
-            return Ok(());
+            return self.read_purged(&mut source).await;
         }
 
         // A node that is behind the backup has something to send only after an earlier entry.
         let applied = self.archived_up_to(source.applied_index);
-        if self.lags(&source) && self.rng.percent(50) {
-            return self.read_log(&mut source, applied, true).await;
-        }
         let entries_back = *self.rng.pick(&[1, 10, 100, 500]);
         let earlier = self.archived_up_to(applied.index.saturating_sub(entries_back));
         match self.rng.below(16) {
             0 => self.read_snapshot(&mut source).await,
             1 | 2 => self.claim_other_history(&mut source, earlier).await,
-            3..=6 => self.read_log(&mut source, earlier, false).await,
+            3 | 4 => self.read_purged(&mut source).await,
+            5 | 6 => self.read_log(&mut source, earlier, false).await,
             7..=10 => self.read_log(&mut source, applied, false).await,
             11 | 12 => self.read_log(&mut source, applied, true).await,
             _ => self.read_log(&mut source, last, true).await,
@@ -203,7 +244,7 @@ impl Backup {
         let life = self.lives.borrow()[node];
         let reply = timeout(STATUS_MAX, stub.status(StatusRequest {})).await;
         let status = reply.map_err(|_| Status::deadline_exceeded("no status in time"))??.into_inner();
-        Ok(Source { node, stub, life, applied_index: status.applied_index })
+        Ok(Source { node, stub, life, applied_index: status.applied_index, purged_index: status.purged_index })
     }
 
     fn lags(&self, source: &Source) -> bool {
@@ -222,13 +263,21 @@ impl Backup {
         }
     }
 
+    /// Asks for the node's last purged entry, if the backup began before it.
+    async fn read_purged(&mut self, source: &mut Source) -> Result<(), Failure> {
+        let after = self.archived_up_to(source.purged_index.saturating_sub(1));
+        if after.index >= source.purged_index {
+            return Ok(());
+        }
+        self.read_log(source, after, false).await
+    }
+
     /// Reads the log to its end, or follows it for a while.
     async fn read_log(&mut self, source: &mut Source, after: LogId, follow: bool) -> Result<(), Failure> {
         let began = Instant::now();
         let mut replies = source.open_log(after, follow).await?;
         let mut position = Position { last_index: after.index, awaits_mark: false };
-        let is_brief = follow && !self.lags(source);
-        let patience = if is_brief { Duration::from_millis(self.rng.range(200, 1_500)) } else { VISIT_MAX };
+        let patience = if follow { Duration::from_millis(self.rng.range(200, 1_500)) } else { VISIT_MAX };
         let received = timeout(patience, self.receive(&mut replies, &mut position)).await;
         match received {
             Ok(Ok(())) if follow => Err(Failure::Violation("ended a log that it was asked to follow".into())),
@@ -369,6 +418,11 @@ impl Backup {
         }
         Ok(())
     }
+}
+
+/// Fails `call` if it takes longer than `limit`.
+async fn within<T>(limit: Duration, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    timeout(limit, call).await.map_err(|_| Status::deadline_exceeded("no reply in time"))?
 }
 
 impl Source {
