@@ -46,7 +46,7 @@ const VISIT_MAX: Duration = Duration::from_secs(6);
 const LAG_ENTRIES: u64 = 20;
 
 /// How long a node that lags is watched at most, and how often it is asked for its status.
-const WATCH_MAX: Duration = Duration::from_secs(12);
+const WATCH_MAX: Duration = Duration::from_secs(20);
 const WATCH_EVERY: Duration = Duration::from_millis(25);
 
 /// A node that takes longer to report its status is passed over. A far node needs a few round trips.
