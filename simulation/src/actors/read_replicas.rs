@@ -14,8 +14,8 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{join, join_all};
-use jangbu_client::{AttemptHook, AttemptReport, Client, ClientConfig};
+use futures_util::future::{join_all, join3};
+use jangbu_client::{AttemptHook, AttemptReport, Client, ClientConfig, ClusterId};
 use jangbu_ledger::TransferId;
 use jangbu_proto::cluster::v1::{AddMemberRequest, StatusRequest};
 use tokio::time::{sleep, timeout};
@@ -41,6 +41,9 @@ const DEADLINE: Duration = Duration::from_millis(1_200);
 /// The documented limit of an attempt at a read endpoint, and a few steps of the simulated clock.
 const ATTEMPT_MAX: Duration = Duration::from_millis(255);
 
+/// Each short session opens a connection to every node, which slows a run.
+const SHORT_SESSION_PAUSE: Duration = Duration::from_millis(300);
+
 /// Even a node that is cut off meets this bound, so only the session keeps such a read from going back in time.
 const LOOSELY_BOUNDED: Level = Level::Bounded { max_ms: 10_000 };
 
@@ -59,14 +62,14 @@ pub(super) async fn add_to_cluster(recorder: &Recorder, operator: &Nodes) {
     }
 }
 
-/// Runs one session with read endpoints, and one direct reader for each read replica, until the load ends.
+/// Runs the sessions with read endpoints, and one direct reader for each read replica, until the load ends.
 pub async fn readers(recorder: Recorder, config: CallerConfig) {
     let replicas = recorder.data().read_replicas.clone();
     let config = CallerConfig { deadline: DEADLINE, attempts_max: 1, ..config };
     let session = Session::new(&recorder, &config, &replicas);
     let direct_readers = replicas.iter().map(|replica| read_directly(&recorder, &config, *replica));
     recorder.data().callers_running += 1;
-    join(session.run(), join_all(direct_readers)).await;
+    join3(session.run(), run_short_sessions(&recorder, &config, &replicas), join_all(direct_readers)).await;
     recorder.data().callers_running -= 1;
 }
 
@@ -85,6 +88,14 @@ fn client_of(config: &CallerConfig, node: usize) -> Client {
     Client::connect([client_address(node)], config.client_config()).expect("the address is valid")
 }
 
+/// Returns the cluster's id, if the latest status of any node names a leader.
+fn cluster_id(recorder: &Recorder) -> Option<ClusterId> {
+    let data = recorder.data();
+    let mut statuses = data.observations.values().map(|observation| &observation.status);
+    let status = statuses.find(|status| status.leader_id != 0)?;
+    <[u8; 16]>::try_from(&status.cluster_id[..]).ok().map(ClusterId)
+}
+
 fn next_payment(ids: &mut RangeFrom<u128>) -> Op {
     let id = ids.next().expect("the range has no end");
     Op::CreateTransfers(vec![small_payment(id)])
@@ -100,18 +111,37 @@ async fn read_directly(recorder: &Recorder, config: &CallerConfig, replica: usiz
     let client = client_of(config, replica).with_deadline(DEADLINE / 3);
     let mut rng = Rng::new(config.seed, &format!("reader of read replica {replica}"));
     let mut ids = u128::from(number) << 64..;
+    let mut has_failed = false;
     while wait_for_turn(recorder, &mut rng).await {
-        let answer = if rng.percent(8) {
+        let answer = if has_failed && rng.percent(80) {
+            // The read replica may be restarting, and a local read is the first that it could serve too early.
+            ask(recorder, &client, number, balance_inquiry(), Level::Local, false).await
+        } else if rng.percent(8) {
             ask(recorder, &client, number, next_payment(&mut ids), Level::Linearizable, false).await
         } else {
             ask(recorder, &client, number, balance_inquiry(), *rng.pick(&LEVELS), false).await
         };
+        has_failed = !matches!(answer, Answer::Read { .. });
         let mistake = match answer {
             Answer::Written { .. } => "accepted a write",
             Answer::Read { staleness_ns: u64::MAX, .. } => "served a read before it had first caught up",
             _ => continue,
         };
         recorder.violation(READ_REPLICAS_REFUSE_RIGHTLY, format!("the read replica n{} {mistake}", replica + 1));
+    }
+}
+
+/// Starts one new session after another. Each reads at the read replicas, and then continues at every voter.
+///
+/// A long session has a recent log index from a voter, which alone rules out a node that lags. A new session has only
+/// the log index of a read replica.
+async fn run_short_sessions(recorder: &Recorder, config: &CallerConfig, replicas: &[usize]) {
+    let mut rng = Rng::new(config.seed, "short sessions");
+    let mut replicas = replicas.to_vec();
+    while wait_for_turn(recorder, &mut rng).await {
+        replicas.rotate_left(1);
+        Session::new(recorder, config, &replicas).visit_every_node(*rng.pick(&LEVELS)).await;
+        sleep(SHORT_SESSION_PAUSE).await;
     }
 }
 
@@ -145,6 +175,8 @@ impl Session {
         });
         let client = config.connect(ClientConfig {
             read_endpoints: read_endpoints.clone(),
+            // A client that has yet to learn the id sends its first read to a voter.
+            cluster_id: cluster_id(recorder),
             on_attempt: Some(hook),
             batching: false,
             ..config.client_config()
@@ -177,10 +209,23 @@ impl Session {
                     self.call(&self.client.without_read_endpoints(), balance_inquiry(), LOOSELY_BOUNDED).await;
                     self.expect_only_voters("a clone without read endpoints");
                 }
-                3..=6 => self.hand_over().await,
+                3..=6 => {
+                    let voter_client = self.rng.pick(&self.voter_clients).clone();
+                    self.hand_over(&voter_client).await;
+                }
                 _ => self.read().await,
             }
         }
+    }
+
+    async fn visit_every_node(mut self, first_level: Level) {
+        let client = self.client.clone();
+        self.call(&client, balance_inquiry(), first_level).await;
+        // The read endpoints take turns.
+        for _ in 1..self.read_endpoints.len() {
+            self.call(&client, balance_inquiry(), LOOSELY_BOUNDED).await;
+        }
+        join_all(self.voter_clients.iter().map(|voter_client| self.hand_over(voter_client))).await;
     }
 
     async fn read(&mut self) {
@@ -203,12 +248,17 @@ impl Session {
         }
     }
 
-    /// Continues the session at any voter, which may be behind the read replica that has just answered.
-    async fn hand_over(&mut self) {
-        let client = self.rng.pick(&self.voter_clients).with_deadline(DEADLINE / 3);
+    /// Continues the session at one voter, which may be behind the read replica that has just answered.
+    async fn hand_over(&self, voter_client: &Client) {
+        let client = voter_client.with_deadline(DEADLINE / 3);
         client.observe(&self.client.session());
         let answer = ask(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, false).await;
         self.check_monotone(&answer);
+        if !matches!(answer, Answer::Read { .. }) {
+            // A failed read must not make the client forget what the session has seen.
+            let answer = ask(&self.recorder, &client, NUMBER, balance_inquiry(), LOOSELY_BOUNDED, false).await;
+            self.check_monotone(&answer);
+        }
     }
 
     /// Makes a call through a clone of the session's client.

@@ -21,10 +21,11 @@ impl Plan {
             let replica = self.nodes + rng.below(self.read_replicas as u64) as usize;
             let at_ms = rng.range(1_000, self.duration_ms - FAULT_MS_MAX);
             let for_ms = rng.range(300, FAULT_MS_MAX);
-            match rng.below(8) {
+            match rng.below(10) {
                 0 => self.starve_read_replica(replica, at_ms),
                 1 => self.share_wrong_clock(at_ms),
                 2 | 3 => self.isolate_read_replica(replica, at_ms, for_ms),
+                4 | 5 => self.leave_voter_behind(at_ms, for_ms),
                 _ => {
                     let kind = self.draw_read_replica_fault(Target::Node(replica), &mut rng);
                     self.faults.push(Fault { at_ms, for_ms, kind });
@@ -44,14 +45,18 @@ impl Plan {
             Kind::SlowLink { a: Target::Leader, b: node, ms: 400 },
             Kind::OneWay { from: Target::Leader, to: node },
             Kind::DataCenterLost { of: node },
-            // This fault leaves a voter behind the read replica.
-            Kind::Partial { a: Target::Leader, b: Target::Follower(0) },
         ];
         if self.needs_relay() {
             kinds.push(Kind::Duplicate { node, percent: 30 });
             kinds.push(Kind::Replay { node, calls: 10 });
         }
         rng.pick(&kinds).clone()
+    }
+
+    /// Cuts a follower off from the leader, so that it falls behind the read replicas.
+    fn leave_voter_behind(&mut self, at_ms: u64, for_ms: u64) {
+        let kind = Kind::Partial { a: Target::Leader, b: Target::Follower(0) };
+        self.faults.push(Fault { at_ms, for_ms, kind });
     }
 
     /// Cuts a read replica off from its peers, and restarts it halfway, when it can't catch up.
