@@ -5,7 +5,7 @@
 use crate::auditor::{self, codes, records::*};
 
 /// How many events, steps or ids of a request a short description has.
-const PARTS_MAX: usize = 4;
+pub const PARTS_MAX: usize = 4;
 
 /// Describes a call, and abbreviates a long request.
 pub fn short(call: &Call) -> String {
@@ -67,7 +67,7 @@ pub fn part(op: &Op, index: usize) -> String {
     }
 }
 
-fn describe_transfer(transfer: &Transfer) -> String {
+pub fn describe_transfer(transfer: &Transfer) -> String {
     let Transfer { id, amount, debit_account_id, credit_account_id, .. } = transfer;
     let mut text = format!("id {id}, {amount} from {debit_account_id} to {credit_account_id}");
     if transfer.flags != 0 {
@@ -83,7 +83,7 @@ pub fn describe_steps(steps: &[Step]) -> String {
     Vec::from_iter(steps.iter().map(|step| format!("[{}]", describe_step(step)))).join(" ")
 }
 
-fn describe_step(step: &Step) -> String {
+pub fn describe_step(step: &Step) -> String {
     let mut text = format!("id {}, {:?}", step.transaction.name, step.kind()).to_lowercase();
     if let Action::Pay(items) | Action::Hold { items, .. } | Action::Capture(items) = &step.body.action {
         let items = Vec::from_iter(items.iter().map(describe_item));

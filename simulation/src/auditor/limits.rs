@@ -81,9 +81,9 @@ fn wrong_admission(call: &Call, parts: &[Part<'_>]) -> Option<String> {
         if limit.is_some() {
             refused.extend(transactions);
         } else if *is_created && is_disk_low && !members.only_end_holds() {
-            return Some(format!("a new record was created on a low disk: {members:?}"));
+            return Some(format!("a new record was created on a low disk: {members}"));
         } else if *is_created && transactions.any(|id| refused.contains(&id)) {
-            return Some(format!("a step was booked after a limit had refused its transaction: {members:?}"));
+            return Some(format!("a step was booked after a limit had refused its transaction: {members}"));
         }
     }
     None
@@ -148,7 +148,7 @@ impl<'a> Checker<'a> {
         } else {
             return None;
         };
-        Some(format!("a limit refused a part of a request, although {why}: {members:?}"))
+        Some(format!("a limit refused a part of a request, although {why}: {members}"))
     }
 
     /// Returns whether an event is older than a response that came before this call.

@@ -1,12 +1,17 @@
 //! Splits a write into the parts that a limit admits or refuses as a whole: its chains, or its groups of steps.
 
-use crate::auditor::{
-    blanks::chains_of,
-    codes::{
-        self,
-        transfer::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
+use std::fmt;
+
+use crate::{
+    auditor::{
+        blanks::chains_of,
+        codes::{
+            self,
+            transfer::{LOW_DISK_SPACE, QUOTA_EXCEEDED},
+        },
+        records::{transfer_flags as tf, *},
     },
-    records::{transfer_flags as tf, *},
+    call_text::{PARTS_MAX, describe_step, describe_transfer},
 };
 
 /// A chain, a group, or a lone event or step.
@@ -107,6 +112,22 @@ impl<'a> Members<'a> {
             },
             _ => false,
         }
+    }
+}
+
+impl fmt::Display for Members<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let describe = |index: usize| match self {
+            Members::Accounts(events) => format!("[account {}]", events[index].id),
+            Members::Transfers(events) => format!("[{}]", describe_transfer(&events[index])),
+            Members::Steps(steps) => format!("[{}]", describe_step(&steps[index])),
+        };
+        let count = self.count();
+        let mut words = Vec::from_iter((0..count.min(PARTS_MAX)).map(describe));
+        if count > PARTS_MAX {
+            words.push(format!("and {} more", count - PARTS_MAX));
+        }
+        formatter.write_str(&words.join(" "))
     }
 }
 
