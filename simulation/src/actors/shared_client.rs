@@ -12,7 +12,10 @@
 
 use std::{cell::Cell, time::Duration};
 
-use futures_util::{FutureExt as _, future::join_all};
+use futures_util::{
+    FutureExt as _,
+    future::{join, join_all},
+};
 use jangbu_client::{Client, ClientError};
 use tokio::time::{sleep, timeout};
 
@@ -108,15 +111,20 @@ impl Callers {
         for step in generator.concurrent_steps() {
             calls.push(self.send_step(number, step, Rng::new(rng.next_u64(), "step")));
         }
-        join_all(calls).await;
+        // In a batch, this step would be linked to the step of another caller.
+        let open_link = rng.percent(25).then(|| Step { linked: true, ..generator.new_payment_or_hold() });
+        let send_open_link = async {
+            if let Some(step) = open_link {
+                self.send_malformed(step).await;
+            }
+        };
+        join(send_open_link, join_all(calls)).await;
     }
 
     async fn send_step(&self, number: u32, step: Step, mut rng: Rng) {
         match rng.below(30) {
             0 => self.cancel_at_once(number, Op::CreateSteps(vec![step])),
-            // In a batch, this step would be linked to the step of another caller.
-            1 => self.send_malformed(Step { linked: true, ..step }).await,
-            2 => self.send_malformed(Step { transaction: TransactionId { name: 0, ..step.transaction }, ..step }).await,
+            1 => self.send_malformed(Step { transaction: TransactionId { name: 0, ..step.transaction }, ..step }).await,
             _ => self.call(number, (Op::CreateSteps(vec![step]), Level::Linearizable), &mut rng).await,
         }
     }

@@ -152,12 +152,14 @@ impl Generator {
             28 => Some(self.overtaking_void()),
             _ => None,
         };
-        let step = step.unwrap_or_else(|| {
-            let id = self.new_transaction();
-            self.payment_or_hold(id)
-        });
+        let step = step.unwrap_or_else(|| self.new_payment_or_hold());
         self.workload.borrow_mut().transactions.drawn.push(step.clone());
         step
+    }
+
+    pub fn new_payment_or_hold(&mut self) -> Step {
+        let id = self.new_transaction();
+        self.payment_or_hold(id)
     }
 
     fn new_transaction(&mut self) -> TransactionId {
