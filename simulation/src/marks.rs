@@ -111,6 +111,7 @@ marks! {
     CHAIN_CHANGED = "a chain was repeated with another body" within 30;
     CALLS_BATCHED = "calls of one client were batched" within 30;
     STEPS_BATCHED = "steps of one client were batched" within 40;
+    LIMIT_LEFT_DOUBT = "a limit refused the retry of a batched call" within 40;
     CALL_CANCELLED = "a caller of a shared client cancelled its call" within 30;
     CALL_NOT_SENT = "a shared client refused a call for overload" within 30;
     EXPIRY_LATE = "a post came after its expiry" within 60;

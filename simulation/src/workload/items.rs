@@ -66,7 +66,7 @@ pub(super) struct Items<'a> {
 impl Items<'_> {
     pub(super) fn of_payment(&mut self) -> Vec<Item> {
         match self.rng.below(40) {
-            0 => vec![self.widest()],
+            0 => vec![self.paid_by_bank(LEGS_MAX)],
             1 | 2 => vec![self.large()],
             _ => {
                 let mut names = [0, 1, 2, 4];
@@ -151,11 +151,11 @@ impl Items<'_> {
         Item { name, amount, code: Some(self.rng.range(1, 3) as u16), to: Some(to), sources, splits }
     }
 
-    /// Returns an item that has as many legs as a step may have.
-    fn widest(&self) -> Item {
+    /// Returns an item whose sources each take 1 from the bank.
+    pub(super) fn paid_by_bank(&self, sources_count: usize) -> Item {
         let source = Source { account_id: Party::Bank.id(self.ledger), max: Some(1), up_to_balance: false };
         let to = Some(Party::Clearing.id(self.ledger));
-        Item { code: Some(1), to, sources: vec![source; LEGS_MAX], ..Item::held(0, ItemAmount::All) }
+        Item { code: Some(1), to, sources: vec![source; sources_count], ..Item::held(0, ItemAmount::All) }
     }
 
     fn large(&mut self) -> Item {

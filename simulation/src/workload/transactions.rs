@@ -5,6 +5,7 @@
 //!
 //! Not here: items and accounts (`items.rs`), and linked steps (`transactions/groups.rs`).
 
+mod at_quota;
 mod groups;
 
 use super::{
