@@ -8,9 +8,11 @@
 //! * A request without a definite response stays in doubt for the rest of the run, because it may arrive late.
 //! * One of the first nodes always stays a voter, because clients know no other addresses.
 //!
-//! Not here: which requests are sent (`rounds.rs`), what is done to the hosts (`cluster/member_changes.rs`).
+//! Not here: which requests are sent (`refusals.rs`, `rounds.rs`), what is done to the hosts
+//! (`cluster/member_changes.rs`).
 
 mod model;
+mod refusals;
 mod rounds;
 
 use std::{
@@ -134,10 +136,12 @@ pub async fn operator(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>
         in_doubt: BTreeSet::new(),
         spares: Vec::new(),
         next_outage_ns: 0,
+        last_absent: Vec::new(),
         has_failed: false,
     };
     operator.read_membership().await;
-    while recorder.phase() == Phase::Load && !operator.has_failed {
+    operator.provoke_refusals().await;
+    while operator.goes_on() {
         operator.play().await;
     }
     operator.finish().await;
@@ -163,11 +167,17 @@ struct Operator {
     spares: Vec<u64>,
     /// The earliest time at which this operator takes nodes away again.
     next_outage_ns: u64,
+    /// The ids of the nodes that the last outage took away.
+    last_absent: Vec<u64>,
     /// Whether a rule was broken. The model then no longer describes the cluster.
     has_failed: bool,
 }
 
 impl Operator {
+    fn goes_on(&self) -> bool {
+        self.recorder.phase() == Phase::Load && !self.has_failed
+    }
+
     /// Sends requests at once, and judges their outcomes. The nodes in `cut_off` reach no peer until the deadline has
     /// passed or the load ends. Blocks until the cluster has a leader.
     async fn round(&mut self, requests: Vec<Request>, cut_off: &[u64]) {
@@ -178,7 +188,7 @@ impl Operator {
         let lives_before = self.lives.borrow().clone();
         let mut calls = Vec::new();
         for request in &requests {
-            let receiver = self.receiver_of(request, cut_off);
+            let receiver = self.receiver_of(request);
             let connection = self.connection(receiver);
             self.recorder.line("operator", "command", format!("{request:?} at n{receiver}"));
             calls.push(async move { connection.send(request).await });
@@ -201,6 +211,10 @@ impl Operator {
             }
         }
         self.check_membership(&accepted).await;
+        // An acknowledged request took effect during its call, so its copies can only explain later rounds.
+        if self.plan.needs_relay() {
+            self.in_doubt.extend(accepted);
+        }
         self.note_open_requests(&[]);
     }
 
@@ -213,8 +227,8 @@ impl Operator {
 
     /// Records a response, and returns whether the cluster has accepted the request.
     fn record(&mut self, request: &Request, response: Result<(), Status>) -> bool {
-        // A forwarded request may be duplicated or replayed, whatever its response was.
-        if self.plan.needs_relay() {
+        // A forwarded request may be duplicated or replayed, even if it was refused.
+        if self.plan.needs_relay() && response.is_err() {
             self.in_doubt.insert(request.clone());
         }
         let Err(status) = response else {

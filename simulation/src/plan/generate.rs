@@ -237,7 +237,7 @@ impl Plan {
     /// so that a deposition and the early faults meet as many nodes as they were drawn for.
     fn with_member_changes(mut self) -> Plan {
         if self.allows_member_changes() && Rng::new(self.seed, "changes members").percent(66) {
-            let for_ms = Rng::new(self.seed, "time for changes of members").range(6_000, 9_000);
+            let for_ms = Rng::new(self.seed, "time for changes of members").range(8_000, 12_000);
             self.changes_members_from_ms = Some(self.duration_ms.saturating_sub(for_ms).max(2_500));
         }
         self

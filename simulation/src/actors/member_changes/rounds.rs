@@ -1,8 +1,7 @@
-//! Draws the operator's requests, and prepares the situations in which a rule must refuse them.
+//! Draws the operator's requests at random, and takes nodes away while they are served.
 
 use std::time::Duration;
 
-use jangbu_raft_store::control::VERSION_MAX;
 use tokio::time::sleep;
 
 use super::{
@@ -11,8 +10,8 @@ use super::{
 };
 use crate::time::now_ns;
 
-/// The most spare nodes of a run, and the most unfit nodes. Each host costs CPU time.
-const NEW_NODES_MAX: usize = 4;
+/// The most spare nodes of a run. Each host costs CPU time.
+pub(super) const SPARES_MAX: usize = 5;
 
 /// An outage lasts longer than a request, so that its nodes are certainly silent.
 const OUTAGE_MS: u64 = DEADLINE_MS + 100;
@@ -21,7 +20,7 @@ const OUTAGE_MS: u64 = DEADLINE_MS + 100;
 const STARTING: Duration = Duration::from_millis(60);
 
 /// This id is too far above those of all members.
-const HUGE_ID: u64 = 5_000;
+pub(super) const HUGE_ID: u64 = 5_000;
 
 impl Operator {
     /// Plays a few rounds of a random kind.
@@ -31,17 +30,16 @@ impl Operator {
         let may_disturb = now_ns() >= self.next_outage_ns && voters_count > 2;
         let has_learner = !self.membership.ids(Role::Learner).is_empty();
         match self.rng.below(20) {
-            0..8 if may_disturb => self.ask_during_outage().await,
-            8 if may_disturb => self.interrupt_change().await,
-            9 if may_disturb => self.move_member().await,
+            0..4 if may_disturb => self.ask_during_outage().await,
+            4..8 if may_disturb => self.interrupt_change().await,
+            8..10 if may_disturb => self.move_member().await,
             0..3 if voters_count == 2 => {
                 let id = self.any_with(Role::Voter);
                 self.round(vec![Request::Remove { id, force: false }], &[]).await;
             }
-            10..12 if self.facts.unfit.len() < NEW_NODES_MAX => self.offer_unfit_node().await,
-            12..17 if !has_learner && self.spares.len() < NEW_NODES_MAX => self.add_spares().await,
+            10..17 if !has_learner && self.spares.len() < SPARES_MAX => self.add_spares().await,
             // Otherwise most learners would be removed before their promotion is drawn.
-            12..15 if has_learner => {
+            10..15 if has_learner => {
                 let learners = Vec::from_iter(self.membership.ids(Role::Learner));
                 self.round(vec![Request::Promote(learners)], &[]).await;
             }
@@ -64,7 +62,11 @@ impl Operator {
             5 => Request::Promote(vec![self.any_with(Role::Learner), self.any_id()]),
             6..8 => Request::Promote(vec![self.any_with(Role::ReadReplica)]),
             8 => self.removal(self.leader),
-            9..12 => {
+            9..11 => {
+                let id = self.any_running();
+                self.removal(id)
+            }
+            11 => {
                 let id = self.any_id();
                 self.removal(id)
             }
@@ -83,9 +85,7 @@ impl Operator {
 
     /// Takes the learners and the largest minority of the voters away, and asks for a change that may need them.
     async fn ask_during_outage(&mut self) {
-        let mut followers = Vec::from_iter(self.membership.ids(Role::Voter));
-        followers.retain(|id| *id != self.leader);
-        self.rng.shuffle(&mut followers);
+        let mut followers = self.shuffled_followers();
         let mut absent = followers.split_off(followers.len().div_ceil(2));
         let absent_voter = absent[0];
         let learners = Vec::from_iter(self.membership.ids(Role::Learner));
@@ -97,11 +97,24 @@ impl Operator {
             7 => self.removal(self.leader),
             _ => self.removal(followers[0]),
         };
+        self.ask_without(absent, request).await;
+    }
+
+    pub(super) fn shuffled_followers(&mut self) -> Vec<u64> {
+        let mut followers = Vec::from_iter(self.membership.ids(Role::Voter));
+        followers.retain(|id| *id != self.leader);
+        self.rng.shuffle(&mut followers);
+        followers
+    }
+
+    /// Kills or cuts off the `absent` nodes, and sends a request while they are away.
+    pub(super) async fn ask_without(&mut self, absent: Vec<u64>, request: Request) {
         let requests = vec![request];
-        if !self.keeps_enough_founders(&requests) {
+        if !self.goes_on() || !self.keeps_enough_founders(&requests) {
             return;
         }
         self.postpone_next_outage();
+        self.last_absent.clone_from(&absent);
         let mut cut_off = Vec::new();
         for id in absent {
             let node = index_of(id);
@@ -139,9 +152,9 @@ impl Operator {
     }
 
     /// Starts one or two nodes, and adds them. If the second is added alone, the id of the first is too low.
-    async fn add_spares(&mut self) {
+    pub(super) async fn add_spares(&mut self) {
         let mut ids = vec![self.start(HostAction::StartSpare).await];
-        if self.spares.len() + 2 <= NEW_NODES_MAX && self.rng.percent(30) {
+        if self.spares.len() + 2 <= SPARES_MAX && self.rng.percent(30) {
             ids.push(self.start(HostAction::StartSpare).await);
         }
         self.spares.extend(&ids);
@@ -153,26 +166,8 @@ impl Operator {
         }
     }
 
-    /// Starts a node that must not join, and tries each way to make it a member.
-    async fn offer_unfit_node(&mut self) {
-        let highest_id = self.membership.highest_id;
-        let last_excluded = (1..=highest_id).rev().find(|id| self.membership.excludes(*id));
-        let action = match self.rng.below(6) {
-            0 => HostAction::StartWithId(HUGE_ID),
-            1 if self.cluster_version == VERSION_MAX => HostAction::StartOlderBinary,
-            2..4 => HostAction::StartWithId(self.any_with(Role::Voter)),
-            _ => HostAction::StartWithId(last_excluded.unwrap_or(highest_id)),
-        };
-        let id = self.start(action).await;
-        self.facts.unfit.insert(id);
-        for request in [Request::Add(vec![id]), Request::Update(id), Request::Initialize(vec![id, self.leader])] {
-            self.round(vec![request], &[]).await;
-        }
-        self.act(HostAction::SwitchOff(index_of(id))).await;
-    }
-
     /// Starts a node, and returns its host's number.
-    async fn start(&self, action: HostAction) -> u64 {
+    pub(super) async fn start(&self, action: HostAction) -> u64 {
         self.act(action).await;
         let id = self.hosts_count();
         sleep(STARTING).await;
@@ -188,13 +183,14 @@ impl Operator {
     }
 
     /// Chooses the node that a request is sent to.
-    pub(super) fn receiver_of(&mut self, request: &Request, cut_off: &[u64]) -> u64 {
+    pub(super) fn receiver_of(&mut self, request: &Request) -> u64 {
         let voter = self.any_with(Role::Voter);
+        let may_be_absent = now_ns() < self.next_outage_ns && self.last_absent.contains(&voter);
         match request {
             Request::Initialize(ids) => ids[0],
             // A transfer needs no commit, so a deposed leader could accept it by an outdated membership.
             Request::MoveLeader(_) => self.leader,
-            _ if self.is_down(voter) || cut_off.contains(&voter) => self.leader,
+            _ if self.is_down(voter) || may_be_absent => self.leader,
             _ => voter,
         }
     }
@@ -221,7 +217,7 @@ impl Operator {
     }
 
     /// Draws a member with a role, or any id if no member has that role.
-    fn any_with(&mut self, role: Role) -> u64 {
+    pub(super) fn any_with(&mut self, role: Role) -> u64 {
         let ids = Vec::from_iter(self.membership.ids(role));
         if ids.is_empty() { self.any_id() } else { *self.rng.pick(&ids) }
     }
