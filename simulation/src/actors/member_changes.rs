@@ -95,8 +95,11 @@ pub enum HostAction {
     /// Restarts a node, which then advertises its second address.
     Move(usize),
     SwitchOff(usize),
-    /// Reads the newest voters in a node's durable log.
-    ReadVoters(usize),
+    /// Reads the newest voters in a node's durable log, if they were logged after an index.
+    ReadVoters {
+        node: usize,
+        after_index: u64,
+    },
 }
 
 /// Returns another spelling of a node's peer address. Peers take it for a new address, and the old one still works.
@@ -130,6 +133,7 @@ pub async fn operator(recorder: Recorder, plan: Plan, lives: Rc<RefCell<Vec<u64>
         voters,
         connections: BTreeMap::new(),
         leader: 1,
+        confirmed_index: 0,
         cluster_version: 0,
         membership: Membership::default(),
         facts: Facts::default(),
@@ -159,6 +163,8 @@ struct Operator {
     connections: BTreeMap<u64, Rc<Connection>>,
     /// The id of the leader that has confirmed `membership`.
     leader: u64,
+    /// The last index of that leader's log at the time.
+    confirmed_index: u64,
     cluster_version: u32,
     membership: Membership,
     facts: Facts,
@@ -196,7 +202,7 @@ impl Operator {
         let responses = join_all(calls).await;
         let is_unknown = |response: &Result<(), Status>| response.as_ref().is_err_and(|status| !is_refusal(status));
         if responses.iter().any(is_unknown) {
-            self.act(HostAction::ReadVoters(index_of(self.leader))).await;
+            self.act(HostAction::ReadVoters { node: index_of(self.leader), after_index: self.confirmed_index }).await;
         }
         self.facts.silent = self.down_since(&lives_before);
         if self.recorder.phase() == Phase::Load {
@@ -248,10 +254,11 @@ impl Operator {
     /// committed when the silent nodes are back, so only the log shows that it should have been refused.
     fn check_proposed_removal(&mut self, requests: &[Request]) {
         let logged = std::mem::take(&mut self.recorder.data().member_changes.logged_voters);
-        let [old_voters, new_voters] = &logged[..] else { return };
+        // A change of one voter is logged without a joint configuration.
+        let Some(new_voters) = logged.last() else { return };
         let [request @ Request::Remove { id, .. }] = requests else { return };
-        let is_logged =
-            *old_voters == self.membership.ids(Role::Voter) && old_voters.contains(id) && !new_voters.contains(id);
+        let old_voters = self.membership.ids(Role::Voter);
+        let is_logged = old_voters.contains(id) && *new_voters == &old_voters - &BTreeSet::from([*id]);
         let was_asked_before = self.in_doubt.iter().any(|earlier| earlier.removes(*id));
         if is_logged && !was_asked_before && self.membership.after(request, &self.facts).is_err() {
             self.fail(format!("{request:?} was proposed with the voters {old_voters:?}, despite {:?}", self.facts));
@@ -320,6 +327,7 @@ impl Operator {
             self.recorder.hear(&Notice::VotersCommitted { log_index: status.last_log_index, voters });
         }
         self.membership = membership;
+        self.confirmed_index = status.last_log_index;
         self.cluster_version = status.cluster_version;
     }
 

@@ -53,8 +53,8 @@ impl Cluster<'_> {
                 self.kill_until(place, now_ms + 1);
             }
             HostAction::SwitchOff(place) => self.switch_off(place),
-            HostAction::ReadVoters(place) => {
-                let voters = self.logged_voters(place).unwrap_or_default();
+            HostAction::ReadVoters { node, after_index } => {
+                let voters = self.logged_voters(node, after_index).unwrap_or_default();
                 self.recorder.data().member_changes.logged_voters = voters;
             }
         }
@@ -87,9 +87,10 @@ impl Cluster<'_> {
         self.revert_at(until_ms, Revert::Links(links));
     }
 
-    fn logged_voters(&self, place: usize) -> Option<Vec<BTreeSet<u64>>> {
+    fn logged_voters(&self, place: usize, after_index: u64) -> Option<Vec<BTreeSet<u64>>> {
         let log = durable_log(&self.nodes[place]).ok()??;
-        log.entries.iter().rev().find_map(|entry| match &entry.payload {
+        let new_entries = log.entries.iter().filter(|entry| entry.log_id.index > after_index);
+        new_entries.rev().find_map(|entry| match &entry.payload {
             EntryPayload::Membership(membership) => Some(membership.get_joint_config().clone()),
             _ => None,
         })
