@@ -121,7 +121,7 @@ suite_sim() {
     build_for "all programs" --bins
     stage "scenarios" "$binaries/jangbu-sim" run --scenario all --seeds 0..1
     stage "seeds" "$binaries/jangbu-sim" run --seeds 10..400 --minutes 2
-    stage "build the simulator with planted bugs" simulation/bugs.sh --build
+    stage "build the simulator with planted bugs" simulation/bugs.sh --quick
     stage "the outside checker" simulation/checker/test.sh "$binaries/jangbu-sim" "$binaries/jangbu-sim-bugs"
 }
 

@@ -5,6 +5,7 @@
 #   simulation/bugs.sh            every bug of simulation/bugs/, for at most 100 seeds each
 #   simulation/bugs.sh NAME…      only these
 #   simulation/bugs.sh --build    only builds the simulator with the bugs, and prints its path
+#   simulation/bugs.sh --quick    the same without optimization: a shorter build for CI, and slower runs
 #   simulation/bugs.sh --check    only whether every patch still fits the sources (a second; no build)
 #
 # The seeds draw random plans, unless the bug's patch has a line `Scenario: NAME`.
@@ -25,7 +26,7 @@ copy=$tree.new
 [ $# -gt 0 ] || set -- simulation/bugs/*.patch
 for argument in "$@"; do
     case $argument in
-        --check | --build) ;;
+        --check | --build | --quick) ;;
         --help | -h) exec sed -n '/^set /q; 2,$s/^# \?//p' simulation/bugs.sh ;;
         *)
             patch=simulation/bugs/$(basename -- "$argument" .patch).patch
@@ -71,9 +72,11 @@ mv "$copy" "$tree"
 cd "$tree"
 prepare_build
 # These settings shorten the build, above all the next one after a patch was added.
+profile=(debug=false incremental=true codegen-units=256)
+[ "$1" != --quick ] || profile=(debug=false opt-level=0)
 settings=()
 for package in jangbu-{ledger,control,proto,transport,raft-log,raft-store,node,client,vouchers,simulation}; do
-    for setting in debug=false incremental=true codegen-units=256; do
+    for setting in "${profile[@]}"; do
         settings+=(--config "profile.release.package.$package.$setting")
     done
 done
@@ -81,7 +84,7 @@ done
 GIT_DIR=$(git -C "$root" rev-parse --absolute-git-dir) GIT_WORK_TREE=$root CARGO_TARGET_DIR=$target \
     build --bin jangbu-sim-bugs "${settings[@]}" >&2
 export simulator=$target/release/jangbu-sim-bugs
-if [ "${1:-}" = --build ]; then
+if [ "$1" = --build ] || [ "$1" = --quick ]; then
     echo "$simulator"
     exit
 fi
