@@ -56,11 +56,26 @@ impl Judge<'_> {
                 // The new events before a used id are blanked without a status that says so. Their chain fails anyway.
                 let fails_anyway = is_used(op.event_id(cause)) || results[cause].status == LINKED_EVENT_CHAIN_OPEN;
                 if fails_anyway {
-                    blanked.extend((chain.start..cause).take_while(|index| !is_used(op.event_id(*index))));
+                    let may_have_been_new = |index: &usize| {
+                        let id = op.event_id(*index);
+                        !is_used(id) || self.is_sent_concurrently(id, call)
+                    };
+                    blanked.extend((chain.start..cause).take_while(may_have_been_new));
                 }
             }
         }
         blanked
+    }
+
+    /// Returns whether another attempt may have used an id after the node had checked this call against its limits.
+    fn is_sent_concurrently(&self, id: u128, call: usize) -> bool {
+        let own = &self.history[call];
+        self.history.iter().enumerate().any(|(index, other)| {
+            let ends_later = index != call && other.answered_ns >= own.invoked_ns;
+            let may_overlap =
+                other.invoked_ns <= own.answered_ns && (ends_later || other.may_have_unanswered_attempt());
+            may_overlap && (0..other.op.events_count()).any(|place| other.op.event_id(place) == id)
+        })
     }
 
     /// Returns the indexes of the possible blanks of an unanswered request that began at log time `first_at`. These are
