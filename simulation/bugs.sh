@@ -92,13 +92,13 @@ fi
 # Prints the number of seeds until an invariant notices a bug, and that invariant. Fails if none does.
 # shellcheck disable=SC2317,SC2329 # xargs calls it
 find_bug() {
-    local bug=$1 scenario seed invariant
+    local bug=$1 scenario seed invariant run
     scenario=$(sed -n 's/^Scenario: //p' "simulation/bugs/$bug.patch")
     for seed in {0..99}; do
-        invariant=$(JANGBU_BUG=$bug "$simulator" run --seeds "$seed..$((seed + 1))" --twice-percent 0 \
-            ${scenario:+--scenario "$scenario"} | awk '/^FAILED/ { getline; print $1 }')
-        # A scenario that merely didn't happen has found nothing.
-        if [ -n "$invariant" ] && [ "$invariant" != the_scenario_happens ]; then
+        run=("$simulator" run --seeds "$seed..$((seed + 1))" --twice-percent 0 ${scenario:+--scenario "$scenario"})
+        invariant=$(JANGBU_BUG=$bug "${run[@]}" | awk '/^FAILED/ { getline; print $1 }')
+        # A run has found nothing if it only missed a mark, or if it also fails without the bug.
+        if [ -n "$invariant" ] && [ "$invariant" != the_scenario_happens ] && JANGBU_BUG='' "${run[@]}" >/dev/null; then
             printf '%-28s %5d  %s\n' "$bug" $((seed + 1)) "$invariant${scenario:+, in $scenario}"
             return 0
         fi
