@@ -20,7 +20,8 @@
 #   ops/test.sh all        what CI runs: the default, lint, docs, cluster, clients, events and sim
 #   ops/test.sh nightly    kubernetes, compose and long; hours, as root
 #   ops/test.sh long       ecosystems, migration, console, vouchers, budget, advisories, all faults, fuzzing, planted
-#                          bugs, and scenarios and random plans with fresh seeds and openraft's assertions; hours, as root
+#                          bugs, and scenarios and random plans with fresh seeds and openraft's assertions;
+#                          hours, as root
 #
 # A failed test with real processes runs again, and the summary names it.
 # One test: cargo test --release -p CRATE NAME. The exit code is 1 if a stage failed, 2 for an unknown suite.
