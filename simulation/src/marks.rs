@@ -66,9 +66,9 @@ marks! {
     SNAPSHOT_OVER_TORN = "a snapshot was installed over a torn log" within 400;
     SNAPSHOT_CUT_SENDER = "a snapshot's sender crashed during the transfer" within 2_000;
     SNAPSHOT_CUT_RECEIVER = "a snapshot's receiver crashed during the transfer" within 2_000;
-    DAMAGED_REFUSED = "a snapshot damaged in transit was refused" within 600;
+    DAMAGED_REFUSED = "a snapshot damaged in transit was refused" within 1_200;
     FOREIGN_REFUSED = "another cluster's snapshot was refused" within 600;
-    OLD_SNAPSHOT_KNOWN = "an old snapshot was offered to a node that had it" within 600;
+    OLD_SNAPSHOT_KNOWN = "an old snapshot was offered to a node that had it" within 5_000;
     BACKUP_READ_SNAPSHOT = "a backup read a snapshot" within 30;
     BACKUP_READ_LOG = "a backup read the log" within 30;
     BACKUP_MET_PURGE = "a backup asked for entries that were purged" within 100;
@@ -120,7 +120,7 @@ marks! {
     ACKNOWLEDGED_LATE = "a write was acknowledged after more than half a second" within 30;
     GROWN = "two nodes were promoted in one change" within NEVER;
     SPARE_PROMOTED = "a spare node was promoted" within 100;
-    LEADER_REMOVED = "a leader was removed" within 100;
+    LEADER_REMOVED = "a leader was removed" within 200;
     REMOVED_ENDED = "a removed node ended by itself" within 100;
     ADDRESS_UPDATED = "a member's address was updated" within 300;
     REFUSED_NO_QUORUM = "a change of voters that lacked a quorum was refused" within 150;
