@@ -6,7 +6,7 @@
 //!
 //! Invariants, on which the search of `simulation/checker` relies
 //! * A write touches one wallet, and its id is always sent with the same body.
-//! * At most [`UNANSWERED_MAX`] of the ids that clients draw for a wallet are without a response.
+//! * At most `UNANSWERED_MAX` of the ids that clients draw for a wallet are without a response.
 //!
 //! Not here: the customers and the final calls of a race (`actors/race.rs`), and its summary (`race_story.rs`).
 
