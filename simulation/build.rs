@@ -13,6 +13,7 @@ const SOURCES: &[&str] = &[
     "../Cargo.toml",
     "../clients/rust",
     "../ledger",
+    "../lib",
     "../node",
     "../ops/shared",
     "../proto",

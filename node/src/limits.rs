@@ -22,7 +22,7 @@
 //! * A refusal means that nothing was done.
 //! * Only `admission.rs` imports the process and the group. The other files are counters that those two use.
 //!
-//! Not here: limits on connections (`proto/transport`), an identity's calls per second (`authorization.rs`).
+//! Not here: limits on connections (`lib/transport`), an identity's calls per second (`authorization.rs`).
 //! docs/internals/overload.md draws all limits, from the client to the leader.
 
 pub mod admission;

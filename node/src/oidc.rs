@@ -10,7 +10,7 @@
 //! * Invalid tokens use up only the limit of their own connection, and never enter the cache.
 //! * The cache holds the hashes of tokens, and no error or log record repeats a token.
 //!
-//! Not here: the format and the signature (`proto/jwt`), the reasons (`docs/internals/decisions/0044-oidc.md`).
+//! Not here: the format and the signature (`lib/jwt`), the reasons (`docs/internals/decisions/0044-oidc.md`).
 
 pub mod config;
 mod key_file;

@@ -12,7 +12,7 @@
 //!   harm, and it is back as soon as the files are replaced, or the machine's clock is right.
 //! * New files apply to new connections. The removal of an authority also applies to open connections.
 //! * New files that can't be used, or that clients or peers would refuse, are ignored, and the old files stay in use
-//!   (`proto/transport/src/tls/credentials.rs`).
+//!   (`lib/transport/src/tls/credentials.rs`).
 //!
 //! Not here: TLS itself (`transport`), the identity in a certificate (`credentials.rs`).
 

@@ -15,7 +15,7 @@
 //! * A URI parses to the identity that it was written from, or fails with the name of the malformed part.
 //!
 //! Not here: which role a call requires (`node/src/authorization.rs`), how certificates are verified
-//! (`proto/transport/src/tls.rs`).
+//! (`lib/transport/src/tls.rs`).
 
 use std::{fmt, str::FromStr, sync::Arc};
 

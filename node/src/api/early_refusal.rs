@@ -1,7 +1,7 @@
 //! Sheds load before HTTP/2 and gRPC handle a call: decodes its message from the raw frames and asks the concurrency
 //! limit.
 //!
-//! Not here: the frames (`proto/transport/src/early_refusal.rs`), the limit (`limits/concurrency.rs`).
+//! Not here: the frames (`lib/transport/src/early_refusal.rs`), the limit (`limits/concurrency.rs`).
 
 use std::{
     sync::{Arc, Mutex},

@@ -1,7 +1,7 @@
 //! Connects the ports for clients to the concurrency limit, which decides which new connections get a handshake.
 //!
 //! Not here: when handshakes are limited, and to what rate (`limits/concurrency.rs`); how connections wait for them
-//! (`proto/transport/src/accept_queue.rs`).
+//! (`lib/transport/src/accept_queue.rs`).
 
 use std::{sync::Arc, time::Duration};
 

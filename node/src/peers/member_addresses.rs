@@ -6,7 +6,7 @@
 //! Invariants
 //! * An address grants nothing else: every connection still has to authenticate.
 //!
-//! Not here: which connection is closed (`proto/transport/src/connection_limit.rs`).
+//! Not here: which connection is closed (`lib/transport/src/connection_limit.rs`).
 
 use std::{
     collections::BTreeSet,

@@ -2,7 +2,7 @@
 //!
 //! A TokenReview would need a right outside the namespace.
 //!
-//! Not here: the format and the signature (`proto/jwt`), whether the pod still exists (`admission.rs`).
+//! Not here: the format and the signature (`lib/jwt`), whether the pod still exists (`admission.rs`).
 
 use jangbu_jwt::KeySet;
 

@@ -2,7 +2,7 @@
 //!
 //! These connections allow TLS 1.2 and 1.3, because many load balancers and managed services offer nothing newer.
 //!
-//! Not here: Jangbu's own ports, which allow only TLS 1.3 (`proto/transport/src/tls.rs`).
+//! Not here: Jangbu's own ports, which allow only TLS 1.3 (`lib/transport/src/tls.rs`).
 
 use std::{env, fs, path::Path, sync::Arc};
 

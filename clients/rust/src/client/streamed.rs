@@ -3,7 +3,7 @@
 //! Invariants
 //! * Results and errors are the same either way.
 //!
-//! Not here: when a stream is open (`proto/transport/src/call_stream.rs`), retries (`retry`).
+//! Not here: when a stream is open (`lib/transport/src/call_stream.rs`), retries (`retry`).
 
 use std::sync::Arc;
 

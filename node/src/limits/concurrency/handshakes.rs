@@ -19,7 +19,7 @@
 //! Invariants
 //! * Addresses that connect often can't use up the window of those that connect rarely.
 //!
-//! Not here: the bucket (`handshake_bucket.rs`), and how connections wait (`proto/transport/src/accept_queue.rs`).
+//! Not here: the bucket (`handshake_bucket.rs`), and how connections wait (`lib/transport/src/accept_queue.rs`).
 
 use std::{net::IpAddr, time::Duration};
 

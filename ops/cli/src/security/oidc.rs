@@ -5,7 +5,7 @@
 //! * The file's modification time is that of the last successful fetch. Nodes export it for an alert.
 //! * The provider's bearer token goes only to origins that the command line names.
 //!
-//! Not here: how tokens are verified (`proto/jwt`).
+//! Not here: how tokens are verified (`lib/jwt`).
 
 use std::{
     fs::File,
