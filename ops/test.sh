@@ -221,7 +221,7 @@ check_client() {
 check_node() {
     local found
     found=$(cargo tree --locked -p jangbu-node --edges normal --prefix none |
-        grep -E '^(async-nats|object_store|reqwest|hyper-rustls|regex|jangbu-shared)' || true)
+        grep -E '^(async-nats|object_store|reqwest|hyper-rustls|regex|jangbu-program)' || true)
     [ -z "$found" ] || fail "jangbud would be built with $found"
 }
 

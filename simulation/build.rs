@@ -15,7 +15,6 @@ const SOURCES: &[&str] = &[
     "../ledger",
     "../lib",
     "../node",
-    "../ops/shared",
     "../proto",
     "../raft-store",
     "../services/vouchers",

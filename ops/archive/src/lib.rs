@@ -7,14 +7,14 @@
 //! ```
 //!
 //! Invariants
-//! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`](jangbu_shared::Failure) that
+//! * Whatever bytes a file holds, reading it ends with a value or with a [`Failure`](jangbu_program::Failure) that
 //!   names the file and the field.
 //!
 //! Not here: the commands, which talk to a cluster (`ops/cli`, `ops/migrate`); the state inside a snapshot
-//! (`raft-store`); directories and buckets (`ops/shared`).
+//! (`raft-store`); directories and buckets (`lib/program`).
 
 pub mod backup;
 pub mod export;
 pub mod import;
 
-use jangbu_shared::{failure, text};
+use jangbu_program::{failure, text};

@@ -6,7 +6,7 @@
 
 use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
 use jangbu_migrate::{import, migrate, reconcile};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{EXIT_CODES, Failure},
     output,
 };

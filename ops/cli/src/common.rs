@@ -13,7 +13,7 @@
 //!     verdict             the result of a demonstration or a drill
 //! ```
 //!
-//! Not here: what other crates need too, such as output and errors (`ops/shared`).
+//! Not here: what other crates need too, such as output and errors (`lib/program`).
 
 pub mod connection;
 pub mod http;

@@ -11,5 +11,5 @@ fn main() -> ExitCode {
     // Exports, backups and data directories hold every transfer: only their owner may read what this command creates.
     // SAFETY: umask only sets a number of this process.
     unsafe { libc::umask(0o077) };
-    jangbu_shared::program::main(Cli::run)
+    jangbu_program::program::main(Cli::run)
 }

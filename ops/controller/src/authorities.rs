@@ -8,13 +8,13 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use jangbu_proto::identity::{Grant, Identity, Ledgers, Role, Roles};
-use jangbu_shared::{
+use jangbu_program::{
     Failure, atomic_file, clock,
     credentials::plain_text,
     failure::During as _,
     issuer::{self, Authority, Files, NewKey, PemPair, Subject},
 };
+use jangbu_proto::identity::{Grant, Identity, Ledgers, Role, Roles};
 use jangbu_transport::{CertificateFiles, ClientAuth, TlsCredentials, TlsFiles, TlsTransport};
 
 use crate::{

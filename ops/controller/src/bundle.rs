@@ -2,7 +2,7 @@
 //!
 //! A CA is its subject and its public key. So a certificate that is reissued for the same key is the same CA.
 
-use jangbu_shared::text;
+use jangbu_program::text;
 use sha2::{Digest as _, Sha256};
 use x509_parser::pem::parse_x509_pem;
 

@@ -22,8 +22,8 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use jangbu_program::{Failure, small_file, text};
 use jangbu_proto::identity::{Grant, Identity};
-use jangbu_shared::{Failure, small_file, text};
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 pub(crate) const CLIENT_PORT: u16 = 7400;

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_shared::{
+use jangbu_program::{
     Failure, clock,
     credentials::{SharedTransport, plain_text},
     failure::During as _,

@@ -10,7 +10,7 @@ use http::{
     Method, Request, Response,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     failure::Kind,
     http_client::{self, Client},

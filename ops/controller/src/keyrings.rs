@@ -14,7 +14,7 @@
 
 use std::path::Path;
 
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     issuer::{Authority, Files},
     text,
@@ -183,7 +183,7 @@ fn bundle(file: &str, text: &str) -> Result<Bundle, String> {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_shared::clock;
+    use jangbu_program::clock;
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 
     use super::*;

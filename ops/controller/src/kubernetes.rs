@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, env, path::Path};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use http::{Method, StatusCode};
 use jangbu_jwt::KeySet;
-use jangbu_shared::{Failure, clock, text};
+use jangbu_program::{Failure, clock, text};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 

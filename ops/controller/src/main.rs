@@ -55,7 +55,7 @@ mod token;
 use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Args, Parser, Subcommand};
-use jangbu_shared::{
+use jangbu_program::{
     Failure, interruption,
     metrics::{MeteredAllocator, MetricsListener},
     program,

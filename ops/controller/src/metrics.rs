@@ -3,7 +3,7 @@
 //! `jangbu_controller_problems` has a series for each `reason` of `problems.rs`, which is also the reason of the
 //! Kubernetes Event.
 
-use jangbu_shared::{Failure, metrics::MetricsListener};
+use jangbu_program::{Failure, metrics::MetricsListener};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,

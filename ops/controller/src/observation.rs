@@ -6,8 +6,8 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::join_all;
+use jangbu_program::{Failure, clock, credentials::SharedTransport, operator::Operator, text};
 use jangbu_proto::cluster::v1::{MemberStatus, StatusReply};
-use jangbu_shared::{Failure, clock, credentials::SharedTransport, operator::Operator, text};
 use serde_json::Value;
 use tokio::time::timeout;
 

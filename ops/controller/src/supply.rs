@@ -7,11 +7,11 @@
 
 use std::{fs, time::Duration};
 
-use jangbu_proto::identity::Identity;
-use jangbu_shared::{
+use jangbu_program::{
     Failure, clock,
     issuer::{NewKey, Subject},
 };
+use jangbu_proto::identity::Identity;
 use jangbu_transport::{CertificateFiles, ClientAuth, OwnName, TlsCredentials, TlsFileError, TlsFiles};
 
 use crate::{

@@ -10,7 +10,7 @@ use jangbu_archive::{
     import::extract::Extract,
 };
 use jangbu_ledger::{Account, AccountFlags, AccountId, Author, Transfer, TransferFlags, TransferId};
-use jangbu_shared::text;
+use jangbu_program::text;
 
 /// A field whose values differ, in the source's notation.
 pub struct Field {

@@ -14,7 +14,7 @@ use clap::{
     error::{ContextKind, ErrorKind},
 };
 use jangbu_archive::import::{amount::Scale, csv::Reading, extract::Extract};
-use jangbu_shared::{failure::Failure, progress};
+use jangbu_program::{failure::Failure, progress};
 use serde::Deserialize;
 
 use crate::{

@@ -10,7 +10,7 @@ use jangbu_archive::import::{
     csv, date,
     extract::{Extract, Origin},
 };
-use jangbu_shared::{failure::Failure, interruption, progress, time_zone::TimeZone};
+use jangbu_program::{failure::Failure, interruption, progress, time_zone::TimeZone};
 
 /// How to read a CSV file.
 #[derive(Clone, Debug, Default, PartialEq, Args)]

@@ -8,7 +8,7 @@ use std::{
 };
 
 use jangbu_archive::import::extract::{NOT_NFC, Problem};
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file,
     failure::{During as _, Failure, Kind},
     text,

@@ -1,6 +1,6 @@
 //! Shortens a long list of problems or differences for a message.
 
-use jangbu_shared::text;
+use jangbu_program::text;
 
 /// Returns the first lines of a list. If there are more, a last line counts them and says where the `others` are.
 pub fn first_lines(lines: impl ExactSizeIterator<Item = String>, others: &str) -> impl Iterator<Item = String> {

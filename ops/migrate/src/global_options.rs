@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use jangbu_client::Client;
-use jangbu_shared::{failure::Failure, output::Output};
+use jangbu_program::{failure::Failure, output::Output};
 
 /// The global options. The command implements this trait, because only it knows the defaults of a local cluster.
 pub trait GlobalOptions: Sync {

@@ -25,7 +25,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use jangbu_client::Client;
-use jangbu_shared::{failure::Failure, output, progress, text};
+use jangbu_program::{failure::Failure, output, progress, text};
 
 use self::{plan::Plan, report::Report};
 use crate::{

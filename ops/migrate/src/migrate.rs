@@ -21,7 +21,7 @@ pub mod follow;
 use std::time::Duration;
 
 use clap::Subcommand;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output,
 };

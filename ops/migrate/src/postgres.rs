@@ -22,8 +22,8 @@ use jangbu_archive::import::{
     csv::Reading,
     extract::{Extract, Origin},
 };
-pub use jangbu_shared::postgres::failure;
-use jangbu_shared::{
+pub use jangbu_program::postgres::failure;
+use jangbu_program::{
     failure::{During as _, Failure, Kind},
     postgres::{Role, Servers},
 };

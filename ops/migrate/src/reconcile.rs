@@ -10,7 +10,7 @@ pub mod statement;
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
 };

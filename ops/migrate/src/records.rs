@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io, ops::Range};
 
 use jangbu_archive::import::extract::{Extract, TransferRow, text_id};
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Balances, Transfer, TransferFlags};
-use jangbu_shared::text;
+use jangbu_program::text;
 
 /// Returns the ledgers of an extract's accounts and transfers.
 pub fn ledgers(extract: &Extract) -> BTreeSet<u32> {

@@ -19,7 +19,7 @@ use std::{
 use jangbu_archive::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
 use jangbu_client::ChangeEvent;
 use jangbu_ledger::{Account, AccountFlags, AccountId, Cursor, EVENTS_MAX, Transfer};
-use jangbu_shared::{failure::Failure, progress, text};
+use jangbu_program::{failure::Failure, progress, text};
 use serde::Serialize;
 use tokio::time::sleep;
 use xxhash_rust::xxh3::Xxh3;

@@ -14,7 +14,7 @@ use jangbu_client::{ChangeEvent, Client, Read};
 use jangbu_ledger::{
     Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, TransferFlags, TransferId,
 };
-use jangbu_shared::failure::{Failure, Kind};
+use jangbu_program::failure::{Failure, Kind};
 
 use crate::records::read_rows;
 

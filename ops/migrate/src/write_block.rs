@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use jangbu_ledger::ChangeEventsFilter;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output,
 };

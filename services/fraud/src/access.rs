@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use aws_lc_rs::hmac;
 use clap::Args;
 use jangbu_client::Client;
-use jangbu_shared::{Failure, connection::Cluster, credentials::Credentials, small_file};
+use jangbu_program::{Failure, connection::Cluster, credentials::Credentials, small_file};
 
 /// The cluster, and the credentials and the secret for both ledgers.
 #[derive(Args)]

@@ -37,7 +37,7 @@ use jangbu_client::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Client, CreateAccountStatus, CreateTransferStatus as Status,
     EVENTS_MAX, QueryFilter, Text, Transfer, TransferFlags, TransferId, system_clock,
 };
-use jangbu_shared::{Failure, connection, failure::Kind};
+use jangbu_program::{Failure, connection, failure::Kind};
 use serde::Serialize;
 use tracing::warn;
 

@@ -11,7 +11,7 @@
 use std::{path::Path, time::Duration};
 
 use jangbu_client::{Account, AccountId};
-use jangbu_shared::{Failure, text, time_zone::TimeZone};
+use jangbu_program::{Failure, text, time_zone::TimeZone};
 use serde::{Deserialize, Deserializer, Serialize, de::Error as _};
 use toml::Spanned;
 

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use jangbu_client::AccountId;
-use jangbu_shared::text;
+use jangbu_program::text;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

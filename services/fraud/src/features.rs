@@ -667,7 +667,7 @@ mod tests {
         let mut ledger = Ledger::new();
         ledger.config.time_zone = "Europe/Berlin".parse().unwrap();
         let mut pay = |time: &str| {
-            let since_opening_ns = jangbu_shared::text::timestamp(time).unwrap() - timestamp(0);
+            let since_opening_ns = jangbu_program::text::timestamp(time).unwrap() - timestamp(0);
             ledger.pay(since_opening_ns / SECOND_NS, [WALLET, SHOP], 1)
         };
         pay("2024-10-21T00:10:00+02:00");

@@ -28,7 +28,7 @@ use jangbu_client::{
     AccountFilterFlags, AccountFlags, AccountId, Client, CreateTransferStatus as Status, Text, Transfer, TransferFlags,
     TransferId,
 };
-use jangbu_shared::{Failure, connection, failure::Kind};
+use jangbu_program::{Failure, connection, failure::Kind};
 
 use crate::{
     cases::{self, Case, Cases, FreezeEnd, Verdict, create_chain, is_there},

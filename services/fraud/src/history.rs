@@ -11,7 +11,7 @@ use jangbu_client::{
     Account, AccountId, Amount, ChangeEvent, ChangeEventsFilter, Client, Cursor, EventStream, Transfer, TransferFlags,
     TransferId, system_clock,
 };
-use jangbu_shared::{Failure, connection, interruption, text, time_zone};
+use jangbu_program::{Failure, connection, interruption, text, time_zone};
 
 use crate::{
     access::Access,

@@ -27,13 +27,13 @@ mod window;
 use std::{path::PathBuf, process::ExitCode};
 
 use clap::{Arg, Parser, Subcommand};
-use jangbu_shared::{Failure, interruption, program};
+use jangbu_program::{Failure, interruption, program};
 use tokio::runtime::Builder;
 
 use crate::config::Config;
 
 #[global_allocator]
-static ALLOCATOR: jangbu_shared::metrics::MeteredAllocator = jangbu_shared::metrics::MeteredAllocator;
+static ALLOCATOR: jangbu_program::metrics::MeteredAllocator = jangbu_program::metrics::MeteredAllocator;
 
 const AFTER_HELP: &str = "\
 Examples:

@@ -10,7 +10,7 @@
 use std::path::Path;
 
 use forust_ml::{GradientBooster, Matrix, gradientbooster::ContributionsMethod};
-use jangbu_shared::Failure;
+use jangbu_program::Failure;
 use serde::Serialize;
 
 use crate::config::Config;

@@ -9,7 +9,7 @@ use std::cmp::Reverse;
 
 use clap::{ArgGroup, Args};
 use jangbu_client::system_clock;
-use jangbu_shared::{Failure, failure::Kind, program, text};
+use jangbu_program::{Failure, failure::Kind, program, text};
 use serde_json::{Value, json};
 
 use crate::{

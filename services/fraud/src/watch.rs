@@ -31,7 +31,7 @@ use jangbu_client::{
     reason::{LEDGER_NOT_GRANTED, ROLE_MISSING},
     system_clock,
 };
-use jangbu_shared::{
+use jangbu_program::{
     Failure, backoff::Backoff, connection, failure::Kind, metrics::MetricsListener, output::Stdout, text,
 };
 use prometheus_client::{

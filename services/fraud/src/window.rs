@@ -21,7 +21,7 @@
 //! * Totals depend only on the payments in their window, so a replay of 30 days rebuilds them exactly.
 //! * A series has at most 12 + 25 + 30 buckets.
 
-use jangbu_shared::time_zone::TimeZone;
+use jangbu_program::time_zone::TimeZone;
 use jiff::Span;
 
 /// A time in seconds since the Unix epoch. Unlike a local time, it never goes back.

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_shared::Failure;
+use jangbu_program::Failure;
 use tokio::{process::Command, time::timeout};
 
 use crate::{

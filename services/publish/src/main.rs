@@ -22,13 +22,13 @@ mod webhook;
 use std::{ffi::OsString, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Args, Parser, Subcommand};
-use jangbu_shared::{Failure, connection::Cluster, interruption, program, text};
+use jangbu_program::{Failure, connection::Cluster, interruption, program, text};
 use tokio::runtime::Builder;
 
 use crate::{exec::Exec, nats::Nats, position::CursorFile, publisher::Options, webhook::Webhook};
 
 #[global_allocator]
-static ALLOCATOR: jangbu_shared::metrics::MeteredAllocator = jangbu_shared::metrics::MeteredAllocator;
+static ALLOCATOR: jangbu_program::metrics::MeteredAllocator = jangbu_program::metrics::MeteredAllocator;
 
 const AFTER_HELP: &str = "\
 Examples:

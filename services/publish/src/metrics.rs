@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_shared::{Failure, backoff::Backoff, metrics::MetricsListener};
+use jangbu_program::{Failure, backoff::Backoff, metrics::MetricsListener};
 use prometheus_client::{
     metrics::{counter::Counter, family::Family, gauge::Gauge},
     registry::Registry,

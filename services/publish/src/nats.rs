@@ -26,7 +26,7 @@ use async_nats::{
     rustls::ClientConfig,
 };
 use jangbu_client::Cursor;
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     failure::Kind,
     small_file,

@@ -17,7 +17,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use jangbu_client::Cursor;
-use jangbu_shared::{
+use jangbu_program::{
     Failure, interruption::interruptible, metrics::MetricsListener, names::Names, postgres::Servers, text,
 };
 

@@ -28,7 +28,7 @@ use clap::Args;
 use jangbu_client::{
     ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EventStream, EventsStart,
 };
-use jangbu_shared::{
+use jangbu_program::{
     Failure, backoff::Backoff, connection, failure::Kind, interruption::interruptible, metrics::MetricsListener,
 };
 use tokio::time::sleep;

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use jangbu_client::{ChangeEvent, Cursor};
+use jangbu_program::Failure;
 use jangbu_proto::json::ChangeEventView;
-use jangbu_shared::Failure;
 use serde::Serialize;
 
 use crate::position::{Position, Stored};

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use jangbu_client::{ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, has_gaps};
-use jangbu_shared::{Failure, backoff::Backoff, failure::Kind, interruption::interruptible};
+use jangbu_program::{Failure, backoff::Backoff, failure::Kind, interruption::interruptible};
 
 use crate::metrics::Metrics;
 

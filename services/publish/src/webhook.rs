@@ -12,7 +12,7 @@ use std::{
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use http::HeaderMap;
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     http_client::{self, Client, RequestBuilder, Url},
     small_file,

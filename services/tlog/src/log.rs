@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     failure::Kind,
     small_file,

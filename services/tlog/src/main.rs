@@ -30,8 +30,7 @@ use base64::{Engine as _, prelude::BASE64_STANDARD};
 use clap::{Args, Parser, Subcommand};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, Leg, TransferId};
-use jangbu_proto::json::{TransferView, event_kind_name};
-use jangbu_shared::{
+use jangbu_program::{
     Failure, Output,
     atomic_file::create_line,
     backoff::Backoff,
@@ -42,6 +41,7 @@ use jangbu_shared::{
     program::{self, print},
     small_file, text,
 };
+use jangbu_proto::json::{TransferView, event_kind_name};
 use serde_json::json;
 use tokio::runtime::Builder;
 

@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use jangbu_shared::{Failure, metrics::MetricsListener};
+use jangbu_program::{Failure, metrics::MetricsListener};
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
     registry::Registry,

@@ -17,7 +17,7 @@ use std::{fmt, path::Path};
 
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair as _, UnparsedPublicKey};
 use base64::{Engine as _, prelude::BASE64_STANDARD};
-use jangbu_shared::{Failure, small_file, text::hex};
+use jangbu_program::{Failure, small_file, text::hex};
 
 use crate::tree::{Hash, sha256};
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use jangbu_client::{ChangeEventsFilter, ClientError, EventsStart, TransferId};
-use jangbu_shared::{Failure, connection, failure::Kind};
+use jangbu_program::{Failure, connection, failure::Kind};
 use tokio::time::{Instant, sleep};
 
 use crate::{

@@ -14,7 +14,7 @@ use std::path::Path;
 use aws_lc_rs::hmac;
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use jangbu_client::{ChangeEvent, EventKind, Text, Transfer};
-use jangbu_shared::{Failure, small_file};
+use jangbu_program::{Failure, small_file};
 
 use crate::tree::{Hash, sha256};
 
@@ -92,8 +92,8 @@ impl Record {
 #[cfg(test)]
 mod tests {
     use jangbu_client::{Account, Author, Leg, LegRole, StepKind};
+    use jangbu_program::text::hex;
     use jangbu_proto::json::{TransferView, event_kind_name};
-    use jangbu_shared::text::hex;
     use serde_json::Value;
 
     use super::*;

@@ -10,7 +10,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use jangbu_client::{
     ChangeEvent, ChangeEvents, ChangeEventsFilter, Client, ClientError, EVENTS_MAX, EventsStart, has_gaps,
 };
-use jangbu_shared::{Failure, connection, failure::Kind, text::grouped};
+use jangbu_program::{Failure, connection, failure::Kind, text::grouped};
 
 use crate::{
     log::{Log, alarm},

@@ -14,7 +14,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use jangbu_shared::{Failure, connection, failure::Kind, interruption, output};
+use jangbu_program::{Failure, connection, failure::Kind, interruption, output};
 
 use crate::{
     log::{Log, Sighting, Stored, alarm, is_alarm},

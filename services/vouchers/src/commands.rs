@@ -9,7 +9,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_shared::{Failure, atomic_file, failure::Kind, output::Stdout, program::print, small_file::read_secret};
+use jangbu_program::{Failure, atomic_file, failure::Kind, output::Stdout, program::print, small_file::read_secret};
 use jangbu_vouchers::{
     bank::file::PayoutFile,
     chart::Chart,

@@ -15,8 +15,7 @@ use std::{
 use clap::{Arg, Args, Parser, Subcommand};
 use futures_util::future::try_join_all;
 use jangbu_client::{Client, ClientConfig, ClientError, EVENTS_MAX, QueryFilter, Text, system_clock, system_entropy};
-use jangbu_proto::json::parse_number;
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file, connection,
     credentials::open_token_file,
     failure::{self, Kind},
@@ -27,6 +26,7 @@ use jangbu_shared::{
     small_file::read_secret,
     text,
 };
+use jangbu_proto::json::parse_number;
 use jangbu_vouchers::{
     api::{self, Access, Api},
     audit::Audit,

@@ -20,7 +20,7 @@ impl Secret {
     pub fn generate() -> String {
         let mut bytes = [0; BYTES];
         SystemRandom::new().fill(&mut bytes).expect("the operating system has randomness");
-        jangbu_shared::text::hex(&bytes)
+        jangbu_program::text::hex(&bytes)
     }
 
     /// Reads 64 hexadecimal digits.

@@ -36,7 +36,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow};
 use clap::Args;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{During as _, Failure},
     interruption,
     output::{self, Output},

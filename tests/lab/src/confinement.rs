@@ -13,7 +13,7 @@ use std::{
     time::Duration,
 };
 
-use jangbu_shared::{
+use jangbu_program::{
     failure::{During as _, Failure},
     output,
 };

@@ -29,7 +29,7 @@ use jangbu_ops::{
     common::local_cluster::{ClusterSpec, LocalCluster, Node},
     development::dev::{self, StartArgs},
 };
-use jangbu_shared::{
+use jangbu_program::{
     failure::{During as _, Failure, Kind},
     interruption,
     output::{self, Output},

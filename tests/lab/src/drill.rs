@@ -44,7 +44,7 @@ use jangbu_ops::{
     },
     monitoring::verify,
 };
-use jangbu_shared::{
+use jangbu_program::{
     failure::{During as _, Failure, Kind},
     output::{self, Output},
     text,

@@ -30,7 +30,7 @@ mod table;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use jangbu_shared::{failure::Failure, output};
+use jangbu_program::{failure::Failure, output};
 use jangbu_tests::{History, Payments, Workload, check_history, open_accounts, until};
 use tokio::time::timeout;
 

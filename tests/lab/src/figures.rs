@@ -16,7 +16,7 @@ mod reconnect;
 use std::collections::BTreeMap;
 
 use clap::{Args, ValueEnum};
-use jangbu_shared::{
+use jangbu_program::{
     failure::Failure,
     output::{self, Output},
 };

@@ -7,7 +7,7 @@
 
 use std::{cell::RefCell, io};
 
-use jangbu_shared::credentials::SharedTransport;
+use jangbu_program::credentials::SharedTransport;
 use jangbu_transport::Io;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

@@ -40,7 +40,7 @@ mod usage;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use jangbu_shared::{failure::Failure, output::Output};
+use jangbu_program::{failure::Failure, output::Output};
 
 /// Measures Jangbu on this machine. Each experiment starts its own clusters, and needs an idle machine.
 #[derive(Debug, Parser)]
@@ -73,7 +73,7 @@ enum Experiment {
 
 fn main() -> ExitCode {
     raise_open_files_limit();
-    jangbu_shared::program::main(Cli::run)
+    jangbu_program::program::main(Cli::run)
 }
 
 impl Cli {

@@ -11,7 +11,7 @@ use jangbu_ops::{
     common::{local_cluster::LocalCluster, process::ProcessHandle},
     development::dev::{self, StartArgs},
 };
-use jangbu_shared::{
+use jangbu_program::{
     failure::{During as _, Failure},
     temporary_directory::TemporaryDirectory,
 };

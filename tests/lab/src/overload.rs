@@ -39,7 +39,7 @@ use jangbu_ops::{
     },
     monitoring::verify,
 };
-use jangbu_shared::{
+use jangbu_program::{
     credentials::SharedTransport,
     failure::{During as _, Failure},
     interruption::{self, Shutdown},

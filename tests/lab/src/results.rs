@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use jangbu_shared::text;
+use jangbu_program::text;
 
 use crate::usage;
 

@@ -34,7 +34,7 @@ use std::{
 
 use clap::Args;
 use jangbu_ops::development::dev::{self, StartArgs};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{During as _, Failure, Kind},
     interruption,
     output::{self, Output},

@@ -20,8 +20,8 @@ use aws_lc_rs::{
     aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey},
     hkdf,
 };
+use jangbu_program::small_file;
 use jangbu_proto::Secret;
-use jangbu_shared::small_file;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{failure::Failure, text};

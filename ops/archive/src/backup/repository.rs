@@ -19,7 +19,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use jangbu_shared::storage::{Storage, StorageError, unusable};
+use jangbu_program::storage::{Storage, StorageError, unusable};
 use serde::{Deserialize, Serialize};
 
 use super::encryption::{self, Key, OVERHEAD_BYTES};

@@ -1,9 +1,9 @@
 //! The exported table of postings, which has the columns of the SQL copy's.
 //!
-//! Not here: which transfers make postings (`ops/shared/src/posting.rs`).
+//! Not here: which transfers make postings (`lib/program/src/posting.rs`).
 
 use jangbu_ledger::{Text, Transfer};
-use jangbu_shared::posting::{Posting, SignedAmount};
+use jangbu_program::posting::{Posting, SignedAmount};
 
 use super::columns::{Column, Kind, Row, TextColumn, leg_text};
 

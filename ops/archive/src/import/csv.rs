@@ -31,7 +31,7 @@ use std::{
     io::{self, Read},
 };
 
-use jangbu_shared::time_zone::TimeZone;
+use jangbu_program::time_zone::TimeZone;
 
 use self::{
     columns::Columns,

@@ -7,7 +7,7 @@
 
 use std::{fmt, str::FromStr};
 
-use jangbu_shared::time_zone::TimeZone;
+use jangbu_program::time_zone::TimeZone;
 use jiff::{
     Timestamp,
     civil::{Date, DateTime, Time},

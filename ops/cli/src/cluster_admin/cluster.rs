@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
 };

@@ -3,7 +3,7 @@
 mod balance;
 
 use clap::Subcommand;
-use jangbu_shared::{failure::Failure, output};
+use jangbu_program::{failure::Failure, output};
 use serde::Serialize;
 
 use crate::common::{connection::Global, nodes};

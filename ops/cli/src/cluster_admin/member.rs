@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use futures_util::future::join_all;
-use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,
     output::{self, Output},
 };
+use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
 

@@ -12,7 +12,7 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, progress, text,
 };

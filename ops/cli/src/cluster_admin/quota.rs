@@ -4,9 +4,9 @@
 //! (`node/src/group/quotas.rs`).
 
 use clap::{Args, Subcommand};
+use jangbu_program::{failure::Failure, output, text};
 use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};
 use jangbu_raft_store::control::EACH_LEDGER;
-use jangbu_shared::{failure::Failure, output, text};
 use serde::Serialize;
 
 use crate::common::{connection::Global, nodes};

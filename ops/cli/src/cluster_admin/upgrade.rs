@@ -4,8 +4,8 @@
 //! the old format, and the old binary can be used again.
 
 use clap::Subcommand;
+use jangbu_program::{failure::Failure, output};
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
-use jangbu_shared::{failure::Failure, output};
 use serde::Serialize;
 
 use crate::common::{connection::Global, nodes};

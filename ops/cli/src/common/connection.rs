@@ -5,15 +5,15 @@ use std::{fmt::Display, path::Path, time::Duration};
 use clap::Args;
 use jangbu_client::{Client, ClusterId};
 use jangbu_migrate::global_options::GlobalOptions;
-use jangbu_proto::Secret;
-pub use jangbu_shared::connection::{client, failure, is_denial};
-use jangbu_shared::{
+pub use jangbu_program::connection::{client, failure, is_denial};
+use jangbu_program::{
     credentials::{self, Credentials, SharedTransport},
     failure::{Failure, Kind},
     operator::Operator,
     output::Output,
     text,
 };
+use jangbu_proto::Secret;
 
 use crate::common::local_cluster::{self, LocalCluster};
 

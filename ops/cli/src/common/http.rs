@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use http::{Request, StatusCode};
-use jangbu_shared::{http_client, tls::Trust};
+use jangbu_program::{http_client, tls::Trust};
 
 use crate::common::nodes::Node;
 

@@ -25,14 +25,14 @@ use std::{
     time::Duration,
 };
 
-use jangbu_proto::identity::Grant;
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file,
     credentials::{self, Credentials, SharedTransport},
     failure::{During as _, Failure, Kind},
     issuer::{self, Files},
     operator::Operator,
 };
+use jangbu_proto::identity::Grant;
 use serde::{Deserialize, Serialize};
 
 use self::listen::Listen;

@@ -9,12 +9,12 @@ use std::{
 };
 
 use futures_util::future::join_all;
-use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo, StatusReply};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     operator::{Operator, USE_A_CERTIFICATE},
     output, text,
 };
+use jangbu_proto::cluster::v1::{MemberStatus, NodeInfo, StatusReply};
 use serde::Serialize;
 use tokio::{
     task::JoinSet,
@@ -518,7 +518,7 @@ fn is_refusal(failure: &Failure) -> bool {
 pub mod tests {
     use std::collections::HashMap;
 
-    use jangbu_shared::operator::status_failure;
+    use jangbu_program::operator::status_failure;
     use tonic::{Code, Status};
     use tonic_types::{ErrorDetails, StatusExt as _};
 

@@ -16,7 +16,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use jangbu_shared::atomic_file;
+use jangbu_program::atomic_file;
 
 /// Identifies a process by id and start time, as ids are reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use http::{Request, Response, Uri, header::AUTHORIZATION, request::Builder};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     http_client::{self, Client},
     small_file,

@@ -9,12 +9,12 @@ use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
 };
 use jangbu_migrate::records::parse_id;
-use jangbu_proto::json::{LegView, TransferView, difference};
-use jangbu_shared::{
+use jangbu_program::{
     failure::Failure,
     output::{self, Output},
     text,
 };
+use jangbu_proto::json::{LegView, TransferView, difference};
 use serde::Serialize;
 
 use crate::common::connection::Global;

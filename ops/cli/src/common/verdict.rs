@@ -1,6 +1,6 @@
 //! The result of a demonstration or a drill: what was checked, and whether it was right.
 
-use jangbu_shared::output;
+use jangbu_program::output;
 use serde::Serialize;
 
 /// One check, which is a row in the verdict's table.

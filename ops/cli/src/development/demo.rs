@@ -16,7 +16,7 @@ use std::{
 
 use clap::Args;
 use jangbu_migrate::import;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
 };

@@ -12,8 +12,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_proto::cluster::v1::StatusReply;
-use jangbu_shared::{
+use jangbu_program::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
     interruption,
@@ -21,6 +20,7 @@ use jangbu_shared::{
     output::{self, Output},
     small_file, text,
 };
+use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{

@@ -43,7 +43,7 @@ use jangbu_ledger::{
     Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, STEPS_MAX, StepResult, StepStatus,
     Transfer,
 };
-use jangbu_shared::{
+use jangbu_program::{
     credentials::SharedTransport,
     failure::{Failure, Kind},
     interruption, output, progress, text,

@@ -6,11 +6,11 @@ use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
     EVENTS_MAX, SharedFields, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output, text,
 };
+use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
 use serde::Serialize;
 
 use crate::{

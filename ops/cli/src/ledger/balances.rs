@@ -14,12 +14,12 @@ use std::io::{self, Write};
 
 use as_of::{BalancesAsOf, LedgerChoice, PostedAccount, TimeBasis};
 use clap::{Args, ValueEnum};
-use jangbu_proto::json::difference;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output::{self, Output},
     progress, text,
 };
+use jangbu_proto::json::difference;
 use serde::{Serialize, Serializer};
 use trial_balance::{Totals, TrialBalance};
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use jangbu_ledger::{AccountId, EFFECTIVE_TIME_MIN, Transfer, TransferId};
-use jangbu_shared::{failure::Failure, text};
+use jangbu_program::{failure::Failure, text};
 
 use crate::{
     common::{

@@ -6,13 +6,13 @@
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
 use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, TransferFlags, TransferId};
-use jangbu_proto::json::{ChangeEventView, event_kind_name};
-use jangbu_shared::{
+use jangbu_program::{
     failure::Failure,
     interruption,
     output::{self, Output},
     text,
 };
+use jangbu_proto::json::{ChangeEventView, event_kind_name};
 
 use crate::common::{
     connection::{self, Global},

@@ -34,14 +34,14 @@ use jangbu_archive::export::{
     table::{Format, Sink, Written},
 };
 use jangbu_ledger::{Account, Digest, EventNumber};
-use jangbu_raft_store::{StoreError, export_reader::ExportReader};
-use jangbu_shared::{
+use jangbu_program::{
     clock,
     failure::{During as _, Failure, Kind},
     interruption, output, progress,
     temporary_directory::TemporaryDirectory,
     text,
 };
+use jangbu_raft_store::{StoreError, export_reader::ExportReader};
 use serde::Serialize;
 
 use self::state_copy::StateCopy;

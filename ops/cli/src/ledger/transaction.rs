@@ -12,11 +12,11 @@ use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, Transactio
 use clap::Subcommand;
 use jangbu_client::{Client, StepError};
 use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer, item_amounts};
-use jangbu_proto::json::{StepResultView, TransactionView, TransferView};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output,
 };
+use jangbu_proto::json::{StepResultView, TransactionView, TransferView};
 
 use crate::common::{
     connection::{self, Global},

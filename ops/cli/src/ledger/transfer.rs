@@ -7,11 +7,11 @@ use jangbu_client::{Client, PendingOutcome, TransferDetails};
 use jangbu_ledger::{
     AccountFlags, AccountId, Amount, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output, text,
 };
+use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
 use serde::Serialize;
 
 use crate::common::{

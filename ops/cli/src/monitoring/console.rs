@@ -40,7 +40,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_shared::{
+use jangbu_program::{
     clock,
     credentials::{self, SharedTransport},
     failure::{During as _, Failure, Kind},

@@ -13,14 +13,14 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_raft_store::{
-    Identity, LogId, StoreError, Vote,
-    inspect::{EntryView, Inspector, LogView, PayloadView, SnapshotView, StateView},
-};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output::{self, Output},
     text,
+};
+use jangbu_raft_store::{
+    Identity, LogId, StoreError, Vote,
+    inspect::{EntryView, Inspector, LogView, PayloadView, SnapshotView, StateView},
 };
 use serde::Serialize;
 

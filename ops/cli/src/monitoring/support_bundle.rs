@@ -21,7 +21,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file, clock,
     failure::{During as _, Failure},
     output,

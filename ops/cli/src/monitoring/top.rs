@@ -20,7 +20,7 @@ use std::{io::IsTerminal as _, time::Duration};
 
 use clap::Args;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     interruption::until_signal,
     output::{self, Output},

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use clap::Args;
 use jangbu_client::Client;
 use jangbu_ledger::Transfer;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, progress, text,
 };

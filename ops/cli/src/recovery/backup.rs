@@ -30,7 +30,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use jangbu_archive::backup::repository::{Place, Repository};
-use jangbu_shared::{failure::Failure, output, text};
+use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
 
 use self::catalog::Catalog;

@@ -13,16 +13,16 @@
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::Args;
+use jangbu_program::{
+    clock,
+    failure::{Failure, Kind},
+    interruption, output, text,
+};
 use jangbu_raft_store::{
     LogId, StoreError,
     inspect::{EntryView, PayloadView},
     recover,
     restore::{AuditNote, RestoreError},
-};
-use jangbu_shared::{
-    clock,
-    failure::{Failure, Kind},
-    interruption, output, text,
 };
 use jangbu_transport::{TcpTransport, Transport as _};
 use serde::Serialize;

@@ -16,15 +16,15 @@ use std::{collections::BTreeMap, str::FromStr};
 
 use clap::Args;
 use jangbu_ledger::Step;
+use jangbu_program::{
+    failure::{Failure, Kind},
+    interruption, output, text,
+};
 use jangbu_proto::json::TransferView;
 use jangbu_raft_store::{
     StoreError,
     restore::RestoreError,
     skip::{self, Examination},
-};
-use jangbu_shared::{
-    failure::{Failure, Kind},
-    interruption, output, text,
 };
 use serde::Serialize;
 

@@ -5,15 +5,15 @@
 use std::fmt::Write as _;
 
 use clap::Subcommand;
-use jangbu_proto::{
-    audit_chain,
-    cluster::v1::{AdminCommand, AuditRecord, admin_command},
-};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,
     output::{self, Output},
     text,
+};
+use jangbu_proto::{
+    audit_chain,
+    cluster::v1::{AdminCommand, AuditRecord, admin_command},
 };
 use prost::Message as _;
 use serde::Serialize;

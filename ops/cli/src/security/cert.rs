@@ -22,13 +22,13 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_proto::identity::{Grant, Ledgers, Roles};
-use jangbu_shared::{
+use jangbu_program::{
     failure::Failure,
     issuer::{self, CertificateInfo, Files},
     output::{self, Output},
     text,
 };
+use jangbu_proto::identity::{Grant, Ledgers, Roles};
 use serde::Serialize;
 
 use crate::security::token;

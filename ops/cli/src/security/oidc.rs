@@ -16,7 +16,7 @@ use std::{
 
 use clap::{Args, Subcommand};
 use jangbu_jwt::{KeySet, KeySetError};
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file,
     failure::{During as _, Failure},
     interruption,

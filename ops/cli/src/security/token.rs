@@ -11,16 +11,16 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use jangbu_proto::{
-    cluster::v1,
-    identity::{Ledgers, Role},
-    token::{self, BearerToken},
-};
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file,
     clock::now_ns,
     failure::{During as _, Failure, Kind},
     interruption, output, text,
+};
+use jangbu_proto::{
+    cluster::v1,
+    identity::{Ledgers, Role},
+    token::{self, BearerToken},
 };
 use serde::Serialize;
 

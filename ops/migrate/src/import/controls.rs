@@ -2,7 +2,7 @@
 
 use jangbu_client::Client;
 use jangbu_ledger::{EFFECTIVE_TIME_MIN, Transfer, TransferFlags};
-use jangbu_shared::failure::{Failure, Kind};
+use jangbu_program::failure::{Failure, Kind};
 
 /// A probe: one transfer that has the flags of all control transfers of an import. Its id is 0, so the ledger refuses
 /// it without a trace.

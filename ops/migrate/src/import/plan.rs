@@ -25,7 +25,7 @@ use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
     Transfer, TransferFlags, TransferId,
 };
-use jangbu_shared::{
+use jangbu_program::{
     clock,
     failure::{Failure, Kind},
     text,

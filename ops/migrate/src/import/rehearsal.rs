@@ -11,7 +11,7 @@ use jangbu_ledger::{
     Account, AccountId, Amount, Books, CreateAccountStatus, CreateTransferStatus, EventKind, EventNumber, HashKey,
     Head, PendingState, Slot, Transfer, TransferFlags, TransferId,
 };
-use jangbu_shared::clock;
+use jangbu_program::clock;
 
 /// The state that the rules read, as it will be after the chains that have passed.
 pub struct Rehearsal {

@@ -13,7 +13,7 @@ use jangbu_client::{ClientError, reason};
 use jangbu_ledger::{
     Account, AccountFlags, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
-use jangbu_shared::{
+use jangbu_program::{
     connection,
     failure::{Failure, Kind},
     interruption, progress, text,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, Record};
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, progress,
 };

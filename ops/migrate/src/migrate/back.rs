@@ -22,14 +22,14 @@ use jangbu_client::{ChangeEvent, ChangeEvents, EventStream};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
 };
-use jangbu_proto::json::{AccountView, ChangeEventView};
-use jangbu_shared::{
+use jangbu_program::{
     connection,
     failure::{Failure, Kind},
     interruption,
     output::{self, Output},
     text,
 };
+use jangbu_proto::json::{AccountView, ChangeEventView};
 use serde::Serialize;
 use tokio_postgres::{Statement, types::Type};
 

@@ -18,7 +18,7 @@ use std::{
 use clap::Args;
 use jangbu_archive::import::extract::Extract;
 use jangbu_ledger::Cursor;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     interruption, output, text,
 };

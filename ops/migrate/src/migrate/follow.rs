@@ -27,7 +27,7 @@ use clap::Args;
 use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_client::ClientError;
 use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
-use jangbu_shared::{
+use jangbu_program::{
     atomic_file, connection,
     failure::{During as _, Failure, Kind},
     interruption,

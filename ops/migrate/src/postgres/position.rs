@@ -4,7 +4,7 @@
 //! * A position is a number or a time. Later rows don't get greater values of any other type.
 //! * `highest_position` ignores times in the future and infinite numbers, because later rows would stay below them.
 
-use jangbu_shared::failure::Failure;
+use jangbu_program::failure::Failure;
 use tokio_postgres::types::Type;
 
 use super::{Connection, failure, literal, within};

@@ -32,7 +32,7 @@ use jangbu_client::Client;
 use jangbu_ledger::{
     AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, LegRole, TIMESTAMP_MAX, Transfer, TransferFlags,
 };
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
     time_zone::{TimeZone, parse_day},

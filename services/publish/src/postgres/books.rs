@@ -7,7 +7,7 @@ use jangbu_client::{
     Account, AccountFlags, AccountId, ChangeEvents, ChangeEventsFilter, Client, ClientError, Cursor, EVENTS_MAX,
     EventStream, EventsStart, QueryFilter, QueryFilterFlags,
 };
-use jangbu_shared::{Failure, failure::Kind};
+use jangbu_program::{Failure, failure::Kind};
 
 use crate::source::{self, Retries};
 

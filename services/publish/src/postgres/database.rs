@@ -11,7 +11,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use futures_util::SinkExt as _;
 use jangbu_client::{Account, AccountId, Cursor};
-use jangbu_shared::{Failure, failure::Kind, names::Names};
+use jangbu_program::{Failure, failure::Kind, names::Names};
 use tokio_postgres::{
     Client, SimpleQueryMessage,
     types::{FromSqlOwned, ToSql},
@@ -406,7 +406,7 @@ fn damaged(why: String) -> Failure {
 /// Converts an error of PostgreSQL. Whatever an operator can cure while the publisher waits is `Kind::Unavailable`.
 fn failure(error: tokio_postgres::Error) -> Failure {
     let code = error.code().map(|code| code.code().to_owned()).unwrap_or_default();
-    let failure = jangbu_shared::postgres::failure(error);
+    let failure = jangbu_program::postgres::failure(error);
     match code.as_bytes() {
         // The disk or the memory is full, the disk fails, or the server has become read-only.
         [b'5', b'3' | b'8', ..] | b"25006" => Failure { kind: Kind::Unavailable, ..failure },

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use jangbu_client::{Account, AccountFlags, AccountId, Balances, ChangeEvent, EventKind, TransferFlags};
-use jangbu_shared::{names::Names, posting::Posting, text::timestamp_text};
+use jangbu_program::{names::Names, posting::Posting, text::timestamp_text};
 
 /// The text of a value, or `None` for NULL.
 pub(super) type Value = Option<String>;

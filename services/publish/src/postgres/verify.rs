@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use jangbu_client::{AccountId, Balances, Client, Cursor, EVENTS_MAX};
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     failure::Kind,
     names::Names,

@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use jangbu_client::{ChangeEvent, ChangeEvents, Cursor};
-use jangbu_shared::{
+use jangbu_program::{
     Failure,
     backoff::Backoff,
     failure::Kind,

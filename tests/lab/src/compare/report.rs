@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use jangbu_ops::development::load::tally::Quantiles;
-use jangbu_shared::output;
+use jangbu_program::output;
 use serde::Serialize;
 
 use super::{

@@ -10,14 +10,14 @@ use jangbu_client::{
     Account, AccountId, Amount, Client, ClientConfig, Item, ItemAmount, Name, Portion, Selection, Source, Split,
 };
 use jangbu_ops::common::local_cluster::{LocalCluster, Node};
-use jangbu_proto::{
-    cluster::v1::{Role, Token},
-    token::BearerToken,
-};
-use jangbu_shared::{
+use jangbu_program::{
     connection,
     credentials::{Credentials, SharedTransport},
     failure::Failure,
+};
+use jangbu_proto::{
+    cluster::v1::{Role, Token},
+    token::BearerToken,
 };
 use tokio::{
     task::JoinSet,

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use jangbu_shared::output;
+use jangbu_program::output;
 use serde::Serialize;
 
 use crate::results::short;

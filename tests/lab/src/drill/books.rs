@@ -7,7 +7,7 @@ use std::collections::HashMap;
 
 use jangbu_client::{ChangeEvent, Client};
 use jangbu_ops::ledger::events;
-use jangbu_shared::failure::Failure;
+use jangbu_program::failure::Failure;
 use serde::Serialize;
 
 use super::{

@@ -8,7 +8,7 @@ use jangbu_ops::{
     common::verdict::{Check, Verdict},
     development::load::tally::{ClassSummary, Tally},
 };
-use jangbu_shared::text;
+use jangbu_program::text;
 
 use super::{
     books::Books,

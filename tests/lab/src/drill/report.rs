@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use jangbu_ops::common::verdict::Check;
-use jangbu_shared::text::grouped;
+use jangbu_program::text::grouped;
 
 use super::{
     outcome::{Happened, Outcome},

@@ -28,12 +28,12 @@ use jangbu_ops::{
     },
     development::{dev, load::tally::Outcome},
 };
-use jangbu_proto::identity::{Grant, Ledgers, Role};
-use jangbu_shared::{
+use jangbu_program::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
     text,
 };
+use jangbu_proto::identity::{Grant, Ledgers, Role};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::sleep;

@@ -1,6 +1,6 @@
 //! The waits of clients as a table, with the bounds that are broken.
 
-use jangbu_shared::output;
+use jangbu_program::output;
 
 use super::cluster::Fault;
 

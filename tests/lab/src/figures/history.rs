@@ -19,7 +19,7 @@ use std::{
 };
 
 use jangbu_ops::development::load::{self, Ids, Run, Workers};
-use jangbu_shared::{failure::Failure, output, text};
+use jangbu_program::{failure::Failure, output, text};
 use jangbu_tests::{Cluster, Settings, Signal, Sizes, damage, jangbu, scratch_dir, until, until_ok};
 use serde::Serialize;
 use serde_json::Value;

@@ -1,6 +1,6 @@
 //! Draws the overload experiment as SVG: a column for each kind of client, and what it got over the offered load.
 
-use jangbu_shared::text::grouped;
+use jangbu_program::text::grouped;
 
 use super::report::{Curve, Report, StepResult};
 use crate::svg::{WIDTH, head_with_width, line, path, rectangle, text};

@@ -17,12 +17,12 @@ use jangbu_ops::{
         tally::Outcome,
     },
 };
+use jangbu_program::{credentials::SharedTransport, failure::Failure};
 use jangbu_proto::{
     convert,
     jangbu::v1::{CreateTransfersReply, LookupAccountsReply, LookupAccountsRequest},
     reason,
 };
-use jangbu_shared::{credentials::SharedTransport, failure::Failure};
 use serde::Serialize;
 use tokio::{
     sync::Mutex,

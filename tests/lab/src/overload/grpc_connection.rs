@@ -8,8 +8,8 @@ use http::{
     HeaderMap, HeaderValue, Request, Uri,
     header::{AUTHORIZATION, CONTENT_TYPE, TE},
 };
+use jangbu_program::credentials::SharedTransport;
 use jangbu_proto::token;
-use jangbu_shared::credentials::SharedTransport;
 use prost::Message;
 use tonic::{Code, Status};
 

@@ -9,8 +9,8 @@ use jangbu_ops::development::load::{
     request::{Class, Request, Results},
     tally::Outcome,
 };
+use jangbu_program::credentials::SharedTransport;
 use jangbu_proto::json::TransferView;
-use jangbu_shared::credentials::SharedTransport;
 use serde::Deserialize;
 
 use crate::http_pool::{self, Pool};

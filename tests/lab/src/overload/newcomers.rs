@@ -23,7 +23,7 @@ use jangbu_ops::{
         request::{Request, Results},
     },
 };
-use jangbu_shared::{credentials::SharedTransport, failure::Failure};
+use jangbu_program::{credentials::SharedTransport, failure::Failure};
 use jangbu_transport::{
     CertificateFiles, ClientAuth, Io, Listener, TcpTransport, TlsCredentials, TlsFiles, TlsTransport, Transport,
 };

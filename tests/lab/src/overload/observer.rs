@@ -11,7 +11,7 @@ use std::{
 use jangbu_client::{Client, id};
 use jangbu_ledger::{Account, AccountFlags, AccountId, CreateAccountStatus};
 use jangbu_ops::common::{connection, http, local_cluster::LocalCluster};
-use jangbu_shared::{credentials::SharedTransport, failure::Failure, output};
+use jangbu_program::{credentials::SharedTransport, failure::Failure, output};
 use tokio::{task::JoinSet, time::sleep};
 
 use super::TIMEOUT;

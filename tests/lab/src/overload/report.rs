@@ -1,7 +1,7 @@
 //! Result of the overload experiment: a table for each kind of client, or JSON.
 
 use jangbu_ops::development::load::{report::Summary, tally::ClassSummary};
-use jangbu_shared::{output, text};
+use jangbu_program::{output, text};
 use serde::Serialize;
 
 use super::{client::Kind, newcomers::NewcomersResult};

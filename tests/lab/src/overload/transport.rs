@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::future::BoxFuture;
-use jangbu_shared::credentials::SharedTransport;
+use jangbu_program::credentials::SharedTransport;
 use jangbu_transport::{Io, Listener, TokenSource, Transport};
 use tokio_util::io::InspectWriter;
 

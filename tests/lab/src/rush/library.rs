@@ -6,7 +6,7 @@ use std::{
 };
 
 use clap::ValueEnum;
-use jangbu_shared::failure::{During as _, Failure};
+use jangbu_program::failure::{During as _, Failure};
 use serde::Serialize;
 use tokio::process::Command;
 

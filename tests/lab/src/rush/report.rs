@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use jangbu_shared::output;
+use jangbu_program::output;
 use serde::Serialize;
 
 use super::run::{Run, percent};

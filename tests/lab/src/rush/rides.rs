@@ -5,7 +5,7 @@
 
 use std::ops::RangeInclusive;
 
-use jangbu_shared::failure::Failure;
+use jangbu_program::failure::Failure;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 pub const LEDGER: u32 = 700;

@@ -6,7 +6,7 @@ use jangbu_client::{
     AccountId, Amount, Client, ClientConfig, ClientError, Item, ItemAmount, Name, Portion, Selection, Source, Split,
     StepError, Transactions,
 };
-use jangbu_shared::{credentials::Credentials, failure::Failure};
+use jangbu_program::{credentials::Credentials, failure::Failure};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep_until},

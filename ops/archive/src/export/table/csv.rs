@@ -3,7 +3,7 @@
 
 use std::{fmt::Write as _, io::Write as _};
 
-use jangbu_shared::time_zone;
+use jangbu_program::time_zone;
 
 use super::{Output, Sink, Written};
 use crate::{

@@ -11,11 +11,11 @@
 //!
 //! Not here: the transfer itself (`node/src/group/membership.rs`).
 
-use jangbu_proto::cluster::v1::MemberStatus;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, progress,
 };
+use jangbu_proto::cluster::v1::MemberStatus;
 use serde::Serialize;
 
 use crate::common::{

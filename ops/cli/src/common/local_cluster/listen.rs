@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, env, io, net::TcpListener};
 
-use jangbu_shared::failure::{Failure, Kind};
+use jangbu_program::failure::{Failure, Kind};
 
 use super::Node;
 

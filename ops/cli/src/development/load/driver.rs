@@ -17,7 +17,7 @@ use futures_util::{
     FutureExt as _, StreamExt as _,
     stream::{self, BoxStream, FuturesUnordered},
 };
-use jangbu_shared::failure::Failure;
+use jangbu_program::failure::Failure;
 use tokio::time::sleep_until;
 
 use super::tally::{Outcome, Tally};

@@ -15,7 +15,7 @@ use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use jangbu_client::{Client, id};
 use jangbu_ledger::{EVENTS_MAX, STEPS_MAX};
-use jangbu_shared::{credentials::SharedTransport, failure::Failure};
+use jangbu_program::{credentials::SharedTransport, failure::Failure};
 
 use super::{
     Run,

@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap, fmt::Display, ops::Range, time::Duration};
 
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
 };

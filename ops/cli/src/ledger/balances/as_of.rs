@@ -23,7 +23,7 @@ use jangbu_client::{ChangeEvent, Client, Consistency, Read};
 use jangbu_ledger::{
     Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, EventKind, QueryFilter, QueryFilterFlags, TIMESTAMP_MAX,
 };
-use jangbu_shared::{
+use jangbu_program::{
     clock,
     failure::{Failure, Kind},
     text,

@@ -9,13 +9,13 @@ use std::path::Path;
 
 use indicatif::ProgressBar;
 use jangbu_archive::backup::repository::Repository;
+use jangbu_program::{
+    failure::{Failure, Kind},
+    progress,
+};
 use jangbu_raft_store::{
     export_reader::ExportReader,
     restore::{RestoreError, Restoring},
-};
-use jangbu_shared::{
-    failure::{Failure, Kind},
-    progress,
 };
 
 use crate::{

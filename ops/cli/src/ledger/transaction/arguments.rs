@@ -10,8 +10,8 @@ use std::{
 
 use clap::{ArgGroup, Args};
 use jangbu_ledger::{AccountId, Action, Amount, Item, ItemAmount, Name, RefundItem, Selection, Source, Step, Text};
+use jangbu_program::{failure::Failure, interruption, small_file, text};
 use jangbu_proto::json::{StepRoute, read_step};
-use jangbu_shared::{failure::Failure, interruption, small_file, text};
 
 use crate::common::query::{TextArgs, account_id};
 

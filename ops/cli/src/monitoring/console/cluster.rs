@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_shared::{clock::now_ns, failure::Failure};
+use jangbu_program::{clock::now_ns, failure::Failure};
 use serde::Serialize;
 
 use crate::{

@@ -10,8 +10,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{Name, QueryFilter, QueryFilterFlags, TransferId};
+use jangbu_program::failure::Failure;
 use jangbu_proto::json::{AccountView, TransferView};
-use jangbu_shared::failure::Failure;
 use serde::Serialize;
 
 use super::{

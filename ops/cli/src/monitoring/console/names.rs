@@ -2,7 +2,7 @@
 
 use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{AccountId, EVENTS_MAX, QueryFilter, TIMESTAMP_MAX};
-pub use jangbu_shared::names::Names;
+pub use jangbu_program::names::Names;
 
 use crate::common::connection::is_denial;
 

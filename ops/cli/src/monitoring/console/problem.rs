@@ -2,7 +2,7 @@
 
 use http::StatusCode;
 use jangbu_client::{ClientError, reason};
-use jangbu_shared::failure::{Failure, Kind};
+use jangbu_program::failure::{Failure, Kind};
 use serde::Serialize;
 
 use crate::common::connection;

@@ -20,7 +20,7 @@ use http::{
     Method, Request, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use jangbu_shared::{failure::Failure, small_file};
+use jangbu_program::{failure::Failure, small_file};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

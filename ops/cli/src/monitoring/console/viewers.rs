@@ -18,8 +18,8 @@ use std::{
 
 use jangbu_client::{Client, ClientError, Consistency, reason};
 use jangbu_ledger::AccountId;
+use jangbu_program::failure::{Failure, Kind};
 use jangbu_proto::{Secret, token::BearerToken};
-use jangbu_shared::failure::{Failure, Kind};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{cluster::Watch, problem::Problem};

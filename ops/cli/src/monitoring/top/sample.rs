@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use jangbu_shared::failure::Failure;
+use jangbu_program::failure::Failure;
 use tokio::task::JoinSet;
 
 use crate::common::{

@@ -2,7 +2,7 @@
 //!
 //! Not here: where the numbers come from (`view.rs`).
 
-use jangbu_shared::{output, text};
+use jangbu_program::{output, text};
 use ratatui::{
     Frame,
     layout::{Constraint, Layout},

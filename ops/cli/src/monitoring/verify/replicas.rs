@@ -5,11 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_proto::cluster::v1::VerifyReply;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
 };
+use jangbu_proto::cluster::v1::VerifyReply;
 use serde::Serialize;
 use tokio::task::JoinSet;
 

@@ -2,7 +2,7 @@
 //!
 //! One node after the other, so that the load and the risk of finding damage never concern two nodes at once.
 
-use jangbu_shared::{failure::Failure, output, progress, text};
+use jangbu_program::{failure::Failure, output, progress, text};
 use serde::Serialize;
 
 use super::replicas::Replicas;

@@ -12,11 +12,11 @@ use jangbu_archive::backup::{
     repository::Repository,
     segment::{LogId, Span},
 };
-use jangbu_raft_store::manifest::Manifest;
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output,
 };
+use jangbu_raft_store::manifest::Manifest;
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u32 = 1;

@@ -10,16 +10,16 @@
 use std::fmt;
 
 use jangbu_archive::backup::repository::Repository;
+use jangbu_program::{
+    failure::{Failure, Kind},
+    operator::Operator,
+    text,
+};
 use jangbu_proto::{
     audit_chain::RECORDS_MAX,
     cluster::v1::{AdminCommand, AuditRecord, admin_command::Command},
 };
 use jangbu_raft_store::control::backup_of;
-use jangbu_shared::{
-    failure::{Failure, Kind},
-    operator::Operator,
-    text,
-};
 use prost::Message as _;
 use serde::Serialize;
 

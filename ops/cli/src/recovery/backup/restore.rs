@@ -25,17 +25,17 @@ use jangbu_archive::backup::{
     repository::Repository,
     segment::{Segment, Span, StateMark},
 };
+use jangbu_program::{
+    atomic_file,
+    clock::now_ns,
+    failure::{During as _, Failure, Kind},
+    interruption, output, progress, text,
+};
 use jangbu_proto::entry::NodeInfo;
 use jangbu_raft_store::{
     Identity, LogId, StoreError,
     restore::{AuditNote, RestoreError, RestoreProgress, Restoring},
     vfs::{StdVfs, create_dir_durable},
-};
-use jangbu_shared::{
-    atomic_file,
-    clock::now_ns,
-    failure::{During as _, Failure, Kind},
-    interruption, output, progress, text,
 };
 use serde::Serialize;
 

@@ -29,12 +29,7 @@ use jangbu_archive::backup::{
     repository::{Place, Repository},
     segment::{Builder, LogId, StateMark},
 };
-use jangbu_proto::{
-    cluster::v1::{ReadLogReply, ReadSnapshotReply},
-    reason,
-};
-use jangbu_raft_store::manifest::FileInfo;
-use jangbu_shared::{
+use jangbu_program::{
     clock::now_ns,
     failure::{Failure, Kind},
     interruption::{self, Shutdown},
@@ -42,6 +37,11 @@ use jangbu_shared::{
     output::{self, Output},
     progress, text,
 };
+use jangbu_proto::{
+    cluster::v1::{ReadLogReply, ReadSnapshotReply},
+    reason,
+};
+use jangbu_raft_store::manifest::FileInfo;
 use serde::Serialize;
 use tokio::time::{sleep, sleep_until};
 use xxhash_rust::xxh3::Xxh3;

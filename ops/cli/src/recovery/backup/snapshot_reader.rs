@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use jangbu_proto::cluster::v1::{ReadSnapshotReply, ReadSnapshotRequest};
-use jangbu_raft_store::manifest::FileInfo;
-use jangbu_shared::{
+use jangbu_program::{
     credentials,
     failure::{Failure, Kind},
     operator::{self, Operator},
 };
+use jangbu_proto::cluster::v1::{ReadSnapshotReply, ReadSnapshotRequest};
+use jangbu_raft_store::manifest::FileInfo;
 use jangbu_transport::RateLimiter;
 use tokio::{
     sync::mpsc,

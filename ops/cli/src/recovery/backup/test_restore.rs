@@ -9,8 +9,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_proto::{cluster::v1::VerifyReply, entry::NodeInfo};
-use jangbu_shared::{
+use jangbu_program::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
     issuer::{self, Files},
@@ -19,6 +18,7 @@ use jangbu_shared::{
     temporary_directory::TemporaryDirectory,
     text,
 };
+use jangbu_proto::{cluster::v1::VerifyReply, entry::NodeInfo};
 use serde::Serialize;
 
 use super::{

@@ -9,7 +9,7 @@ use jangbu_archive::backup::{
     repository::Repository,
     segment::{LogId, Segment, Span},
 };
-use jangbu_shared::{
+use jangbu_program::{
     failure::{Failure, Kind},
     output, progress, text,
 };
