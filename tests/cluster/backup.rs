@@ -11,7 +11,7 @@ use std::{
 
 use hyper::server::conn::http1;
 use hyper_util::rt::TokioIo;
-use jangbu_archive::backup::repository::Place;
+use jangbu_formats::backup::repository::Place;
 use jangbu_ledger::{Text, Transfer};
 use jangbu_proto::{
     cluster::v1::{EntryId, ReadLogRequest, StatusReply},

@@ -4,7 +4,7 @@ pub(crate) mod transactions;
 
 use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
 
-use jangbu_archive::export::columns::{Kind, Row, TransferRow};
+use jangbu_formats::export::columns::{Kind, Row, TransferRow};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, Author, CreateAccountStatus, CreateTransferStatus, Text, Transfer,
     TransferFlags, TransferId,

@@ -387,7 +387,7 @@ fn line(csv: &mut String, line: std::fmt::Arguments<'_>) {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_archive::import::{
+    use jangbu_formats::import::{
         csv::Reading,
         extract::{Extract, Origin},
     };

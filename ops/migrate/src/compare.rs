@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use jangbu_archive::{
+use jangbu_formats::{
     export::columns::{Column, Kind, Row, TransferRow},
     import::extract::Extract,
 };

@@ -13,7 +13,7 @@ use clap::{
     Parser,
     error::{ContextKind, ErrorKind},
 };
-use jangbu_archive::import::{amount::Scale, csv::Reading, extract::Extract};
+use jangbu_formats::import::{amount::Scale, csv::Reading, extract::Extract};
 use jangbu_program::{failure::Failure, progress};
 use serde::Deserialize;
 

@@ -1,11 +1,11 @@
 //! Reads CSV files of accounts and transfers, and defines the options that say how.
 //!
-//! Not here: parsing the rows (`ops/archive/src/import`).
+//! Not here: parsing the rows (`ops/formats/src/import`).
 
 use std::{collections::BTreeSet, fs::File, path::Path};
 
 use clap::Args;
-use jangbu_archive::import::{
+use jangbu_formats::import::{
     amount::{Notation, Scale},
     csv, date,
     extract::{Extract, Origin},

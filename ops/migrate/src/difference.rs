@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use jangbu_archive::import::extract::{NOT_NFC, Problem};
+use jangbu_formats::import::extract::{NOT_NFC, Problem};
 use jangbu_program::{
     atomic_file,
     failure::{During as _, Failure, Kind},

@@ -22,7 +22,7 @@
 //!     excerpt             shortens a list for a message
 //! ```
 //!
-//! Not here: file formats (`ops/archive`), the command line as a whole (`ops/cli`).
+//! Not here: file formats (`ops/formats`), the command line as a whole (`ops/cli`).
 
 pub mod compare;
 pub mod config;

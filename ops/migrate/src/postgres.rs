@@ -18,7 +18,7 @@ use std::{
 };
 
 use futures_util::TryStreamExt as _;
-use jangbu_archive::import::{
+use jangbu_formats::import::{
     csv::Reading,
     extract::{Extract, Origin},
 };

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, ops::Range};
 
-use jangbu_archive::import::extract::{Extract, TransferRow, text_id};
+use jangbu_formats::import::extract::{Extract, TransferRow, text_id};
 use jangbu_ledger::{Account, AccountFlags, AccountId, Amount, Balances, Transfer, TransferFlags};
 use jangbu_program::text;
 

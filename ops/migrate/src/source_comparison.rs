@@ -16,8 +16,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_archive::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
 use jangbu_client::ChangeEvent;
+use jangbu_formats::import::extract::{AccountRow, ControlTotals, Extract, Record, posted};
 use jangbu_ledger::{Account, AccountFlags, AccountId, Cursor, EVENTS_MAX, Transfer};
 use jangbu_program::{failure::Failure, progress, text};
 use serde::Serialize;

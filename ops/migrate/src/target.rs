@@ -9,8 +9,8 @@ use std::{
 };
 
 use futures_util::TryStreamExt as _;
-use jangbu_archive::import::extract::{Extract, posted};
 use jangbu_client::{ChangeEvent, Client, Read};
+use jangbu_formats::import::extract::{Extract, posted};
 use jangbu_ledger::{
     Account, AccountId, ChangeEventsFilter, Cursor, EVENTS_MAX, QueryFilter, TransferFlags, TransferId,
 };

@@ -1,6 +1,6 @@
 //! Files that people import.
 
-use jangbu_archive::import::{
+use jangbu_formats::import::{
     amount::Scale,
     csv::Reading,
     date,

@@ -27,7 +27,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_archive::export::{
+use jangbu_formats::export::{
     columns::{Expiry, Row as _, TransferRow},
     manifest::{self, Manifest, Sums, Tally},
     postings::PostingRow,

@@ -29,7 +29,7 @@ pub mod verify;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use jangbu_archive::backup::repository::{Place, Repository};
+use jangbu_formats::backup::repository::{Place, Repository};
 use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
 

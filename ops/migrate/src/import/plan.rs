@@ -20,7 +20,7 @@ use std::{
     ops::Range,
 };
 
-use jangbu_archive::import::extract::{Extract, Origin, Problem, ProblemKind, Record, TransferRow, posted, text_id};
+use jangbu_formats::import::extract::{Extract, Origin, Problem, ProblemKind, Record, TransferRow, posted, text_id};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, CreateTransferStatus as Status, EVENTS_MAX, QueryFilter, QueryFilterFlags,
     Transfer, TransferFlags, TransferId,
@@ -654,7 +654,7 @@ pub fn chain_too_long() -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_archive::import::csv::Reading;
+    use jangbu_formats::import::csv::Reading;
 
     use super::*;
 

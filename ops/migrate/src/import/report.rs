@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_archive::import::extract::{ControlTotals, Extract, Problem, ProblemKind};
+use jangbu_formats::import::extract::{ControlTotals, Extract, Problem, ProblemKind};
 use jangbu_ledger::AccountId;
 use jangbu_program::{
     failure::{Failure, Kind},

@@ -8,8 +8,8 @@
 use std::{collections::HashSet, time::Instant};
 
 use indicatif::{ProgressBar, ProgressDrawTarget};
-use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_client::{ClientError, reason};
+use jangbu_formats::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_ledger::{
     Account, AccountFlags, CreateAccountStatus, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use jangbu_archive::import::extract::{Extract, Problem, ProblemKind, Record};
+use jangbu_formats::import::extract::{Extract, Problem, ProblemKind, Record};
 use jangbu_program::{
     failure::{Failure, Kind},
     output, progress,

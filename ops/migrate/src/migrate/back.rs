@@ -17,8 +17,8 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_archive::import::extract::{Extract, posted};
 use jangbu_client::{ChangeEvent, ChangeEvents, EventStream};
+use jangbu_formats::import::extract::{Extract, posted};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
 };

@@ -16,7 +16,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_archive::import::extract::Extract;
+use jangbu_formats::import::extract::Extract;
 use jangbu_ledger::Cursor;
 use jangbu_program::{
     failure::{Failure, Kind},

@@ -24,8 +24,8 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_archive::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_client::ClientError;
+use jangbu_formats::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
 use jangbu_program::{
     atomic_file, connection,

@@ -24,11 +24,11 @@ use std::{fs::File, ops::Range, path::Path, time::Duration};
 
 use clap::Args;
 use futures_util::TryStreamExt as _;
-use jangbu_archive::import::{
+use jangbu_client::Client;
+use jangbu_formats::import::{
     csv,
     extract::{Extract, NO_ROWS, Origin, posted, text_id},
 };
-use jangbu_client::Client;
 use jangbu_ledger::{
     AccountFilter, AccountFilterFlags, AccountId, EVENTS_MAX, LegRole, TIMESTAMP_MAX, Transfer, TransferFlags,
 };

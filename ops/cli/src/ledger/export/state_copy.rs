@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use indicatif::ProgressBar;
-use jangbu_archive::backup::repository::Repository;
+use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     failure::{Failure, Kind},
     progress,

@@ -6,9 +6,9 @@
 //! * A damaged record takes away one full backup, never the others.
 //! * Field names are JSON keys: a renamed field keeps its key with `#[serde(rename)]`.
 //!
-//! Not here: the format of a segment (`archive/src/backup/segment.rs`).
+//! Not here: the format of a segment (`ops/formats/src/backup/segment.rs`).
 
-use jangbu_archive::backup::{
+use jangbu_formats::backup::{
     repository::Repository,
     segment::{LogId, Span},
 };

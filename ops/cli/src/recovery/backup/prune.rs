@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use jangbu_archive::backup::{repository::Repository, segment::Span};
+use jangbu_formats::backup::{repository::Repository, segment::Span};
 use jangbu_program::{
     clock::now_ns,
     failure::{Failure, Kind},

@@ -9,7 +9,7 @@
 
 use std::fmt;
 
-use jangbu_archive::backup::repository::Repository;
+use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,

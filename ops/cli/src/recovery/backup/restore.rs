@@ -21,7 +21,7 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
-use jangbu_archive::backup::{
+use jangbu_formats::backup::{
     repository::Repository,
     segment::{Segment, Span, StateMark},
 };

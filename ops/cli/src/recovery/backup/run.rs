@@ -25,7 +25,7 @@ use std::{
 
 use clap::Args;
 use indicatif::ProgressBar;
-use jangbu_archive::backup::{
+use jangbu_formats::backup::{
     repository::{Place, Repository},
     segment::{Builder, LogId, StateMark},
 };

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jangbu_archive::backup::{
+use jangbu_formats::backup::{
     repository::Repository,
     segment::{LogId, Segment, Span},
 };
