@@ -195,7 +195,7 @@ check_features() {
     local package anew
     install_cargo_hakari
     cargo hakari generate --diff || fail ".config/workspace-hack/Cargo.toml is stale" "run cargo hakari generate"
-    for package in jangbu-client jangbu-node jangbu-ops; do
+    for package in jangbu-client jangbu-node jangbu-cli; do
         anew=$(cargo test --no-run --release --locked -p "$package" --lib 2>&1 | grep -E 'Compiling|^error' || true)
         [ -z "$anew" ] || fail "cargo test -p $package builds again what the whole workspace has built: $anew" \
             "see whether .config/hakari.toml excludes one of these packages"

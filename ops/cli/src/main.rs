@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use jangbu_ops::cli::Cli;
+use jangbu_cli::cli::Cli;
 
 #[global_allocator]
 static ALLOCATOR: jangbu_transport::MeteredAllocator = jangbu_transport::MeteredAllocator;

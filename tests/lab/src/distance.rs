@@ -25,7 +25,7 @@ use std::{
 
 use clap::Args;
 use futures_util::future::try_join_all;
-use jangbu_ops::{
+use jangbu_cli::{
     common::local_cluster::{ClusterSpec, LocalCluster, Node},
     development::dev::{self, StartArgs},
 };

@@ -34,9 +34,7 @@ use std::{
 
 use clap::{Args, ValueEnum};
 use futures_util::future::join_all;
-use jangbu_drill_plan as plan;
-use jangbu_drill_plan::{Event, Plan, What};
-use jangbu_ops::{
+use jangbu_cli::{
     common::verdict::Verdict,
     development::{
         dev,
@@ -44,6 +42,8 @@ use jangbu_ops::{
     },
     monitoring::verify,
 };
+use jangbu_drill_plan as plan;
+use jangbu_drill_plan::{Event, Plan, What};
 use jangbu_program::{
     failure::{During as _, Failure, Kind},
     output::{self, Output},

@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_ops::{
+use jangbu_cli::{
     common::{local_cluster::LocalCluster, process::ProcessHandle},
     development::dev::{self, StartArgs},
 };

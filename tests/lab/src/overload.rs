@@ -31,7 +31,7 @@ use std::{
 
 use clap::Args;
 use futures_util::future::try_join3;
-use jangbu_ops::{
+use jangbu_cli::{
     common::connection::Global,
     development::{
         dev::{self, StartArgs},

@@ -33,7 +33,7 @@ use std::{
 };
 
 use clap::Args;
-use jangbu_ops::development::dev::{self, StartArgs};
+use jangbu_cli::development::dev::{self, StartArgs};
 use jangbu_program::{
     failure::{During as _, Failure, Kind},
     interruption,

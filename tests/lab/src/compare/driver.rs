@@ -1,4 +1,4 @@
-//! Runs the load driver (`jangbu_ops::development::load::driver`) once per caller of a system, with a warm-up and
+//! Runs the load driver (`jangbu_cli::development::load::driver`) once per caller of a system, with a warm-up and
 //! sub-millisecond pacing.
 //!
 //! In a closed loop, each caller sends its next request after the answer, which finds the highest rate. In an open
@@ -22,7 +22,7 @@ use std::{
 
 use anyhow::Result;
 use futures_util::stream::{self, BoxStream};
-use jangbu_ops::development::load::{
+use jangbu_cli::development::load::{
     driver::{self, Call},
     tally::{Answers, Outcome, Tally},
 };

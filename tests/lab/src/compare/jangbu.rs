@@ -9,17 +9,17 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_client::{Client, Consistency, RetryTimer};
-use jangbu_ledger::{
-    Account, AccountFilter, AccountFilterFlags, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus,
-    EVENTS_MAX, Item, ItemAmount, Name, Portion, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,
-};
-use jangbu_ops::{
+use jangbu_cli::{
     common::{
         connection,
         local_cluster::{LocalCluster, Node},
     },
     development::{dev, load::Ids},
+};
+use jangbu_client::{Client, Consistency, RetryTimer};
+use jangbu_ledger::{
+    Account, AccountFilter, AccountFilterFlags, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus,
+    EVENTS_MAX, Item, ItemAmount, Name, Portion, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,
 };
 use jangbu_proto::convert;
 

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use jangbu_ops::development::load::tally::{Answers, Quantiles};
+use jangbu_cli::development::load::tally::{Answers, Quantiles};
 use serde::Serialize;
 
 use super::{

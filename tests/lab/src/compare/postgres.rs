@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_ops::{
+use jangbu_cli::{
     common::{local_cluster::free_ports, process::ProcessHandle},
     development::{dev, load::Ids},
 };

@@ -3,7 +3,7 @@
 use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
-use jangbu_ops::{
+use jangbu_cli::{
     common::process::{self, Lifetime, ProcessHandle, Stat},
     development::dev,
 };

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use jangbu_ops::development::load::tally::Quantiles;
+use jangbu_cli::development::load::tally::Quantiles;
 use jangbu_program::output;
 use serde::Serialize;
 

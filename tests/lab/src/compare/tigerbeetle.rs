@@ -18,7 +18,7 @@ use ::tigerbeetle::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_ops::{
+use jangbu_cli::{
     common::{local_cluster::free_ports, process::ProcessHandle},
     development::{dev, load::Ids},
 };

@@ -1,6 +1,6 @@
 //! The workloads of the comparison, and their requests: pure, and the same for every system.
 
-use jangbu_ops::development::load::Ids;
+use jangbu_cli::development::load::Ids;
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
 /// Accounts of most workloads: all fit into the memory of any system.

@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
+use jangbu_cli::ledger::events;
 use jangbu_client::{ChangeEvent, Client};
-use jangbu_ops::ledger::events;
 use jangbu_program::failure::Failure;
 use serde::Serialize;
 

@@ -4,7 +4,7 @@
 
 use std::{ops::Range, time::Duration};
 
-use jangbu_ops::{
+use jangbu_cli::{
     common::verdict::{Check, Verdict},
     development::load::tally::{ClassSummary, Tally},
 };
@@ -196,7 +196,7 @@ impl Outcome {
 pub mod tests {
     use std::time::Instant;
 
-    use jangbu_ops::development::load::tally;
+    use jangbu_cli::development::load::tally;
 
     use super::{super::status::State, *};
 

@@ -17,11 +17,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_client::id;
-use jangbu_ops::development::load::{
+use jangbu_cli::development::load::{
     driver::{self, Call, Pace, Schedule, Step},
     tally::{Outcome, Tally},
 };
+use jangbu_client::id;
 use jangbu_transport::TcpTransport;
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::time::timeout_at;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use jangbu_ops::common::verdict::Check;
+use jangbu_cli::common::verdict::Check;
 use jangbu_program::text::grouped;
 
 use super::{

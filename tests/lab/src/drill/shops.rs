@@ -10,8 +10,8 @@ use std::{
 };
 
 use futures_util::future::join_all;
+use jangbu_cli::development::load::tally::{Outcome, Tally};
 use jangbu_client::id;
-use jangbu_ops::development::load::tally::{Outcome, Tally};
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::{sleep, sleep_until};

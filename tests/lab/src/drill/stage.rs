@@ -16,9 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_client::id;
-use jangbu_migrate::import;
-use jangbu_ops::{
+use jangbu_cli::{
     cluster_admin::member,
     common::{
         connection::Global,
@@ -28,6 +26,8 @@ use jangbu_ops::{
     },
     development::{dev, load::tally::Outcome},
 };
+use jangbu_client::id;
+use jangbu_migrate::import;
 use jangbu_program::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},

@@ -6,11 +6,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_ledger::{CreateTransferStatus, TransferId};
-use jangbu_ops::development::load::{
+use jangbu_cli::development::load::{
     driver::{self, Call, Pace, Schedule, Step},
     tally::Outcome,
 };
+use jangbu_ledger::{CreateTransferStatus, TransferId};
 use jangbu_tests::{AnswerTimes, Cluster, Consistency, History, NodeClient, payment};
 use tokio::{task::JoinSet, time::sleep};
 

@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_ops::development::load::{self, Ids, Run, Workers};
+use jangbu_cli::development::load::{self, Ids, Run, Workers};
 use jangbu_program::{failure::Failure, output, text};
 use jangbu_tests::{Cluster, Settings, Signal, Sizes, damage, jangbu, scratch_dir, until, until_ok};
 use serde::Serialize;

@@ -8,8 +8,7 @@ use std::{
 
 use clap::ValueEnum;
 use http::Uri;
-use jangbu_client::Client;
-use jangbu_ops::{
+use jangbu_cli::{
     common::connection,
     development::load::{
         open_loop::Sender,
@@ -17,6 +16,7 @@ use jangbu_ops::{
         tally::Outcome,
     },
 };
+use jangbu_client::Client;
 use jangbu_program::{credentials::SharedTransport, failure::Failure};
 use jangbu_proto::{
     convert,

@@ -4,11 +4,11 @@
 
 use std::cell::Cell;
 
-use jangbu_ledger::{CreateResult, CreateTransferStatus};
-use jangbu_ops::development::load::{
+use jangbu_cli::development::load::{
     request::{Class, Request, Results},
     tally::Outcome,
 };
+use jangbu_ledger::{CreateResult, CreateTransferStatus};
 use jangbu_program::credentials::SharedTransport;
 use jangbu_proto::json::TransferView;
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! Result of the overload experiment: a table for each kind of client, or JSON.
 
-use jangbu_ops::development::load::{report::Summary, tally::ClassSummary};
+use jangbu_cli::development::load::{report::Summary, tally::ClassSummary};
 use jangbu_program::{output, text};
 use serde::Serialize;
 
@@ -227,7 +227,7 @@ fn percent(part: f64, whole: f64) -> String {
 
 #[cfg(test)]
 pub mod tests {
-    use jangbu_ops::development::load::report::ByClass;
+    use jangbu_cli::development::load::report::ByClass;
 
     use super::*;
 
