@@ -157,7 +157,7 @@ suite_long() {
     suite_vouchers
     suite_budget
     stage "security advisories" deny advisories
-    stage "all faults" tests/lab/run.sh faults
+    stage "all faults" bench/lab/run.sh faults
     stage "fuzzing" env -u CARGO_TARGET_DIR tests/fuzz/run.sh 600
     stage "planted bugs" simulation/bugs.sh
     build_for "the simulator with assertions" --bin jangbu-sim --config simulation/gate.toml

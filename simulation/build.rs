@@ -18,7 +18,7 @@ const SOURCES: &[&str] = &[
     "../proto",
     "../raft-store",
     "../services/vouchers",
-    "../tests/drills",
+    "../bench/drills",
 ];
 
 fn main() -> io::Result<()> {

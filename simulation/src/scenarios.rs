@@ -32,8 +32,8 @@ struct Story {
 
 /// The shipped plans of `jangbu-lab drill`, which name [`TERMS`].
 const DRILLS: &[(&str, &str)] = &[
-    ("drill-2025-01-10", include_str!("../../tests/drills/2025-01-10.toml")),
-    ("drill-2025-03-01", include_str!("../../tests/drills/2025-03-01.toml")),
+    ("drill-2025-01-10", include_str!("../../bench/drills/2025-01-10.toml")),
+    ("drill-2025-03-01", include_str!("../../bench/drills/2025-03-01.toml")),
 ];
 
 /// The top-level fields of a drill's plan. A scenario file has none of them.
@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     fn each_shipped_drill_is_a_scenario_with_the_plan_of_its_file() {
-        for file in fs::read_dir("../tests/drills").unwrap().filter(|file| file.as_ref().unwrap().path().is_file()) {
+        for file in fs::read_dir("../bench/drills").unwrap().filter(|file| file.as_ref().unwrap().path().is_file()) {
             let path = file.unwrap().path();
             let shipped = find(&format!("drill-{}", path.file_stem().unwrap().display())).unwrap();
             let read = Scenario::read(path.to_str().unwrap()).unwrap();

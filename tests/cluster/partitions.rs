@@ -4,7 +4,7 @@ use std::process::Command;
 
 use jangbu_tests::jangbu_lab;
 
-/// The exit status of a program that can't run here (`tests/lab/src/faults.rs`).
+/// The exit status of a program that can't run here (`bench/lab/src/faults.rs`).
 const CANNOT_RUN: i32 = 77;
 
 #[test]

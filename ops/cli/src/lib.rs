@@ -14,7 +14,7 @@
 //! It keeps the conventions of all programs: docs/reference/programs.md.
 //!
 //! Not here: import, migration and reconciliation (`ops/migrate`), file formats of backups and exports (`ops/formats`),
-//! retries (`client`), benchmarks and outage drills (`tests/lab`). Files of a stopped node are read by the node's own
+//! retries (`client`), benchmarks and outage drills (`bench/lab`). Files of a stopped node are read by the node's own
 //! code (`raft-store`).
 
 pub mod cli;

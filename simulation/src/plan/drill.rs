@@ -1,6 +1,6 @@
 //! Plans with more load than capacity, and the translation of a plan file of `jangbu-lab drill` into one.
 //!
-//! Not here: the file's format (`tests/drills/plan`), how the load is sent (`vouchers/crowd.rs`).
+//! Not here: the file's format (`bench/drills/plan`), how the load is sent (`vouchers/crowd.rs`).
 
 use std::{ops::Range, time::Duration};
 

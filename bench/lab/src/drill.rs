@@ -1,7 +1,7 @@
 //! `jangbu-lab drill`: replays the day of an outage on this machine, and reports what people could do at each moment.
 //!
 //! ```text
-//!     plan       a TOML file: phases of traffic, and what happens meanwhile (`tests/drills/plan`)
+//!     plan       a TOML file: phases of traffic, and what happens meanwhile (`bench/drills/plan`)
 //!     stage      three data centres, the voucher service, and what is done to them;  balances: their import
 //!     people     an open loop of requests, all of them through the voucher service
 //!     shops      check and redeem paper notes meanwhile;  status: what the service said of itself
@@ -65,8 +65,8 @@ use crate::{confinement::Confinement, network};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
-  jangbu-lab drill tests/drills/2025-03-01.toml
-  jangbu-lab drill tests/drills/2025-03-01.toml --without overload-control     the same day, without a defence
+  jangbu-lab drill bench/drills/2025-03-01.toml
+  jangbu-lab drill bench/drills/2025-03-01.toml --without overload-control     the same day, without a defence
   jangbu-lab drill mine.toml --check                                         only check the plan
 
 As root, and with `ip` and `nft`, it makes a network of its own, in which packets are lost. Otherwise processes are paused.")]
@@ -122,7 +122,7 @@ const GAIN_MIN: f64 = 0.1;
 impl Arguments {
     pub async fn run(self, output: Output) -> Result<(), Failure> {
         let plan = Plan::read(&self.plan).map_err(|wrong| {
-            Failure::usage(wrong).advise("docs/internals/drill.md describes the fields; tests/drills has examples")
+            Failure::usage(wrong).advise("docs/internals/drill.md describes the fields; bench/drills has examples")
         })?;
         if self.check {
             let lasts = plan.lasts().as_secs();

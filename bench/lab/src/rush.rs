@@ -6,7 +6,7 @@
 //! ```text
 //!     cluster           the accounts, the token and the clients' addresses
 //!     rides             the plan of an open loop, and the result of each ride
-//!     library           builds a library's load generator, from tests/lab/rush/
+//!     library           builds a library's load generator, from bench/lab/rush/
 //!     generator         runs plans through a load generator;  rust_generator: the Rust library's, in this process
 //!     capacity          searches for the highest rate that the cluster sustains
 //!     run               counts and judges the results of one rush;  report: shows all runs

@@ -247,7 +247,7 @@ pub(crate) fn run(program: &str, arguments: &[&str], input: &str) {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap_or_else(|error| {
-        panic!("`{program}` doesn't start: {error}; tests/lab/run.sh installs what is missing")
+        panic!("`{program}` doesn't start: {error}; bench/lab/run.sh installs what is missing")
     });
     // An error: it has ended already, and says why.
     let _ = child.stdin.take().expect("it is piped").write_all(input.as_bytes());

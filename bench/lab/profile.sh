@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # A flame graph of three nodes at work, as SVG on standard output: where their CPU time goes, in the kernel too.
 #
-#   tests/lab/profile.sh > flame.svg            16 clients, one transfer a request
-#   tests/lab/profile.sh 4 8189 > flame.svg     4 clients, full requests
+#   bench/lab/profile.sh > flame.svg            16 clients, one transfer a request
+#   bench/lab/profile.sh 4 8189 > flame.svg     4 clients, full requests
 #
 # Wants a machine that does nothing else, and permission to use perf (root, or kernel.perf_event_paranoid at most 1).
 # Takes a quarter of a minute when everything is built. One sample in 5 ms of CPU; width is time, order means nothing.

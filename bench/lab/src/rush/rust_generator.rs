@@ -1,4 +1,4 @@
-//! The load generator for the Rust library. The generators in `tests/lab/rush/` do the same in their languages.
+//! The load generator for the Rust library. The generators in `bench/lab/rush/` do the same in their languages.
 
 use std::time::Duration;
 

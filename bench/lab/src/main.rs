@@ -15,9 +15,9 @@
 //!     results           the machine, medians and recovery;  svg: elements of charts
 //! ```
 //!
-//! `tests/lab/run.sh` builds and runs it.
+//! `bench/lab/run.sh` builds and runs it.
 //!
-//! Not here: the operator's load test (`jangbu load`), instruction counts (`tests/budget`), flame graphs
+//! Not here: the operator's load test (`jangbu load`), instruction counts (`bench/budget`), flame graphs
 //! (`profile.sh`).
 
 #![allow(unreachable_pub, reason = "a binary has no public interface")]

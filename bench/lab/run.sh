@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Builds and runs `jangbu-lab`, and installs what the experiment needs. Use an idle machine.
 #
-#   tests/lab/run.sh compare [--quick]   beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
-#   tests/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
-#   tests/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
-#   tests/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
-#   tests/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres
-#   tests/lab/run.sh drill PLAN          an outage scenario of tests/drills; as root with packet loss
-#   tests/lab/run.sh figures             a reconnection storm; cost, restart, replacement and restore
+#   bench/lab/run.sh compare [--quick]   beside PostgreSQL, and TigerBeetle if it is on the PATH; up to 20 GB of disk
+#   bench/lab/run.sh overload            goodput at up to 20 times the capacity; two CPUs, and root
+#   bench/lab/run.sh rush                a rush of holds and captures through each client library; two CPUs, and root
+#   bench/lab/run.sh faults              how long clients wait when a network, a disk or a process fails; needs root
+#   bench/lab/run.sh distance            latency, throughput and failover with 2 to 60 ms between the data centres
+#   bench/lab/run.sh drill PLAN          an outage scenario of bench/drills; as root with packet loss
+#   bench/lab/run.sh figures             a reconnection storm; cost, restart, replacement and restore
 #                                        with a long history; 30 GB of disk
 #
 # Each has --help.
