@@ -25,7 +25,6 @@ BUNDLED = {
     ],
     "aws-lc-sys": [("AWS-LC, with its third-party code", "see its text", ["aws-lc/LICENSE"])],
     "lz4-sys": [("LZ4, and xxHash in it and in RocksDB", "BSD-2-Clause", ["liblz4/lib/LICENSE"])],
-    "zstd-sys": [("Zstandard", "BSD-3-Clause", ["zstd/LICENSE"])],
 }
 APACHE = Path("LICENSE")
 MIT = """Permission is hereby granted, free of charge, to any person obtaining a copy of this software and associated
