@@ -72,8 +72,8 @@ mv "$copy" "$tree"
 cd "$tree"
 prepare_build
 # These settings shorten the build, above all the next one after a patch was added.
-profile=(debug=false incremental=true codegen-units=256)
-[ "$1" != --quick ] || profile=(debug=false opt-level=0)
+profile=(incremental=true codegen-units=256)
+[ "$1" != --quick ] || profile=(opt-level=0)
 settings=()
 for package in jangbu-{ledger,control,proto,transport,raft-log,raft-store,node,client,vouchers,simulation}; do
     for setting in "${profile[@]}"; do
