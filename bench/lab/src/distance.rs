@@ -25,10 +25,8 @@ use std::{
 
 use clap::Args;
 use futures_util::future::try_join_all;
-use jangbu_cli::{
-    common::local_cluster::{ClusterSpec, LocalCluster, Node},
-    development::dev::{self, StartArgs},
-};
+use jangbu_cli::development::dev::{self, StartArgs};
+use jangbu_cluster::local_cluster::{ClusterSpec, LocalCluster, Node};
 use jangbu_program::{
     failure::{During as _, Failure, Kind},
     interruption,

@@ -7,10 +7,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use jangbu_cli::{
-    common::{local_cluster::LocalCluster, process::ProcessHandle},
-    development::dev::{self, StartArgs},
-};
+use jangbu_cli::development::dev::{self, StartArgs};
+use jangbu_cluster::{local_cluster::LocalCluster, process::ProcessHandle};
 use jangbu_program::{
     failure::{During as _, Failure},
     temporary_directory::TemporaryDirectory,

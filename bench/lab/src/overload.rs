@@ -32,13 +32,13 @@ use std::{
 use clap::Args;
 use futures_util::future::try_join3;
 use jangbu_cli::{
-    common::connection::Global,
     development::{
         dev::{self, StartArgs},
         load::{self, Run, driver::Step, open_loop::Load, report::Summary, tally::Tally},
     },
     monitoring::verify,
 };
+use jangbu_cluster::connection::Global;
 use jangbu_program::{
     credentials::SharedTransport,
     failure::{During as _, Failure},

@@ -14,6 +14,7 @@
 //! | [`small_file`] | the reading of secrets and keys |
 //! | [`tls`] | the TLS settings of connections to other systems |
 //! | [`http_client`] | HTTP clients, with or without a proxy |
+//! | [`oidc_provider`] | requests to an OpenID Connect provider |
 //! | [`postgres`] | sessions with PostgreSQL |
 //! | [`backoff`] | pauses between retries |
 //! | [`metrics`] | the listener for Prometheus |
@@ -37,6 +38,7 @@ pub mod interruption;
 pub mod issuer;
 pub mod metrics;
 pub mod names;
+pub mod oidc_provider;
 pub mod operator;
 pub mod output;
 pub mod postgres;

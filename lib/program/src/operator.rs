@@ -2,7 +2,7 @@
 //!
 //! Unlike the ledger's client, which falls back to any node that answers, it addresses one node.
 //!
-//! Not here: which nodes there are (`ops/cli/src/common/nodes.rs`).
+//! Not here: which nodes there are (`ops/cluster/src/nodes.rs`).
 
 use std::{error::Error as _, iter, time::Duration};
 

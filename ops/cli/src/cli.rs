@@ -2,9 +2,10 @@
 //!
 //! A test generates docs/reference/cli.md from these definitions.
 //!
-//! Not here: what a subcommand does (its own file), global options (`common/connection.rs`).
+//! Not here: what a subcommand does (its own file), global options (`ops/cluster/src/connection.rs`).
 
 use clap::{CommandFactory as _, Parser, Subcommand, builder::Styles};
+use jangbu_cluster::connection::Global;
 use jangbu_migrate::{import, migrate, reconcile};
 use jangbu_program::{
     failure::{EXIT_CODES, Failure},
@@ -14,7 +15,6 @@ use serde::Serialize;
 
 use crate::{
     cluster_admin::{cluster, leader, member, node, quota, upgrade},
-    common::connection::Global,
     development::{demo, dev, load},
     ledger::{account, balances, close_period, events, export, transaction, transfer},
     monitoring::{console, inspect, support_bundle, top, verify},

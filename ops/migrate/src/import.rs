@@ -25,12 +25,12 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use jangbu_client::Client;
+use jangbu_cluster::connection::Global;
 use jangbu_program::{failure::Failure, output, progress, text};
 
 use self::{plan::Plan, report::Report};
 use crate::{
     csv_files::{ReadingOptions, read_files},
-    global_options::GlobalOptions,
     target::{RETRY_TIMEOUT, Target},
 };
 
@@ -119,19 +119,19 @@ impl Arguments {
         }
     }
 
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let report = self.report_of(global).await?;
-        output::show(global.output(), &report, Report::text)?;
+        output::show(global.output, &report, Report::text)?;
         report.check()
     }
 
-    fn client(&self, global: &dyn GlobalOptions) -> Result<Client, Failure> {
+    fn client(&self, global: &Global) -> Result<Client, Failure> {
         Ok(global.client()?.with_retry_timeout(self.retry_timeout))
     }
 
     /// Plans the import of CSV files. Unless this is a dry run or the plan has problems, creates the rows and compares
     /// the balances.
-    pub async fn report_of(&self, global: &dyn GlobalOptions) -> Result<Report, Failure> {
+    pub async fn report_of(&self, global: &Global) -> Result<Report, Failure> {
         let extract = read_files(&self.file, self.accounts.as_deref(), &self.reading.reading()?, false)?;
         let mut report = Report::of(&extract, self.file.display().to_string(), self.dry_run);
         // A dry run continues despite invalid rows, so that it reports all problems at once.

@@ -9,7 +9,6 @@
 //! The commands share these modules, none of which imports a command:
 //!
 //! ```text
-//!     global_options      what the commands need of the options of `jangbu`
 //!     target              reads the cluster
 //!     config              migrate.toml, which names the source
 //!     csv_files           reads a source of CSV files
@@ -29,7 +28,6 @@ pub mod config;
 pub mod csv_files;
 pub mod difference;
 pub mod excerpt;
-pub mod global_options;
 pub mod import;
 pub mod migrate;
 pub mod postgres;

@@ -21,12 +21,11 @@ pub mod follow;
 use std::time::Duration;
 
 use clap::Subcommand;
+use jangbu_cluster::connection::Global;
 use jangbu_program::{
     failure::{Failure, Kind},
     output,
 };
-
-use crate::global_options::GlobalOptions;
 
 #[derive(Debug, Subcommand)]
 #[command(after_help = r#"A migration is described by a file:
@@ -57,7 +56,7 @@ pub enum Command {
 }
 
 impl Command {
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         match self {
             Command::Assess(arguments) => arguments.run(global).await,
             Command::Run(arguments) => arguments.run(global).await,

@@ -10,6 +10,7 @@ pub mod statement;
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_program::{
     failure::{Failure, Kind},
     output, text,
@@ -21,7 +22,6 @@ use crate::{
     csv_files::ReadingOptions,
     difference::{self, Accepted, Difference, DifferenceKind},
     excerpt::first_lines,
-    global_options::GlobalOptions,
     source_comparison,
     target::{RETRY_TIMEOUT, Target},
 };
@@ -64,7 +64,7 @@ struct Report<S> {
 
 impl Arguments {
     /// Compares the ledger with a statement if `--account` is given, and otherwise with a migration's source.
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let accepted = Accepted::read(self.accept.as_deref())?;
         if self.statement.account.is_some() {
             let compared =
@@ -88,7 +88,7 @@ impl Arguments {
     /// Writes and prints the differences that aren't accepted. Fails if there is one that isn't in transit.
     fn finish(
         &self,
-        global: &dyn GlobalOptions,
+        global: &Global,
         mut pairs: Vec<(&str, String)>,
         summary: impl Serialize,
         mut differences: Vec<Difference>,
@@ -106,7 +106,7 @@ impl Arguments {
             pairs.push(("accepted differences", text::grouped(accepted as u64)));
         }
         pairs.push(("differences", text::grouped(count as u64)));
-        output::show(global.output(), &Report { summary, accepted, differences }, |report| {
+        output::show(global.output, &Report { summary, accepted, differences }, |report| {
             let lines =
                 first_lines(report.differences.iter().map(Difference::to_string), "the file and -o json have all");
             [output::pairs(pairs)].into_iter().chain(lines).collect::<Vec<_>>().join("\n")

@@ -9,14 +9,12 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_cli::{
-    common::{
-        connection,
-        local_cluster::{LocalCluster, Node},
-    },
-    development::{dev, load::Ids},
-};
+use jangbu_cli::development::{dev, load::Ids};
 use jangbu_client::{Client, Consistency, RetryTimer};
+use jangbu_cluster::{
+    connection,
+    local_cluster::{LocalCluster, Node},
+};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountId, Action, Amount, CreateAccountStatus, CreateTransferStatus,
     EVENTS_MAX, Item, ItemAmount, Name, Portion, Source, Split, Step, StepStatus, Transfer, TransferFlags, TransferId,

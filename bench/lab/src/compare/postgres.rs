@@ -17,10 +17,8 @@ use std::{
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_cli::{
-    common::{local_cluster::free_ports, process::ProcessHandle},
-    development::{dev, load::Ids},
-};
+use jangbu_cli::development::{dev, load::Ids};
+use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
 use tokio::process::Command;
 use tokio_postgres::{Client, NoTls, Statement, error::SqlState};
 

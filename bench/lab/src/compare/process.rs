@@ -3,10 +3,8 @@
 use std::{fs, os::unix::process::CommandExt as _, path::Path, process::Command, time::Duration};
 
 use anyhow::{Context as _, Result, anyhow};
-use jangbu_cli::{
-    common::process::{self, Lifetime, ProcessHandle, Stat},
-    development::dev,
-};
+use jangbu_cli::development::dev;
+use jangbu_cluster::process::{self, Lifetime, ProcessHandle, Stat};
 
 /// The user of a program that refuses to run as root.
 #[derive(Clone, Copy, Debug)]

@@ -18,10 +18,8 @@ use ::tigerbeetle::{
 };
 use anyhow::{Context as _, Result, bail, ensure};
 use futures_util::{FutureExt as _, future::BoxFuture};
-use jangbu_cli::{
-    common::{local_cluster::free_ports, process::ProcessHandle},
-    development::{dev, load::Ids},
-};
+use jangbu_cli::development::{dev, load::Ids};
+use jangbu_cluster::{local_cluster::free_ports, process::ProcessHandle};
 use tokio::{
     process::Command,
     time::{sleep, timeout},

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use futures_util::future::try_join_all;
-use jangbu_cli::common::local_cluster::{LocalCluster, Node};
 use jangbu_client::{
     Account, AccountId, Amount, Client, ClientConfig, Item, ItemAmount, Name, Portion, Selection, Source, Split,
 };
+use jangbu_cluster::local_cluster::{LocalCluster, Node};
 use jangbu_program::{
     connection,
     credentials::{Credentials, SharedTransport},

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!     jangbu-drill/
-//!       cluster.toml, node-1/ …     as with `jangbu dev` (`common/local_cluster.rs`); nodes 4 and 5 start later
+//!       cluster.toml, node-1/ …     as with `jangbu dev` (`LocalCluster`); nodes 4 and 5 start later
 //!       service-1.log, bank.log …   the output of the other programs, which end with this one
 //!       secret, gateway-token …     of the voucher service
 //!       terms.toml, sign.key        the plan's terms, with the key that signs the drill's notes
@@ -18,15 +18,15 @@ use std::{
 
 use jangbu_cli::{
     cluster_admin::member,
-    common::{
-        connection::Global,
-        http,
-        local_cluster::{ClusterSpec, LocalCluster, Node, free_ports},
-        process::{self, Lifetime, ProcessHandle},
-    },
     development::{dev, load::tally::Outcome},
 };
 use jangbu_client::id;
+use jangbu_cluster::{
+    connection::Global,
+    http,
+    local_cluster::{ClusterSpec, LocalCluster, Node, free_ports},
+    process::{self, Lifetime, ProcessHandle},
+};
 use jangbu_migrate::import;
 use jangbu_program::{
     credentials::Credentials,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use jangbu_cli::common::http;
+use jangbu_cluster::http;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::sleep;

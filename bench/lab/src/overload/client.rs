@@ -8,15 +8,13 @@ use std::{
 
 use clap::ValueEnum;
 use http::Uri;
-use jangbu_cli::{
-    common::connection,
-    development::load::{
-        open_loop::Sender,
-        request::{Request, Results},
-        tally::Outcome,
-    },
+use jangbu_cli::development::load::{
+    open_loop::Sender,
+    request::{Request, Results},
+    tally::Outcome,
 };
 use jangbu_client::Client;
+use jangbu_cluster::connection;
 use jangbu_program::{credentials::SharedTransport, failure::Failure};
 use jangbu_proto::{
     convert,

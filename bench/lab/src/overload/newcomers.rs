@@ -14,14 +14,12 @@ use std::{
 };
 
 use futures_util::future::{BoxFuture, join};
-use jangbu_cli::{
-    common::{connection, local_cluster::LocalCluster},
-    development::load::{
-        open_loop::Sender as _,
-        request::{Request, Results},
-    },
+use jangbu_cli::development::load::{
+    open_loop::Sender as _,
+    request::{Request, Results},
 };
 use jangbu_client::id;
+use jangbu_cluster::{connection, local_cluster::LocalCluster};
 use jangbu_ledger::{Account, AccountId, Amount, CreateTransferStatus, Transfer};
 use jangbu_program::{credentials::SharedTransport, failure::Failure};
 use jangbu_transport::{

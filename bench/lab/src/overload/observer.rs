@@ -8,8 +8,8 @@ use std::{
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
-use jangbu_cli::common::{connection, http, local_cluster::LocalCluster};
 use jangbu_client::{Client, id};
+use jangbu_cluster::{connection, http, local_cluster::LocalCluster};
 use jangbu_ledger::{Account, AccountFlags, AccountId, CreateAccountStatus};
 use jangbu_program::{credentials::SharedTransport, failure::Failure, output};
 use tokio::{task::JoinSet, time::sleep};

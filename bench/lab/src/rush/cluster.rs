@@ -2,8 +2,8 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use jangbu_cli::common::local_cluster::LocalCluster;
 use jangbu_client::{Account, AccountId, Client, ClientConfig, ClientError, CreateAccountStatus, Secret};
+use jangbu_cluster::local_cluster::LocalCluster;
 use jangbu_program::failure::Failure;
 use jangbu_proto::{cluster::v1, token::BearerToken};
 

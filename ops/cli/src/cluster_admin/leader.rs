@@ -3,10 +3,9 @@
 mod balance;
 
 use clap::Subcommand;
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_program::{failure::Failure, output};
 use serde::Serialize;
-
-use crate::common::{connection::Global, nodes};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

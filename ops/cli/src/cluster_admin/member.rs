@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use futures_util::future::join_all;
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,
@@ -12,8 +13,6 @@ use jangbu_program::{
 use jangbu_proto::cluster::v1::{MemberStatus, MembershipReply};
 use serde::Serialize;
 use tokio::time::{sleep, timeout};
-
-use crate::common::{connection::Global, nodes};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

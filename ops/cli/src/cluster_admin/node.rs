@@ -12,19 +12,17 @@
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
+use jangbu_cluster::{
+    connection::Global,
+    nodes::{self, Node, NodeStatus},
+};
 use jangbu_program::{
     failure::{Failure, Kind},
     output, progress, text,
 };
 use serde::Serialize;
 
-use crate::{
-    cluster_admin::member,
-    common::{
-        connection::Global,
-        nodes::{self, Node, NodeStatus},
-    },
-};
+use crate::cluster_admin::member;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
@@ -381,8 +379,9 @@ async fn add_voter(global: &Global, peer: &str, replaced: u64, wait: Duration) -
 
 #[cfg(test)]
 mod tests {
+    use jangbu_cluster::testing::one_of;
+
     use super::*;
-    use crate::common::nodes::tests::one_of;
 
     /// Voters 1 to `voters`; those in `down` don't answer; node 1 leads.
     fn nodes(voters: u64, down: &[u64]) -> Vec<Node> {

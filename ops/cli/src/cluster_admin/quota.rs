@@ -4,12 +4,11 @@
 //! (`node/src/group/quotas.rs`).
 
 use clap::{Args, Subcommand};
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_program::{failure::Failure, output, text};
 use jangbu_proto::cluster::v1::{Quota, QuotaUsage, Resource};
 use jangbu_raft_store::control::EACH_LEDGER;
 use serde::Serialize;
-
-use crate::common::{connection::Global, nodes};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

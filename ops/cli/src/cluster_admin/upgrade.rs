@@ -4,11 +4,10 @@
 //! the old format, and the old binary can be used again.
 
 use clap::Subcommand;
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_program::{failure::Failure, output};
 use jangbu_proto::cluster::v1::FinalizeUpgradeReply;
 use serde::Serialize;
-
-use crate::common::{connection::Global, nodes};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::TryStreamExt as _;
 use jangbu_client::{Client, Consistency, Pages, Timestamped};
+use jangbu_cluster::connection::Global;
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, Amount, EVENTS_MAX, QueryFilter, QueryFilterFlags, Text, TransferId,
 };
@@ -16,8 +17,6 @@ use jangbu_program::{
 };
 use jangbu_proto::json::{LegView, TransferView, difference};
 use serde::Serialize;
-
-use crate::common::connection::Global;
 
 /// The consistency of a read.
 #[derive(Clone, Copy, Debug, Args)]

@@ -15,6 +15,10 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_cluster::{
+    connection::Global,
+    local_cluster::{LocalCluster, Node},
+};
 use jangbu_migrate::import;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -22,11 +26,7 @@ use jangbu_program::{
 };
 
 use crate::{
-    common::{
-        connection::Global,
-        local_cluster::{LocalCluster, Node},
-        verdict::{Check, Verdict},
-    },
+    common::verdict::{Check, Verdict},
     development::{
         dev,
         load::{self, Run},

@@ -3,7 +3,7 @@
 //! Each node is a real process with its own data directory and synced writes; data centres are only names. Several
 //! clusters can run side by side, each in its own directory.
 //!
-//! Not here: the directory's layout (`common/local_cluster.rs`), finding processes again (`common/process.rs`).
+//! Not here: the directory's layout, and finding processes again (`local_cluster.rs`, `process.rs` in `ops/cluster`).
 
 use std::{
     collections::BTreeMap,
@@ -12,6 +12,10 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use jangbu_cluster::{
+    local_cluster::{self, ClusterSpec, LocalCluster, Node},
+    process::{self, Lifetime, ProcessHandle},
+};
 use jangbu_program::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
@@ -22,11 +26,6 @@ use jangbu_program::{
 };
 use jangbu_proto::cluster::v1::StatusReply;
 use serde::{Deserialize, Serialize};
-
-use crate::common::{
-    local_cluster::{self, ClusterSpec, LocalCluster, Node},
-    process::{self, Lifetime, ProcessHandle},
-};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

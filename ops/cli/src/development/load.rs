@@ -39,6 +39,7 @@ use std::{
 use clap::{Args, ValueEnum, builder::ArgPredicate};
 use futures_util::FutureExt as _;
 use jangbu_client::{Client, ClusterId};
+use jangbu_cluster::connection::{self, Global};
 use jangbu_ledger::{
     Account, CreateAccountStatus, CreateResult, CreateTransferStatus, EVENTS_MAX, STEPS_MAX, StepResult, StepStatus,
     Transfer,
@@ -59,7 +60,6 @@ use self::{
     tally::{Outcome, Tally},
     workload::{Shape, Workload},
 };
-use crate::common::connection::{self, Global};
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:

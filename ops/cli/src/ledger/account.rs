@@ -2,6 +2,7 @@
 
 use clap::{Args, Subcommand};
 use jangbu_client::Client;
+use jangbu_cluster::connection::{self, Global};
 use jangbu_ledger::{
     Account, AccountFilter, AccountFilterFlags, AccountFlags, AccountId, Amount, Balances, CreateAccountStatus,
     EVENTS_MAX, SharedFields, Transfer, TransferFlags, TransferId,
@@ -14,12 +15,9 @@ use jangbu_proto::json::{AccountView, BalanceAtView, TransferView, difference};
 use serde::Serialize;
 
 use crate::{
-    common::{
-        connection::{self, Global},
-        query::{
-            ListArgs, ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available,
-            statement_text, transfer_id, transfers_text,
-        },
+    common::query::{
+        ListArgs, ReadConsistency, TextArgs, UserData, Window, account_id, accounts_text, available, statement_text,
+        transfer_id, transfers_text,
     },
     ledger::transfer,
 };

@@ -5,15 +5,16 @@
 //!   byte.
 //! * Rows are formatted as they are written, as there may be millions.
 //!
-//! Not here: the computation (`balances/as_of.rs`, `balances/trial_balance.rs`).
-
-pub mod as_of;
-pub mod trial_balance;
+//! Not here: the computation (`balances.rs` and `trial_balance.rs` in `ops/cluster`).
 
 use std::io::{self, Write};
 
-use as_of::{BalancesAsOf, LedgerChoice, PostedAccount, TimeBasis};
 use clap::{Args, ValueEnum};
+use jangbu_cluster::{
+    balances::{BalancesAsOf, LedgerChoice, PostedAccount, TimeBasis},
+    connection::Global,
+    trial_balance::{Totals, TrialBalance},
+};
 use jangbu_program::{
     failure::{Failure, Kind},
     output::{self, Output},
@@ -21,9 +22,6 @@ use jangbu_program::{
 };
 use jangbu_proto::json::difference;
 use serde::{Serialize, Serializer};
-use trial_balance::{Totals, TrialBalance};
-
-use crate::common::connection::Global;
 
 /// The number of digits that spreadsheets keep of a number.
 const SPREADSHEET_DIGITS_MAX: usize = 15;

@@ -1,14 +1,12 @@
 //! `jangbu close-period`: closes a ledger's books up to a past time, with a control transfer.
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_ledger::{AccountId, EFFECTIVE_TIME_MIN, Transfer, TransferId};
 use jangbu_program::{failure::Failure, text};
 
 use crate::{
-    common::{
-        connection::Global,
-        query::{TextArgs, account_id, transfer_id},
-    },
+    common::query::{TextArgs, account_id, transfer_id},
     ledger::transfer,
 };
 

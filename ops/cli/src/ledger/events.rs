@@ -5,6 +5,7 @@
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, Client};
+use jangbu_cluster::connection::{self, Global};
 use jangbu_ledger::{ChangeEventsFilter, Cursor, EVENTS_MAX, EventsStart, TransferFlags, TransferId};
 use jangbu_program::{
     failure::Failure,
@@ -14,10 +15,7 @@ use jangbu_program::{
 };
 use jangbu_proto::json::{ChangeEventView, event_kind_name};
 
-use crate::common::{
-    connection::{self, Global},
-    query::{ReadConsistency, transfer_id},
-};
+use crate::common::query::{ReadConsistency, transfer_id};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

@@ -27,6 +27,7 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_cluster::{connection::Global, private_directory};
 use jangbu_formats::export::{
     columns::{Expiry, Row as _, TransferRow},
     manifest::{self, Manifest, Sums, Tally},
@@ -45,12 +46,9 @@ use jangbu_raft_store::{StoreError, export_reader::ExportReader};
 use serde::Serialize;
 
 use self::state_copy::StateCopy;
-use crate::{
-    common::{connection::Global, private_directory},
-    recovery::backup::{
-        PlaceArguments, megabytes,
-        restore::{Moment, finish_directory},
-    },
+use crate::recovery::backup::{
+    PlaceArguments, megabytes,
+    restore::{Moment, finish_directory},
 };
 
 #[derive(Debug, Args)]

@@ -11,6 +11,7 @@ mod arguments;
 use arguments::{CaptureArgs, HoldArgs, PayArgs, RefundArgs, StepArgs, TransactionArgs};
 use clap::Subcommand;
 use jangbu_client::{Client, StepError};
+use jangbu_cluster::connection::{self, Global};
 use jangbu_ledger::{Name, Step, StepResult, Transaction, TransactionLookup, Transfer, item_amounts};
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -18,10 +19,7 @@ use jangbu_program::{
 };
 use jangbu_proto::json::{StepResultView, TransactionView, TransferView};
 
-use crate::common::{
-    connection::{self, Global},
-    query::{ReadConsistency, transfers_text},
-};
+use crate::common::query::{ReadConsistency, transfers_text};
 
 const RETRY_ADVICE: &str = "repeat the same command: it takes effect only once";
 

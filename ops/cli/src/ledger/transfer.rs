@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
 use jangbu_client::{Client, PendingOutcome, TransferDetails};
+use jangbu_cluster::connection::{self, Global};
 use jangbu_ledger::{
     AccountFlags, AccountId, Amount, CreateResult, CreateTransferStatus, Transfer, TransferFlags, TransferId,
 };
@@ -14,10 +15,7 @@ use jangbu_program::{
 use jangbu_proto::json::{PendingView, TransferView, pending_state_name};
 use serde::Serialize;
 
-use crate::common::{
-    connection::{self, Global},
-    query::{ListArgs, ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text},
-};
+use crate::common::query::{ListArgs, ReadConsistency, TextArgs, UserData, account_id, transfer_id, transfers_text};
 
 pub(crate) const SEE_REFERENCE: &str = "see the status in docs/reference/ledger.md";
 pub(crate) const DIFFERENT_TEXT: &str =

@@ -40,6 +40,7 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_program::{
     clock,
     credentials::{self, SharedTransport},
@@ -57,7 +58,6 @@ use self::{
     sign_in::{SignIn, SignInArgs},
     viewers::Viewers,
 };
-use crate::common::connection::Global;
 
 /// How long requests in progress have after a signal.
 const GRACE: Duration = Duration::from_secs(1);

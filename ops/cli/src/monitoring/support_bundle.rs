@@ -21,6 +21,13 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_cluster::{
+    connection::Global,
+    health::Health,
+    http,
+    local_cluster::{self, LocalCluster},
+    nodes,
+};
 use jangbu_program::{
     atomic_file, clock,
     failure::{During as _, Failure},
@@ -29,16 +36,7 @@ use jangbu_program::{
 use regex::{Captures, Regex};
 use serde::Serialize;
 
-use crate::{
-    cluster_admin::cluster::Health,
-    common::{
-        connection::Global,
-        http,
-        local_cluster::{self, LocalCluster},
-        nodes,
-    },
-    monitoring::inspect,
-};
+use crate::monitoring::inspect;
 
 #[derive(Debug, Args)]
 #[command(

@@ -1,25 +1,20 @@
 //! `jangbu top`: shows a cluster live, until q is pressed.
 //!
-//! ```text
-//!     sample    the status and the metrics of each node at one time
-//!     view      two samples: rates and percentiles in between
-//!     screen    draws a view
-//! ```
+//! It takes samples of the nodes, and draws the view between the last two (`top/screen.rs`).
 //!
 //! Invariants
 //! * The terminal is restored, whether it ends by q, a signal, an error or a panic.
 //! * A node that doesn't answer is shown as such, and delays nothing.
 //!
-//! Not here: history (Prometheus), and alerts (`ops/deploy`).
+//! Not here: samples and views (`ops/cluster`), history (Prometheus), and alerts (`ops/deploy`).
 
-pub mod sample;
 pub mod screen;
-pub mod view;
 
 use std::{io::IsTerminal as _, time::Duration};
 
 use clap::Args;
 use crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
+use jangbu_cluster::{connection::Global, nodes, sample::Sample, view::View};
 use jangbu_program::{
     failure::{Failure, Kind},
     interruption::until_signal,
@@ -30,9 +25,6 @@ use tokio::{
     sync::mpsc,
     time::{MissedTickBehavior, interval},
 };
-
-use self::{sample::Sample, view::View};
-use crate::common::{connection::Global, nodes};
 
 /// The number of samples that the throughput chart shows.
 const HISTORY: usize = 120;

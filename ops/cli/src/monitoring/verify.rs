@@ -9,15 +9,20 @@
 //! ```
 //!
 //! It changes nothing, and can run during normal operation.
+//!
+//! Not here: the module `replicas`, which the console uses too (`ops/cluster`).
 
 pub mod replay;
-pub mod replicas;
 pub mod stored_data;
 
 use std::path::PathBuf;
 
 use clap::Args;
 use jangbu_client::Client;
+use jangbu_cluster::{
+    connection::Global,
+    replicas::{self, Replicas},
+};
 use jangbu_ledger::Transfer;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -25,8 +30,8 @@ use jangbu_program::{
 };
 use serde::Serialize;
 
-use self::{replay::Replay, replicas::Replicas, stored_data::StoredData};
-use crate::{common::connection::Global, development::load::ack_log, ledger::events};
+use self::{replay::Replay, stored_data::StoredData};
+use crate::{development::load::ack_log, ledger::events};
 
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:

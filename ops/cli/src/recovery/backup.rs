@@ -29,12 +29,12 @@ pub mod verify;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use jangbu_cluster::connection::Global;
 use jangbu_formats::backup::repository::{Place, Repository};
 use jangbu_program::{failure::Failure, output, text};
 use serde::Serialize;
 
 use self::catalog::Catalog;
-use crate::common::connection::Global;
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

@@ -13,6 +13,7 @@
 use std::{collections::BTreeSet, path::PathBuf, time::Duration};
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_program::{
     clock,
     failure::{Failure, Kind},
@@ -28,10 +29,7 @@ use jangbu_transport::{TcpTransport, Transport as _};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::{
-    common::connection::Global,
-    monitoring::inspect::{self, DataDir},
-};
+use crate::monitoring::inspect::{self, DataDir};
 
 /// The time limit for a connection to another member, which is on the same network or lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

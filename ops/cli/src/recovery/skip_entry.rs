@@ -15,6 +15,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_ledger::Step;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -29,7 +30,7 @@ use jangbu_raft_store::{
 use serde::Serialize;
 
 use crate::{
-    common::{connection::Global, query::transfers_text},
+    common::query::transfers_text,
     monitoring::inspect::{self, DataDir},
     recovery::recover::is_running,
 };

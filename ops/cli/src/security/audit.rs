@@ -5,6 +5,7 @@
 use std::fmt::Write as _;
 
 use clap::Subcommand;
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_program::{
     failure::{Failure, Kind},
     operator::Operator,
@@ -17,8 +18,6 @@ use jangbu_proto::{
 };
 use prost::Message as _;
 use serde::Serialize;
-
-use crate::common::{connection::Global, nodes};
 
 /// The number of records that one request reads.
 const PAGE: u32 = audit_chain::RECORDS_MAX as u32;

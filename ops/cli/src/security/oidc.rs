@@ -15,20 +15,17 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use jangbu_cluster::connection::Global;
 use jangbu_jwt::{KeySet, KeySetError};
 use jangbu_program::{
     atomic_file,
     failure::{During as _, Failure},
     interruption,
+    oidc_provider::{Provider, Url},
     output::{self, Output},
     text,
 };
 use serde::Serialize;
-
-use crate::common::{
-    connection::Global,
-    provider::{Provider, Url},
-};
 
 /// The longest pause after a failure. It is short, because a new node accepts no token until it has the keys.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);

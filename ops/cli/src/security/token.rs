@@ -11,6 +11,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_program::{
     atomic_file,
     clock::now_ns,
@@ -23,8 +24,6 @@ use jangbu_proto::{
     token::{self, BearerToken},
 };
 use serde::Serialize;
-
-use crate::common::{connection::Global, nodes};
 
 #[derive(Debug, Subcommand)]
 pub enum Command {

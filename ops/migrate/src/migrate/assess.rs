@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_formats::import::extract::{Extract, Problem, ProblemKind, Record};
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -12,7 +13,6 @@ use tokio_postgres::types::Type;
 
 use crate::{
     config::{Migration, Source},
-    global_options::GlobalOptions,
     import::{
         plan::{DATES_SLACK, Plan},
         report::Report,
@@ -38,7 +38,7 @@ pub struct Arguments {
 
 impl Arguments {
     /// Plans the source's import and prints the report. Fails if a row has a problem or a balance differs.
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let (extract, _) = migration.read_all().await?;
         let spinner = progress::spinner("trying the rows");
@@ -54,7 +54,7 @@ impl Arguments {
         }
 
         let client =
-            if global.has_cluster()? { Some(global.client()?.with_retry_timeout(global.timeout())) } else { None };
+            if global.has_cluster()? { Some(global.client()?.with_retry_timeout(global.timeout)) } else { None };
         let target = client.as_ref().map(|client| Target { client });
         match plan.keep_dates(&extract, target).await {
             Err(failure) if failure.kind == Kind::Conflict => {
@@ -68,7 +68,7 @@ impl Arguments {
         report.add_plan(&extract, &plan);
         spinner.finish_and_clear();
 
-        output::show(global.output(), &report, Report::text)?;
+        output::show(global.output, &report, Report::text)?;
         match (report.problems.len(), report.differing().len()) {
             (0, 0) => Ok(()),
             (rows, balances) => {

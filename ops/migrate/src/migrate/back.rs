@@ -18,6 +18,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::{ChangeEvent, ChangeEvents, EventStream};
+use jangbu_cluster::connection::Global;
 use jangbu_formats::import::extract::{Extract, posted};
 use jangbu_ledger::{
     Account, AccountFlags, AccountId, ChangeEventsFilter, EventKind, Transfer, TransferFlags, TransferId,
@@ -37,7 +38,6 @@ use super::persist;
 use crate::{
     config::{Change, Migration},
     difference::{Accepted, Difference, DifferenceKind},
-    global_options::GlobalOptions,
     import::report,
     postgres::{self, Connection, Scope, within},
     records, source_comparison,
@@ -96,7 +96,7 @@ struct Applied {
 
 impl Arguments {
     /// Applies the ledger's changes until the write block is gone. With `--finish`, catches up and drops the block.
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let postgres = migration.postgres()?;
         if self.dry_run {
@@ -113,7 +113,7 @@ impl Arguments {
         let target = Target { client: &client };
         let mut has_seen_write_block = false;
         let caught_up = persist(async || {
-            let Some(mut back) = Back::start(&migration, target, &accepted, global.output()).await? else {
+            let Some(mut back) = Back::start(&migration, target, &accepted, global.output).await? else {
                 return Ok(None);
             };
             has_seen_write_block = true;
@@ -147,11 +147,7 @@ impl Arguments {
     }
 
     /// Drops the write block if both sides agree, and prints the result.
-    async fn reconcile_and_unblock(
-        back: &Back<'_>,
-        migration: &Migration,
-        global: &dyn GlobalOptions,
-    ) -> Result<(), Failure> {
+    async fn reconcile_and_unblock(back: &Back<'_>, migration: &Migration, global: &Global) -> Result<(), Failure> {
         let (compared, mut differences) = source_comparison::compare(migration, back.target, Duration::ZERO).await?;
         back.compare_holds(&mut differences).await?;
         back.accepted.require_all(differences).map_err(|failure| failure.advise(REPAIR))?;
@@ -167,7 +163,7 @@ impl Arguments {
             "cursor": back.position.cursor.to_string(),
             "accounts_with_holds": compared.accounts_with_holds,
         });
-        output::show(global.output(), &finished, |_| {
+        output::show(global.output, &finished, |_| {
             let ledgers: Vec<String> = back.ledgers.iter().map(u32::to_string).collect();
             let ledgers = ledgers.join(", ");
             format!(

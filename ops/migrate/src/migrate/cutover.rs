@@ -16,6 +16,7 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_formats::import::extract::Extract;
 use jangbu_ledger::Cursor;
 use jangbu_program::{
@@ -33,7 +34,6 @@ use crate::{
     compare::Sums,
     config::{Change, Migration},
     difference::{Accepted, DifferenceKind},
-    global_options::GlobalOptions,
     postgres::{Scope, within},
     records,
     source_comparison::{self, Balances},
@@ -94,7 +94,7 @@ struct Reconciled {
 
 impl Arguments {
     /// Reconciles both sides and creates the write block, unless it exists already. Prints the result.
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let mut poller = SourcePoller::connect(&migration).await?;
         let creation = Creation::of(&poller.source, &migration, self.pause_max).await?;
@@ -144,7 +144,7 @@ impl Arguments {
                 self.cut_over(&mut poller, &creation, target, reconciled, &accepted).await?
             }
         };
-        output::show(global.output(), &report, Report::text)
+        output::show(global.output, &report, Report::text)
     }
 
     /// Catches up, blocks the source's writers, copies the last rows and compares. Commits the write block only if both

@@ -25,6 +25,7 @@ use std::{
 
 use clap::Args;
 use jangbu_client::ClientError;
+use jangbu_cluster::connection::Global;
 use jangbu_formats::import::extract::{Extract, Problem, ProblemKind};
 use jangbu_ledger::{ChangeEventsFilter, EVENTS_MAX};
 use jangbu_program::{
@@ -41,7 +42,6 @@ use super::persist;
 use crate::{
     config::{Migration, Source},
     excerpt::first_lines,
-    global_options::GlobalOptions,
     import::{
         plan::{OTHER_LEDGERS, Plan},
         report,
@@ -105,7 +105,7 @@ struct Status {
 
 impl Arguments {
     /// Copies files once. Follows a database until the cut-over, or for one pass with `--once`.
-    pub async fn run(self, global: &dyn GlobalOptions) -> Result<(), Failure> {
+    pub async fn run(self, global: &Global) -> Result<(), Failure> {
         let migration = Migration::read(&self.config)?;
         let client = global.client()?.with_retry_timeout(RETRY_TIMEOUT);
         let mut loader = Loader {
@@ -119,11 +119,11 @@ impl Arguments {
             let began = Instant::now();
             let (extract, _) = migration.read_all().await?;
             let loaded = loader.load(&extract, true).await?;
-            Status::of(&extract, &loaded, began, None).show(global.output())?;
+            Status::of(&extract, &loaded, began, None).show(global.output)?;
         } else if self.once {
-            self.follow(&migration, &mut loader, global.output()).await?;
+            self.follow(&migration, &mut loader, global.output).await?;
         } else {
-            return persist(async || self.follow(&migration, &mut loader, global.output()).await).await;
+            return persist(async || self.follow(&migration, &mut loader, global.output).await).await;
         }
         match loader.different.len() {
             0 => Ok(()),

@@ -8,7 +8,7 @@ use futures_util::{FutureExt as _, future::BoxFuture};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::{StatusCode, client::conn::http1, header::HOST};
 use hyper_util::rt::TokioIo;
-use jangbu_cli::common::local_cluster::Node;
+use jangbu_cluster::local_cluster::Node;
 use jangbu_proto::{
     convert,
     jangbu::v1::{LookupAccountsRequest, ledger_client::LedgerClient},

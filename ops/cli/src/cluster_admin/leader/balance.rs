@@ -11,17 +11,16 @@
 //!
 //! Not here: the transfer itself (`node/src/group/membership.rs`).
 
+use jangbu_cluster::{
+    connection::Global,
+    nodes::{self, Node, NodeStatus},
+};
 use jangbu_program::{
     failure::{Failure, Kind},
     output, progress,
 };
 use jangbu_proto::cluster::v1::MemberStatus;
 use serde::Serialize;
-
-use crate::common::{
-    connection::Global,
-    nodes::{self, Node, NodeStatus},
-};
 
 /// Entries that the target may lack; the leader has the same limit (`node/src/group/membership.rs`).
 const LAG_ENTRIES_MAX: u64 = 1_000;

@@ -14,6 +14,7 @@ use std::{
 use clap::Args;
 use futures_util::{StreamExt as _, stream};
 use jangbu_client::{Client, id};
+use jangbu_cluster::connection;
 use jangbu_ledger::{EVENTS_MAX, STEPS_MAX};
 use jangbu_program::{credentials::SharedTransport, failure::Failure};
 
@@ -24,7 +25,6 @@ use super::{
     tally::{Outcome, Tally},
     workload::Workload,
 };
-use crate::common::connection;
 
 #[derive(Clone, Copy, Debug, Args)]
 pub struct OpenLoop {

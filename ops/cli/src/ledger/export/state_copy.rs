@@ -8,6 +8,7 @@
 use std::path::Path;
 
 use indicatif::ProgressBar;
+use jangbu_cluster::connection::Global;
 use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -18,12 +19,9 @@ use jangbu_raft_store::{
     restore::{RestoreError, Restoring},
 };
 
-use crate::{
-    common::connection::Global,
-    recovery::backup::{
-        restore::{self, Moment},
-        snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
-    },
+use crate::recovery::backup::{
+    restore::{self, Moment},
+    snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource},
 };
 
 /// The node id of the copy. It is above all ids that a cluster uses.

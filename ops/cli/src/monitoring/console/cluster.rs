@@ -5,23 +5,20 @@
 //! * The nodes are asked when a browser asks, and not more often than every two seconds for one credential.
 //! * What isn't known is absent, never 0.
 //!
-//! Not here: rates and percentiles (`top/view.rs`), the sentences about a problem (`web/en.js`, `web/ko.js`).
+//! Not here: rates and percentiles (`ops/cluster`), the sentences about a problem (`web/en.js`, `web/ko.js`).
 
 use std::{
     collections::VecDeque,
     time::{Duration, Instant},
 };
 
+use jangbu_cluster::{
+    connection::Global,
+    sample::{Metrics, NodeSample, Sample},
+    view::{Replicas, View},
+};
 use jangbu_program::{clock::now_ns, failure::Failure};
 use serde::Serialize;
-
-use crate::{
-    common::connection::Global,
-    monitoring::top::{
-        sample::{Metrics, NodeSample, Sample},
-        view::{Replicas, View},
-    },
-};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const HISTORY: Duration = Duration::from_secs(600);
@@ -313,8 +310,9 @@ fn measured_problems(id: u64, metrics: &Metrics, now_s: f64) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use jangbu_cluster::testing::{gone, node};
+
     use super::*;
-    use crate::common::nodes::tests::{gone, node};
 
     const NOW_S: f64 = 1e9;
 

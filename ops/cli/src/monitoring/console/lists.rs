@@ -4,11 +4,16 @@
 //! * Every read is made with the viewer's own client, so the nodes decide which ledgers it sees.
 //! * Each is bounded, a list by its length and the trial balance by time, and says so if it is incomplete.
 //!
-//! Not here: one account or transfer (`ledger.rs`), how balances as of a time are computed (`balances/as_of.rs`).
+//! Not here: one account or transfer (`ledger.rs`), how balances as of a time are computed (`ops/cluster`).
 
 use std::{collections::BTreeSet, time::Duration};
 
 use jangbu_client::{Client, ClientError};
+use jangbu_cluster::{
+    balances::{BalancesAsOf, LedgerChoice, TimeBasis},
+    connection::is_denial,
+    trial_balance::{Totals, TrialBalance},
+};
 use jangbu_ledger::{Name, QueryFilter, QueryFilterFlags, TransferId};
 use jangbu_program::failure::Failure;
 use jangbu_proto::json::{AccountView, TransferView};
@@ -17,13 +22,6 @@ use serde::Serialize;
 use super::{
     ledger::ReadAtView,
     transaction::{self, Extent, TransactionDetails},
-};
-use crate::{
-    common::connection::is_denial,
-    ledger::balances::{
-        as_of::{BalancesAsOf, LedgerChoice, TimeBasis},
-        trial_balance::{Totals, TrialBalance},
-    },
 };
 
 /// The most accounts or transfers of one query: what a person looks through.

@@ -4,7 +4,7 @@ use jangbu_client::{Client, ClientError};
 use jangbu_ledger::{AccountId, EVENTS_MAX, QueryFilter, TIMESTAMP_MAX};
 pub use jangbu_program::names::Names;
 
-use crate::common::connection::is_denial;
+use jangbu_cluster::connection::is_denial;
 
 /// Returns the names of the ledgers and accounts that a client may read. Codes belong to no ledger, and are all kept.
 pub async fn readable_names(all: &Names, client: &Client) -> Result<Names, ClientError> {

@@ -2,10 +2,9 @@
 
 use http::StatusCode;
 use jangbu_client::{ClientError, reason};
+use jangbu_cluster::connection;
 use jangbu_program::failure::{Failure, Kind};
 use serde::Serialize;
-
-use crate::common::connection;
 
 /// The reason why a request has failed, which the browser shows to its user.
 #[derive(Debug, Serialize)]

@@ -30,6 +30,7 @@ use http::{
     },
 };
 use jangbu_client::{Client, ClientError, reason};
+use jangbu_cluster::{connection::Global, nodes, replicas};
 use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
@@ -44,10 +45,6 @@ use super::{
     sign_in::SignIn,
     transaction::{self, Extent},
     viewers::{Viewer, Viewers, lock, may_see_cluster},
-};
-use crate::{
-    common::{connection::Global, nodes},
-    monitoring::verify::replicas,
 };
 
 const OWN_ONLY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \

@@ -20,7 +20,11 @@ use http::{
     Method, Request, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE},
 };
-use jangbu_program::{failure::Failure, small_file};
+use jangbu_program::{
+    failure::Failure,
+    oidc_provider::{Metadata, Provider, Url},
+    small_file,
+};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -28,7 +32,6 @@ use sha2::{Digest as _, Sha256};
 use tokio::sync::{OnceCell, Semaphore};
 
 use super::problem::Problem;
-use crate::common::provider::{Metadata, Provider, Url};
 
 /// The most codes that are exchanged at once. Anyone can invent codes, and each takes a connection to the provider.
 const EXCHANGES_MAX: usize = 8;

@@ -6,12 +6,12 @@
 //! Not here: the totals and who got how much, which the page adds up from the legs (`web/flows.js`).
 
 use jangbu_client::{Client, ClientError};
+use jangbu_cluster::connection::is_denial;
 use jangbu_ledger::{Name, Transaction, TransactionLookup};
 use jangbu_proto::json::{StepRefusalView, TransactionView};
 use serde::Serialize;
 
 use super::ledger::ReadAtView;
-use crate::common::connection::is_denial;
 
 /// The most pages of steps that are read. A transaction can have any number of refunds.
 const PAGES_MAX: usize = 5;

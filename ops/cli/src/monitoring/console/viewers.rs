@@ -17,13 +17,13 @@ use std::{
 };
 
 use jangbu_client::{Client, ClientError, Consistency, reason};
+use jangbu_cluster::connection::{self, Global};
 use jangbu_ledger::AccountId;
 use jangbu_program::failure::{Failure, Kind};
 use jangbu_proto::{Secret, token::BearerToken};
 use tokio::{sync::Semaphore, task::JoinSet};
 
 use super::{cluster::Watch, problem::Problem};
-use crate::common::connection::{self, Global};
 
 /// The most tokens whose viewers are kept. A token that is no longer accepted is evicted first, then the least recently
 /// used token.

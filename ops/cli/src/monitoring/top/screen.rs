@@ -2,6 +2,7 @@
 //!
 //! Not here: where the numbers come from (`view.rs`).
 
+use jangbu_cluster::view::{Replicas, Row, View};
 use jangbu_program::{output, text};
 use ratatui::{
     Frame,
@@ -10,8 +11,6 @@ use ratatui::{
     text::{Line, Span},
     widgets::{Block, Borders, Cell, Row as TableRow, Sparkline, Table},
 };
-
-use super::view::{Replicas, Row, View};
 
 /// Name and width of each column.
 const COLUMNS: [(&str, u16); 16] = [
@@ -198,9 +197,10 @@ fn time(seconds: Option<f64>) -> String {
 mod tests {
     use std::time::{Duration, Instant};
 
+    use jangbu_cluster::testing::sample;
     use ratatui::{Terminal, backend::TestBackend};
 
-    use super::{super::view::tests::sample, *};
+    use super::*;
 
     fn view() -> View {
         let at = Instant::now();

@@ -2,11 +2,9 @@
 //!
 //! One node after the other, so that the load and the risk of finding damage never concern two nodes at once.
 
+use jangbu_cluster::{connection::Global, replicas::Replicas};
 use jangbu_program::{failure::Failure, output, progress, text};
 use serde::Serialize;
-
-use super::replicas::Replicas;
-use crate::common::connection::Global;
 
 #[derive(Debug, Serialize)]
 pub struct StoredData {

@@ -14,6 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use jangbu_cluster::connection::Global;
 use jangbu_formats::backup::{repository::Repository, segment::Span};
 use jangbu_program::{
     clock::now_ns,
@@ -27,7 +28,6 @@ use super::{
     catalog::{Catalog, FullBackup, is_record_or_piece},
     megabytes, verify,
 };
-use crate::common::connection::Global;
 
 const DAY_NS: u64 = 24 * 3_600 * 1_000_000_000;
 

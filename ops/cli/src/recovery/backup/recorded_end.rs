@@ -9,6 +9,7 @@
 
 use std::fmt;
 
+use jangbu_cluster::{connection::Global, nodes};
 use jangbu_formats::backup::repository::Repository;
 use jangbu_program::{
     failure::{Failure, Kind},
@@ -24,10 +25,7 @@ use prost::Message as _;
 use serde::Serialize;
 
 use super::catalog::Catalog;
-use crate::{
-    common::{connection::Global, nodes},
-    recovery::recover,
-};
+use crate::recovery::recover;
 
 /// The index up to which the cluster has recorded a repository as archived, or `None` if no cluster has told it.
 #[derive(Clone, Copy, Debug, Default, Serialize)]

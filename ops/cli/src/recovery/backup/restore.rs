@@ -21,6 +21,10 @@ use std::{
 
 use bytes::Bytes;
 use clap::Args;
+use jangbu_cluster::{
+    connection::Global,
+    private_directory::{self, is_taken},
+};
 use jangbu_formats::backup::{
     repository::Repository,
     segment::{Segment, Span, StateMark},
@@ -43,10 +47,6 @@ use super::{
     PlaceArguments,
     catalog::{Catalog, FullBackup, PIECE_BYTES},
     verify,
-};
-use crate::common::{
-    connection::Global,
-    private_directory::{self, is_taken},
 };
 
 /// How many segments after the wanted moment are searched for a recorded digest, at most: their changes are kept in

@@ -25,6 +25,7 @@ use std::{
 
 use clap::Args;
 use indicatif::ProgressBar;
+use jangbu_cluster::connection::Global;
 use jangbu_formats::backup::{
     repository::{Place, Repository},
     segment::{Builder, LogId, StateMark},
@@ -53,7 +54,6 @@ use super::{
     recorded_end::{Newest, is_abandoned, recovered_after_full, recovered_since},
     snapshot_reader::{RateLimit, SnapshotReader, SnapshotSource, is_snapshot_replaced},
 };
-use crate::common::connection::Global;
 
 /// A segment is stored when it has this size, before `--every` is over.
 const SEGMENT_BYTES: usize = 8 << 20;

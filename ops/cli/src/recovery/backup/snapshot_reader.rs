@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use jangbu_cluster::{
+    connection::Global,
+    nodes::{self, NodeStatus},
+};
 use jangbu_program::{
     credentials,
     failure::{Failure, Kind},
@@ -16,11 +20,6 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
-
-use crate::common::{
-    connection::Global,
-    nodes::{self, NodeStatus},
-};
 
 /// The longest wait for the next part of a file.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);

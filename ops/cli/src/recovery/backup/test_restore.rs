@@ -9,6 +9,12 @@ use std::{
 };
 
 use clap::Args;
+use jangbu_cluster::{
+    connection::Global,
+    local_cluster::free_ports,
+    private_directory,
+    process::{self, Lifetime},
+};
 use jangbu_program::{
     credentials::Credentials,
     failure::{During as _, Failure, Kind},
@@ -26,15 +32,7 @@ use super::{
     recorded_end::RecordedEnd,
     restore::{Moment, Restored, restore},
 };
-use crate::{
-    common::{
-        connection::Global,
-        local_cluster::free_ports,
-        private_directory,
-        process::{self, Lifetime},
-    },
-    development::dev::{self, NotServing},
-};
+use crate::development::dev::{self, NotServing};
 
 /// The time limit for the node's start. It is enough for 100 million accounts and a terabyte of history.
 const START_TIMEOUT: Duration = Duration::from_secs(900);

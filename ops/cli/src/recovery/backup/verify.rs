@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jangbu_cluster::connection::Global;
 use jangbu_formats::backup::{
     repository::Repository,
     segment::{LogId, Segment, Span},
@@ -22,7 +23,6 @@ use super::{
     megabytes,
     recorded_end::RecordedEnd,
 };
-use crate::common::connection::Global;
 
 #[derive(Serialize)]
 struct Report {

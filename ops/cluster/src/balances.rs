@@ -14,7 +14,7 @@
 //! * Reads are linearizable: no page is of an older state than an earlier one, whichever node serves it.
 //! * Memory is 80 bytes and the reference per account, and one page.
 //!
-//! Not here: pending amounts; backdated legs (`as_of/backdated.rs`); sums over accounts (`trial_balance.rs`).
+//! Not here: pending amounts; backdated legs (`balances/backdated.rs`); sums over accounts (`trial_balance.rs`).
 
 mod backdated;
 

@@ -4,7 +4,6 @@ use std::{fmt::Display, path::Path, time::Duration};
 
 use clap::Args;
 use jangbu_client::{Client, ClusterId};
-use jangbu_migrate::global_options::GlobalOptions;
 pub use jangbu_program::connection::{client, failure, is_denial};
 use jangbu_program::{
     credentials::{self, Credentials, SharedTransport},
@@ -15,7 +14,7 @@ use jangbu_program::{
 };
 use jangbu_proto::Secret;
 
-use crate::common::local_cluster::{self, LocalCluster};
+use crate::local_cluster::{self, LocalCluster};
 
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Global options")]
@@ -116,24 +115,6 @@ impl Global {
     pub fn operator(&self, endpoint: &str) -> Result<Operator, Failure> {
         let operator = Operator::new(&self.transport()?, endpoint, self.timeout)?;
         Ok(operator.keeping_to(self.cluster_id))
-    }
-}
-
-impl GlobalOptions for Global {
-    fn output(&self) -> Output {
-        self.output
-    }
-
-    fn timeout(&self) -> Duration {
-        self.timeout
-    }
-
-    fn has_cluster(&self) -> Result<bool, Failure> {
-        Global::has_cluster(self)
-    }
-
-    fn client(&self) -> Result<Client, Failure> {
-        Global::client(self)
     }
 }
 

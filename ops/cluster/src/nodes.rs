@@ -21,7 +21,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::common::connection::Global;
+use crate::connection::Global;
 
 /// The advice for an error that occurs because too few voters are ready.
 pub const NO_QUORUM: &str = "start nodes until more than half of the voters are ready; if too many are lost for good, \
@@ -515,7 +515,7 @@ fn is_refusal(failure: &Failure) -> bool {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use std::collections::HashMap;
 
     use jangbu_program::operator::status_failure;
@@ -557,40 +557,5 @@ pub mod tests {
         let unknown = status_failure("a", &Status::with_error_details(Code::Unavailable, "unknown token", details));
         assert!(is_refusal(&unknown) && unknown.kind == Kind::Unavailable, "{unknown:?}");
         assert!(!is_refusal(&status_failure("a", &Status::unavailable("connection refused"))));
-    }
-
-    pub fn node(id: u64, role: &str, digest: u8) -> Node {
-        one_of(3, id, role, digest)
-    }
-
-    /// A ready node in a cluster of the voters 1 to `voters`.
-    pub fn one_of(voters: u64, id: u64, role: &str, digest: u8) -> Node {
-        let members = (1..=voters).map(|node_id| MemberStatus {
-            node: Some(NodeInfo { node_id, ..NodeInfo::default() }),
-            voter: true,
-            ..MemberStatus::default()
-        });
-        let reply = StatusReply {
-            node: Some(NodeInfo { node_id: id, ..NodeInfo::default() }),
-            cluster_id: vec![1; 16].into(),
-            role: role.into(),
-            term: 2,
-            applied_index: 9,
-            digest: vec![digest; 16].into(),
-            ready: true,
-            members: members.collect(),
-            ..StatusReply::default()
-        };
-        Node {
-            endpoint: format!("127.0.0.1:{id}"),
-            status: Some(reply.into()),
-            error: None,
-            refusal: None,
-            member: None,
-        }
-    }
-
-    pub fn gone(endpoint: &str) -> Node {
-        Node { endpoint: endpoint.into(), status: None, error: Some("refused".into()), refusal: None, member: None }
     }
 }

@@ -3,7 +3,7 @@
 //! Invariants
 //! * Plain HTTP is used only on loopback ([`Url`]), and no redirect is followed.
 //!
-//! Not here: the provider's keys (`security/oidc.rs`), signing in (`monitoring/console/sign_in.rs`).
+//! Not here: the provider's keys (`ops/cli/src/security/oidc.rs`), signing in (`ops/console/src/sign_in.rs`).
 
 use std::{
     fmt,
@@ -14,14 +14,15 @@ use std::{
 
 use bytes::Bytes;
 use http::{Request, Response, Uri, header::AUTHORIZATION, request::Builder};
-use jangbu_program::{
+use jangbu_transport::is_loopback;
+use serde::Deserialize;
+
+use crate::{
     failure::{Failure, Kind},
     http_client::{self, Client},
     small_file,
     tls::Trust,
 };
-use jangbu_transport::is_loopback;
-use serde::Deserialize;
 
 /// The size limit of a response. It is enough for hundreds of keys with their certificates.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use jangbu_program::failure::Failure;
 use tokio::task::JoinSet;
 
-use crate::common::{
+use crate::{
     connection::Global,
     http,
     nodes::{self, Node, NodeStatus},

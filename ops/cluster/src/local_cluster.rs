@@ -36,8 +36,10 @@ use jangbu_proto::identity::Grant;
 use serde::{Deserialize, Serialize};
 
 use self::listen::Listen;
-use super::process::ProcessHandle;
-use crate::common::private_directory::{self, is_taken};
+use crate::{
+    private_directory::{self, is_taken},
+    process::ProcessHandle,
+};
 
 pub const DEFAULT: &str = "jangbu-dev";
 const DESCRIPTION: &str = "cluster.toml";

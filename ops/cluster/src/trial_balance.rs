@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use super::as_of::PostedAccount;
+use crate::balances::PostedAccount;
 
 #[derive(Debug, Default)]
 pub struct TrialBalance {

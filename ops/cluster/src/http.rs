@@ -5,7 +5,7 @@ use std::time::Duration;
 use http::{Request, StatusCode};
 use jangbu_program::{http_client, tls::Trust};
 
-use crate::common::nodes::Node;
+use crate::nodes::Node;
 
 /// The size limit of a response, which is far above the size of a node's metrics.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;

@@ -3,16 +3,16 @@
 //! Invariants
 //! * An unknown value is `None`, never 0.
 //!
-//! Not here: drawing (`screen.rs`).
+//! Not here: drawing (`ops/cli/src/monitoring/top/screen.rs`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::sample::{Bucket, Metrics, NodeSample, Sample, merge_buckets};
 use crate::{
-    cluster_admin::cluster::Health,
-    common::nodes::{Node, NodeStatus},
+    health::Health,
+    nodes::{Node, NodeStatus},
+    sample::{Bucket, Metrics, NodeSample, Sample, merge_buckets},
 };
 
 /// The RPCs that create transfers.
@@ -319,37 +319,11 @@ fn replicas(statuses: &[&NodeStatus]) -> Replicas {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::common::nodes::tests::{gone, node};
-
-    pub fn sample(at: Instant, events: u64, quick: u64, slow: u64) -> Sample {
-        let metrics = format!(
-            "jangbu_shed_total{{node=\"1\",class=\"start\"}} {slow}\n\
-             jangbu_queue_requests{{node=\"1\"}} 7\n\
-             process_resident_memory_bytes{{node=\"1\"}} 536870912\n\
-             jangbu_disk_free_bytes{{node=\"1\"}} 25\njangbu_disk_size_bytes{{node=\"1\"}} 100\n\
-             jangbu_call_duration_seconds_bucket{{le=\"0.001\",node=\"1\",method=\"create_transfers\"}} {quick}\n\
-             jangbu_call_duration_seconds_bucket{{le=\"0.002\",node=\"1\",method=\"create_transfers\"}} {all}\n\
-             jangbu_call_duration_seconds_bucket{{le=\"+Inf\",node=\"1\",method=\"create_transfers\"}} {all}\n\
-             jangbu_call_duration_seconds_bucket{{le=\"+Inf\",node=\"1\",method=\"query_transfers\"}} 1000000\n",
-            all = quick + slow,
-        );
-        let mut leader = node(1, "Leader", 7);
-        leader.status.as_mut().unwrap().events_count = events;
-        let mut follower = node(2, "Follower", 7);
-        follower.status.as_mut().unwrap().events_count = events;
-        Sample {
-            at,
-            nodes: vec![
-                NodeSample { node: leader, metrics: Some(Metrics::parse(&metrics)) },
-                NodeSample { node: follower, metrics: None },
-                NodeSample { node: gone("10.0.0.3:7400"), metrics: None },
-            ],
-        }
-    }
+    use crate::testing::{node, sample};
 
     #[test]
     fn rates_and_percentiles_are_of_the_time_between_two_samples() {

@@ -13,7 +13,7 @@ use jangbu_proto::cluster::v1::VerifyReply;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
-use crate::common::{
+use crate::{
     connection::Global,
     nodes::{self, Node},
 };
