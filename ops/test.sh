@@ -103,7 +103,7 @@ suite_migration() {
 
 suite_console() {
     build_for "all programs" --bins
-    stage "console" ops/cli/tests/console/run.sh
+    stage "console" ops/console/tests/run.sh
 }
 
 suite_vouchers() {

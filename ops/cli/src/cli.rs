@@ -17,7 +17,7 @@ use crate::{
     cluster_admin::{cluster, leader, member, node, quota, upgrade},
     development::{demo, dev, load},
     ledger::{account, balances, close_period, events, export, transaction, transfer},
-    monitoring::{console, inspect, support_bundle, top, verify},
+    monitoring::{inspect, support_bundle, top, verify},
     recovery::{backup, recover, skip_entry},
     security::{audit, cert, oidc, token},
 };
@@ -122,7 +122,7 @@ pub enum Command {
     /// Watch a cluster live: leader, throughput, latency, errors.
     Top(top::Arguments),
     /// Serve the web console: cluster status, accounts and transfers.
-    Console(console::Arguments),
+    Console(jangbu_console::Arguments),
     /// Inspect the data directory of a stopped node.
     #[command(subcommand)]
     Inspect(inspect::Command),

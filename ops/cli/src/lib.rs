@@ -6,16 +6,16 @@
 //!     ledger          account · transfer · balances · events · export
 //!     cluster_admin   cluster · member · node · leader · upgrade · quota
 //!     security        cert · token · audit
-//!     monitoring      top · console · verify · inspect · support_bundle
+//!     monitoring      top · verify · inspect · support_bundle
 //!     recovery        backup · recover · skip_entry
 //!     common          what the commands share
 //! ```
 //!
 //! It keeps the conventions of all programs: docs/reference/programs.md.
 //!
-//! Not here: import, migration and reconciliation (`ops/migrate`), file formats of backups and exports (`ops/formats`),
-//! retries (`client`), benchmarks and outage drills (`bench/lab`). Files of a stopped node are read by the node's own
-//! code (`raft-store`).
+//! Not here: the console (`ops/console`), import, migration and reconciliation (`ops/migrate`), finding a cluster and
+//! reading its state (`ops/cluster`), file formats of backups and exports (`ops/formats`), retries (`client`),
+//! benchmarks and outage drills (`bench/lab`). Files of a stopped node are read by the node's own code (`raft-store`).
 
 pub mod cli;
 pub mod cluster_admin;

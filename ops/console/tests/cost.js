@@ -7,7 +7,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { launchBrowser } from "../../../../tests/browser/harness.js";
+import { launchBrowser } from "../../../tests/browser/harness.js";
 
 const { BINARIES, WORK } = process.env;
 const [jangbu, directory] = [join(BINARIES, "jangbu"), join(WORK, "cluster")];

@@ -35,7 +35,7 @@ use jangbu_ledger::{AccountId, Name, TIMESTAMP_MAX, TransferId};
 use jangbu_transport::{Handler, RequestBody};
 use serde::Serialize;
 
-use super::{
+use crate::{
     assets,
     ledger::{self, EventFilter, Period, STATEMENT_ROWS_MAX},
     lists,

@@ -11,7 +11,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { after, before } from "node:test";
 
-import { CLUSTER, dev, launchBrowser, test } from "../../../../tests/browser/harness.js";
+import { CLUSTER, dev, launchBrowser, test } from "../../../tests/browser/harness.js";
 import {
   api,
   balanceOf,

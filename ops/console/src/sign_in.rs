@@ -31,7 +31,7 @@ use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 use tokio::sync::{OnceCell, Semaphore};
 
-use super::problem::Problem;
+use crate::problem::Problem;
 
 /// The most codes that are exchanged at once. Anyone can invent codes, and each takes a connection to the provider.
 const EXCHANGES_MAX: usize = 8;
@@ -80,7 +80,7 @@ pub struct SignIn {
     metadata: OnceCell<Metadata>,
     client_id: String,
     client_secret_file: Option<PathBuf>,
-    pub(super) redirect_url: Url,
+    pub(crate) redirect_url: Url,
     scope: String,
     token_kind: TokenKind,
     audience: Option<String>,
@@ -89,7 +89,7 @@ pub struct SignIn {
 
 /// The address to which the browser goes, and the values that its tab keeps until it comes back.
 #[derive(Serialize)]
-pub(super) struct Attempt {
+pub(crate) struct Attempt {
     url: String,
     state: String,
     nonce: String,
@@ -98,7 +98,7 @@ pub(super) struct Attempt {
 
 /// What the provider has sent back, with the values that the tab has kept.
 #[derive(Deserialize)]
-pub(super) struct Callback {
+pub(crate) struct Callback {
     code: String,
     issuer: Option<String>,
     nonce: String,
@@ -106,7 +106,7 @@ pub(super) struct Callback {
 }
 
 #[derive(Serialize)]
-pub(super) struct SignedIn {
+pub(crate) struct SignedIn {
     token: String,
     /// The person's name, which is only displayed.
     name: String,
@@ -152,7 +152,7 @@ impl SignIn {
     }
 
     /// Returns a new attempt to sign in.
-    pub(super) async fn begin(&self) -> Result<Attempt, Problem> {
+    pub(crate) async fn begin(&self) -> Result<Attempt, Problem> {
         let endpoint = endpoint("authorization_endpoint", &self.metadata().await?.authorization_endpoint)?;
         let state = random_text();
         let nonce = random_text();
@@ -177,7 +177,7 @@ impl SignIn {
     }
 
     /// Exchanges a code for the token that the nodes get. Waits for the provider.
-    pub(super) async fn finish(&self, callback: &Callback) -> Result<SignedIn, Problem> {
+    pub(crate) async fn finish(&self, callback: &Callback) -> Result<SignedIn, Problem> {
         let metadata = self.metadata().await?;
         let issuer = self.provider.issuer.as_str();
         let is_from_issuer = match &callback.issuer {

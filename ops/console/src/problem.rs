@@ -8,24 +8,24 @@ use serde::Serialize;
 
 /// The reason why a request has failed, which the browser shows to its user.
 #[derive(Debug, Serialize)]
-pub(super) struct Problem {
+pub(crate) struct Problem {
     #[serde(skip)]
-    pub(super) status: StatusCode,
+    pub(crate) status: StatusCode,
     /// The kind of failure: `sign_in`, `denied`, `absent`, `unavailable`, `busy`, `too_long` or `error`.
     kind: &'static str,
     message: String,
 }
 
 impl Problem {
-    pub(super) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Problem {
+    pub(crate) fn new(status: StatusCode, kind: &'static str, message: impl Into<String>) -> Problem {
         Problem { status, kind, message: message.into() }
     }
 
-    pub(super) fn malformed(message: impl Into<String>) -> Problem {
+    pub(crate) fn malformed(message: impl Into<String>) -> Problem {
         Problem::new(StatusCode::BAD_REQUEST, "error", message)
     }
 
-    pub(super) fn absent() -> Problem {
+    pub(crate) fn absent() -> Problem {
         Problem::new(StatusCode::NOT_FOUND, "absent", "there is none with this id, or you may not see its ledger")
     }
 }

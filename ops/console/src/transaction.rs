@@ -11,7 +11,7 @@ use jangbu_ledger::{Name, Transaction, TransactionLookup};
 use jangbu_proto::json::{StepRefusalView, TransactionView};
 use serde::Serialize;
 
-use super::ledger::ReadAtView;
+use crate::ledger::ReadAtView;
 
 /// The most pages of steps that are read. A transaction can have any number of refunds.
 const PAGES_MAX: usize = 5;
@@ -22,14 +22,14 @@ const SUMMARY_LEGS_MAX: usize = 200;
 
 /// How much of a transaction is wanted.
 #[derive(Clone, Copy)]
-pub(super) enum Extent {
+pub(crate) enum Extent {
     Summary,
     WithSteps,
 }
 
 #[derive(Serialize)]
 #[serde(untagged)]
-pub(super) enum TransactionDetails {
+pub(crate) enum TransactionDetails {
     Booked {
         #[serde(flatten)]
         transaction: TransactionView,
@@ -42,7 +42,7 @@ pub(super) enum TransactionDetails {
 }
 
 /// Returns a transaction, or `None` if there is none that the viewer may see.
-pub(super) async fn read(
+pub(crate) async fn read(
     client: &Client,
     ledger: u32,
     id: &Name,

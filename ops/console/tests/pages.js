@@ -4,13 +4,13 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 
-import { axe } from "../../../../tests/browser/harness.js";
+import { axe } from "../../../tests/browser/harness.js";
 
 const { PICTURES } = process.env;
 
 /** The messages of the pages, which are JSON behind `export default`. */
 function messages(language) {
-  const text = readFileSync(new URL(`../../src/monitoring/console/web/${language}.js`, import.meta.url), "utf8");
+  const text = readFileSync(new URL(`../src/web/${language}.js`, import.meta.url), "utf8");
   return JSON.parse(text.split("export default ")[1].trim().replace(/;$/, ""));
 }
 export const WORDS = { en: messages("en"), ko: messages("ko") };

@@ -2,14 +2,14 @@
 # Tests `jangbu console` in a browser, on a cluster of three nodes on this machine with 100,000 transfers.
 # The sign-in is tested first, on a cluster of its own that trusts the provider of tests/oidc.
 #
-#   ops/cli/tests/console/run.sh              two to three minutes; the binaries must be built
-#   ops/cli/tests/console/run.sh DIRECTORY       also leaves a picture of each screen there
-#   ops/cli/tests/console/run.sh --document   also renews the pictures in docs/
-#   ops/cli/tests/console/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
+#   ops/console/tests/run.sh              two to three minutes; the binaries must be built
+#   ops/console/tests/run.sh DIRECTORY    also leaves a picture of each screen there
+#   ops/console/tests/run.sh --document   also renews the pictures in docs/
+#   ops/console/tests/run.sh --cost       instead, measures what an open tab costs; wants a quiet machine
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 # shellcheck source=tests/browser/prepare.sh
-. "$here/../../../../tests/browser/prepare.sh"
+. "$here/../../../tests/browser/prepare.sh"
 prepare_browser_test jangbu jangbud
 
 if [ "${1:-}" = --cost ]; then

@@ -19,7 +19,7 @@ use jangbu_program::failure::Failure;
 use jangbu_proto::json::{AccountView, TransferView};
 use serde::Serialize;
 
-use super::{
+use crate::{
     ledger::ReadAtView,
     transaction::{self, Extent, TransactionDetails},
 };

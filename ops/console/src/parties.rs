@@ -21,7 +21,7 @@ const FIELDS: [(&str, &str); 3] = [
 type Object = Map<String, Value>;
 
 /// Returns a response as JSON in which each account's id has the account's reference beside it.
-pub(super) async fn with_references(client: &Client, response: impl Serialize) -> Result<Value, ClientError> {
+pub(crate) async fn with_references(client: &Client, response: impl Serialize) -> Result<Value, ClientError> {
     let mut json = serde_json::to_value(response).expect("the value is serializable");
     let mut ids = BTreeSet::new();
     for_each_object(&mut json, &mut |object| {

@@ -23,7 +23,7 @@ use jangbu_program::failure::{Failure, Kind};
 use jangbu_proto::{Secret, token::BearerToken};
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use super::{cluster::Watch, problem::Problem};
+use crate::{cluster::Watch, problem::Problem};
 
 /// The most tokens whose viewers are kept. A token that is no longer accepted is evicted first, then the least recently
 /// used token.
@@ -76,7 +76,7 @@ impl Viewers {
 
     /// Returns the viewer for a request, or `None` if the browser has to send a well-formed token. A new token is
     /// checked by a node before its viewer is kept.
-    pub(super) async fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Problem> {
+    pub(crate) async fn find(&self, token: Option<&str>) -> Result<Option<Arc<Viewer>>, Problem> {
         let (global, known, checks) = match self {
             Viewers::Own(viewer) => return Ok(Some(viewer.clone())),
             Viewers::Tokens { global, known, checks } => (global, known, checks),
@@ -191,7 +191,7 @@ fn well_formed(token: &str) -> Option<Secret> {
 
 /// Returns whether the credential may read a node's status. The first node that allows or denies the read decides. If
 /// no node does, returns true.
-pub(super) async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
+pub(crate) async fn may_see_cluster(global: &Global) -> Result<bool, Failure> {
     let mut asking = JoinSet::new();
     for endpoint in global.endpoints()? {
         let operator = global.operator(&endpoint)?;
@@ -212,6 +212,6 @@ async fn check(client: &Client) -> Result<u64, ClientError> {
     Ok(client.lookup_accounts(&[AccountId(1)]).await?.at.log_index)
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,14 +11,14 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 
-import { Client } from "../../../../clients/typescript/dist/cjs/index.js";
-import { CLUSTER, dev, launchBrowser, test } from "../../../../tests/browser/harness.js";
+import { Client } from "../../../clients/typescript/dist/cjs/index.js";
+import { CLUSTER, dev, launchBrowser, test } from "../../../tests/browser/harness.js";
 import { api } from "./books.js";
 import { inspect, WORDS } from "./pages.js";
 
 const { BINARIES, WORK } = process.env;
 const JANGBU = join(BINARIES, "jangbu");
-const TRIAL = fileURLToPath(new URL("../../../../tests/oidc/", import.meta.url));
+const TRIAL = fileURLToPath(new URL("../../../tests/oidc/", import.meta.url));
 const KEYS_FILE = join(WORK, "keys.json");
 const FETCHED_FILE = join(WORK, "fetched.json");
 const CA = join(CLUSTER, "certs/client-authority.crt");

@@ -56,7 +56,7 @@ const WEB: &[(&str, &str, &[u8])] = web! {
 
 macro_rules! runbook {
     ($($name:literal)*) => {
-        &[$((concat!("runbook/", $name, ".md"), TEXT, include_bytes!(concat!("../../../../../docs/operating/runbook/", $name, ".md")))),*]
+        &[$((concat!("runbook/", $name, ".md"), TEXT, include_bytes!(concat!("../../../docs/operating/runbook/", $name, ".md")))),*]
     };
 }
 
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn every_file_is_served() {
-        assert_eq!(files("src/monitoring/console/web"), WEB.iter().map(|(name, ..)| (*name).to_owned()).collect());
+        assert_eq!(files("src/web"), WEB.iter().map(|(name, ..)| (*name).to_owned()).collect());
         let pages = RUNBOOK.iter().map(|(name, ..)| name.trim_start_matches("runbook/").to_owned()).collect();
         assert_eq!(files("../../docs/operating/runbook"), pages);
     }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn every_problem_has_texts_and_a_runbook_page() {
         let english = messages("en.js");
-        for (kind, page) in super::super::cluster::PAGES {
+        for (kind, page) in crate::cluster::PAGES {
             for part in ["title", "effect", "do"] {
                 assert!(english.contains_key(&format!("problem.{kind}.{part}")), "{kind}: {part}");
             }
