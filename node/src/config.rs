@@ -5,6 +5,8 @@
 //!
 //! Not here: the command line (`main.rs`), what the store does with its sections (`raft-store`).
 
+pub mod oidc;
+
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
 use jangbu_proto::identity::Identity;
@@ -13,7 +15,7 @@ use jangbu_transport::{ClientAuth, Http2Settings, descriptors_max, is_loopback};
 use serde::Deserialize;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 
-use crate::oidc::{self, config::ProviderConfig};
+use self::oidc::ProviderConfig;
 
 /// The prefix of environment variables.
 pub const ENVIRONMENT_PREFIX: &str = "JANGBU__";
@@ -606,7 +608,7 @@ impl NodeConfig {
         if !self.oidc.is_empty() && !self.tls.is_on() {
             return Err("oidc needs tls.mode = \"on\": without TLS, every caller may do everything".into());
         }
-        oidc::config::check(&self.oidc)?;
+        oidc::check(&self.oidc)?;
         self.check_limits()?;
         self.check_storage()?;
         self.logging.targets()?;
@@ -836,7 +838,7 @@ fn overlay(table: &mut toml::Table, key: &str, text: &str) -> Result<(), String>
     Ok(())
 }
 
-pub(crate) fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
+fn within(name: &str, value: u64, min: u64, max: u64) -> Result<(), String> {
     if value < min || value > max {
         return Err(format!("{name} = {value} is not within {min} to {max}"));
     }

@@ -38,7 +38,6 @@ use tokio::time::Instant;
 
 use crate::{
     error::CallError,
-    oidc::CheckOutcome,
     process_stats::ProcessStats,
     traces::{CallSpan, SpanError, TraceContext},
 };
@@ -82,6 +81,33 @@ pub struct Metrics {
     pub oidc_key_files_unusable: Gauge,
     raft: RaftGauges,
     machine: ProcessGauges,
+}
+
+/// The outcome of checking an OIDC token that wasn't in the cache.
+#[derive(Debug, Clone, Copy)]
+pub enum OidcOutcome {
+    Accepted,
+    /// The token is valid, but no rule matches it.
+    NoRule,
+    Invalid,
+    /// The node lacks the token's key, which may still arrive.
+    KeyMissing,
+    /// The token wasn't checked, because of its connection's limit.
+    Limited,
+}
+
+impl OidcOutcome {
+    pub const ALL: [Self; 5] = [Self::Accepted, Self::NoRule, Self::Invalid, Self::KeyMissing, Self::Limited];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Accepted => "accepted",
+            Self::NoRule => "no_rule",
+            Self::Invalid => "invalid",
+            Self::KeyMissing => "key_missing",
+            Self::Limited => "limited",
+        }
+    }
 }
 
 /// The label of the certificate that is shown to clients, and of the threads that serve clients.
@@ -319,7 +345,7 @@ impl Metrics {
         for reason in [reason::QUOTA_EXCEEDED, reason::LOW_DISK_SPACE] {
             drop(metrics.not_admitted.get_or_create(&ReasonLabels { reason }));
         }
-        for outcome in CheckOutcome::ALL {
+        for outcome in OidcOutcome::ALL {
             drop(metrics.oidc_checks.get_or_create(&OutcomeLabels { outcome: outcome.name() }));
         }
         for shown_to in [CLIENTS, PEERS] {
@@ -448,7 +474,7 @@ impl Metrics {
     }
 
     /// Counts an OIDC token that wasn't in the cache.
-    pub fn oidc_checked(&self, outcome: CheckOutcome) {
+    pub fn oidc_checked(&self, outcome: OidcOutcome) {
         self.oidc_checks.get_or_create(&OutcomeLabels { outcome: outcome.name() }).inc();
     }
 

@@ -12,7 +12,6 @@
 //!
 //! Not here: the format and the signature (`lib/jwt`), the reasons (`docs/internals/decisions/0044-oidc.md`).
 
-pub mod config;
 mod key_file;
 mod rules;
 #[cfg(test)]
@@ -34,8 +33,12 @@ use jangbu_transport::ConnectionInfo;
 use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, sleep};
 
-use self::{config::ProviderConfig, key_file::KeyFile};
-use crate::{error::CallError, metrics::Metrics};
+use self::key_file::KeyFile;
+use crate::{
+    config::oidc::ProviderConfig,
+    error::CallError,
+    metrics::{Metrics, OidcOutcome},
+};
 
 /// How often the files of keys are read.
 const REFRESH_EVERY: Duration = Duration::from_secs(1);
@@ -108,19 +111,19 @@ impl Oidc {
         let now = Instant::now();
         let mut refusals = client.refused_tokens();
         if let Err(retry_after) = refusals.check(now, REFUSAL_COST * (REFUSALS_BURST - 1)) {
-            self.metrics.oidc_checked(CheckOutcome::Limited);
+            self.metrics.oidc_checked(OidcOutcome::Limited);
             let what = "this connection has sent too many tokens that were refused";
             return Err(CallError::Overloaded { what, retry_after });
         }
 
         let verified = self.verify(token, now_s);
         let outcome = match &verified {
-            Ok(jwt) if jwt.grant.roles == Roles::NONE => CheckOutcome::NoRule,
-            Ok(_) => CheckOutcome::Accepted,
-            Err(CallError::Unavailable { .. }) => CheckOutcome::KeyMissing,
-            Err(_) => CheckOutcome::Invalid,
+            Ok(jwt) if jwt.grant.roles == Roles::NONE => OidcOutcome::NoRule,
+            Ok(_) => OidcOutcome::Accepted,
+            Err(CallError::Unavailable { .. }) => OidcOutcome::KeyMissing,
+            Err(_) => OidcOutcome::Invalid,
         };
-        if matches!(outcome, CheckOutcome::NoRule | CheckOutcome::Invalid) {
+        if matches!(outcome, OidcOutcome::NoRule | OidcOutcome::Invalid) {
             refusals.charge(now, REFUSAL_COST);
         }
         self.metrics.oidc_checked(outcome);
@@ -153,33 +156,6 @@ impl Oidc {
             cache.remove(&evicted);
         }
         cache.insert(hash, jwt);
-    }
-}
-
-/// What became of a token that wasn't in the cache.
-#[derive(Debug, Clone, Copy)]
-pub enum CheckOutcome {
-    Accepted,
-    /// The token is valid, but no rule matches it.
-    NoRule,
-    Invalid,
-    /// The node lacks the token's key, which may still arrive.
-    KeyMissing,
-    /// The token wasn't checked, because of its connection's limit.
-    Limited,
-}
-
-impl CheckOutcome {
-    pub const ALL: [Self; 5] = [Self::Accepted, Self::NoRule, Self::Invalid, Self::KeyMissing, Self::Limited];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Accepted => "accepted",
-            Self::NoRule => "no_rule",
-            Self::Invalid => "invalid",
-            Self::KeyMissing => "key_missing",
-            Self::Limited => "limited",
-        }
     }
 }
 

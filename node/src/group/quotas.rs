@@ -61,13 +61,13 @@ use self::{
     selection::{Disk, Event, Room, UsedIds},
 };
 use crate::{
+    config::oidc::ProviderConfig,
     error::CallError,
     group::{
         disk_space::{DiskSpace, Reservation},
         read_index::{Reader, STALENESS_MAX},
     },
     metrics::Metrics,
-    oidc::config::ProviderConfig,
 };
 
 /// The number of events that a stale replica admits without knowing the usage. It covers the pending transfers of the

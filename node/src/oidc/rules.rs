@@ -14,7 +14,7 @@ use jangbu_jwt::{Claim, Invalid, Verified};
 use jangbu_proto::identity::{Grant, LEDGERS_MAX, Ledgers, Role, Roles};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
-use super::config::{Grantee, ProviderConfig, Rule, SUBJECT_BYTES_MAX};
+use crate::config::oidc::{Grantee, ProviderConfig, Rule, SUBJECT_BYTES_MAX};
 
 /// The characters of a subject that are percent-encoded in a name, besides all that aren't ASCII.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'%');

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use jangbu_ledger::Author;
 use jangbu_raft_store::StateReader;
 
-use crate::oidc::config::ProviderConfig;
+use crate::config::oidc::ProviderConfig;
 
 /// What a request would add to the authors of its caller's provider.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -62,7 +62,7 @@
 {{- if or (eq .audience .issuer) (contains "kubernetes.default" .audience) }}
 {{- fail (printf "oidc.%s.audience is the provider's own: choose another, such as jangbu-payments" $name) }}
 {{- end }}
-{{- /* A node doesn't start with a setting that can match no token (node/src/oidc/config.rs). */}}
+{{- /* A node doesn't start with a setting that can match no token (node/src/config/oidc.rs). */}}
 {{- if regexMatch "/\\.well-known/|\\{tenantid\\}|microsoftonline\\.com/(common|organizations)" .issuer }}
 {{- fail (printf "oidc.%s.issuer can match no token: copy the claim iss of a token" $name) }}
 {{- end }}

@@ -7,12 +7,12 @@ use jangbu_proto::identity::{Identity, Ledgers, Role, Roles};
 use serde::Deserialize;
 use toml::Value;
 
-use crate::config::within;
+use super::within;
 
 const DAY_S: u64 = 86_400;
 
 /// The longest subject that OpenID Connect allows.
-pub(super) const SUBJECT_BYTES_MAX: usize = 255;
+pub(crate) const SUBJECT_BYTES_MAX: usize = 255;
 
 /// The parts of URLs that are mistaken for an issuer: a discovery document, and Entra's addresses for all tenants.
 const NOT_IN_AN_ISSUER: [&str; 4] =
