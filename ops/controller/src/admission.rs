@@ -159,3 +159,23 @@ fn assignment(node_id: u64, host: &str, pod: &Pod) -> Assignment {
         data_center: pod.data_center.clone().unwrap_or_default(),
     }
 }
+
+/// Records the configured backup. Fails if it contradicts what is recorded.
+pub(crate) fn accept_restore(state: &mut State, restore_source: Option<&str>) -> Result<(), Problem> {
+    let origin = state.restore_source.as_deref();
+    let has_begun = !state.voters.is_empty() || !matches!(state.phase, Phase::New | Phase::Restoring);
+    match restore_source {
+        Some(source) if !has_begun => {
+            state.phase = Phase::Restoring;
+            state.restore_source = Some(source.to_owned());
+            Ok(())
+        }
+        Some(source) if origin != Some(source) => {
+            Err(Problem::new(Reason::RestoreRefused, origin.unwrap_or("empty volumes")))
+        }
+        None if state.phase == Phase::Restoring => {
+            Err(Problem::new(Reason::RestoreUnfinished, origin.unwrap_or_default()))
+        }
+        _ => Ok(()),
+    }
+}

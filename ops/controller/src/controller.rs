@@ -29,10 +29,10 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use crate::{
-    admission::{Admission, Refusal, admit},
+    admission::{Admission, Refusal, accept_restore, admit},
     authorities::{self, Authorities},
     config::Config,
-    decision::{Action, decide, disruption_budget},
+    decision::{Action, decide, disruption_budget, learn},
     enrollment::{EnrollmentPort, Queued},
     keyrings::Keyrings,
     kubernetes::{Document, EventType, Kubernetes, Store},
@@ -113,7 +113,7 @@ impl Controller<'_> {
         let mut state = State::parse(&secret.get(STATE_KEY).unwrap_or_default())
             .map_err(|why| Failure::general(format!("{STATE_KEY} of the controller's Secret: {why}")))?;
         let restore_source = self.config.restore_node_id.map(|_| self.config.restore_source.as_str());
-        if let Err(problem) = state.accept_restore(restore_source) {
+        if let Err(problem) = accept_restore(&mut state, restore_source) {
             self.problems.note(problem);
             return Ok(());
         }
@@ -123,9 +123,9 @@ impl Controller<'_> {
             self.refresh(&authorities).await?;
         }
 
-        let mut seen = observe(self.config, &self.kubernetes, &self.transport, &state.phase).await?;
+        let mut seen = observe(self.config, &self.kubernetes, &self.transport, state.cluster_id()).await?;
         self.health.update(&mut seen);
-        state.learn(&seen);
+        learn(&mut state, &seen);
         self.store(&mut secret, &state).await?;
         self.metrics.voters_outdated.set(seen.voters.iter().filter(|voter| seen.is_outdated(voter)).count() as i64);
         for problem in diagnose(&state, &seen).into_iter().chain(authorities.problems()) {

@@ -46,6 +46,19 @@ pub(crate) enum Action {
     DeletePod { name: String, uid: String, why: &'static str },
 }
 
+/// Records what later decisions must know about an observation.
+pub(crate) fn learn(state: &mut State, seen: &Observation) {
+    rollout::record_proven(&mut state.proven_revisions, seen);
+    let Some(leader) = &seen.leader else { return };
+    for (name, enrolled) in &mut state.voters {
+        match seen.voters.iter().find(|voter| voter.name == *name) {
+            None if seen.voters.len() >= VOTERS_MIN => enrolled.is_scaled_away = true,
+            Some(voter) if leader.is_served_by(voter) => enrolled.is_scaled_away = false,
+            _ => {}
+        }
+    }
+}
+
 /// Returns the actions that are safe now, the most urgent first. The caller ends the round after the first that
 /// succeeds, so an action that keeps failing holds up no other. At most one of them concerns the voters.
 pub(crate) fn decide(state: &State, seen: &Observation) -> Vec<Action> {

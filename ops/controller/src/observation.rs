@@ -15,7 +15,6 @@ use crate::{
     config::{CLIENT_PORT, Config, PEER_PORT},
     https,
     kubernetes::{self, Kubernetes},
-    state::Phase,
 };
 
 const STATUS_LIMIT: Duration = Duration::from_secs(3);
@@ -218,11 +217,13 @@ impl Leader {
 }
 
 /// Asks Kubernetes and the voters. Blocks on both, and fails only if Kubernetes does.
+///
+/// If `cluster_id` is known, the leader of any other cluster is ignored.
 pub(crate) async fn observe(
     config: &Config,
     kubernetes: &Kubernetes,
     transport: &SharedTransport,
-    phase: &Phase,
+    cluster_id: Option<&str>,
 ) -> Result<Observation, Failure> {
     let stateful_set = kubernetes.stateful_set().await?;
     let pods = kubernetes.list("pods").await?;
@@ -244,8 +245,8 @@ pub(crate) async fn observe(
         leaders.extend(leader(node.id, voter, &status));
         voter.node = Some(node);
     }
-    if let Phase::Running { cluster_id } = phase {
-        leaders.retain(|leader| leader.cluster_id == *cluster_id);
+    if let Some(cluster_id) = cluster_id {
+        leaders.retain(|leader| leader.cluster_id == cluster_id);
     }
     // Two nodes claim to lead only around an election. The next round will know which of them does.
     let leader = if leaders.len() == 1 { leaders.pop() } else { None };

@@ -9,12 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    config::VOTERS_MIN,
-    observation::{Leader, Observation, Pod, Voter},
-    problems::{Problem, Reason},
-    rollout,
-};
+use crate::observation::{Leader, Pod, Voter};
 
 /// The version of this format and of the keys beside it in the Secret. Version 1 had no number.
 const FORMAT: u32 = 2;
@@ -51,16 +46,11 @@ impl State {
         serde_json::from_value(json).map_err(|error| error.to_string())
     }
 
-    /// Records what later decisions must know about an observation.
-    pub(crate) fn learn(&mut self, seen: &Observation) {
-        rollout::record_proven(&mut self.proven_revisions, seen);
-        let Some(leader) = &seen.leader else { return };
-        for (name, enrolled) in &mut self.voters {
-            match seen.voters.iter().find(|voter| voter.name == *name) {
-                None if seen.voters.len() >= VOTERS_MIN => enrolled.is_scaled_away = true,
-                Some(voter) if leader.is_served_by(voter) => enrolled.is_scaled_away = false,
-                _ => {}
-            }
+    /// Returns the cluster's id, once the cluster was seen with a quorum.
+    pub(crate) fn cluster_id(&self) -> Option<&str> {
+        match &self.phase {
+            Phase::Running { cluster_id } => Some(cluster_id.as_str()),
+            _ => None,
         }
     }
 
@@ -73,26 +63,6 @@ impl State {
         let Some(enrolled) = self.voters.get(&voter.name) else { return false };
         let has_left = leader.member(enrolled.node_id).is_none() && !leader.can_add(enrolled.node_id);
         enrolled.is_scaled_away && has_left && !leader.is_served_by(voter)
-    }
-
-    /// Records the configured backup. Fails if it contradicts what is recorded.
-    pub(crate) fn accept_restore(&mut self, restore_source: Option<&str>) -> Result<(), Problem> {
-        let origin = self.restore_source.as_deref();
-        let has_begun = !self.voters.is_empty() || !matches!(self.phase, Phase::New | Phase::Restoring);
-        match restore_source {
-            Some(source) if !has_begun => {
-                self.phase = Phase::Restoring;
-                self.restore_source = Some(source.to_owned());
-                Ok(())
-            }
-            Some(source) if origin != Some(source) => {
-                Err(Problem::new(Reason::RestoreRefused, origin.unwrap_or("empty volumes")))
-            }
-            None if self.phase == Phase::Restoring => {
-                Err(Problem::new(Reason::RestoreUnfinished, origin.unwrap_or_default()))
-            }
-            _ => Ok(()),
-        }
     }
 }
 

@@ -4,8 +4,8 @@ mod model;
 mod simulated_kubernetes;
 
 use crate::{
-    admission::{Admission, Refusal, admit},
-    decision::{Action, decide, disruption_budget},
+    admission::{Admission, Refusal, accept_restore, admit},
+    decision::{Action, decide, disruption_budget, learn},
     enrollment::{Contents, EnrollRequest},
     observation::{Leader, Member, Node, Observation, Pod, Role, Voter},
     problems::{Problem, Reason, diagnose},
@@ -167,7 +167,7 @@ impl World {
     /// Takes the most urgent action, and returns its description.
     fn step(&mut self) -> Option<String> {
         self.health.update(&mut self.seen);
-        self.state.learn(&self.seen);
+        learn(&mut self.state, &self.seen);
         let action = decide(&self.state, &self.seen).into_iter().next()?;
         match action.clone() {
             Action::EnterPhase(phase) => self.state.phase = phase,
@@ -198,7 +198,7 @@ impl World {
     }
 
     fn configure_restore(&mut self, source: Option<&str>) -> Result<(), Reason> {
-        self.state.accept_restore(source).map_err(|problem| problem.reason)
+        accept_restore(&mut self.state, source).map_err(|problem| problem.reason)
     }
 
     fn reasons(&self) -> Vec<Reason> {

@@ -15,7 +15,7 @@ use proptest::{collection::vec, prelude::*, sample::select, test_runner::RngSeed
 use super::simulated_kubernetes::{CANARY_S, Container, Kubernetes, ORDINALS, Quality, REPORT_LAG_MAX, TICK_S};
 use crate::{
     admission::{Admission, admit},
-    decision::{Action, decide},
+    decision::{Action, decide, learn},
     enrollment::{Contents, EnrollRequest},
     observation::{Observation, Role},
     problems::{Reason, diagnose},
@@ -171,7 +171,7 @@ impl Run {
         self.kubernetes.tick();
         let mut seen = self.kubernetes.observe(report_lag);
         self.health.update(&mut seen);
-        self.state.learn(&seen);
+        learn(&mut self.state, &seen);
         for ordinal in ORDINALS {
             self.enroll(&seen, ordinal);
         }
