@@ -3,6 +3,7 @@
 //! ```text
 //!     workload   what is requested: pure, the same for every system
 //!     system     what a system must be able to do          jangbu  postgres  tigerbeetle
+//!     name       starts a system by its name
 //!     driver     clients in closed and open loops
 //!     measure    one workload on one system
 //!     report     medians, spreads, ratios: tables or JSON
@@ -20,6 +21,7 @@
 mod driver;
 mod jangbu;
 mod measure;
+mod name;
 mod postgres;
 mod process;
 mod report;
@@ -45,8 +47,9 @@ use jangbu_program::{
 
 use self::{
     measure::{Outcome, Times},
+    name::Name,
     report::{FailedRound, Report},
-    system::{Name, System},
+    system::System,
     workload::{ROWS, Row},
 };
 use crate::nodes;

@@ -215,9 +215,9 @@ impl Arguments {
         std::fs::write(path, html).during(|| path.display().to_string())?;
         let verdict = outcome.verdict();
         if !verdict.good {
-            output::note(timeline::table(&outcome));
+            output::note(report::timeline_table(&outcome));
         }
-        let status = status::changes(&outcome);
+        let status = outcome::status_changes(&outcome);
         Ok(Summary { verdict, notes: outcome.books.notes, status })
     }
 }

@@ -4,17 +4,12 @@
 //! * A request that counts as done is durable on a majority of the replicas.
 //! * A system that can't do a workload skips it; it never does something else instead.
 
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::{FutureExt as _, future::BoxFuture};
 
-use super::{
-    jangbu::Jangbu,
-    postgres::Postgres,
-    tigerbeetle::{self, TigerBeetle},
-    workload::{Request, Row},
-};
+use super::workload::{Request, Row};
 
 /// Three running replicas, which end on drop.
 pub trait System: Send + Sync {
@@ -60,33 +55,3 @@ pub trait Caller: Send {
 
 /// The replicas by their role at the start of a workload.
 pub const PLACES: [&str; 3] = ["leader", "first follower", "second follower"];
-
-/// The systems that can be compared.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Name {
-    Jangbu,
-    Postgres,
-    Tigerbeetle,
-}
-
-impl Name {
-    /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
-    pub fn usual() -> Vec<Name> {
-        let installed = tigerbeetle::program().map(|_| Name::Tigerbeetle);
-        [Name::Jangbu, Name::Postgres].into_iter().chain(installed).collect()
-    }
-
-    /// As on the command line.
-    pub fn text(self) -> String {
-        format!("{self:?}").to_lowercase()
-    }
-
-    /// Starts it in its own directory.
-    pub async fn start(self, directory: &Path) -> Result<Box<dyn System>> {
-        Ok(match self {
-            Name::Jangbu => Box::new(Jangbu::start(directory).await?),
-            Name::Postgres => Box::new(Postgres::start(directory).await?),
-            Name::Tigerbeetle => Box::new(TigerBeetle::start(directory).await?),
-        })
-    }
-}

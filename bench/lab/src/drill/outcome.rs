@@ -14,8 +14,8 @@ use super::{
     books::Books,
     people::{Ask, ByAsk, Experience},
     plan::{Phase, Plan, What},
-    shops::{CHECK, Notes},
-    status,
+    shops::{CHECK, Notes, REDEMPTION},
+    status::{Change, DELAY_MAX, FUNCTIONS, State},
     timeline::Sample,
 };
 
@@ -140,7 +140,7 @@ impl Outcome {
             Check { what, found, good: wrong.is_empty() }
         };
         let Notes { sold, copied, paid, refused, unanswered, doubled, wrong } = self.books.notes;
-        let (outages, are_shown): (Vec<String>, Vec<bool>) = status::outages(self).into_iter().unzip();
+        let (outages, are_shown): (Vec<String>, Vec<bool>) = status_outages(self).into_iter().unzip();
         Verdict::of(vec![
             Check {
                 what: "payments confirmed to people",
@@ -192,13 +192,50 @@ impl Outcome {
     }
 }
 
+/// Returns the timeline of the status, function by function.
+pub fn status_changes(outcome: &Outcome) -> Vec<Change> {
+    let mut changes: Vec<Change> = Vec::new();
+    for (index, function) in FUNCTIONS.into_iter().enumerate() {
+        for (second, state) in outcome.timeline.iter().map(|sample| sample.status[index]).enumerate() {
+            if changes.last().is_none_or(|last| (last.function, last.state) != (function, state)) {
+                changes.push(Change { function, second, state });
+            }
+        }
+    }
+    changes
+}
+
+/// The service judges rounds of three seconds, so it may miss an outage of fewer seconds than this.
+const OUTAGE_MIN: usize = 8;
+
+/// Returns a sentence for each outage, and whether the status showed it in time.
+///
+/// An outage is [`OUTAGE_MIN`] or more seconds in a row in each of which less than half of a function's requests were
+/// answered.
+fn status_outages(outcome: &Outcome) -> Vec<(String, bool)> {
+    let (people, mut outages) = (&outcome.experience.tally, Vec::new());
+    let [payment, purchase, inquiry] = [Ask::Payment, Ask::Purchase, Ask::Balance].map(|ask| (people, ask as usize));
+    for (index, (tally, class)) in [payment, purchase, inquiry, (&outcome.shops, REDEMPTION)].into_iter().enumerate() {
+        let summaries = (0..outcome.seconds()).map(|second| (second, tally.summary(class, second..second + 1)));
+        let bad: Vec<usize> = summaries.filter(|(_, it)| 2 * it.answered < it.offered).map(|it| it.0).collect();
+        for seconds in bad.chunk_by(|one, next| one + 1 == *next).filter(|seconds| seconds.len() >= OUTAGE_MIN) {
+            let (start, end) = (seconds[0], seconds[0] + seconds.len());
+            let mut samples = outcome.timeline.iter().skip(start).take(DELAY_MAX);
+            let delay = samples.position(|sample| sample.status[index] > Some(State::Ok));
+            let shown = delay.map_or("not shown".into(), |delay| format!("shown after {delay} s"));
+            outages.push((format!("{} from {start} to {end} s: {shown}", FUNCTIONS[index]), delay.is_some()));
+        }
+    }
+    outages
+}
+
 #[cfg(test)]
 pub mod tests {
     use std::time::Instant;
 
     use jangbu_cli::development::load::tally;
 
-    use super::{super::status::State, *};
+    use super::{super::status, *};
 
     const PLAN: &str = r#"
 title = "A morning"
@@ -272,8 +309,8 @@ event = [{ at = "1s", what = "silence-leader", lasts = "4s" }]
     fn a_drill_fails_if_the_status_hides_an_outage() {
         let mut drill = outcome(0..0);
         drill.timeline[..4].iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));
-        assert_eq!(status::outages(&drill)[0], (String::from("payment from 0 to 10 s: shown after 4 s"), true));
-        let text = status::text(&status::changes(&drill));
+        assert_eq!(status_outages(&drill)[0], (String::from("payment from 0 to 10 s: shown after 4 s"), true));
+        let text = status::text(&status_changes(&drill));
         assert!(text.starts_with("status of payment: ok from 0 s, degraded from 4 s\n"), "{text}");
         drill.timeline.iter_mut().for_each(|sample| sample.status[0] = Some(State::Ok));
         assert!(!drill.verdict().good);

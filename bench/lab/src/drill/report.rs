@@ -1,7 +1,7 @@
 //! The report of a drill: one HTML file without scripts that needs no network. The first part is for everybody, the
 //! second for engineers.
 
-use std::time::Duration;
+use std::{fmt::Write as _, time::Duration};
 
 use jangbu_cli::common::verdict::Check;
 use jangbu_program::text::grouped;
@@ -12,7 +12,7 @@ use super::{
     plan::{Known, RealDay},
     shops::{CHECK, NOTES_PER_SECOND, REDEMPTION},
     status::{self, FUNCTIONS, State},
-    timeline,
+    timeline::Sample,
 };
 use crate::svg::{self, escaped};
 
@@ -386,8 +386,27 @@ fn details(outcome: &Outcome) -> String {
         super::people::PATIENCE.as_secs(),
         grouped(outcome.books.made_without_answer),
         escaped(&outcome.machine),
-        timeline::table(outcome),
+        timeline_table(outcome),
     )
+}
+
+/// Returns a table in plain text, with a row for each second.
+pub fn timeline_table(outcome: &Outcome) -> String {
+    let mut table = String::from(
+        "        payments                         balances          generator       service\n\
+         second  answered  failed  p50 ms  p99 ms  answered  p99 ms  lag ms  CPU 1 %  queue ms  CPU 0 %\n",
+    );
+    for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1], .. }) in outcome.timeline.iter().enumerate() {
+        let [payments, balances] = [Ask::Payment, Ask::Balance].map(|ask| outcome.summary(ask, second..second + 1));
+        let (lag, queue) = (lag.as_millis(), queue.as_millis());
+        writeln!(
+            table,
+            "{second:>6}{:>10}{:>8}{:>8.0}{:>8.0}{:>10}{:>8.0}{lag:>8}{cpu_1:>9}{queue:>10}{cpu_0:>9}",
+            payments.answered, payments.failed, payments.p50_ms, payments.p99_ms, balances.answered, balances.p99_ms,
+        )
+        .expect("a string can grow");
+    }
+    table
 }
 
 #[cfg(test)]

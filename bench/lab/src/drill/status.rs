@@ -1,4 +1,6 @@
-//! Reads the service's `/v1/status`, and compares it with the outages that callers saw.
+//! Reads the service's `/v1/status`.
+//!
+//! Not here: its comparison with the outages that callers saw (`outcome.rs`).
 
 use std::time::{Duration, Instant};
 
@@ -8,18 +10,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::sleep;
 
-use super::{
-    outcome::Outcome,
-    people::{Ask, PATIENCE},
-    shops::REDEMPTION,
-};
+use super::people::PATIENCE;
 
 pub const FUNCTIONS: [&str; 4] = ["payment", "purchase", "inquiry", "paper"];
 
 /// The aim: a change shows within so many seconds.
 pub const DELAY_MAX: usize = 15;
-/// The service judges rounds of three seconds, so it may miss an outage of fewer seconds than this.
-const OUTAGE_MIN: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -70,44 +66,10 @@ pub struct Change {
     pub state: Option<State>,
 }
 
-/// Returns the timeline of the status, function by function.
-pub fn changes(outcome: &Outcome) -> Vec<Change> {
-    let mut changes: Vec<Change> = Vec::new();
-    for (index, function) in FUNCTIONS.into_iter().enumerate() {
-        for (second, state) in outcome.timeline.iter().map(|sample| sample.status[index]).enumerate() {
-            if changes.last().is_none_or(|last| (last.function, last.state) != (function, state)) {
-                changes.push(Change { function, second, state });
-            }
-        }
-    }
-    changes
-}
-
 pub fn text(changes: &[Change]) -> String {
     let change = |change: &Change| format!("{} from {} s", name(change.state), change.second);
     let line = |changes: &[Change]| {
         format!("status of {}: {}\n", changes[0].function, changes.iter().map(change).collect::<Vec<_>>().join(", "))
     };
     changes.chunk_by(|one, other| one.function == other.function).map(line).collect()
-}
-
-/// Returns a sentence for each outage, and whether the status showed it in time.
-///
-/// An outage is [`OUTAGE_MIN`] or more seconds in a row in each of which less than half of a function's requests were
-/// answered.
-pub fn outages(outcome: &Outcome) -> Vec<(String, bool)> {
-    let (people, mut outages) = (&outcome.experience.tally, Vec::new());
-    let [payment, purchase, inquiry] = [Ask::Payment, Ask::Purchase, Ask::Balance].map(|ask| (people, ask as usize));
-    for (index, (tally, class)) in [payment, purchase, inquiry, (&outcome.shops, REDEMPTION)].into_iter().enumerate() {
-        let summaries = (0..outcome.seconds()).map(|second| (second, tally.summary(class, second..second + 1)));
-        let bad: Vec<usize> = summaries.filter(|(_, it)| 2 * it.answered < it.offered).map(|it| it.0).collect();
-        for seconds in bad.chunk_by(|one, next| one + 1 == *next).filter(|seconds| seconds.len() >= OUTAGE_MIN) {
-            let (start, end) = (seconds[0], seconds[0] + seconds.len());
-            let mut samples = outcome.timeline.iter().skip(start).take(DELAY_MAX);
-            let delay = samples.position(|sample| sample.status[index] > Some(State::Ok));
-            let shown = delay.map_or("not shown".into(), |delay| format!("shown after {delay} s"));
-            outages.push((format!("{} from {start} to {end} s: {shown}", FUNCTIONS[index]), delay.is_some()));
-        }
-    }
-    outages
 }

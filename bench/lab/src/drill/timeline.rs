@@ -5,7 +5,6 @@
 //! the queue also records the service's status.
 
 use std::{
-    fmt::Write as _,
     fs,
     sync::{Arc, Mutex},
     time::{Duration, Instant},
@@ -14,11 +13,7 @@ use std::{
 use futures_util::future::join_all;
 use tokio::time::sleep_until;
 
-use super::{
-    outcome::Outcome,
-    people::Ask,
-    status::{self, States},
-};
+use super::status::{self, States};
 
 /// Between two probes of the generator's lag.
 const LAG_INTERVAL: Duration = Duration::from_millis(10);
@@ -27,11 +22,11 @@ const LAG_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Default)]
 pub struct Sample {
     /// The longest delay of a timer in the generator's thread. Requests are sent, and responses read, that late.
-    lag: Duration,
+    pub lag: Duration,
     /// The latency of `/v1/status` at the slower instance: its accept queue and its run queue, without the ledger.
-    queue: Duration,
+    pub queue: Duration,
     /// Of CPU 0 (nodes, service and bank) and of CPU 1 (the generator).
-    busy_percent: [u64; 2],
+    pub busy_percent: [u64; 2],
     pub status: States,
 }
 
@@ -102,25 +97,6 @@ fn cpu_ticks(cpu: usize) -> (u64, u64) {
     // user, nice, system, idle, iowait, irq, softirq, steal
     let ticks: Vec<u64> = line.split_whitespace().take(8).filter_map(|ticks| ticks.parse().ok()).collect();
     (ticks.iter().skip(3).take(2).sum(), ticks.iter().sum())
-}
-
-/// Returns a table in plain text, with a row for each second.
-pub fn table(outcome: &Outcome) -> String {
-    let mut table = String::from(
-        "        payments                         balances          generator       service\n\
-         second  answered  failed  p50 ms  p99 ms  answered  p99 ms  lag ms  CPU 1 %  queue ms  CPU 0 %\n",
-    );
-    for (second, Sample { lag, queue, busy_percent: [cpu_0, cpu_1], .. }) in outcome.timeline.iter().enumerate() {
-        let [payments, balances] = [Ask::Payment, Ask::Balance].map(|ask| outcome.summary(ask, second..second + 1));
-        let (lag, queue) = (lag.as_millis(), queue.as_millis());
-        writeln!(
-            table,
-            "{second:>6}{:>10}{:>8}{:>8.0}{:>8.0}{:>10}{:>8.0}{lag:>8}{cpu_1:>9}{queue:>10}{cpu_0:>9}",
-            payments.answered, payments.failed, payments.p50_ms, payments.p99_ms, balances.answered, balances.p99_ms,
-        )
-        .expect("a string can grow");
-    }
-    table
 }
 
 #[cfg(test)]

@@ -1,0 +1,42 @@
+//! Names the systems of the comparison, and starts a system by its name.
+
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::{
+    jangbu::Jangbu,
+    postgres::Postgres,
+    system::System,
+    tigerbeetle::{self, TigerBeetle},
+};
+
+/// The systems that can be compared.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Name {
+    Jangbu,
+    Postgres,
+    Tigerbeetle,
+}
+
+impl Name {
+    /// All of them; TigerBeetle only if it is installed, as distributions don't package it.
+    pub fn usual() -> Vec<Name> {
+        let installed = tigerbeetle::program().map(|_| Name::Tigerbeetle);
+        [Name::Jangbu, Name::Postgres].into_iter().chain(installed).collect()
+    }
+
+    /// As on the command line.
+    pub fn text(self) -> String {
+        format!("{self:?}").to_lowercase()
+    }
+
+    /// Starts it in its own directory.
+    pub async fn start(self, directory: &Path) -> Result<Box<dyn System>> {
+        Ok(match self {
+            Name::Jangbu => Box::new(Jangbu::start(directory).await?),
+            Name::Postgres => Box::new(Postgres::start(directory).await?),
+            Name::Tigerbeetle => Box::new(TigerBeetle::start(directory).await?),
+        })
+    }
+}
