@@ -154,7 +154,38 @@ struct Call<F> {
     wrong_cluster: Option<ClientError>,
 }
 
+/// How a failed attempt relates to the other attempts of its call.
+#[derive(Clone, Copy)]
+struct CountedFailure {
+    /// Whether this attempt is the first that has ended and may have been carried out.
+    is_first_doubt: bool,
+    /// Whether the attempt has ended because the leader was lost, while other attempts still wait.
+    is_one_of_several: bool,
+}
+
 impl<F> Call<F> {
+    /// Records whether a failed attempt puts the call in doubt, and whether it counts against the maximum of attempts.
+    fn count_failure(&mut self, failure: &FailedAttempt) -> CountedFailure {
+        let attempts = &mut self.attempts;
+        let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
+        attempts.in_doubt |= failure.maybe_done;
+
+        // Attempts that waited together for a lost leader count as one. Otherwise a single retry might be left, and
+        // might go to the lost leader.
+        let is_one_of_several = failure.next == Next::AnyNode && !attempts.in_flight.is_empty();
+        if !failure.was_sent || is_one_of_several {
+            attempts.received_count -= 1;
+        }
+        CountedFailure { is_first_doubt, is_one_of_several }
+    }
+
+    /// Gives up the attempts in flight and any retry. An abandoned attempt may still be carried out.
+    fn abandon_attempts(&mut self) {
+        self.attempts.in_doubt = self.attempts.maybe_done();
+        self.attempts.in_flight.clear();
+        self.retry_at = None;
+    }
+
     /// Returns the failure with which the call ends. A refusal by another cluster is reported instead of "unavailable".
     fn failed(&self, error: ClientError) -> FailedCall {
         let error = match (&error, &self.wrong_cluster) {
@@ -305,31 +336,19 @@ impl Retrier {
             call.wrong_cluster = Some(failure.error.clone().at(address));
         }
 
-        let attempts = &mut call.attempts;
-        let is_first_doubt = failure.maybe_done && !attempts.in_doubt;
-        attempts.in_doubt |= failure.maybe_done;
-        // Attempts that waited together for a lost leader count as one. Otherwise a single retry might be left, and
-        // might go to the lost leader.
-        let is_one_of_several = failure.next == Next::AnyNode && !attempts.in_flight.is_empty();
-        if !failure.was_sent || is_one_of_several {
-            attempts.received_count -= 1;
+        let counted = call.count_failure(&failure);
+        if Instant::now() >= call.deadline {
+            // The deadline may have been very short, so the node is avoided only if it was silent for unusually long.
+            self.avoid_silent(call.kind, [attempt.sent()]);
+        } else {
+            self.update_health(attempt.node, failure.next);
+            match failure.next {
+                Next::After(_) => call.refusal = Some(failure.clone()),
+                Next::Stop => call.abandon_attempts(),
+                Next::OtherNode | Next::AnyNode => {}
+            }
         }
 
-        match failure.next {
-            // The deadline may have been very short, so the node is avoided only if it was silent for unusually long.
-            _ if Instant::now() >= call.deadline => self.avoid_silent(call.kind, [attempt.sent()]),
-            Next::OtherNode => self.avoid(attempt.node),
-            Next::After(_) => {
-                self.endpoints.mark_overloaded(attempt.node, self.random());
-                call.refusal = Some(failure.clone());
-            }
-            Next::AnyNode => {}
-            Next::Stop => {
-                attempts.in_doubt = attempts.maybe_done();
-                attempts.in_flight.clear();
-                call.retry_at = None;
-            }
-        }
         // Overloaded nodes close most new connections, so a failed connection after a refusal counts as a refusal too.
         if let Some(refusal) = &call.refusal
             && !failure.was_sent
@@ -337,7 +356,23 @@ impl Retrier {
             failure.next = refusal.next;
             failure.error = refusal.error.clone();
         }
+        self.schedule_retry(call, attempt.node, &failure, counted);
+        failure.error.at(address)
+    }
 
+    /// Records what a failed attempt says about its node, for the choice of nodes by all calls.
+    fn update_health(&self, node: usize, next: Next) {
+        match next {
+            Next::OtherNode => self.avoid(node),
+            Next::After(_) => self.endpoints.mark_overloaded(node, self.random()),
+            Next::AnyNode | Next::Stop => {}
+        }
+    }
+
+    /// Sets the time and the node of the call's next attempt, if the attempt that has failed at `node` may be retried.
+    fn schedule_retry<F>(&self, call: &mut Call<F>, node: usize, failure: &FailedAttempt, counted: CountedFailure) {
+        let CountedFailure { is_first_doubt, is_one_of_several } = counted;
+        let attempts = &call.attempts;
         let retry_at = Instant::now() + self.pause(failure.next, attempts.count());
         // A read may try to connect to each node once: even the last running node can serve stale reads.
         let is_read = matches!(call.kind, Kind::Read | Kind::StaleRead);
@@ -350,9 +385,8 @@ impl Retrier {
             && (is_free_read || self.may_retry(failure.next, is_first_doubt));
         if may_retry {
             call.retry_at = Some(retry_at);
-            call.retry_node = if is_one_of_several { Some(attempt.node) } else { None };
+            call.retry_node = if is_one_of_several { Some(node) } else { None };
         }
-        failure.error.at(address)
     }
 
     /// Returns whether a failed attempt may be retried. Spends from the budget unless the retry is free.

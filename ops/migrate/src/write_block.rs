@@ -21,10 +21,10 @@ use crate::{
     target::{Position, Target},
 };
 
-/// The statements that drop the write block, without their `COMMIT`. Dropping a trigger locks out readers too, so the
+/// The statements that drop the write block, within a transaction. Dropping a trigger locks out readers too, so the
 /// transaction neither waits long nor keeps its locks long. Only the triggers go by `CASCADE`: a user's object that
 /// depends on the rest makes it fail.
-pub const DROP: &str = "BEGIN;
+pub const DROP: &str = "\
 SET LOCAL lock_timeout = '1s';
 SET LOCAL idle_in_transaction_session_timeout = '5s';
 DROP TABLE jangbu_migration.state;
@@ -255,7 +255,7 @@ async fn tables(source: &Connection<'_>, write_block: &[String]) -> Result<Vec<T
     Ok(tables)
 }
 
-/// The statements that create a write block, without their `COMMIT`.
+/// The statements that create a write block, within a transaction.
 pub struct Creation {
     /// The statements that begin the transaction and create the schema. They block only sessions that use `LOCK TABLE`,
     /// and no other reader or writer.

@@ -435,17 +435,25 @@ impl Plan {
 
     /// Notes a refused transfer, but gives an account with a limit the money that it would have got. Otherwise that
     /// account's later rows would be refused too.
+    ///
+    /// Adds the balance of each funded account to `supplied`, so that the chains which wait for it are tried again.
     fn fund_despite_refusal(&mut self, transfer: &Transfer, supplied: &mut Vec<Need>) {
         for (id, sums) in Sums::postings(transfer, posted(transfer)) {
             let account = self.rehearsal.accounts.get_mut(&id).expect("a missing account has a substitute");
-            let funded_flag = match sums.credits {
-                0 => AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS,
-                _ => AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS,
+
+            // A posting funds an account if it makes room under the account's limit: a credit allows more debits, and
+            // a debit allows more credits.
+            let is_credit = sums.credits > 0;
+            let funds_account = if is_credit {
+                account.flags.contains(AccountFlags::DEBITS_MUST_NOT_EXCEED_CREDITS)
+            } else {
+                account.flags.contains(AccountFlags::CREDITS_MUST_NOT_EXCEED_DEBITS)
             };
             let after = Sums::of(account).plus(sums);
-            let fits = after.debits < u128::MAX - account.debits_pending.0
+            let fits_128_bits = after.debits < u128::MAX - account.debits_pending.0
                 && after.credits < u128::MAX - account.credits_pending.0;
-            if account.flags.contains(funded_flag) && fits {
+
+            if funds_account && fits_128_bits {
                 account.debits_posted.0 = after.debits;
                 account.credits_posted.0 = after.credits;
                 supplied.push(Need::Balance(id));

@@ -104,7 +104,7 @@ impl Arguments {
                 migration.back.iter().map(|(change, sql)| format!("-- for each {}:\n{sql};\n", change.name()));
             let update = "UPDATE jangbu_migration.state SET cursor = …, log_time = …;";
             let check = "-- The ledger is checked for later changes.\nCOMMIT;";
-            let drop = if self.finish { format!("{}\n{check}", write_block::DROP) } else { String::new() };
+            let drop = if self.finish { format!("BEGIN;\n{}\n{check}", write_block::DROP) } else { String::new() };
             return output::line(&format!("BEGIN;\n{update}\n{}COMMIT;\n{drop}", statements.collect::<String>()));
         }
 
@@ -460,25 +460,27 @@ impl<'a> Back<'a> {
 
     /// Drops the write block, unless the ledger has changed by the time that the locks are taken.
     async fn drop_write_block(&self) -> Result<(), Failure> {
-        self.writer.execute(write_block::DROP).await.map_err(within("the write block exists")).map_err(|failure| {
-            match failure.kind {
+        let begin_and_drop = format!("BEGIN;\n{}", write_block::DROP);
+        if let Err(failure) = self.writer.execute(&begin_and_drop).await.map_err(within("the write block exists")) {
+            return Err(match failure.kind {
                 Kind::Unavailable => failure.advise("run the command again when no long transaction reads the tables"),
                 Kind::General => failure.advise("drop or move your own objects that depend on jangbu_migration"),
                 _ => failure,
-            }
-        })?;
+            });
+        }
 
-        // Dropping the connection rolls its transaction back.
+        // The transaction is still open. After an error the connection is dropped, which rolls the transaction back.
         if self.has_changes().await.map_err(within("the write block exists"))? {
             return Err(Failure::new(Kind::Conflict, "the ledger is still written to; the write block exists")
                 .advise("revoke the application's credential, and run the command again"));
         }
 
-        let dropped = async {
+        // The ledger is checked again, because it may have been written to just before the commit.
+        let commit_and_check = async {
             self.writer.execute("COMMIT").await?;
             self.has_changes().await
         };
-        match interruption::track("dropping the write block", dropped).await {
+        match interruption::track("dropping the write block", commit_and_check).await {
             Ok(false) => Ok(()),
             Ok(true) => {
                 Err(Failure::new(Kind::Unhealthy, "the write block is dropped, but the ledger is still written to")

@@ -12,7 +12,7 @@ import java.util.concurrent.Flow;
  * <p>The JDK doesn't report whether an exchange had a connection. But it asks for the body's length only when it writes
  * the headers, after the TCP and the TLS handshake. The batch is sealed at that moment.
  *
- * <p>Invariant: once {@link #close} has returned {@code null}, the JDK gets no byte of the body. So "not sent" is true
+ * <p>Invariant: if the body is closed before it had a connection, the JDK gets no byte of it. So "not sent" is true
  * even if the JDK goes on with a cancelled exchange.
  */
 final class Body implements BodyPublisher {
@@ -36,10 +36,19 @@ final class Body implements BodyPublisher {
         release().subscribe(subscriber);
     }
 
-    /** Ends the exchange. Returns the request that may have been sent, or {@code null} if none was. */
-    synchronized Request<? extends List<?>> close() {
+    /** Ends the exchange. Afterwards {@link #sent} and {@link #hadConnection} don't change. */
+    synchronized void close() {
         isClosed = true;
+    }
+
+    /** Returns the request that may have been sent, or {@code null} if none was. */
+    synchronized Request<? extends List<?>> sent() {
         return sealed;
+    }
+
+    /** Returns whether the JDK has taken the body, which it does only when it has a connection. */
+    synchronized boolean hadConnection() {
+        return sealed != null;
     }
 
     /** Returns the bytes to send. If nothing may be sent any more, throws, which fails the JDK's exchange. */

@@ -154,7 +154,7 @@ final class Node {
         observed.headers.forEach(builder::header);
 
         HttpResponse<String> response = send(http, builder.build(), body, limit, abandoned);
-        Request<? extends List<?>> sent = body.close();
+        Request<? extends List<?>> sent = body.sent();
         if (sent == null) {
             throw unavailable(Why.NO_CONNECTION, "it has responded before the request was sent", null);
         }
@@ -244,7 +244,8 @@ final class Node {
         timer.cancel(false);
         Thread.interrupted(); // clears the interrupt that `cancel` may have caused
 
-        boolean hadConnection = body.close() != null;
+        body.close();
+        boolean hadConnection = body.hadConnection();
         try {
             return exchange.get();
         } catch (CancellationException | InterruptedException late) {
