@@ -226,7 +226,13 @@ async fn a_dev_cluster_accepts_a_token_alone_and_refuses_a_client_without_creden
     // The first has the name of the nodes' authority and another key; the second has another name.
     well(&["cert", "authority", "--cluster", "dev", "--dir", "other"]);
     for authority in ["other/client-authority.crt", "other/peer-authority.crt"] {
-        let told = complaint(&jangbu(&[&["--ca", authority][..], &ask].concat()));
+        let with_dead_node = format!("{endpoint},127.0.0.1:1");
+        let listed = jangbu(&[&["--ca", authority, "--endpoints", &with_dead_node][..], &ask].concat());
+        assert_eq!(listed.status.code(), Some(DENIED), "{}", complaint(&listed));
+
+        let listed = jangbu(&[&["--ca", authority][..], &ask].concat());
+        let told = complaint(&listed);
+        assert_eq!(listed.status.code(), Some(DENIED), "{told}");
         assert!(told.contains("another authority") && told.contains("check --ca"), "{told}");
 
         let export = jangbu(&["--ca", authority, "export", "books"]);

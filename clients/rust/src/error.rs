@@ -19,7 +19,7 @@ pub enum ClientError {
     Overloaded { retry_after: Duration, message: String },
 
     /// No node could answer in time, and nothing was done. Retry with the same ids or others. `reason` is one of
-    /// [`crate::reason`], or empty if no node replied.
+    /// [`crate::reason`]. If no node replied, it is [`ClientError::HANDSHAKE_REFUSED`] or empty.
     #[error("unavailable: {message}")]
     Unavailable { reason: String, message: String },
 
@@ -49,6 +49,10 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// The reason of [`ClientError::Unavailable`] if a node or this client has refused the handshake, as with a wrong
+    /// CA or an expired certificate. A retry may succeed on another node, or after a certificate was renewed.
+    pub const HANDSHAKE_REFUSED: &str = "HANDSHAKE_REFUSED";
+
     pub(crate) fn unavailable(message: impl Into<String>) -> Self {
         Self::Unavailable { reason: String::new(), message: message.into() }
     }

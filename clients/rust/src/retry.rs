@@ -152,6 +152,8 @@ struct Call<F> {
     refusal: Option<FailedAttempt>,
     /// The latest refusal by a node of another cluster.
     wrong_cluster: Option<ClientError>,
+    /// The error of the latest handshake that was refused.
+    refused_handshake: Option<ClientError>,
 }
 
 /// How a failed attempt relates to the other attempts of its call.
@@ -186,11 +188,15 @@ impl<F> Call<F> {
         self.retry_at = None;
     }
 
-    /// Returns the failure with which the call ends. A refusal by another cluster is reported instead of "unavailable".
+    /// Returns the failure with which the call ends. An earlier error replaces "unavailable" if it says more.
     fn failed(&self, error: ClientError) -> FailedCall {
         let error = match (&error, &self.wrong_cluster) {
             // After a restore the client's own nodes are gone, and only the new ones can say what to do.
             (ClientError::Unavailable { .. }, Some(wrong_cluster)) => wrong_cluster.clone(),
+            // A node that is down or silent must not hide that the client has the wrong CA.
+            (ClientError::Unavailable { reason, .. }, None) if reason.is_empty() && !self.attempts.in_doubt => {
+                self.refused_handshake.clone().unwrap_or(error)
+            }
             _ => error,
         };
         FailedCall { error, in_doubt: self.attempts.maybe_done() }
@@ -236,6 +242,7 @@ impl Retrier {
             last_error: None,
             refusal: None,
             wrong_cluster: None,
+            refused_handshake: None,
         };
         self.budget.refill();
         loop {
@@ -334,6 +341,9 @@ impl Retrier {
         tracing::debug!(address, ?failure, "an attempt failed");
         if matches!(&failure.error, ClientError::NotAllowed { reason, .. } if reason == reason::WRONG_CLUSTER) {
             call.wrong_cluster = Some(failure.error.clone().at(address));
+        }
+        if HandshakeRefused::caused(status) {
+            call.refused_handshake = Some(failure.error.clone().at(address));
         }
 
         let counted = call.count_failure(&failure);
@@ -578,7 +588,11 @@ fn classify(status: &Status) -> FailedAttempt {
         ),
         (_, reason::NOT_PROPOSED | reason::NOT_LEADER) => FailedAttempt::nothing_done(Next::OtherNode, unavailable()),
         (Code::Unavailable, known) if !known.is_empty() => FailedAttempt::nothing_done(Next::OtherNode, unavailable()),
-        (Code::Unavailable, _) if was_not_sent(status) || HandshakeRefused::caused(status) => {
+        (Code::Unavailable, _) if HandshakeRefused::caused(status) => {
+            let error = ClientError::Unavailable { reason: ClientError::HANDSHAKE_REFUSED.to_owned(), message };
+            FailedAttempt { was_sent: false, ..FailedAttempt::nothing_done(Next::OtherNode, error) }
+        }
+        (Code::Unavailable, _) if was_not_sent(status) => {
             FailedAttempt { was_sent: false, ..FailedAttempt::nothing_done(Next::OtherNode, unavailable()) }
         }
         // This status comes from tonic. Its message is empty or names an HTTP status, so a helpful one replaces it.

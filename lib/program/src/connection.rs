@@ -64,9 +64,10 @@ pub fn failure(error: ClientError) -> Failure {
         ClientError::InvalidRequest(_) => Failure::usage(message),
         ClientError::Overloaded { .. } => Failure::new(Kind::Unavailable, message)
             .advise("nothing was done; try again in a moment, or with a longer --timeout"),
-        ClientError::Unavailable { .. } => {
-            credentials::unavailable(message, "nothing was done; see which nodes answer: jangbu cluster health")
-        }
+        ClientError::Unavailable { reason, .. } => Failure {
+            is_handshake_refused: reason == ClientError::HANDSHAKE_REFUSED,
+            ..credentials::unavailable(message, "nothing was done; see which nodes answer: jangbu cluster health")
+        },
         ClientError::OutcomeUnknown { .. } => Failure::new(Kind::OutcomeUnknown, message)
             .advise("it may have been done: repeat it with the same ids, which is always safe"),
         ClientError::NotAllowed { .. } if message.contains("query is over all ledgers") => {
@@ -74,7 +75,7 @@ pub fn failure(error: ClientError) -> Failure {
                 "add --ledger N with a granted ledger; a command without that option needs a grant of all ledgers",
             )
         }
-ClientError::NotAllowed { reason, .. } if is_unauthenticated(&reason) => credentials::unauthenticated(message),
+        ClientError::NotAllowed { reason, .. } if is_unauthenticated(&reason) => credentials::unauthenticated(message),
         ClientError::NotAllowed { reason, .. } if is_denial(&reason) => credentials::denied(message),
         ClientError::NotAllowed { reason, .. } if reason == reason::QUOTA_EXCEEDED => {
             Failure::new(Kind::Conflict, message)
@@ -82,8 +83,8 @@ ClientError::NotAllowed { reason, .. } if is_unauthenticated(&reason) => credent
         }
         ClientError::NotAllowed { .. } => Failure::new(Kind::Conflict, message),
         ClientError::HistoryChanged { last_common } => Failure::new(Kind::Conflict, message).advise(format!(
-            "check that this is the right cluster; after a restore, check that you have seen {last_common}, undo what was \
-             processed after it, and continue from that cursor"
+            "check that this is the right cluster; after a restore, check that you have seen {last_common}, undo \
+             what was processed after it, and continue from that cursor"
         )),
         ClientError::InvalidReply(_) => Failure::general(message)
             .advise("this program doesn't understand the node's reply: compare their versions (jangbu version)"),
@@ -103,4 +104,21 @@ pub fn is_denial(reason: &str) -> bool {
 
 fn is_unauthenticated(reason: &str) -> bool {
     [reason::NO_IDENTITY, reason::IDENTITY_EXPIRED, reason::IDENTITY_REVOKED].contains(&reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn unavailable(reason: &str) -> Failure {
+        failure(ClientError::Unavailable { reason: reason.to_owned(), message: String::new() })
+    }
+
+    #[test]
+    fn a_refused_handshake_can_be_retried_and_exits_as_a_denial() {
+        let refused = unavailable(ClientError::HANDSHAKE_REFUSED);
+        assert_eq!(refused.kind, Kind::Unavailable);
+        assert_eq!(refused.reported_kind(), Kind::Denied);
+        assert_eq!(unavailable(reason::NO_LEADER).reported_kind(), Kind::Unavailable);
+    }
 }

@@ -67,11 +67,14 @@ pub struct Failure {
     pub advice: Option<String>,
     /// Whether a node hasn't accepted the caller's credential at all, as after its expiry. A new token can cure that.
     pub is_unauthenticated: bool,
+    /// Whether the cluster is unavailable because a handshake was refused, as with a wrong CA. A service retries, as
+    /// the cause may be one node's expired certificate. A program that gives up exits as for [`Kind::Denied`].
+    pub is_handshake_refused: bool,
 }
 
 impl Failure {
     pub fn new(kind: Kind, message: impl Into<String>) -> Failure {
-        Failure { kind, message: message.into(), advice: None, is_unauthenticated: false }
+        Failure { kind, message: message.into(), advice: None, is_unauthenticated: false, is_handshake_refused: false }
     }
 
     pub fn general(message: impl Into<String>) -> Failure {
@@ -94,15 +97,24 @@ impl Failure {
 
     /// Prints message and advice to standard error; with `--output json`, as one line of JSON.
     pub fn report(&self) -> ExitCode {
-        let Failure { kind, message, advice, .. } = self;
+        let Failure { message, advice, .. } = self;
+        let kind = self.reported_kind();
         if Output::requested() == Output::Json {
-            note(serde_json::json!({"error": message, "advice": advice, "exit_code": *kind as u8}).to_string());
+            note(serde_json::json!({"error": message, "advice": advice, "exit_code": kind as u8}).to_string());
         } else {
             let advice = advice.as_ref().map(|advice| format!("\n  -> {advice}")).unwrap_or_default();
             let prefix = if kind.is_signal() { "" } else { "error: " };
             note(format!("{prefix}{message}{advice}"));
         }
-        self.kind.exit_code()
+        kind.exit_code()
+    }
+
+    /// Returns the kind whose number is the exit code.
+    pub(crate) fn reported_kind(&self) -> Kind {
+        match self.kind {
+            Kind::Unavailable if self.is_handshake_refused => Kind::Denied,
+            kind => kind,
+        }
     }
 }
 
