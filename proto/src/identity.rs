@@ -26,8 +26,9 @@ use crate::Malformed;
 const SCHEME: &str = "jangbu://";
 /// The longest name of a cluster or a client.
 pub const NAME_BYTES_MAX: usize = 64;
-/// The most ledgers that one identity lists. For more, use `all`, or several identities.
-pub const LEDGERS_MAX: usize = 100;
+/// The most ledgers that one certificate or token lists. It is more than the local currencies of a country, and bounds
+/// the list of all API tokens to some 13 MiB. Replicas check it when they apply an entry, so all must have one value.
+pub const LEDGERS_MAX: usize = 256;
 
 /// What a client may be allowed to do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -78,8 +78,7 @@ pub(super) fn tokens() -> String {
             ["tokens of a cluster", &count(control::TOKENS_MAX)],
             ["reserved for admins of all ledgers", &format!("the last {}", count(control::TOKENS_RESERVED))],
             ["tokens that a tenant's admin creates", &count(control::TENANT_TOKENS_MAX)],
-            ["ledgers of one token", &count(control::TOKEN_LEDGERS_MAX)],
-            ["ledgers that `jangbu token create` takes", &count(jangbu_proto::identity::LEDGERS_MAX)],
+            ["ledgers of one token or certificate", &count(jangbu_proto::identity::LEDGERS_MAX)],
         ],
     )
 }

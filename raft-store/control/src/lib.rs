@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use jangbu_proto::{
     Malformed, audit_chain,
     cluster::v1::{AdminCommand, AdminState, AuditRecord, Note, Role, Token, admin_command::Command},
+    identity::LEDGERS_MAX,
     token,
 };
 use prost::Message;
@@ -55,10 +56,6 @@ pub const TOKENS_RESERVED: usize = 1_000;
 /// The most tokens that one tenant can create. It is enough for years of monthly rotation, and a fiftieth of all
 /// tokens.
 pub const TENANT_TOKENS_MAX: usize = 200;
-
-/// The most ledgers that one token can name. It is more than the local currencies of a country, and bounds the list of
-/// all tokens to some 13 MiB.
-pub const TOKEN_LEDGERS_MAX: usize = 256;
 
 /// The longest text in a command: the addresses of a dozen members fit, and the five texts of a note fit into an entry.
 pub const TEXT_BYTES_MAX: usize = 4 << 10;
@@ -406,8 +403,8 @@ fn check_token(token: &Token) -> Result<(), Malformed> {
         return Err(Malformed::new("secret_hash", format!("takes {} bytes", token::HASH_BYTES)));
     }
     let ledgers = &token.ledgers;
-    if ledgers.len() > TOKEN_LEDGERS_MAX || has_duplicates(ledgers) {
-        return Err(Malformed::new("ledgers", format!("takes at most {TOKEN_LEDGERS_MAX}, each once")));
+    if ledgers.len() > LEDGERS_MAX || has_duplicates(ledgers) {
+        return Err(Malformed::new("ledgers", format!("takes at most {LEDGERS_MAX}, each once")));
     }
     match token.role() {
         Role::Unspecified => Err(Malformed::new("role", "is unspecified")),
@@ -421,7 +418,10 @@ fn has_duplicates(ledgers: &[u32]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use jangbu_proto::cluster::v1::{CreateToken, RaiseVersion, RevokeToken};
+    use jangbu_proto::{
+        cluster::v1::{CreateToken, RaiseVersion, RevokeToken},
+        identity::Ledgers,
+    };
 
     use super::*;
 
@@ -502,6 +502,24 @@ mod tests {
         assert_eq!(create("another", "of-another"), "");
         assert_eq!(create("", "successor"), "");
         assert_eq!(create("token:successor", "more"), "");
+    }
+
+    #[test]
+    fn a_token_takes_as_many_ledgers_on_the_command_line_as_in_the_state() {
+        for (ledgers_count, is_accepted) in [(256, true), (257, false)] {
+            let ledgers: Vec<u32> = (1..=ledgers_count).collect();
+            let argument = Ledgers::Only(ledgers.clone()).to_string();
+            assert_eq!(argument.parse::<Ledgers>().is_ok(), is_accepted, "{ledgers_count}");
+
+            let token = Token {
+                token_id: "shop".into(),
+                secret_hash: vec![7; 32].into(),
+                role: Role::Writer.into(),
+                ledgers,
+                ..Token::default()
+            };
+            assert_eq!(check_token(&token).is_ok(), is_accepted, "{ledgers_count}");
+        }
     }
 
     #[test]
