@@ -24,6 +24,7 @@ from pathlib import Path
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import steps
+from gate import Gate
 
 DIRECTORY = Path(__file__).parent
 #: Covers a stall of over a second on a busy machine.
@@ -162,10 +163,11 @@ class Node:
     `handshakes`: what to do with the connections, before their first byte is read.
     """
 
-    def __init__(self, index, answers, record, tls=None, handshakes=("serve",), write_files=None):
+    def __init__(self, index, answers, record, tls=None, handshakes=("serve",), write_files=None, gate=None):
         self.index, self.answers, self.record, self.tls = index, answers, record, tls
         self.handshakes = handshakes
         self.write_files = write_files
+        self.gate = gate
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = "127.0.0.1:%d" % self.listener.getsockname()[1]
         self.connections, self.accepted_count = [], 0
@@ -255,6 +257,8 @@ class Node:
         for status in answer.get("interim", []):
             connection.sendall(f"HTTP/1.1 {status} .\r\nLink: </>\r\n\r\n".encode())
         time.sleep(answer.get("delay_ms", 0) / 1000)
+        if self.gate:
+            self.gate.hold(request, answer)
         if "all_then" in answer:
             self.dead = dict.fromkeys(self.connections, answer["all_then"])
         status = answer["status"]
@@ -345,9 +349,12 @@ class Script:
                 name: value * stretch if name.endswith(("delay_ms", "timeout_ms")) else value for name, value in fields
             }
 
-        self.requests, self.stretch = [], stretch
+        self.stretch = stretch
+        self.gate = Gate()
+        self.requests = self.gate.requests
         self.script = repeated(json.loads(path.read_bytes(), object_pairs_hook=stretched))
         self.calls = [whole(call) for call in self.script["calls"]]
+        self.gate.open(self.calls)
         credentials.write_files(self.script.get("files", {}))
         tls = credentials.node if self.script.get("tls") else None
         nodes = enumerate(deepcopy(self.script.get("nodes", [])))
@@ -356,10 +363,11 @@ class Script:
             Node(
                 index,
                 answers,
-                self.requests.append,
+                self.gate.record,
                 tls,
                 handshakes.get(str(index), ["serve"]),
                 credentials.write_files,
+                self.gate,
             )
             for index, answers in nodes
         ]
@@ -385,6 +393,7 @@ class Script:
             line = ""
         watchdog.cancel()
         seconds = time.monotonic() - started
+        self.gate.close()
         for node in self.nodes:
             node.close()
         return list(self.faults(json.loads(line), seconds)) if line else None
@@ -478,7 +487,7 @@ def play(command, only=""):
                 print(f"{path.stem} has failed, and runs once more: {faults[0]}")
                 with open(os.environ.get("RETRIED_TESTS", os.devnull), "a") as retried:
                     print(f"{path.stem} with {' '.join(command)}", file=retried)
-                # A runner that is descheduled may start a call too late for its batch, so such a script runs slower.
+                # The gate keeps the order, but a long stall can still exceed a library's own time limits.
                 is_batched = any(call["call"] == "together" for call in script.calls)
                 faults = Script(path, credentials, STRETCH if is_batched else 1).play(runner)
             if faults is None:

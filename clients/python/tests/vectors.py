@@ -59,13 +59,22 @@ async def listed(items, count=None):
 
 
 async def together(client, call):
-    tasks = [asyncio.create_task(report(client, call["calls"][0]))]
-    await asyncio.sleep(0.1)
-    for other in call["calls"][1:]:
-        if "delay_ms" in other:
-            await asyncio.sleep(other["delay_ms"] / 1000)
-        tasks.append(asyncio.create_task(report(client, other)))
+    tasks = []
+    for inner in call["calls"]:
+        await pass_gate(inner)
+        tasks.append(asyncio.create_task(report(client, inner)))
+    await pass_gate(call)
     return await asyncio.gather(*tasks)
+
+
+async def pass_gate(call):
+    """If the call names a gate, connects to it, and waits until the gate closes the connection."""
+    if "gate" not in call:
+        return
+    await asyncio.sleep(0)  # lets the tasks of the earlier calls start
+    reader, writer = await asyncio.open_connection("127.0.0.1", call["gate"])
+    await reader.read()
+    writer.close()
 
 
 async def load(client, call):

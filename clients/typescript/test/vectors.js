@@ -4,12 +4,16 @@
 //     ../conformance/node.py node test/vectors.js
 //     ../conformance/node.py node --conditions=browser test/vectors.js     with the `fetch` of browsers
 
+import { once } from "node:events";
 import { readFileSync } from "node:fs";
+import { connect } from "node:net";
 import { createInterface } from "node:readline";
-import { setTimeout as sleep } from "node:timers/promises";
 
 import { ALL, AlreadyBooked, Client, IdGenerator, JangbuError, StepRefused, Steps, accountId } from "jangbu";
 import { fromJson } from "#internal/records";
+
+/** Connects to the script's gate, and waits until the gate closes the connection. */
+const passGate = (port) => once(connect(port, "127.0.0.1").resume(), "close");
 
 /** What JSON can hold: a bigint as a string. */
 const plain = (value) => JSON.parse(JSON.stringify(value, (_, each) => (typeof each === "bigint" ? `${each}` : each)));
@@ -138,13 +142,13 @@ const calls = {
       if (pages.length === polls) return pages;
     }
   },
-  async together(client, { calls: concurrent }) {
+  async together(client, { calls: concurrent, gate }) {
     const reports = [];
     for (const call of concurrent) {
-      if (call.delay_ms) await sleep(call.delay_ms);
+      if (call.gate) await passGate(call.gate);
       reports.push(report(client, call));
-      if (reports.length === 1) await sleep(100);
     }
+    if (gate) await passGate(gate);
     return Promise.all(reports);
   },
   async load(client, { kind, callers, count, seconds, first_id: firstId, accounts: texts, ledger }) {

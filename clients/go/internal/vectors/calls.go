@@ -6,8 +6,10 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
+	"io"
 	"iter"
 	"math/big"
+	"net"
 	"reflect"
 	"strings"
 	"sync"
@@ -21,7 +23,7 @@ type call struct {
 	Call      string
 	Calls     []json.RawMessage
 	TimeoutMs int `json:"timeout_ms"`
-	DelayMs   int `json:"delay_ms"`
+	Gate      int
 	Says      []string
 	Result    any
 
@@ -290,23 +292,29 @@ func (c *call) generateIDs() []jangbu.ID {
 
 func (c *call) together(client *jangbu.Client) []any {
 	var reports []chan any
-	for index, text := range c.Calls {
-		var timing struct {
-			DelayMs int `json:"delay_ms"`
-		}
-		err := json.Unmarshal(text, &timing)
-		time.Sleep(time.Duration(must(timing.DelayMs, err)) * time.Millisecond)
+	for _, text := range c.Calls {
+		var inner struct{ Gate int }
+		err := json.Unmarshal(text, &inner)
+		passGate(must(inner.Gate, err))
 
 		queued := make(chan struct{})
 		reported := make(chan any)
 		go func() { reported <- report(client, text, sync.OnceFunc(func() { close(queued) })) }()
 		reports = append(reports, reported)
 		<-queued
-		if index == 0 {
-			time.Sleep(100 * time.Millisecond)
-		}
 	}
+	passGate(c.Gate)
 	return mapped(reports, func(reported chan any) any { return <-reported })
+}
+
+// passGate connects to the script's gate, and waits until the gate closes the connection. Port 0 means no gate.
+func passGate(port int) {
+	if port == 0 {
+		return
+	}
+	connection := must(net.Dial("tcp", fmt.Sprintf("127.0.0.1:%d", port)))
+	defer connection.Close()
+	must(io.ReadAll(connection))
 }
 
 func (c *call) load(ctx context.Context, client *jangbu.Client) object {

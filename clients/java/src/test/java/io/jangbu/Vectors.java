@@ -4,7 +4,9 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
+import java.io.UncheckedIOException;
 import java.math.BigInteger;
+import java.net.Socket;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
@@ -19,7 +21,6 @@ import java.util.Map;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
-import java.util.concurrent.TimeUnit;
 import java.util.function.Supplier;
 
 /**
@@ -137,7 +138,7 @@ final class Vectors {
                 return found(client.lookupAccounts(Load.ids(call.get("ids"))));
             }
             case "together" -> {
-                return together(client, (List<Map<String, Object>>) call.get("calls"));
+                return together(client, (List<Map<String, Object>>) call.get("calls"), call.get("gate"));
             }
             case "load" -> {
                 return new Load(client, call).run();
@@ -190,18 +191,14 @@ final class Vectors {
         throw new AssertionError(call.get("call"));
     }
 
-    /** Starts the first call, and 100 ms later the others. */
-    private static List<Object> together(Client client, List<Map<String, Object>> calls) {
+    /** Starts the calls in order, and then waits for their reports. */
+    private static List<Object> together(Client client, List<Map<String, Object>> calls, Object gate) {
         List<CompletableFuture<?>> started = new ArrayList<>();
         for (Map<String, Object> call : calls) {
-            if (call.get("delay_ms") instanceof Number delayMs) {
-                sleep(delayMs.longValue());
-            }
+            passGate(call.get("gate"));
             started.add(start(timed(client, call).async(), call));
-            if (started.size() == 1) {
-                sleep(100);
-            }
         }
+        passGate(gate);
         List<Object> reports = new ArrayList<>();
         for (int index = 0; index < calls.size(); index++) {
             CompletableFuture<?> future = started.get(index);
@@ -210,8 +207,15 @@ final class Vectors {
         return reports;
     }
 
-    private static void sleep(long milliseconds) {
-        new CompletableFuture<>().completeOnTimeout(null, milliseconds, TimeUnit.MILLISECONDS).join();
+    /** If there is a gate, connects to it, and waits until the gate closes the connection. */
+    private static void passGate(Object gate) {
+        if (gate instanceof Number port) {
+            try (Socket socket = new Socket("127.0.0.1", port.intValue())) {
+                socket.getInputStream().readAllBytes();
+            } catch (IOException error) {
+                throw new UncheckedIOException(error);
+            }
+        }
     }
 
     private static Object joined(CompletableFuture<?> future) {
