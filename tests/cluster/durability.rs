@@ -10,7 +10,7 @@ use std::{
 
 use jangbu_proto::cluster::v1::TakeSnapshotRequest;
 use jangbu_tests::{
-    Cluster, Ended, NodeClient, Payments, Workload, check_history,
+    Cluster, Ended, Payments, Workload, check_history,
     damage::{self, SmallDisk},
     payment, until,
 };
@@ -79,30 +79,51 @@ async fn a_flipped_byte_in_a_snapshot_is_noticed_before_it_is_installed_and_a_la
     let workload = Workload::start_at(&cluster, &others, heavy()).await;
     workload.until_progress(1_000, "before anything happens").await;
     cluster.node_mut(away).kill();
-    cluster.purges_what_is_needed_by(away).await;
-    let history = workload.stop().await;
-    // Nothing is written from here on, so this one stays the newest.
-    take_snapshot(&mut cluster).await;
 
-    // RocksDB's own manifest is copied into a snapshot; its tables are shared with the state.
-    let snapshots = cluster.node(leader).data.join("group-0/snapshots");
-    let copied = damage::files_under(&snapshots).into_iter().filter(|file| name(file).starts_with("MANIFEST"));
-    let copied: Vec<PathBuf> = copied.collect();
-    assert!(!copied.is_empty(), "a snapshot holds RocksDB's manifest");
-    copied.iter().for_each(|file| damage::flip(file, damage::written_bytes(file) / 2));
-    cluster.node_mut(away).start();
+    let leader = cluster.leader_among(&others).await;
+    let missed_index = cluster.status(leader).await.last_log_index + 1;
+    for id in &others {
+        until(format!("node {id} has purged entries that node {away} needs"), async || {
+            (cluster.status(*id).await.purged_index > missed_index).then_some(())
+        })
+        .await;
+    }
+    workload.until_progress(1_000, "so that both nodes have synced their purges").await;
+    let history = workload.stop().await;
+
+    // A running node may replace its snapshot at any time, and either node may lead next. So both are stopped, and
+    // both get the damage.
+    for id in &others {
+        cluster.node_mut(*id).kill();
+        flip_each_snapshot(&cluster, *id);
+    }
+    for id in &others {
+        start_without_scheduled_snapshots(&mut cluster, *id);
+    }
+
+    // The damaged snapshots end before this payment, and any later snapshot contains it.
+    let payments = [payment(1)];
+    history.asked(&payments[0]);
+    let reply = until("a payment is acknowledged", async || {
+        let leader = cluster.leader_among(&others).await;
+        cluster.client(leader).create_transfers(&payments, Duration::from_secs(5)).await.ok()
+    })
+    .await;
+    let payment_index = reply.applied_at.expect("a reply names its entry").log_index;
+
+    start_without_scheduled_snapshots(&mut cluster, away);
     until("the receiver says that the snapshot is damaged", async || {
         cluster.node(away).output().contains("checksum").then_some(())
     })
     .await;
-    let (offered, installed) = (cluster.status(leader).await.snapshot_index, cluster.status(away).await.snapshot_index);
-    assert!(installed < offered, "the damaged snapshot at {offered} was installed");
 
-    // A snapshot at the same index would be the same one: a payment more makes it a new one.
-    let payment = payment(1);
-    history.asked(&payment);
-    cluster.client(leader).create_transfers(std::slice::from_ref(&payment), Duration::from_secs(5)).await.unwrap();
-    take_snapshot(&mut cluster).await;
+    // The refusal makes the leader take another snapshot.
+    let installed_index = until("the receiver has installed a snapshot", async || {
+        let snapshot_index = cluster.status(away).await.snapshot_index;
+        (snapshot_index > missed_index).then_some(snapshot_index)
+    })
+    .await;
+    assert!(installed_index >= payment_index, "the damaged snapshot at {installed_index} was installed");
     check_history(&mut cluster, &history).await;
 }
 
@@ -129,9 +150,24 @@ async fn a_full_disk_stops_the_node_with_a_clear_error_until_space_is_freed() {
     check_history(&mut cluster, &history).await;
 }
 
-async fn take_snapshot(cluster: &mut Cluster) {
-    let ask = async |client: &NodeClient| client.operator().take_snapshot(TakeSnapshotRequest {}).await;
-    cluster.by_the_leader("a snapshot is taken", ask).await;
+/// Damages RocksDB's manifest in each complete snapshot of a stopped node. The manifest is a copy, whereas a snapshot's
+/// tables are shared with the state.
+fn flip_each_snapshot(cluster: &Cluster, id: u64) {
+    let snapshots = cluster.node(id).data.join("group-0/snapshots");
+    let mut manifests = damage::files_under(&snapshots);
+    manifests.retain(|file| name(file).starts_with("MANIFEST"));
+    manifests.retain(|file| file.parent().is_some_and(|directory| name(directory).starts_with("snap-")));
+    assert!(!manifests.is_empty(), "a snapshot holds RocksDB's manifest");
+    for manifest in &manifests {
+        damage::flip(manifest, damage::written_bytes(manifest) / 2);
+    }
+}
+
+/// Starts a node whose log never grows enough during a test to cause a snapshot.
+fn start_without_scheduled_snapshots(cluster: &mut Cluster, id: u64) {
+    const GIBIBYTE: u64 = 1 << 30;
+    let environment = [("JANGBU__STORAGE__SNAPSHOT_AFTER_LOG_BYTES", GIBIBYTE.to_string())];
+    cluster.node_mut(id).start_in(&environment, None);
 }
 
 /// A cluster under load in which a follower was killed after its state was flushed.
