@@ -28,7 +28,9 @@ use tokio::{
 };
 use tonic::{Code, Request};
 
-use crate::harness::{Cluster, intercepted, long_leases, pay_once, payment, reason as reason_of, slow_elections};
+use crate::harness::{
+    Cluster, intercepted, long_leases, pay_once, payment, reason as reason_of, slow_elections, until,
+};
 
 /// A path with a smaller MTU than the machines assume loses larger packets.
 const PACKET_BYTES_MAX: usize = 1_400;
@@ -260,33 +262,45 @@ async fn short_deadlines_do_not_fill_the_log_faster_than_it_is_applied() {
     assert!(paid <= 8_001, "{paid} were paid, so more than one entry was in flight");
 }
 
+/// A follower that gets no response from the leader for longer than a failover takes considers itself cut off. It then
+/// forwards one payment at a time, and refuses the others. A response that arrives after its caller's deadline must
+/// count as a response, or one caller with a short deadline could get other callers refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_short_deadline_does_not_pass_for_a_silent_leader() {
-    let (cluster, faults) = cluster().await;
-    let follower = others(cluster.leader(1).await)[0];
+    let (cluster, faults) = adjusted(slow_elections).await;
+    let leader = cluster.leader(1).await;
+    let leader_address = &cluster.nodes[&leader].peer_address;
+    let follower = others(leader)[0];
+    let delayed_peers = &faults[follower as usize - 1].delayed;
     cluster.pay(follower, 1, 1).await;
-    let ledger = cluster.ledger(follower).await;
-    // The entry is answered, but only after its caller has given up.
-    let delayed = &faults[follower as usize - 1].delayed;
-    let peers: Vec<_> = cluster.nodes.values().map(|node| node.peer_address.clone()).collect();
-    delayed.send_replace(peers.clone());
+
+    // The leader's response reaches the follower only after the caller has given up.
+    delayed_peers.send_replace(vec![leader_address.clone()]);
     let mut request = Request::new(CreateTransfersRequest { transfers: vec![payment(2, 1)] });
     request.set_timeout(Duration::from_millis(50));
-    ledger.clone().create_transfers(request).await.expect_err("the response is delayed");
-    delayed.send_replace(Vec::new());
-    // Longer than a change of the leader takes.
-    sleep(Duration::from_secs(4)).await;
-    // Only a payment that arrives while another is unanswered would be refused.
-    delayed.send_replace(peers);
-    let pay = async |id, after_ms| {
-        sleep(Duration::from_millis(after_ms)).await;
-        pay_once(&mut ledger.clone(), id, 1).await.expect("the leader was never silent");
-    };
-    let deliver = async {
-        sleep(Duration::from_millis(50)).await;
-        delayed.send_replace(Vec::new());
-    };
-    tokio::join!(pay(3, 0), pay(4, 25), deliver);
+    cluster.ledger(follower).await.create_transfers(request).await.expect_err("the response is delayed");
+    delayed_peers.send_replace(Vec::new());
+
+    // The other follower is really cut off. Once it notices that, the first follower has had the time to do so too.
+    let cut_off = others(leader)[1];
+    *faults[cut_off as usize - 1].unreachable.lock().unwrap() = Some(leader_address.clone());
+    until(async || early_error(&cluster, cut_off, 100).await, |error| error == reason::NO_QUORUM).await;
+
+    // The first follower still forwards a payment while another one is unanswered.
+    delayed_peers.send_replace(vec![leader_address.clone()]);
+    let paid_at_leader = async || cluster.paid(leader, None).await.expect("the leader has a quorum");
+    let mut calls = Vec::new();
+    for id in [3, 4] {
+        let paid_before = paid_at_leader().await;
+        let mut ledger = cluster.ledger(follower).await;
+        let call = tokio::spawn(async move { pay_once(&mut ledger, id, 1).await });
+        until(&paid_at_leader, |paid| *paid > paid_before || call.is_finished()).await;
+        calls.push(call);
+    }
+    delayed_peers.send_replace(Vec::new());
+    for call in calls {
+        call.await.unwrap().expect("the leader was never silent");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
