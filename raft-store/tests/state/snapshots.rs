@@ -376,19 +376,25 @@ fn a_snapshot_taken_again_at_the_same_index_can_be_sent_and_the_one_before_read_
     }
 }
 
-/// The others may be what a receiver has refused.
+/// A node takes another snapshot, possibly at the same log index, when a receiver refuses one as damaged. A restart
+/// must not go back to the damaged snapshot.
 #[test]
-fn of_several_snapshots_of_one_index_a_restart_keeps_the_newest() {
+fn a_restart_keeps_only_the_newest_of_several_snapshots_at_the_same_index() {
+    // The directories are numbered and sorted by name. This count checks that number 10 sorts after number 9.
+    const SNAPSHOTS_COUNT: usize = 12;
+
     for kind in KINDS {
         let mut replica = Replica::new(kind, tiny());
         work(&mut replica, 1, 10);
-        let read: Vec<_> = (0..12).map(|_| replica.snapshot()).collect();
-        let newest = read[11].snapshot.dir().to_owned();
-        let directory = newest.parent().unwrap();
-        assert_eq!(directories(directory).len(), read.len(), "each is read");
-        drop(read);
+        let open_snapshots: Vec<_> = (0..SNAPSHOTS_COUNT).map(|_| replica.snapshot()).collect();
+        let newest_dir = open_snapshots.last().unwrap().snapshot.dir().to_owned();
+        let snapshots_dir = newest_dir.parent().unwrap().to_owned();
+        assert_eq!(directories(&snapshots_dir).len(), SNAPSHOTS_COUNT, "a snapshot stays on disk while it is open");
+
+        drop(open_snapshots);
         replica.crash_and_replay();
-        assert_eq!(directories(directory), std::slice::from_ref(&newest));
+
+        assert_eq!(directories(&snapshots_dir), [newest_dir]);
     }
 }
 

@@ -429,13 +429,21 @@ mod tests {
         Plan::new(&nodes, 2, vec![Step::Remove], None).unwrap().check(true).unwrap_err();
     }
 
+    /// The other refusals advise `jangbu node replace`, which can't work without a quorum.
     #[test]
-    fn advice_without_a_quorum_needs_no_quorum() {
-        for steps in
-            [vec![Step::Drain, Step::Remove], vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove]]
-        {
-            let refused = Plan::new(&nodes(3, &[2, 3]), 3, steps, None).unwrap().check(true).unwrap_err();
-            assert!(refused.advice.unwrap().contains("jangbu recover"));
+    fn without_a_quorum_a_removal_or_replacement_is_refused_with_the_advice_to_recover() {
+        let two_of_three_down = nodes(3, &[2, 3]);
+        let removal_steps = vec![Step::Drain, Step::Remove];
+        let replacement_steps = vec![Step::Add, Step::CatchUp, Step::Promote, Step::Drain, Step::Remove];
+        let force = true;
+
+        for steps in [removal_steps, replacement_steps] {
+            let plan = Plan::new(&two_of_three_down, 3, steps, None).unwrap();
+
+            let refusal = plan.check(force).unwrap_err();
+
+            let advice = refusal.advice.expect("the refusal says what to do");
+            assert!(advice.contains("jangbu recover"), "{advice}");
         }
     }
 
