@@ -20,16 +20,24 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use crate::time::now_ns;
+use crate::time::{NS_PER_MS, now_ns};
 
-/// The longest wait on each [`Core`]. So large batches cost less for each byte, as they do on real CPUs, and the
-/// largest message is answered before a timeout that was chosen for those.
-const WAIT_NS_MAX: [u64; 2] = [300_000_000, 100_000_000];
-
+/// The core that serves a connection.
 #[derive(Clone, Copy)]
 pub enum Core {
     Clients,
     Peers,
+}
+
+impl Core {
+    /// Returns the longest wait on this core. With such a limit, large batches cost less for each byte, as they do on
+    /// real CPUs, and the largest message is answered before a timeout that was chosen for real CPUs.
+    fn wait_ns_max(self) -> u64 {
+        match self {
+            Core::Clients => 300 * NS_PER_MS,
+            Core::Peers => 100 * NS_PER_MS,
+        }
+    }
 }
 
 /// The CPU of one host. Clones are the same CPU.
@@ -38,13 +46,14 @@ pub struct Cpu(Arc<Mutex<Cores>>);
 
 #[derive(Default)]
 struct Cores {
-    /// `None`: infinitely fast.
+    /// The speed of each core, or `None` if the CPU is infinitely fast.
     bytes_per_ms: Option<u64>,
     /// For each core, when the waits of its connections end.
     busy_until_ns: [Vec<u64>; 2],
 }
 
 impl Cpu {
+    /// Limits the speed of each core. `None` removes the limit.
     pub fn set_speed(&self, bytes_per_ms: Option<u64>) {
         self.cores().bytes_per_ms = bytes_per_ms;
     }
@@ -59,14 +68,19 @@ impl Cpu {
         Box::new(Throttled { io, reading: direction(), writing: direction() })
     }
 
-    /// Begins work on a core, and returns how long it takes.
+    /// Begins work on a core, and returns how long it takes. Returns `None` if the CPU is infinitely fast.
     fn work(&self, core: Core, bytes: u64) -> Option<Duration> {
         let mut cores = self.cores();
-        let alone_ns = bytes * 1_000_000 / cores.bytes_per_ms?;
-        let (now_ns, busy) = (now_ns(), &mut cores.busy_until_ns[core as usize]);
-        busy.retain(|until_ns| *until_ns > now_ns);
-        let wait_ns = (alone_ns * (1 + busy.len() as u64)).min(WAIT_NS_MAX[core as usize]);
-        busy.push(now_ns + wait_ns);
+        let bytes_per_ms = cores.bytes_per_ms?;
+        let now_ns = now_ns();
+        let busy_until_ns = &mut cores.busy_until_ns[core as usize];
+        busy_until_ns.retain(|until_ns| *until_ns > now_ns);
+
+        // This connection shares the core with all connections that still wait.
+        let sharing_count = 1 + busy_until_ns.len() as u64;
+        let alone_ns = bytes * NS_PER_MS / bytes_per_ms;
+        let wait_ns = (alone_ns * sharing_count).min(core.wait_ns_max());
+        busy_until_ns.push(now_ns + wait_ns);
         Some(Duration::from_nanos(wait_ns))
     }
 
@@ -75,24 +89,29 @@ impl Cpu {
     }
 }
 
+/// A connection that waits for its CPU after it has read or written.
 struct Throttled {
     io: Io,
     reading: Direction,
     writing: Direction,
 }
 
+/// The reading or the writing half of a throttled connection.
 struct Direction {
     cpu: Cpu,
     core: Core,
-    /// Since the last wait.
+    /// The bytes that have passed since the last wait.
     bytes: u64,
     wait: Option<Pin<Box<Sleep>>>,
 }
 
 impl Direction {
+    /// Begins to wait for as long as the CPU needs for the bytes that have passed since the last wait.
     fn begin_wait(&mut self) {
-        if self.bytes > 0 {
-            self.wait = self.cpu.work(self.core, mem::take(&mut self.bytes)).map(|time| Box::pin(sleep(time)));
+        let bytes = mem::take(&mut self.bytes);
+        if bytes > 0 {
+            let duration = self.cpu.work(self.core, bytes);
+            self.wait = duration.map(|duration| Box::pin(sleep(duration)));
         }
     }
 

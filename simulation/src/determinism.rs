@@ -6,18 +6,18 @@ use crate::{plan::Plan, run::Outcome, runner::run_in_child};
 
 #[cfg(not(tokio_unstable))]
 compile_error!(
-    "the simulation needs `--cfg tokio_unstable`, or tokio's own randomness follows no seed: build with the workspace's \
-     .cargo/config.toml, and leave RUSTFLAGS unset, which would override it"
+    "the simulation needs `--cfg tokio_unstable`, or tokio's own randomness follows no seed: build with the \
+     workspace's .cargo/config.toml, and leave RUSTFLAGS unset, which would override it"
 );
 
 /// Runs the plan once more; returns how the traces differ, if they do.
 pub fn check(plan: &Plan, first: &Outcome) -> Option<String> {
     let second = run_in_child(plan);
-    let same = first.trace == second.trace && first.trace_lines == second.trace_lines;
-    (!same).then(|| {
-        format!(
-            "seed {} gave two traces: {} over {} lines, then {} over {} lines",
-            plan.seed, first.trace, first.trace_lines, second.trace, second.trace_lines
-        )
-    })
+    if first.trace == second.trace && first.trace_lines == second.trace_lines {
+        return None;
+    }
+    Some(format!(
+        "seed {} gave two traces: {} over {} lines, then {} over {} lines",
+        plan.seed, first.trace, first.trace_lines, second.trace, second.trace_lines
+    ))
 }

@@ -32,13 +32,14 @@ use crate::{
     cpu::{Core, Cpu},
     message_faults::MessageFaults,
     random::Rng,
-    time::{EPOCH_NS, now_ns},
+    time::{EPOCH_NS, NS_PER_MS, now_ns},
 };
 
 pub const CLIENT_PORT: u16 = 7400;
 pub const PEER_PORT: u16 = 7401;
 pub const API_PORT: u16 = 7403;
 
+/// Returns the HTTP/2 settings of actors and relays. Their timeouts are short, so that a cut link shows early in a run.
 pub fn http2() -> Http2Settings {
     Http2Settings {
         keepalive_interval: Duration::from_millis(500),
@@ -56,6 +57,15 @@ pub struct SimTransport {
     pub cpu: Cpu,
 }
 
+impl SimTransport {
+    /// Returns whether a firewall fault drops a new connection to `address`. The client port is never blocked.
+    fn is_firewalled(&self, address: &str) -> bool {
+        let Some((own_host, faults)) = &self.relayed else { return false };
+        let Some((other_host, port)) = address.rsplit_once(':') else { return false };
+        port.parse() != Ok(CLIENT_PORT) && faults.blocks(own_host, other_host)
+    }
+}
+
 impl Transport for SimTransport {
     fn listen(&self, address: String) -> BoxFuture<'static, io::Result<Listener>> {
         let cpu = self.cpu.clone();
@@ -63,6 +73,7 @@ impl Transport for SimTransport {
             let port = address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
             let port = port.ok_or_else(|| io::Error::other(format!("{address} is not host:port")))?;
             let listener = turmoil::net::TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+
             let incoming = stream::unfold(listener, |listener| async move {
                 loop {
                     if let Ok((connection, _)) = listener.accept().await {
@@ -77,17 +88,16 @@ impl Transport for SimTransport {
     }
 
     fn connect(&self, address: String) -> BoxFuture<'static, io::Result<Io>> {
-        let Self { relayed, cpu } = self.clone();
+        let transport = self.clone();
         Box::pin(async move {
-            if let (Some((host, faults)), Some((to, port))) = (&relayed, address.rsplit_once(':'))
-                && port.parse() != Ok(CLIENT_PORT)
-                && faults.blocks(host, to)
-            {
+            if transport.is_firewalled(&address) {
+                // A firewall sends no refusal, so only the caller's timeout ends the attempt.
                 return std::future::pending().await;
             }
+
             let connection = Box::new(turmoil::net::TcpStream::connect(address.as_str()).await?) as Io;
-            let connection = cpu.throttle(Core::Peers, connection);
-            Ok(match relayed {
+            let connection = transport.cpu.throttle(Core::Peers, connection);
+            Ok(match transport.relayed {
                 Some((host, faults)) => relay::intercept(faults, &host, address, connection),
                 None => connection,
             })
@@ -100,53 +110,64 @@ impl Transport for SimTransport {
 pub struct SimClock(Arc<Mutex<Skew>>);
 
 /// A clock with a smaller error counts as right. `log_time_is_right` allows for it, and a node tolerates much more.
-const CLOCK_ERROR_NS: u64 = 100_000_000;
+const CLOCK_ERROR_NS: u64 = 100 * NS_PER_MS;
 
+/// How a host's wall clock differs from simulated time.
 #[derive(Debug, Clone, Copy, Default)]
 struct Skew {
     offset_ns: i64,
-    /// Parts per million, since `drift_since_ns`.
+    /// How fast the clock has gained since `drift_since_ns`, in parts per million.
     drift_ppm: i64,
     drift_since_ns: u64,
-    /// The last reading, which is the only one outside the simulation.
+    /// The last reading. The clock repeats it outside of a host's step, where turmoil has no time.
     last_ns: u64,
 }
 
 impl SimClock {
+    /// Moves the clock forward, or back if `ns` is negative.
     pub fn jump(&self, ns: i64) {
-        let mut skew = self.0.lock().expect("the lock is not poisoned");
+        let mut skew = self.skew();
         skew.offset_ns = skew.offset_ns.saturating_add(ns);
     }
 
-    /// From now on the clock runs fast by `ppm`. What it gained until now stays.
+    /// Lets the clock run fast by `ppm` from `at_ns` on. The clock keeps what it has gained until then.
     pub fn drift(&self, ppm: i64, at_ns: u64) {
-        let mut skew = self.0.lock().expect("the lock is not poisoned");
-        skew.offset_ns += gained(&skew, at_ns);
-        (skew.drift_ppm, skew.drift_since_ns) = (ppm, at_ns);
+        let mut skew = self.skew();
+        skew.offset_ns = skew.error_ns(at_ns);
+        skew.drift_ppm = ppm;
+        skew.drift_since_ns = at_ns;
     }
 
-    /// Whether it is off by less than two good clocks may differ.
+    /// Returns whether the clock is off by less than two good clocks may differ.
     pub fn is_right(&self, at_ns: u64) -> bool {
-        let skew = self.0.lock().expect("the lock is not poisoned");
-        (skew.offset_ns + gained(&skew, at_ns)).unsigned_abs() < CLOCK_ERROR_NS
+        self.skew().error_ns(at_ns).unsigned_abs() < CLOCK_ERROR_NS
     }
 
     /// Sets the clock right.
     pub fn repair(&self) {
-        *self.0.lock().expect("the lock is not poisoned") = Skew::default();
+        *self.skew() = Skew::default();
+    }
+
+    fn skew(&self) -> MutexGuard<'_, Skew> {
+        self.0.lock().expect("the lock is not poisoned")
     }
 }
 
-fn gained(skew: &Skew, at_ns: u64) -> i64 {
-    (i128::from(at_ns.saturating_sub(skew.drift_since_ns)) * i128::from(skew.drift_ppm) / 1_000_000) as i64
+impl Skew {
+    /// Returns how far the clock is ahead at the simulated time `at_ns`, by its offset and its drift together.
+    fn error_ns(&self, at_ns: u64) -> i64 {
+        let drifting_ns = i128::from(at_ns.saturating_sub(self.drift_since_ns));
+        let gained_ns = drifting_ns * i128::from(self.drift_ppm) / 1_000_000;
+        self.offset_ns + gained_ns as i64
+    }
 }
 
 impl Clock for SimClock {
     fn wall_ns(&self) -> u64 {
-        let mut skew = self.0.lock().expect("the lock is not poisoned");
+        let mut skew = self.skew();
         if let Some(elapsed) = turmoil::sim_elapsed() {
-            let elapsed = elapsed.as_nanos() as u64;
-            skew.last_ns = (EPOCH_NS + elapsed).saturating_add_signed(skew.offset_ns + gained(&skew, elapsed));
+            let elapsed_ns = elapsed.as_nanos() as u64;
+            skew.last_ns = (EPOCH_NS + elapsed_ns).saturating_add_signed(skew.error_ns(elapsed_ns));
         }
         skew.last_ns
     }
@@ -171,99 +192,118 @@ impl Entropy for SimEntropy {
     }
 }
 
-/// The lanes of one process.
-pub struct SimBlocking {
-    lanes: [Arc<Mutex<LaneQueue>>; LANES.len()],
-    pace: Pace,
-}
-
-/// How long blocking work takes on a host. Shared with the plan, which can slow it down. Clones are the same.
+/// How long blocking work takes on a host. Faults can slow the work down or pause it. Clones share their state.
 #[derive(Clone)]
-pub struct Pace(Arc<Mutex<PaceNow>>);
+pub struct Pace(Arc<Mutex<PaceState>>);
 
-struct PaceNow {
+struct PaceState {
     rng: Rng,
+    /// The longest delay that a fault adds to each piece of work.
     slow_ms: u64,
     /// No work begins before this time.
-    still_until_ns: u64,
+    paused_until_ns: u64,
     /// Nothing is written before this time. What is in memory can be read and applied.
     disk_hangs_until_ns: u64,
 }
 
-impl PaceNow {
-    /// Before this time no work of the lane begins.
+impl PaceState {
+    /// Returns the time before which no work of the lane begins.
     fn blocked_until_ns(&self, lane: Lane) -> u64 {
         match lane {
-            Lane::Log | Lane::Spare | Lane::Flush | Lane::Snapshot => self.still_until_ns.max(self.disk_hangs_until_ns),
-            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => self.still_until_ns,
+            Lane::Log | Lane::Spare | Lane::Flush | Lane::Snapshot => {
+                self.paused_until_ns.max(self.disk_hangs_until_ns)
+            }
+            Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => self.paused_until_ns,
         }
     }
 }
 
 /// How soon paused work notices that it may go on.
-const STILL: Duration = Duration::from_millis(5);
+const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// On a slow host, each piece of work suffers at least this share of the longest delay.
+const SLOW_PERCENT_MIN: u64 = 30;
 
 impl Pace {
     pub fn new(rng: Rng) -> Self {
-        Self(Arc::new(Mutex::new(PaceNow { rng, slow_ms: 0, still_until_ns: 0, disk_hangs_until_ns: 0 })))
+        Self(Arc::new(Mutex::new(PaceState { rng, slow_ms: 0, paused_until_ns: 0, disk_hangs_until_ns: 0 })))
     }
 
     /// Delays each piece of work by up to `ms`.
     pub fn slow_down(&self, ms: u64) {
-        self.now().slow_ms = ms;
+        self.state().slow_ms = ms;
     }
 
     /// Delays all work until this time, unless it is delayed for longer already.
-    pub fn stand_still_until(&self, ns: u64) {
-        let mut now = self.now();
-        now.still_until_ns = now.still_until_ns.max(ns);
+    pub fn pause_until(&self, ns: u64) {
+        let mut state = self.state();
+        state.paused_until_ns = state.paused_until_ns.max(ns);
     }
 
     /// Delays all writes until this time, unless they are delayed for longer already.
     pub fn hang_disk_until(&self, ns: u64) {
-        let mut now = self.now();
-        now.disk_hangs_until_ns = now.disk_hangs_until_ns.max(ns);
+        let mut state = self.state();
+        state.disk_hangs_until_ns = state.disk_hangs_until_ns.max(ns);
     }
 
     /// Ends all delays.
     pub fn repair(&self) {
-        let mut now = self.now();
-        (now.slow_ms, now.still_until_ns, now.disk_hangs_until_ns) = (0, 0, 0);
+        let mut state = self.state();
+        state.slow_ms = 0;
+        state.paused_until_ns = 0;
+        state.disk_hangs_until_ns = 0;
     }
 
+    /// Returns whether no fault delays any work at this time.
     pub fn is_usual(&self, at_ns: u64) -> bool {
-        let now = self.now();
-        now.slow_ms == 0 && at_ns >= now.blocked_until_ns(Lane::Log)
+        let state = self.state();
+        state.slow_ms == 0 && at_ns >= state.blocked_until_ns(Lane::Log)
     }
 
-    async fn pass(&self, lane: Lane) {
-        tokio::time::sleep(self.wait(lane)).await;
-        while now_ns() < self.now().blocked_until_ns(lane) {
-            tokio::time::sleep(STILL).await;
+    /// Waits for as long as one piece of work takes, and then until no fault blocks the lane.
+    async fn delay(&self, lane: Lane) {
+        tokio::time::sleep(self.draw_duration(lane)).await;
+        while now_ns() < self.state().blocked_until_ns(lane) {
+            tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
         }
     }
 
-    fn now(&self) -> MutexGuard<'_, PaceNow> {
+    fn state(&self) -> MutexGuard<'_, PaceState> {
         self.0.lock().expect("the lock is not poisoned")
     }
 
-    fn wait(&self, lane: Lane) -> Duration {
-        let PaceNow { rng, slow_ms, .. } = &mut *self.now();
+    /// Draws how long one piece of work takes: the usual time of its lane, plus the delay of a slow host.
+    fn draw_duration(&self, lane: Lane) -> Duration {
+        let PaceState { rng, slow_ms, .. } = &mut *self.state();
         let usual_us = match lane {
             Lane::Log => rng.range(100, 1_500),
             Lane::Apply | Lane::Read | Lane::Scrub | Lane::Entries => rng.range(0, 1_000),
             Lane::Spare | Lane::Flush => rng.range(500, 8_000),
             Lane::Snapshot => rng.range(500, 10_000),
         };
-        let slow_us = if *slow_ms > 0 { rng.range(*slow_ms * 300, *slow_ms * 1_000) } else { 0 };
+        let slow_us_max = *slow_ms * 1_000;
+        let slow_us_min = slow_us_max * SLOW_PERCENT_MIN / 100;
+        let slow_us = if slow_us_max > 0 { rng.range(slow_us_min, slow_us_max) } else { 0 };
         Duration::from_micros(usual_us + slow_us)
     }
 }
 
+/// The lanes of one process. A lane is a queue of blocking work, which a real node gives to threads of its own.
+pub struct SimBlocking {
+    lanes: [Arc<Mutex<LaneQueue>>; LANES.len()],
+    pace: Pace,
+}
+
 #[derive(Default)]
 struct LaneQueue {
-    waiting: VecDeque<(Work, oneshot::Sender<()>)>,
-    running: bool,
+    waiting: VecDeque<Job>,
+    /// Whether a task is draining this queue.
+    has_worker: bool,
+}
+
+struct Job {
+    work: Work,
+    done: oneshot::Sender<()>,
 }
 
 impl SimBlocking {
@@ -276,16 +316,18 @@ impl Blocking for SimBlocking {
     fn run(&self, lane: Lane, work: Work) -> BoxFuture<'static, ()> {
         let (done, is_done) = oneshot::channel();
         let queue = self.lanes[lane as usize].clone();
-        let start = {
+        let had_worker = {
             let mut queue = queue.lock().expect("no work is done under this lock");
-            queue.waiting.push_back((work, done));
-            !std::mem::replace(&mut queue.running, true)
+            queue.waiting.push_back(Job { work, done });
+            std::mem::replace(&mut queue.has_worker, true)
         };
+
         // In a crash there is no runtime any more: the work is lost, as it would be.
-        if start && let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(work_off(queue, lane, self.pace.clone()));
+        if !had_worker && let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(drain_lane(queue, lane, self.pace.clone()));
         }
         Box::pin(async move {
+            // Work that was lost in a crash never completes.
             if is_done.await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -293,16 +335,17 @@ impl Blocking for SimBlocking {
     }
 }
 
-async fn work_off(queue: Arc<Mutex<LaneQueue>>, lane: Lane, pace: Pace) {
+/// Does the jobs of a lane in order, each after its delay, until the queue is empty.
+async fn drain_lane(queue: Arc<Mutex<LaneQueue>>, lane: Lane, pace: Pace) {
     loop {
         let next = {
             let mut queue = queue.lock().expect("no work is done under this lock");
             let next = queue.waiting.pop_front();
-            queue.running = next.is_some();
+            queue.has_worker = next.is_some();
             next
         };
-        let Some((work, done)) = next else { return };
-        pace.pass(lane).await;
+        let Some(Job { work, done }) = next else { return };
+        pace.delay(lane).await;
         work();
         let _ = done.send(());
     }
@@ -317,11 +360,11 @@ mod tests {
         let pace = Pace::new(Rng::new(1, "pace"));
         pace.hang_disk_until(9);
         pace.hang_disk_until(5);
-        let blocked_until = |lane| pace.now().blocked_until_ns(lane);
+        let blocked_until = |lane| pace.state().blocked_until_ns(lane);
         assert_eq!([Lane::Log, Lane::Flush, Lane::Apply, Lane::Read].map(blocked_until), [9, 9, 0, 0]);
         assert_eq!([8, 9].map(|at_ns| pace.is_usual(at_ns)), [false, true]);
-        pace.stand_still_until(12);
-        pace.stand_still_until(10);
+        pace.pause_until(12);
+        pace.pause_until(10);
         assert_eq!([Lane::Log, Lane::Apply].map(blocked_until), [12, 12]);
         pace.repair();
         assert!(pace.is_usual(0));

@@ -19,17 +19,30 @@ use bytes::Bytes;
 use http::uri::PathAndQuery;
 use tonic::metadata::MetadataMap;
 
-use crate::{plan::End, random::Rng, time::now_ns};
+use crate::{
+    plan::End,
+    random::Rng,
+    time::{NS_PER_MS, now_ns},
+};
 
-/// Calls kept for a replay. A new one then replaces any of them, so that some stay for long.
+/// How many calls are kept for replays. A further call replaces a random one, so that some stay for long.
 const RECORDED_MAX: usize = 400;
 
-/// Bytes of the largest message that passes a path which loses large ones. Heartbeats and entries with one or two
-/// transfers do.
+/// The size of the largest message that passes while large messages are lost. Heartbeats pass, and so do entries with
+/// one or two transfers.
 const SMALL_BYTES_MAX: usize = 600;
 
-/// Snapshot transfers kept for a replay.
+/// How many snapshot transfers are kept for replays.
 const SNAPSHOTS_MAX: usize = 8;
+
+/// Replays of snapshot transfers are spread over this time, so that they arrive in any order.
+const SNAPSHOT_REPLAY_DELAY_MS_MAX: u64 = 300;
+
+/// The duplicate of a whole call is sent within this time, so that it can race with its original.
+const DUPLICATE_DELAY_MS_MAX: u64 = 20;
+
+/// The bit that flips in a damaged chunk. Any bit would do.
+const FLIPPED_BIT: u8 = 0x40;
 
 /// The message faults of a run, shared by all relays. Clones are the same.
 #[derive(Clone)]
@@ -40,9 +53,8 @@ struct Inner {
     recorded: Vec<RecordedCall>,
     /// Transfers of snapshots, newest last.
     snapshots: VecDeque<RecordedCall>,
-    /// Replays by (simulated time, number).
-    due: BTreeMap<(u64, u64), RecordedCall>,
-    due_count: u64,
+    /// The scheduled replays, by their simulated time in nanoseconds.
+    due: BTreeMap<u64, Vec<RecordedCall>>,
     /// Percentage of the messages to a host that arrive twice.
     duplicated_percent: BTreeMap<String, u64>,
     /// Hosts whose large messages are lost.
@@ -57,7 +69,7 @@ struct Inner {
 /// A gRPC call as it was made.
 #[derive(Clone)]
 pub(crate) struct RecordedCall {
-    /// host:port
+    /// The node's address, as host:port.
     pub(crate) to: String,
     pub(crate) path: PathAndQuery,
     pub(crate) metadata: MetadataMap,
@@ -104,7 +116,6 @@ impl MessageFaults {
             recorded: Vec::new(),
             snapshots: VecDeque::new(),
             due: BTreeMap::new(),
-            due_count: 0,
             duplicated_percent: BTreeMap::new(),
             large_lost: BTreeSet::new(),
             firewalled: BTreeSet::new(),
@@ -119,39 +130,46 @@ impl MessageFaults {
     }
 
     /// Sets whether large messages from `host` are lost.
-    pub fn lose_large(&self, host: &str, lost: bool) {
+    pub fn lose_large(&self, host: &str, is_on: bool) {
         let mut inner = self.inner();
-        match lost {
-            true => inner.large_lost.insert(host.into()),
-            false => inner.large_lost.remove(host),
-        };
+        if is_on {
+            inner.large_lost.insert(host.into());
+        } else {
+            inner.large_lost.remove(host);
+        }
     }
 
     /// Sets whether new connections between `host` and its peers are dropped.
     pub fn firewall(&self, host: &str, is_on: bool) {
-        let firewalled = &mut self.inner().firewalled;
-        _ = if is_on { firewalled.insert(host.into()) } else { firewalled.remove(host) };
-    }
-
-    /// Whether the first packet of a connection between these hosts is dropped.
-    pub(crate) fn blocks(&self, from: &str, to: &str) -> bool {
-        [from, to].iter().any(|host| self.inner().firewalled.contains(*host))
-    }
-
-    /// Repeats earlier calls to `host` within the next `within_ms`. Returns how many.
-    pub fn replay(&self, host: &str, calls: u64, within_ms: u64) -> usize {
         let mut inner = self.inner();
-        let known: Vec<usize> = (0..inner.recorded.len()).filter(|&place| inner.recorded[place].is_to(host)).collect();
-        if known.is_empty() {
+        if is_on {
+            inner.firewalled.insert(host.into());
+        } else {
+            inner.firewalled.remove(host);
+        }
+    }
+
+    /// Returns whether the first packet of a connection between these hosts is dropped.
+    pub(crate) fn blocks(&self, from: &str, to: &str) -> bool {
+        let inner = self.inner();
+        inner.firewalled.contains(from) || inner.firewalled.contains(to)
+    }
+
+    /// Schedules replays of random earlier calls to `host`, within the next `within_ms`. Returns how many it scheduled.
+    pub fn replay(&self, host: &str, calls_count: u64, within_ms: u64) -> usize {
+        let mut inner = self.inner();
+        let candidates = Vec::from_iter((0..inner.recorded.len()).filter(|index| inner.recorded[*index].is_to(host)));
+        if candidates.is_empty() {
             return 0;
         }
-        for _ in 0..calls {
-            let place = *inner.rng.pick(&known);
+
+        for _ in 0..calls_count {
+            let index = *inner.rng.pick(&candidates);
             let delay_ms = inner.rng.range(1, within_ms.max(1));
-            let call = inner.recorded[place].clone();
+            let call = inner.recorded[index].clone();
             inner.schedule_replay(call, delay_ms);
         }
-        calls as usize
+        calls_count as usize
     }
 
     /// Repeats all recorded snapshot transfers to `host`. Returns how many.
@@ -159,7 +177,7 @@ impl MessageFaults {
         let mut inner = self.inner();
         let known: Vec<RecordedCall> = inner.snapshots.iter().filter(|call| call.is_to(host)).cloned().collect();
         for call in &known {
-            let delay_ms = inner.rng.range(1, 300);
+            let delay_ms = inner.rng.range(1, SNAPSHOT_REPLAY_DELAY_MS_MAX);
             inner.schedule_replay(call.clone(), delay_ms);
         }
         known.len()
@@ -181,7 +199,7 @@ impl MessageFaults {
     }
 
     /// Takes the incidents since the last call.
-    pub fn incidents(&self) -> Vec<Incident> {
+    pub fn take_incidents(&self) -> Vec<Incident> {
         std::mem::take(&mut self.inner().incidents)
     }
 
@@ -193,12 +211,12 @@ impl MessageFaults {
         self.inner().record(call);
     }
 
-    /// Whether the next message to this address arrives twice.
-    pub(crate) fn duplicates(&self, to: &str) -> bool {
-        self.inner().duplicates(to)
+    /// Draws whether the next message to this address arrives twice.
+    pub(crate) fn draw_duplicate(&self, to: &str) -> bool {
+        self.inner().draw_duplicate(to)
     }
 
-    /// Whether a message from this host is lost for its size.
+    /// Returns whether a message from this host is lost for its size.
     pub(crate) fn loses(&self, from: &str, message: &Bytes) -> bool {
         message.len() > SMALL_BYTES_MAX && self.inner().large_lost.contains(from)
     }
@@ -211,15 +229,17 @@ impl MessageFaults {
     pub(crate) fn flip_bit(&self, message: &Bytes) -> Bytes {
         let mut bytes = message.to_vec();
         let from_end = self.inner().rng.below(bytes.len() as u64 / 2) as usize;
-        let place = bytes.len() - 1 - from_end;
-        bytes[place] ^= 0x40;
+        let index = bytes.len() - 1 - from_end;
+        bytes[index] ^= FLIPPED_BIT;
         bytes.into()
     }
 
+    /// Removes and returns the replays that are due, earliest first.
     pub(crate) fn take_due(&self, now_ns: u64) -> Vec<RecordedCall> {
         let mut inner = self.inner();
-        let later = inner.due.split_off(&(now_ns + 1, 0));
-        std::mem::replace(&mut inner.due, later).into_values().collect()
+        let later = inner.due.split_off(&(now_ns + 1));
+        let due_now = std::mem::replace(&mut inner.due, later);
+        due_now.into_values().flatten().collect()
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -229,16 +249,16 @@ impl MessageFaults {
 
 impl Inner {
     fn schedule_replay(&mut self, call: RecordedCall, delay_ms: u64) {
-        self.due_count += 1;
-        let key = (now_ns() + delay_ms * 1_000_000, self.due_count);
-        self.due.insert(key, call);
+        let due_ns = now_ns() + delay_ms * NS_PER_MS;
+        self.due.entry(due_ns).or_default().push(call);
     }
 
-    fn duplicates(&mut self, to: &str) -> bool {
+    fn draw_duplicate(&mut self, to: &str) -> bool {
         let percent = self.duplicated_percent.get(host_of(to)).copied().unwrap_or(0);
         percent > 0 && self.rng.percent(percent)
     }
 
+    /// Keeps a call for later replays. While messages to its node are duplicated, may also schedule a replay at once.
     fn record(&mut self, call: RecordedCall) {
         if call.is_snapshot() {
             self.snapshots.push_back(call.clone());
@@ -246,15 +266,17 @@ impl Inner {
                 self.snapshots.pop_front();
             }
         }
-        if self.duplicates(&call.to) {
-            let delay_ms = self.rng.range(0, 20);
+
+        if self.draw_duplicate(&call.to) {
+            let delay_ms = self.rng.range(0, DUPLICATE_DELAY_MS_MAX);
             self.schedule_replay(call.clone(), delay_ms);
         }
+
         if self.recorded.len() < RECORDED_MAX {
             self.recorded.push(call);
         } else {
-            let place = self.rng.below(RECORDED_MAX as u64) as usize;
-            self.recorded[place] = call;
+            let index = self.rng.below(RECORDED_MAX as u64) as usize;
+            self.recorded[index] = call;
         }
     }
 }
@@ -273,6 +295,7 @@ impl RecordedCall {
     }
 }
 
+/// Returns the host of an address of the form host:port.
 pub(crate) fn host_of(address: &str) -> &str {
     address.split(':').next().unwrap_or(address)
 }

@@ -1,9 +1,12 @@
 //! Simulated time: its epoch, and how much of it has passed.
 
-/// 2025-03-01, the day that the vouchers stopped. Nanoseconds.
+/// The wall time at which each run begins, in nanoseconds since the Unix epoch: 2025-03-01 00:00 UTC.
 pub const EPOCH_NS: u64 = 1_740_787_200_000_000_000;
 
-/// Simulated nanoseconds since the run began; 0 in a destructor during a crash, where there is no simulation.
+pub const NS_PER_MS: u64 = 1_000_000;
+
+/// Returns the simulated nanoseconds since the run began. Returns 0 outside of a host's step, for example in a
+/// destructor during a crash.
 pub fn now_ns() -> u64 {
     turmoil::sim_elapsed().map_or(0, |elapsed| elapsed.as_nanos() as u64)
 }

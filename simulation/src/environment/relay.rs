@@ -59,25 +59,39 @@ use crate::{
     time::now_ns,
 };
 
-/// Bytes on their way within a host.
+/// The size of the buffer between a client and its relay.
 const DUPLEX_BYTES: usize = 256 << 10;
 
-/// Messages recorded from the beginning of a stream; votes have one.
+/// How many messages from the beginning of a stream are recorded for replays. A vote has only one.
 const RECORDED_MESSAGES_MAX: usize = 8;
 
 /// A deadline for replayed calls. No client waits for them.
 const REPLAY_MAX: Duration = Duration::from_secs(3);
 
-/// Puts a relay in front of a connection. Must be called on the client's host.
+/// The last message of a snapshot transfer has at most this size, so a larger message after the offer is a chunk.
+const SNAPSHOT_END_BYTES_MAX: usize = 64;
+
+/// A snapshot's manifest begins with these bytes, and fills the rest of the offer.
+const MANIFEST_START: &[u8] = b"{\"format\"";
+
+const NOT_POISONED: &str = "the lock is not poisoned";
+
+/// Puts a relay in front of a connection, and returns the end that the client uses instead. Must be called on the
+/// client's host.
 pub fn intercept(faults: MessageFaults, from: &str, to: String, connection: Io) -> Io {
-    let (near, far) = tokio::io::duplex(DUPLEX_BYTES);
+    let (client_end, relay_end) = tokio::io::duplex(DUPLEX_BYTES);
     let closed = CancellationToken::new();
-    let upstream = Linked { io: connection, _close_other: closed.clone().drop_guard() };
-    let once = Arc::new(Once(Mutex::new(Some(Box::new(upstream)))));
-    let channel = channel(once, &to, &http2()).expect("it was an address a moment ago");
+
+    // Towards the node, the relay is a gRPC client on the given connection.
+    let upstream = GuardedIo { io: connection, _close_other: closed.clone().drop_guard() };
+    let transport = Arc::new(SingleConnection(Mutex::new(Some(Box::new(upstream)))));
+    let channel = channel(transport, &to, &http2()).expect("the address of an open connection is valid");
     let link =
         Link { faults, from: from.into(), to: to.clone(), channel, closed: closed.clone(), is_stuck: Arc::default() };
-    let incoming = stream::iter([(Box::new(far) as Io).into()]).chain(stream::pending()).boxed();
+
+    // Towards the client, the relay is a gRPC server that accepts exactly one connection.
+    let downstream: Io = Box::new(relay_end);
+    let incoming = stream::iter([downstream.into()]).chain(stream::pending()).boxed();
     let listener = Listener { address: to, incoming };
     let ended = closed.clone();
     tokio::spawn(async move {
@@ -86,14 +100,17 @@ pub fn intercept(faults: MessageFaults, from: &str, to: String, connection: Io) 
             .add_service(Relay::<Ledger>::new(link));
         serve(Server::new(routes), listener, &http2(), Arc::default(), ended.cancelled_owned(), Duration::ZERO).await;
     });
-    Box::new(Linked { io: Box::new(near), _close_other: closed.drop_guard() })
+
+    Box::new(GuardedIo { io: Box::new(client_end), _close_other: closed.drop_guard() })
 }
 
 /// An intercepted connection.
 #[derive(Clone)]
 struct Link {
     faults: MessageFaults,
+    /// The client's host.
     from: String,
+    /// The node's address, as host:port.
     to: String,
     channel: Channel,
     /// Ends the connection on both sides.
@@ -102,143 +119,192 @@ struct Link {
     is_stuck: Arc<AtomicBool>,
 }
 
-/// A call in progress: what the client has sent of it.
+/// The request stream of a call in progress.
 struct Call {
     link: Link,
-    /// Until it is handed over for replays.
+    /// The call's first messages, until they are saved for replays.
     recorded: Option<RecordedCall>,
-    messages: u64,
-    /// For each message that is unanswered, in order: whether it is a duplicate, whose response the client must not
-    /// see.
-    duplicates: Arc<Mutex<VecDeque<bool>>>,
+    /// How many messages the client has sent.
+    messages_count: u64,
+    /// A copy of the previous message, which the node receives next.
     next_duplicate: Option<Bytes>,
-    /// A stream of entries or heartbeats, in which each message has its response.
-    is_append: bool,
     can_duplicate: bool,
+    /// The fault that this snapshot transfer has yet to suffer.
     snapshot_fault: Option<SnapshotFault>,
-    tampered: Arc<Mutex<Option<SnapshotFault>>>,
+    shared: Arc<SharedCallState>,
 }
 
+/// The state that the request stream of a call shares with its response stream.
+#[derive(Default)]
+struct SharedCallState {
+    /// Whether the call is a stream of entries or heartbeats, in which each message has its response.
+    is_append: bool,
+    /// The messages that the node has yet to answer, oldest first.
+    unanswered: Mutex<VecDeque<Forwarded>>,
+    /// The fault that has changed a message of this snapshot transfer.
+    tampered: Mutex<Option<SnapshotFault>>,
+}
+
+#[derive(PartialEq, Eq)]
+enum Forwarded {
+    Original,
+    Duplicate,
+}
+
+type Responses = BoxStream<'static, Result<Bytes, Status>>;
+
 impl Link {
-    async fn call(
-        self,
-        path: PathAndQuery,
-        request: Request<Streaming<Bytes>>,
-    ) -> Result<Response<BoxStream<'static, Result<Bytes, Status>>>, Status> {
-        let (metadata, _, sent) = request.into_parts();
+    /// Forwards a call to the node, and returns the responses for the client.
+    async fn call(self, path: PathAndQuery, request: Request<Streaming<Bytes>>) -> Result<Response<Responses>, Status> {
+        let (metadata, _, from_client) = request.into_parts();
         let recorded =
             RecordedCall { to: self.to.clone(), path: path.clone(), metadata: metadata.clone(), messages: Vec::new() };
-        let is_append = path.path().ends_with("/Append");
-        let call = Call {
-            link: self.clone(),
-            messages: 0,
-            duplicates: Arc::default(),
-            next_duplicate: None,
-            is_append,
-            can_duplicate: is_append || recorded.is_snapshot(),
-            snapshot_fault: recorded.is_snapshot().then(|| self.faults.take_snapshot_fault()).flatten(),
-            recorded: Some(recorded),
-            tampered: Arc::default(),
-        };
-        let (duplicates, tampered) = (call.duplicates.clone(), call.tampered.clone());
-        let forwarded = stream::unfold((call, sent), |(mut call, mut sent)| async move {
-            let message = call.next(&mut sent).await?;
-            Some((message, (call, sent)))
+        let call = Call::begin(self.clone(), recorded);
+        let shared = call.shared.clone();
+        let to_node = stream::unfold((call, from_client), |(mut call, mut from_client)| async move {
+            let message = call.next(&mut from_client).await?;
+            Some((message, (call, from_client)))
         });
+
         let mut client = client(self.channel.clone());
-        let out = Request::from_parts(metadata, Default::default(), forwarded);
+        let forwarded = Request::from_parts(metadata, Default::default(), to_node);
         let response = match client.ready().await {
-            Ok(()) => client.streaming(out, path, Raw).await,
+            Ok(()) => client.streaming(forwarded, path, Raw).await,
             Err(error) => Err(Status::from_error(Box::new(error))),
         };
-        let link = self.clone();
-        let response = match response {
-            Ok(response) => response,
-            Err(status) => return Err(link.failed(status, &tampered).await),
+
+        let from_node = match response {
+            Ok(response) => response.into_inner(),
+            Err(status) => return Err(self.forward_error(status, &shared).await),
         };
-        let answers = stream::unfold(Some((response.into_inner(), link)), move |state| {
-            let (duplicates, tampered) = (duplicates.clone(), tampered.clone());
-            async move {
-                let (mut answers, link) = state?;
-                loop {
-                    let is_duplicate = || is_append && duplicates.lock().expect(HELD).pop_front() == Some(true);
-                    match answers.message().await {
-                        Ok(Some(_)) if is_duplicate() => continue,
-                        Ok(Some(answer)) => return Some((Ok(answer), Some((answers, link)))),
-                        Ok(None) => return None,
-                        Err(status) => return Some((Err(link.failed(status, &tampered).await), None)),
-                    }
+        Ok(Response::new(self.forward_responses(from_node, shared)))
+    }
+
+    /// Returns the node's responses as a stream for the client. The stream ends after its first error.
+    fn forward_responses(&self, from_node: Streaming<Bytes>, shared: Arc<SharedCallState>) -> Responses {
+        let responses = stream::unfold(Some((from_node, self.clone(), shared)), |state| async move {
+            let (mut from_node, link, shared) = state?;
+            match shared.next_response(&mut from_node).await {
+                Ok(Some(response)) => Some((Ok(response), Some((from_node, link, shared)))),
+                Ok(None) => None,
+                Err(status) => {
+                    let status = link.forward_error(status, &shared).await;
+                    Some((Err(status), None))
                 }
             }
         });
-        Ok(Response::new(answers.boxed()))
+        responses.boxed()
     }
 
-    /// Passes on the node's own error. An error of the network ends the connection on both sides instead.
-    async fn failed(&self, status: Status, tampered: &Mutex<Option<SnapshotFault>>) -> Status {
-        if std::error::Error::source(&status).is_some() {
+    /// Passes on the node's own error. An error of the network ends the connection on both sides instead, and this
+    /// function then never returns.
+    async fn forward_error(&self, status: Status, shared: &SharedCallState) -> Status {
+        let is_network_error = std::error::Error::source(&status).is_some();
+        if is_network_error {
             self.closed.cancel();
             std::future::pending::<()>().await;
         }
-        if let Some(fault) = *tampered.lock().expect(HELD) {
+        if let Some(fault) = *shared.tampered.lock().expect(NOT_POISONED) {
             self.faults.report(Incident::Refused { fault, why: status.message().to_owned() });
         }
         status
     }
 }
 
-const HELD: &str = "the lock is not poisoned";
+impl SharedCallState {
+    fn note_forwarded(&self, message: Forwarded) {
+        self.unanswered.lock().expect(NOT_POISONED).push_back(message);
+    }
+
+    /// Returns the node's next response. Skips the responses to duplicates, which the client must not see.
+    async fn next_response(&self, from_node: &mut Streaming<Bytes>) -> Result<Option<Bytes>, Status> {
+        while let Some(response) = from_node.message().await? {
+            let answered = self.unanswered.lock().expect(NOT_POISONED).pop_front();
+            let answers_duplicate = self.is_append && answered == Some(Forwarded::Duplicate);
+            if !answers_duplicate {
+                return Ok(Some(response));
+            }
+        }
+        Ok(None)
+    }
+}
 
 impl Call {
-    /// The next message for the node.
-    async fn next(&mut self, sent: &mut Streaming<Bytes>) -> Option<Bytes> {
+    /// Begins a call. A snapshot transfer takes the fault that waits for the next transfer, if there is one.
+    fn begin(link: Link, recorded: RecordedCall) -> Self {
+        let is_append = recorded.method() == "Append";
+        let is_snapshot = recorded.is_snapshot();
+        let snapshot_fault = if is_snapshot { link.faults.take_snapshot_fault() } else { None };
+        Self {
+            link,
+            recorded: Some(recorded),
+            messages_count: 0,
+            next_duplicate: None,
+            can_duplicate: is_append || is_snapshot,
+            snapshot_fault,
+            shared: Arc::new(SharedCallState { is_append, ..SharedCallState::default() }),
+        }
+    }
+
+    /// Returns the next message for the node, with the active faults applied. Never returns if the message is lost.
+    async fn next(&mut self, from_client: &mut Streaming<Bytes>) -> Option<Bytes> {
         if let Some(duplicate) = self.next_duplicate.take() {
-            self.duplicates.lock().expect(HELD).push_back(true);
+            self.shared.note_forwarded(Forwarded::Duplicate);
             return Some(duplicate);
         }
+
         // A broken call ends like a finished one here; the end of the connection tells them apart.
-        let Ok(Some(mut message)) = sent.message().await else { return None };
-        self.messages += 1;
+        let Ok(Some(mut message)) = from_client.message().await else { return None };
+        self.messages_count += 1;
         self.record(&message);
+
         self.tamper(&mut message).await;
-        if self.is_lost(&message) {
+        self.lose_if_large(&message);
+        if self.link.is_stuck.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
-        self.duplicates.lock().expect(HELD).push_back(false);
+
+        self.shared.note_forwarded(Forwarded::Original);
         // A duplicate of a call's first message is a replay of the whole call (`MessageFaults::record`).
-        let is_stream = self.messages > 1 && self.can_duplicate;
-        if is_stream && self.link.faults.duplicates(&self.link.to) {
+        let may_duplicate = self.messages_count > 1 && self.can_duplicate;
+        if may_duplicate && self.link.faults.draw_duplicate(&self.link.to) {
             self.next_duplicate = Some(message.clone());
         }
         Some(message)
     }
 
-    /// Whether this message is lost, or an earlier one of its connection was.
-    fn is_lost(&self, message: &Bytes) -> bool {
+    /// Marks the connection as stuck if a fault loses this message for its size. Reports only the first such loss.
+    fn lose_if_large(&self, message: &Bytes) {
         let Link { faults, from, to, is_stuck, .. } = &self.link;
-        if self.is_append && faults.loses(from, message) && !is_stuck.swap(true, Ordering::Relaxed) {
-            faults.report(Incident::LargeLost { from: from.clone(), to: to.clone() });
+        if self.shared.is_append && faults.loses(from, message) {
+            let was_stuck = is_stuck.swap(true, Ordering::Relaxed);
+            if !was_stuck {
+                faults.report(Incident::LargeLost { from: from.clone(), to: to.clone() });
+            }
         }
-        is_stuck.load(Ordering::Relaxed)
     }
 
+    /// Records a message for replays, if it is among the first of its call.
     fn record(&mut self, message: &Bytes) {
         let Some(recorded) = &mut self.recorded else { return };
         recorded.messages.push(message.clone());
         if recorded.messages.len() >= RECORDED_MESSAGES_MAX {
-            self.hand_over();
+            self.save_recording();
         }
     }
 
-    fn hand_over(&mut self) {
-        if let Some(recorded) = self.recorded.take().filter(|recorded| !recorded.messages.is_empty()) {
+    /// Ends the recording, and saves it for replays unless it is empty.
+    fn save_recording(&mut self) {
+        let Some(recorded) = self.recorded.take() else { return };
+        if !recorded.messages.is_empty() {
             self.link.faults.record(recorded);
         }
     }
 
+    /// Applies the call's snapshot fault, if this is the message that the fault waits for. Never returns after a cut.
     async fn tamper(&mut self, message: &mut Bytes) {
         match self.snapshot_fault {
-            Some(SnapshotFault::Cut { end, after }) if self.messages > after => {
+            Some(SnapshotFault::Cut { end, after }) if self.messages_count > after => {
                 let host = match end {
                     End::Sender => self.link.from.clone(),
                     End::Receiver => host_of(&self.link.to).to_owned(),
@@ -248,24 +314,25 @@ impl Call {
                 // Nothing passes any more until that host has died.
                 std::future::pending::<()>().await;
             }
-            // The last message of a transfer is too short to be a chunk.
-            Some(SnapshotFault::Damage) if self.messages > 1 && message.len() > 64 => {
+            Some(SnapshotFault::Damage) if self.messages_count > 1 && message.len() > SNAPSHOT_END_BYTES_MAX => {
                 *message = self.link.faults.flip_bit(message);
-                self.tampered(SnapshotFault::Damage, Incident::Damaged);
+                self.note_tampered(SnapshotFault::Damage, Incident::Damaged);
             }
             Some(SnapshotFault::Foreign) => {
-                if let Some(forged) = of_another_cluster(message) {
+                if let Some(forged) = forge_foreign_offer(message) {
                     *message = forged;
-                    self.tampered(SnapshotFault::Foreign, Incident::Foreign);
+                    self.note_tampered(SnapshotFault::Foreign, Incident::Foreign);
                 }
             }
             _ => {}
         }
     }
 
-    fn tampered(&mut self, fault: SnapshotFault, incident: Incident) {
+    /// Notes that a fault has changed a message, so that the fault happens once and the node's refusal is attributed to
+    /// it.
+    fn note_tampered(&mut self, fault: SnapshotFault, incident: Incident) {
         self.snapshot_fault = None;
-        *self.tampered.lock().expect(HELD) = Some(fault);
+        *self.shared.tampered.lock().expect(NOT_POISONED) = Some(fault);
         self.link.faults.report(incident);
     }
 }
@@ -273,14 +340,14 @@ impl Call {
 impl Drop for Call {
     /// A client that has its response ends the call without another message.
     fn drop(&mut self) {
-        self.hand_over();
+        self.save_recording();
     }
 }
 
-/// A snapshot offer with another cluster's id in its manifest, and a valid checksum. The manifest is
-/// text and keeps its length, so nothing around it has to be understood.
-fn of_another_cluster(offer: &Bytes) -> Option<Bytes> {
-    let start = offer.windows(9).position(|bytes| bytes == b"{\"format\"")?;
+/// Returns a snapshot offer with another cluster's id in its manifest, and a valid checksum. Returns `None` if the
+/// message is not an offer. The manifest is text and keeps its length, so nothing around it has to be decoded.
+fn forge_foreign_offer(offer: &Bytes) -> Option<Bytes> {
+    let start = offer.windows(MANIFEST_START.len()).position(|bytes| bytes == MANIFEST_START)?;
     let mut manifest = manifest::Manifest::parse(&offer[start..]).ok()?;
     manifest.cluster_id = manifest.cluster_id.chars().map(|digit| if digit == '0' { '1' } else { '0' }).collect();
     let forged = manifest.encode();
@@ -304,15 +371,20 @@ pub async fn replayer(recorder: Recorder, faults: MessageFaults) {
     }
 }
 
+/// Sends a recorded call again, and notes the node's reaction in the trace and in the marks.
 async fn replay(recorder: Recorder, channel: Channel, call: RecordedCall) {
-    let (to, method, is_snapshot) = (host_of(&call.to).to_owned(), call.method().to_owned(), call.is_snapshot());
-    let done = timeout(REPLAY_MAX, repeat(channel, call)).await;
+    let to = host_of(&call.to).to_owned();
+    let method = call.method().to_owned();
+    let is_snapshot = call.is_snapshot();
+
+    let done = timeout(REPLAY_MAX, send_recorded(channel, call)).await;
     let answer = match &done {
         Ok(Ok(answers)) => format!("{answers} answers"),
         Ok(Err(status)) => format!("{:?}: {}", status.code(), status.message()),
         Err(_) => "no response".into(),
     };
     recorder.line("replayer", "again", format!("{method} is sent to {to} again: {answer}"));
+
     if let Ok(Ok(answers)) = done {
         recorder.mark(&marks::HEARD_AGAIN);
         // A node that needs the snapshot asks for its files first.
@@ -322,7 +394,8 @@ async fn replay(recorder: Recorder, channel: Channel, call: RecordedCall) {
     }
 }
 
-async fn repeat(channel: Channel, call: RecordedCall) -> Result<usize, Status> {
+/// Sends a recorded call, and returns the number of responses.
+async fn send_recorded(channel: Channel, call: RecordedCall) -> Result<usize, Status> {
     let mut client = client(channel);
     client.ready().await.map_err(|error| Status::from_error(Box::new(error)))?;
     let request = Request::from_parts(call.metadata, Default::default(), stream::iter(call.messages));
@@ -340,11 +413,12 @@ fn client(channel: Channel) -> tonic::client::Grpc<Channel> {
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)
 }
 
-/// The services that are relayed.
+// These types name the services that are relayed.
 struct Peer;
 struct Operator;
 struct Ledger;
 
+/// A gRPC service that forwards all calls of the service `S`. It treats each method as a bidirectional stream.
 struct Relay<S> {
     link: Link,
     service: PhantomData<fn() -> S>,
@@ -433,18 +507,18 @@ impl Decoder for Raw {
 }
 
 /// A connection that closes another when it ends.
-struct Linked {
+struct GuardedIo {
     io: Io,
     _close_other: DropGuard,
 }
 
-impl AsyncRead for Linked {
+impl AsyncRead for GuardedIo {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.io).poll_read(cx, buf)
     }
 }
 
-impl AsyncWrite for Linked {
+impl AsyncWrite for GuardedIo {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.io).poll_write(cx, buf)
     }
@@ -459,15 +533,15 @@ impl AsyncWrite for Linked {
 }
 
 /// A transport that connects once, by the one connection that it holds.
-struct Once(Mutex<Option<Io>>);
+struct SingleConnection(Mutex<Option<Io>>);
 
-impl Transport for Once {
+impl Transport for SingleConnection {
     fn listen(&self, _: String) -> BoxFuture<'static, io::Result<Listener>> {
         unreachable!("one end of a connection does not listen")
     }
 
     fn connect(&self, _: String) -> BoxFuture<'static, io::Result<Io>> {
-        let connection = self.0.lock().expect(HELD).take();
+        let connection = self.0.lock().expect(NOT_POISONED).take();
         Box::pin(async { connection.ok_or_else(|| io::ErrorKind::NotConnected.into()) })
     }
 }
