@@ -28,10 +28,10 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use changes::{File, NameChange};
+use changes::{File, NameChange, used_bytes};
 use jangbu_raft_store::vfs::Vfs;
 pub use log_tail::LogTail;
-use mount::{ANY_LIFE, Mount};
+use mount::{ANY_INCARNATION, Mount};
 pub use tears::{LogTrap, Moment};
 
 use crate::{
@@ -39,20 +39,27 @@ use crate::{
     random::Rng,
 };
 
+/// The bit that flips in a corrupted byte. Any bit would do.
+const ROT_BIT: u8 = 0x10;
+
 /// The disk of one host. Clones are the same disk.
 #[derive(Clone)]
 pub struct SimDisk(Arc<Mutex<Inner>>);
 
+/// The state of a disk. Directories, names and contents each exist twice: as a process sees them, and as they are
+/// durable.
 struct Inner {
+    /// All files that were ever created. An index in this list serves as an inode number.
     files: Vec<File>,
     dirs: BTreeSet<PathBuf>,
     durable_dirs: BTreeSet<PathBuf>,
+    /// The index in `files` that each path refers to.
     names: BTreeMap<PathBuf, usize>,
     durable_names: BTreeMap<PathBuf, usize>,
     unsynced_names: Vec<NameChange>,
     locks: BTreeSet<PathBuf>,
-    /// Counts processes: handles of an earlier one are dead.
-    life: u64,
+    /// The number of the current process. It rises with each crash, which invalidates all mounts and handles.
+    incarnation: u64,
     rng: Rng,
     faults: DiskFaults,
     /// The free space of a low disk. It is not among `faults`, because the node stays healthy.
@@ -72,7 +79,7 @@ pub struct SavedDisk {
     files: BTreeMap<PathBuf, Vec<u8>>,
 }
 
-/// A planned power failure.
+/// A planned power failure at one operation of the disk.
 #[derive(Debug, Clone)]
 struct Trap {
     step: Step,
@@ -101,12 +108,12 @@ pub struct DiskStats {
     pub failures: u64,
     /// Unsynced writes that a crash tore or lost.
     pub writes_lost: u64,
-    /// Of those, the ones that came out as garbage.
+    /// Torn writes that end with random bytes.
     pub garbage: u64,
     /// Reads that returned a bit that was wrong.
     pub flips: u64,
     /// How often another state directory came into use.
-    pub switched: u64,
+    pub state_switches: u64,
     /// How often an existing log segment was opened for writing.
     pub segments_opened: u64,
 }
@@ -122,7 +129,7 @@ impl SimDisk {
             durable_names: BTreeMap::new(),
             unsynced_names: Vec::new(),
             locks: BTreeSet::new(),
-            life: 0,
+            incarnation: 0,
             rng,
             faults: DiskFaults::default(),
             low_space: None,
@@ -134,28 +141,31 @@ impl SimDisk {
         })))
     }
 
-    /// The disk for a process that starts now.
+    /// Returns the disk for a process that starts now. The mount fails after the next crash.
     pub fn mount(&self) -> Arc<dyn Vfs> {
-        Arc::new(Mount::new(self, self.lock().life))
+        Arc::new(Mount::new(self, self.lock().incarnation))
     }
 
-    /// The disk for code that outlives all processes: the durable images of the state.
-    pub fn mount_for_ever(&self) -> Arc<dyn Vfs> {
-        Arc::new(Mount::new(self, ANY_LIFE))
+    /// Returns a mount that survives crashes, for code that outlives all processes, such as the in-memory state
+    /// engines.
+    pub fn mount_across_crashes(&self) -> Arc<dyn Vfs> {
+        Arc::new(Mount::new(self, ANY_INCARNATION))
     }
 
-    /// A copy of a directory as it would be after a power failure now, with nothing unsynced.
+    /// Returns a new disk with the files of one directory, as a power failure would leave them now.
     pub fn durable_image(&self, dir: &Path) -> SimDisk {
+        let inner = self.lock();
         let image = SimDisk::new(Rng::new(0, "image"));
-        {
-            let (inner, mut copy) = (self.lock(), image.lock());
-            copy.dirs = inner.durable_dirs.clone();
-            for (path, file) in inner.durable_names.iter().filter(|(path, _)| path.parent() == Some(dir)) {
-                let place = copy.files.len();
+        let mut copy = image.lock();
+        copy.dirs = inner.durable_dirs.clone();
+        for (path, file) in &inner.durable_names {
+            if path.parent() == Some(dir) {
+                let copied_file = copy.files.len();
                 copy.files.push(File { bytes: inner.files[*file].durable.clone(), ..File::default() });
-                copy.names.insert(path.clone(), place);
+                copy.names.insert(path.clone(), copied_file);
             }
         }
+        drop(copy);
         image
     }
 
@@ -170,7 +180,7 @@ impl SimDisk {
     }
 
     /// Takes the step at which the power failed since the last call.
-    pub fn sprung(&self) -> Option<Step> {
+    pub fn take_sprung_step(&self) -> Option<Step> {
         self.lock().sprung.take()
     }
 
@@ -189,19 +199,20 @@ impl SimDisk {
         inner.durable_names.clear();
         inner.unsynced_names.clear();
         inner.locks.clear();
-        inner.life += 1;
+        inner.incarnation += 1;
     }
 
     /// Returns a snapshot of the whole disk: what a power failure would leave now.
     pub fn save(&self) -> SavedDisk {
         let inner = self.lock();
-        let contents = |file: &usize| inner.files[*file].durable.clone();
-        let is_reachable = |path: &Path| path.parent().is_some_and(|dir| inner.durable_dirs.contains(dir));
-        let files = inner.durable_names.iter().filter(|(path, _)| is_reachable(path));
-        SavedDisk {
-            dirs: inner.durable_dirs.clone(),
-            files: files.map(|(path, file)| (path.clone(), contents(file))).collect(),
+        let mut files = BTreeMap::new();
+        for (path, file) in &inner.durable_names {
+            let has_durable_dir = path.parent().is_some_and(|dir| inner.durable_dirs.contains(dir));
+            if has_durable_dir {
+                files.insert(path.clone(), inner.files[*file].durable.clone());
+            }
         }
+        SavedDisk { dirs: inner.durable_dirs.clone(), files }
     }
 
     /// Replaces the disk by an earlier snapshot of it.
@@ -235,29 +246,29 @@ impl SimDisk {
         self.lock().stats
     }
 
-    /// Flips one bit in the durable part of a file whose path contains `part`, within the first `percent` of its bytes
-    /// before the zeros at its end. Returns where, if there was such a file.
-    pub fn rot(&self, part: &str, percent: u64) -> Option<(PathBuf, usize)> {
+    /// Flips one durable bit of a random file whose path contains `path_part`. The bit is within the first `percent` of
+    /// the file's used bytes. Returns the offset of its byte, or `None` if there is no such file.
+    pub fn rot(&self, path_part: &str, percent: u64) -> Option<usize> {
         let mut inner = self.lock();
         let Inner { files, durable_names, rng, .. } = &mut *inner;
-        let candidates: Vec<(PathBuf, usize)> = durable_names
-            .iter()
-            .filter(|(path, _)| path.to_string_lossy().contains(part))
-            .map(|(path, file)| (path.clone(), *file))
-            .filter(|(_, file)| files[*file].durable.iter().any(|byte| *byte != 0))
-            .collect();
+        let mut candidates: Vec<usize> = Vec::new();
+        for (path, file) in durable_names.iter() {
+            if path.to_string_lossy().contains(path_part) && used_bytes(&files[*file].durable) > 0 {
+                candidates.push(*file);
+            }
+        }
         if candidates.is_empty() {
             return None;
         }
-        let (path, file) = rng.pick(&candidates).clone();
-        let file = &mut files[file];
-        let used = file.durable.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        let offset = rng.below((used as u64 * percent / 100).max(1)) as usize;
-        file.durable[offset] ^= 0x10;
-        if let Some(byte) = file.bytes.get_mut(offset) {
-            *byte ^= 0x10;
+
+        let file = &mut files[*rng.pick(&candidates)];
+        let exposed_bytes = used_bytes(&file.durable) as u64 * percent / 100;
+        let offset = rng.below(exposed_bytes.max(1)) as usize;
+        file.durable[offset] ^= ROT_BIT;
+        if let Some(visible_byte) = file.bytes.get_mut(offset) {
+            *visible_byte ^= ROT_BIT;
         }
-        Some((path, offset))
+        Some(offset)
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {

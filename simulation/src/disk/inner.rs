@@ -1,189 +1,218 @@
 //! The operations of a simulated disk, with its directories, faults, traps and crashes.
 
-use std::{io, path::Path};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
 use super::{
     Inner, Survival, Trap,
-    changes::{Change, File, NameChange},
+    changes::{Change, File, NameChange, used_bytes},
 };
 use crate::plan::{Act, Place};
 
-impl Trap {
-    pub(super) fn is_sprung_by(&mut self, act: Act, place: Option<Place>) -> bool {
-        if self.step.act != act || place != Some(self.step.place) {
-            return false;
-        }
-        let now = self.step.skip == 0;
-        self.step.skip = self.step.skip.saturating_sub(1);
-        now
-    }
-}
+/// The parts of a data directory, by the prefixes of their names. A prefix also matches the temporary file that will
+/// replace a file.
+const PLACES: &[(&str, Place)] = &[
+    ("log", Place::Log),
+    ("snapshots", Place::Snapshots),
+    ("incoming", Place::Incoming),
+    ("identity", Place::Identity),
+    ("CURRENT", Place::Current),
+    ("state-", Place::State),
+];
 
-/// The part of a data directory that a path belongs to.
+/// Returns the part of a data directory that a path belongs to. The innermost known name decides.
 pub(super) fn place_of(path: &Path) -> Option<Place> {
-    path.components().rev().find_map(|part| {
-        let part = part.as_os_str().to_str()?;
-        let places = [
-            ("log", Place::Log),
-            ("snapshots", Place::Snapshots),
-            ("incoming", Place::Incoming),
-            ("identity", Place::Identity),
-            ("CURRENT", Place::Current),
-            ("state-", Place::State),
-        ];
-        // A file that will replace another begins with its name.
-        places.into_iter().find(|(name, _)| part.starts_with(name)).map(|(_, place)| place)
-    })
+    for component in path.components().rev() {
+        let name = component.as_os_str().to_string_lossy();
+        for &(prefix, place) in PLACES {
+            if name.starts_with(prefix) {
+                return Some(place);
+            }
+        }
+    }
+    None
 }
 
 impl Inner {
+    /// Ends the current process. Unless all unsynced changes are to survive, the power fails too.
     pub(super) fn crash(&mut self, survival: Survival) {
-        let Inner { files, dirs, durable_dirs, names, durable_names, unsynced_names, rng, stats, .. } = self;
         if survival != Survival::All {
-            let names_kept = match survival {
-                Survival::Some => rng.below(unsynced_names.len() as u64 + 1) as usize,
-                _ => 0,
-            };
-            unsynced_names[..names_kept].iter().for_each(|change| change.apply(durable_names));
-            unsynced_names.clear();
-            *dirs = durable_dirs.clone();
-            durable_names.retain(|path, _| path.parent().is_some_and(|dir| dirs.contains(dir)));
-            *names = durable_names.clone();
-            for file in files.iter_mut() {
-                for change in std::mem::take(&mut file.unsynced) {
-                    let survivor = match (survival, rng.below(3)) {
-                        (Survival::Some, 0) => Some(change),
-                        (Survival::Some, 1) => change.torn(&file.durable, rng, stats),
-                        _ => None,
-                    };
-                    match survivor {
-                        Some(change) => change.apply(&mut file.durable),
-                        None => stats.writes_lost += 1,
-                    }
-                }
-                file.bytes = file.durable.clone();
+            self.lose_unsynced_names(survival);
+            for file in &mut self.files {
+                file.lose_power(survival, &mut self.rng, &mut self.stats);
             }
         }
-        self.life += 1;
+        self.incarnation += 1;
         self.locks.clear();
     }
 
-    /// Executes an operation, unless the power fails at it.
+    /// Resets the directories to what a power failure leaves. Changes of names reach the disk in order, so those that
+    /// survive are the oldest.
+    fn lose_unsynced_names(&mut self, survival: Survival) {
+        let unsynced = std::mem::take(&mut self.unsynced_names);
+        if survival == Survival::Some {
+            let kept_count = self.rng.range(0, unsynced.len() as u64) as usize;
+            for change in &unsynced[..kept_count] {
+                change.apply(&mut self.durable_names);
+            }
+        }
+
+        // A file is lost with its directory.
+        self.dirs = self.durable_dirs.clone();
+        self.durable_names.retain(|path, _| path.parent().is_some_and(|dir| self.dirs.contains(dir)));
+        self.names = self.durable_names.clone();
+    }
+
+    /// Executes an operation. If the trap waits for this operation, the power fails just before or just after it.
     pub(super) fn step<T>(
         &mut self,
         act: Act,
         place: Option<Place>,
-        take: impl FnOnce(&mut Self) -> io::Result<T>,
+        operation: impl FnOnce(&mut Self) -> io::Result<T>,
     ) -> io::Result<T> {
-        let Some(Trap { step, survival }) = self.trap.take_if(|trap| trap.is_sprung_by(act, place)) else {
-            return take(self);
+        let Some(Trap { step, survival }) = self.take_trap_if_due(act, place) else {
+            return operation(self);
         };
         if !step.before {
-            // Done, but no process will ever hear of it.
-            let _ = take(self);
+            // The operation takes effect, but the process never sees its result.
+            let _ = operation(self);
         }
         self.crash(survival);
         self.sprung = Some(step);
-        Err(gone())
+        Err(process_crashed())
     }
 
-    pub(super) fn failing(&mut self, text: &str) -> io::Error {
+    /// Counts an operation, and takes the trap if this is the operation that the trap waits for.
+    fn take_trap_if_due(&mut self, act: Act, place: Option<Place>) -> Option<Trap> {
+        let step = &mut self.trap.as_mut()?.step;
+        if step.act != act || place != Some(step.place) {
+            return None;
+        }
+        if step.skip > 0 {
+            step.skip -= 1;
+            return None;
+        }
+        self.trap.take()
+    }
+
+    /// Counts a failure that a fault causes, and returns its error.
+    pub(super) fn injected_error(&mut self, text: &str) -> io::Error {
         self.stats.failures += 1;
         io::Error::other(format!("{text}, on purpose"))
     }
 
-    /// Flips one bit of some reads, not of the disk. Not in the zeros of a file that isn't full.
-    pub(super) fn flip(&mut self, read: &mut [u8]) {
+    /// Flips one bit in the result of a read, as often as the faults say. The stored data stays intact.
+    pub(super) fn maybe_flip_bit(&mut self, read: &mut [u8]) {
         let percent = self.faults.reads_flip_percent;
-        let used = read.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-        if percent > 0 && used > 0 && self.rng.percent(percent) {
-            read[self.rng.below(used as u64) as usize] ^= 1 << self.rng.below(8);
+        let used = used_bytes(read);
+        if percent == 0 || used == 0 {
+            return;
+        }
+        if self.rng.percent(percent) {
+            let bit = self.rng.below(8);
+            let offset = self.rng.below(used as u64) as usize;
+            read[offset] ^= 1 << bit;
             self.stats.flips += 1;
         }
     }
 
-    pub(super) fn full(&mut self) -> io::Error {
+    /// Counts a failure of a full disk, and returns its error.
+    pub(super) fn disk_full_error(&mut self) -> io::Error {
         self.stats.failures += 1;
         io::Error::new(io::ErrorKind::StorageFull, "no space left on device, on purpose")
     }
 
+    /// Returns the index of the file at `path`.
     pub(super) fn file(&self, path: &Path) -> io::Result<usize> {
         self.names.get(path).copied().ok_or_else(|| not_found(path))
     }
 
+    /// Creates an empty file, and returns its index.
     pub(super) fn create(&mut self, path: &Path) -> io::Result<usize> {
-        self.must_have_dir_of(path)?;
+        self.check_parent_exists(path)?;
         if self.names.contains_key(path) {
             let text = format!("{} is there already", path.display());
             return Err(io::Error::new(io::ErrorKind::AlreadyExists, text));
         }
         if self.faults.full {
-            return Err(self.full());
+            return Err(self.disk_full_error());
         }
         self.files.push(File::default());
         let file = self.files.len() - 1;
-        self.rename(NameChange { removed: None, made: Some((path.into(), file)) });
+        self.change_name(NameChange::link(path, file));
         Ok(file)
     }
 
-    pub(super) fn rename(&mut self, change: NameChange) {
+    /// Makes a change of names visible. The change becomes durable when its directory is synced.
+    pub(super) fn change_name(&mut self, change: NameChange) {
         change.apply(&mut self.names);
         self.unsynced_names.push(change);
     }
 
+    /// Makes a change of contents visible. The change becomes durable when its file is synced.
     pub(super) fn change(&mut self, file: usize, change: Change) {
         let file = &mut self.files[file];
         change.apply(&mut file.bytes);
         file.unsynced.push(change);
     }
 
-    pub(super) fn must_have_dir_of(&self, path: &Path) -> io::Result<()> {
+    pub(super) fn check_parent_exists(&self, path: &Path) -> io::Result<()> {
         match path.parent() {
             Some(dir) if self.dirs.contains(dir) => Ok(()),
             _ => Err(not_found(path)),
         }
     }
-}
 
-impl Inner {
+    /// Makes the names and the subdirectories of a directory durable.
     pub(super) fn sync_dir(&mut self, dir: &Path) -> io::Result<()> {
         if !self.dirs.contains(dir) {
             return Err(not_found(dir));
         }
         if self.faults.sync_fails {
-            return Err(self.failing("syncing a directory failed"));
+            return Err(self.injected_error("syncing a directory failed"));
         }
-        let Inner { dirs, durable_dirs, durable_names, unsynced_names, .. } = self;
-        let (now, later): (Vec<_>, Vec<_>) =
-            std::mem::take(unsynced_names).into_iter().partition(|change| change.touches(dir));
-        now.iter().for_each(|change| change.apply(durable_names));
-        *unsynced_names = later;
-        durable_dirs.retain(|path| path.parent() != Some(dir) || dirs.contains(path));
-        durable_dirs.extend(dirs.iter().filter(|path| path.parent() == Some(dir)).cloned());
+
+        for change in std::mem::take(&mut self.unsynced_names) {
+            if change.touches(dir) {
+                change.apply(&mut self.durable_names);
+            } else {
+                self.unsynced_names.push(change);
+            }
+        }
+
+        let subdirs = self.dirs.iter().filter(|path| path.parent() == Some(dir));
+        self.durable_dirs.retain(|path| path.parent() != Some(dir));
+        self.durable_dirs.extend(subdirs.cloned());
         Ok(())
     }
 
-    /// Renaming a directory is durable at once: a journaling file system orders it before what follows.
-    pub(super) fn rename_dir(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let moved = |path: &Path| {
-            path.strip_prefix(from).map(|rest| if rest.as_os_str().is_empty() { to.into() } else { to.join(rest) })
-        };
+    /// Renames a directory. That is durable at once, because a journaling file system orders it before what follows.
+    pub(super) fn rename_dir(&mut self, from: &Path, to: &Path) {
         for dirs in [&mut self.dirs, &mut self.durable_dirs] {
-            *dirs = dirs.iter().map(|path| moved(path).unwrap_or_else(|_| path.clone())).collect();
+            *dirs = dirs.iter().map(|path| moved(path, from, to)).collect();
         }
         for names in [&mut self.names, &mut self.durable_names] {
-            *names =
-                std::mem::take(names).into_iter().map(|(path, file)| (moved(&path).unwrap_or(path), file)).collect();
+            *names = names.iter().map(|(path, file)| (moved(path, from, to), *file)).collect();
         }
         for change in &mut self.unsynced_names {
             if let Some(removed) = &mut change.removed {
-                *removed = moved(removed).unwrap_or_else(|_| removed.clone());
+                *removed = moved(removed, from, to);
             }
-            if let Some((made, _)) = &mut change.made {
-                *made = moved(made).unwrap_or_else(|_| made.clone());
+            if let Some(added) = &mut change.added {
+                added.path = moved(&added.path, from, to);
             }
         }
-        Ok(())
+    }
+}
+
+/// Returns what `path` becomes when the directory `from` is renamed to `to`.
+fn moved(path: &Path, from: &Path, to: &Path) -> PathBuf {
+    match path.strip_prefix(from) {
+        Ok(rest) if rest.as_os_str().is_empty() => to.to_owned(),
+        Ok(rest) => to.join(rest),
+        Err(_) => path.to_owned(),
     }
 }
 
@@ -191,6 +220,6 @@ pub(super) fn not_found(path: &Path) -> io::Error {
     io::Error::new(io::ErrorKind::NotFound, format!("{} is not there", path.display()))
 }
 
-pub(super) fn gone() -> io::Error {
+pub(super) fn process_crashed() -> io::Error {
     io::Error::other("the process that had this open is gone")
 }

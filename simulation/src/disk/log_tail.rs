@@ -41,6 +41,7 @@ pub struct Record {
     pub end: usize,
     /// How far the segment was synced when the record was written.
     pub synced: usize,
+    /// Whether the body matches its checksum, and is padded with zeros.
     pub is_intact: bool,
 }
 
@@ -109,6 +110,7 @@ impl<'a> Segment<'a> {
         first.is_intact.then_some(segment)
     }
 
+    /// Divides the segment into its intact records from the start, and what follows the first invalid record.
     fn tail(&self, path: &Path, has_headless_successor: bool) -> LogTail {
         let mut end = 0;
         while let Some(record) = self.record(end).filter(|record| record.is_intact) {
@@ -130,6 +132,7 @@ impl<'a> Segment<'a> {
         position == Some(self.start + offset as u64) && self.bytes[offset..].starts_with(MAGIC)
     }
 
+    /// Parses the record at `offset`. Returns `None` unless a valid header is there.
     fn record(&self, offset: usize) -> Option<Record> {
         if !self.begins_header(offset) {
             return None;
@@ -153,6 +156,7 @@ impl<'a> Segment<'a> {
     }
 }
 
+/// Returns `BYTES` bytes from `offset` on, or `None` if the slice ends before that.
 fn field<const BYTES: usize>(bytes: &[u8], offset: usize) -> Option<[u8; BYTES]> {
     bytes.get(offset..)?.first_chunk().copied()
 }

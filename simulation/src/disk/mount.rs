@@ -11,13 +11,13 @@ use jangbu_raft_store::vfs::{OpenMode, Space, Vfs, VfsFile};
 use super::{
     Inner, SimDisk,
     changes::{Change, NameChange},
-    inner::{gone, not_found, place_of},
+    inner::{not_found, place_of, process_crashed},
     log_tail::segment_number,
 };
 use crate::plan::{Act, Place, RoomFor};
 
-/// A mount with this number never ends.
-pub(super) const ANY_LIFE: u64 = u64::MAX;
+/// A mount with this incarnation stays valid across crashes.
+pub(super) const ANY_INCARNATION: u64 = u64::MAX;
 
 /// The size that every disk reports.
 const SIZE_BYTES: u64 = 1 << 40;
@@ -31,41 +31,45 @@ const FEW_HOLDS_BYTES: u64 = 64 << 10;
 /// The disk as one process sees it.
 pub(super) struct Mount {
     disk: SimDisk,
-    life: u64,
+    incarnation: u64,
 }
 
 impl Mount {
-    pub(super) fn new(disk: &SimDisk, life: u64) -> Self {
-        Self { disk: disk.clone(), life }
+    pub(super) fn new(disk: &SimDisk, incarnation: u64) -> Self {
+        Self { disk: disk.clone(), incarnation }
     }
 }
 
+/// An open file.
 struct Handle {
     disk: SimDisk,
-    life: u64,
+    incarnation: u64,
     file: usize,
     place: Option<Place>,
+    /// Whether the file is a segment of the log.
     is_segment: bool,
 }
 
+/// A file lock. A crash releases all locks, so the guard of a crashed process must not release its successor's lock.
 struct LockGuard {
     disk: SimDisk,
-    life: u64,
+    incarnation: u64,
     path: PathBuf,
 }
 
 impl Drop for LockGuard {
     fn drop(&mut self) {
         let mut inner = self.disk.lock();
-        if inner.life == self.life {
+        if inner.incarnation == self.incarnation {
             inner.locks.remove(&self.path);
         }
     }
 }
 
-fn alive(disk: &SimDisk, life: u64) -> io::Result<MutexGuard<'_, Inner>> {
+/// Locks the disk for an operation of a process. Fails if that process has crashed.
+fn lock_if_alive(disk: &SimDisk, incarnation: u64) -> io::Result<MutexGuard<'_, Inner>> {
     let inner = disk.lock();
-    if life == ANY_LIFE || inner.life == life { Ok(inner) } else { Err(gone()) }
+    if incarnation == ANY_INCARNATION || inner.incarnation == incarnation { Ok(inner) } else { Err(process_crashed()) }
 }
 
 impl Vfs for Mount {
@@ -80,7 +84,7 @@ impl Vfs for Mount {
     }
 
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn VfsFile>> {
-        let mut inner = alive(&self.disk, self.life)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
         let place = place_of(path);
         let file = match mode {
             OpenMode::Create => inner.step(Act::Create, place, |inner| inner.create(path))?,
@@ -90,111 +94,123 @@ impl Vfs for Mount {
         if is_segment && matches!(mode, OpenMode::Write) {
             inner.stats.segments_opened += 1;
         }
-        Ok(Box::new(Handle { disk: self.disk.clone(), life: self.life, file, place, is_segment }))
+        Ok(Box::new(Handle { disk: self.disk.clone(), incarnation: self.incarnation, file, place, is_segment }))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<PathBuf>> {
-        let inner = alive(&self.disk, self.life)?;
+        let inner = lock_if_alive(&self.disk, self.incarnation)?;
         if !inner.dirs.contains(dir) {
             return Err(not_found(dir));
         }
-        let mut paths: Vec<PathBuf> =
-            inner.names.keys().chain(&inner.dirs).filter(|path| path.parent() == Some(dir)).cloned().collect();
+        let all_paths = inner.names.keys().chain(&inner.dirs);
+        let mut paths: Vec<PathBuf> = all_paths.filter(|path| path.parent() == Some(dir)).cloned().collect();
         paths.sort();
         Ok(paths)
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut inner = alive(&self.disk, self.life)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
         inner.dirs.extend(path.ancestors().map(PathBuf::from));
         Ok(())
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        alive(&self.disk, self.life)?.step(Act::Rename, place_of(to), |inner| {
-            inner.must_have_dir_of(to)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        inner.step(Act::Rename, place_of(to), |inner| {
+            inner.check_parent_exists(to)?;
             if inner.dirs.contains(from) {
-                return inner.rename_dir(from, to);
+                inner.rename_dir(from, to);
+                return Ok(());
             }
             let file = inner.file(from)?;
-            inner.rename(NameChange { removed: Some(from.into()), made: Some((to.into(), file)) });
-            inner.stats.switched += u64::from(place_of(to) == Some(Place::Current));
+            inner.change_name(NameChange::rename(from, to, file));
+            // The file `CURRENT` names the state directory that is in use.
+            if place_of(to) == Some(Place::Current) {
+                inner.stats.state_switches += 1;
+            }
             Ok(())
         })
     }
 
     fn hard_link(&self, from: &Path, to: &Path) -> io::Result<()> {
-        alive(&self.disk, self.life)?.step(Act::Link, place_of(to), |inner| {
-            inner.must_have_dir_of(to)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        inner.step(Act::Link, place_of(to), |inner| {
+            inner.check_parent_exists(to)?;
             let file = inner.file(from)?;
-            inner.rename(NameChange { removed: None, made: Some((to.into(), file)) });
+            inner.change_name(NameChange::link(to, file));
             Ok(())
         })
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
-        alive(&self.disk, self.life)?.step(Act::Remove, place_of(path), |inner| {
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        inner.step(Act::Remove, place_of(path), |inner| {
             inner.file(path)?;
-            inner.rename(NameChange { removed: Some(path.into()), made: None });
+            inner.change_name(NameChange::unlink(path));
             Ok(())
         })
     }
 
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
-        let mut inner = alive(&self.disk, self.life)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
         if !inner.dirs.contains(path) {
             return Err(not_found(path));
         }
-        let doomed: Vec<PathBuf> = inner.names.keys().filter(|name| name.starts_with(path)).cloned().collect();
-        for name in doomed {
-            inner.rename(NameChange { removed: Some(name), made: None });
+        let names_inside: Vec<PathBuf> = inner.names.keys().filter(|name| name.starts_with(path)).cloned().collect();
+        for name in names_inside {
+            inner.change_name(NameChange::unlink(&name));
         }
         inner.dirs.retain(|dir| !dir.starts_with(path));
         Ok(())
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        alive(&self.disk, self.life)?.step(Act::SyncDirectory, place_of(dir), |inner| inner.sync_dir(dir))
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        inner.step(Act::SyncDirectory, place_of(dir), |inner| inner.sync_dir(dir))
     }
 
     fn exists(&self, path: &Path) -> bool {
-        alive(&self.disk, self.life).is_ok_and(|inner| inner.names.contains_key(path) || inner.dirs.contains(path))
+        let Ok(inner) = lock_if_alive(&self.disk, self.incarnation) else { return false };
+        inner.names.contains_key(path) || inner.dirs.contains(path)
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {
-        let inner = alive(&self.disk, self.life)?;
+        let inner = lock_if_alive(&self.disk, self.incarnation)?;
         Ok(inner.files[inner.file(path)?].bytes.len() as u64)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        let mut inner = alive(&self.disk, self.life)?;
-        if !inner.locks.insert(path.into()) {
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        let was_free = inner.locks.insert(path.into());
+        if !was_free {
             return Err(io::Error::new(io::ErrorKind::WouldBlock, "locked"));
         }
-        Ok(Box::new(LockGuard { disk: self.disk.clone(), life: self.life, path: path.into() }))
+        Ok(Box::new(LockGuard { disk: self.disk.clone(), incarnation: self.incarnation, path: path.into() }))
     }
 }
 
 impl VfsFile for Handle {
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut inner = alive(&self.disk, self.life)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
         let percent = inner.faults.reads_fail_percent;
         if percent > 0 && inner.rng.percent(percent) {
-            return Err(inner.failing("reading failed"));
+            return Err(inner.injected_error("reading failed"));
         }
+
         let file = &inner.files[self.file].bytes;
         let start = (offset as usize).min(file.len());
         let count = bytes.len().min(file.len() - start);
         bytes[..count].copy_from_slice(&file[start..start + count]);
-        inner.flip(&mut bytes[..count]);
+        inner.maybe_flip_bit(&mut bytes[..count]);
         Ok(count)
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
-        alive(&self.disk, self.life)?.step(Act::Write, self.place, |inner| {
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        inner.step(Act::Write, self.place, |inner| {
             let end = offset as usize + bytes.len();
             if inner.faults.full && end > inner.files[self.file].bytes.len() {
-                return Err(inner.full());
+                return Err(inner.disk_full_error());
             }
             inner.stats.writes += 1;
             inner.stats.bytes_written += bytes.len() as u64;
@@ -204,32 +220,35 @@ impl VfsFile for Handle {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        if self.is_segment && alive(&self.disk, self.life)?.spring_log_trap(self.file) {
-            return Err(gone());
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
+        if self.is_segment {
+            inner.spring_log_trap(self.file)?;
         }
-        alive(&self.disk, self.life)?.step(Act::Sync, self.place, |inner| {
-            let failing = inner.faults.sync_fails;
-            let file = &mut inner.files[self.file];
-            let unsynced = std::mem::take(&mut file.unsynced);
-            if failing {
-                return Err(inner.failing("syncing failed"));
+
+        inner.step(Act::Sync, self.place, |inner| {
+            // A failed sync forgets these changes too, so that no later sync makes them durable.
+            let unsynced = std::mem::take(&mut inner.files[self.file].unsynced);
+            if inner.faults.sync_fails {
+                return Err(inner.injected_error("syncing failed"));
             }
-            unsynced.iter().for_each(|change| change.apply(&mut file.durable));
+            for change in unsynced {
+                change.apply(&mut inner.files[self.file].durable);
+            }
             inner.stats.syncs += 1;
             Ok(())
         })
     }
 
     fn set_len(&self, bytes: u64) -> io::Result<()> {
-        let mut inner = alive(&self.disk, self.life)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
         inner.change(self.file, Change::Length(bytes as usize));
         Ok(())
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
-        let mut inner = alive(&self.disk, self.life)?;
+        let mut inner = lock_if_alive(&self.disk, self.incarnation)?;
         if inner.faults.full {
-            return Err(inner.full());
+            return Err(inner.disk_full_error());
         }
         let length = inner.files[self.file].bytes.len().max(bytes as usize);
         inner.change(self.file, Change::Length(length));
@@ -237,7 +256,7 @@ impl VfsFile for Handle {
     }
 
     fn len(&self) -> io::Result<u64> {
-        let inner = alive(&self.disk, self.life)?;
+        let inner = lock_if_alive(&self.disk, self.incarnation)?;
         Ok(inner.files[self.file].bytes.len() as u64)
     }
 }

@@ -3,13 +3,14 @@
 //! The log's fault model is that a crash may keep any part of what was not synced. So a tear only affects bytes that
 //! differ from the durable ones.
 
-use std::ops::Range;
+use std::{io, ops::Range};
 
 use jangbu_raft_store::log::record::{ALIGNMENT, HEADER_BYTES};
 
 use super::{
     Inner, SimDisk,
-    changes::{Change, File, SECTOR_BYTES},
+    changes::{Change, File, SECTOR_BYTES, sector_of},
+    inner::process_crashed,
     log_tail::MAGIC,
 };
 use crate::{
@@ -37,21 +38,25 @@ pub enum Moment {
 }
 
 impl Moment {
-    /// Counts a sync, and returns whether the trap springs at it.
-    fn has_come(&mut self, file: &File) -> bool {
-        match self {
-            Moment::Sync { skip } => count_down(skip),
-            Moment::LargeWrite { skip_max } => count_down(skip_max) || InFlight::of(file).is_large(),
-            Moment::NewSegment => file.unsynced.iter().any(|change| matches!(change, Change::Write { offset: 0, .. })),
+    /// Returns whether the trap springs at the sync of `segment` that is about to happen.
+    fn is_due(&self, segment: &File) -> bool {
+        match *self {
+            Moment::Sync { skip } => skip == 0,
+            Moment::LargeWrite { skip_max } => skip_max == 0 || InFlight::of(segment).is_large(),
+            Moment::NewSegment => {
+                segment.unsynced.iter().any(|change| matches!(change, Change::Write { offset: 0, .. }))
+            }
         }
     }
-}
 
-/// Lowers a counter, and returns whether it had reached zero before.
-fn count_down(left: &mut u64) -> bool {
-    let is_over = *left == 0;
-    *left = left.saturating_sub(1);
-    is_over
+    /// Counts a sync at which the trap was not due.
+    fn count_skipped_sync(&mut self) {
+        match self {
+            Moment::Sync { skip } => *skip -= 1,
+            Moment::LargeWrite { skip_max } => *skip_max -= 1,
+            Moment::NewSegment => {}
+        }
+    }
 }
 
 impl SimDisk {
@@ -61,26 +66,33 @@ impl SimDisk {
     }
 
     /// Returns whether the trap of the log has sprung since the last call.
-    pub fn log_trap_sprung(&self) -> bool {
+    pub fn take_log_trap_sprung(&self) -> bool {
         std::mem::take(&mut self.lock().log_trap_sprung)
     }
 }
 
 impl Inner {
-    /// Crashes the process if the log's trap waits for this sync of a segment, and returns whether it did.
-    pub(super) fn spring_log_trap(&mut self, segment: usize) -> bool {
+    /// Crashes the process and returns an error, if the log's trap waits for this sync of a segment.
+    pub(super) fn spring_log_trap(&mut self, segment: usize) -> io::Result<()> {
         let file = &mut self.files[segment];
-        let Some(trap) = self.log_trap.take_if(|trap| trap.moment.has_come(file)) else { return false };
+        let Some(trap) = &mut self.log_trap else { return Ok(()) };
+        if !trap.moment.is_due(file) {
+            trap.moment.count_skipped_sync();
+            return Ok(());
+        }
+
         if trap.tear == Tear::Kill {
             self.crash(Survival::All);
         } else {
+            // The tear decides what this segment keeps. The crash then decides for all other files.
             file.durable = InFlight::of(file).torn(trap.tear, &mut self.rng);
             self.stats.writes_lost += file.unsynced.len() as u64;
             file.unsynced.clear();
             self.crash(Survival::Some);
         }
+        self.log_trap = None;
         self.log_trap_sprung = true;
-        true
+        Err(process_crashed())
     }
 }
 
@@ -88,6 +100,7 @@ impl Inner {
 struct InFlight {
     /// The durable bytes before the sync, brought to the length of `after`.
     before: Vec<u8>,
+    /// The bytes after a complete sync. A tear resets parts of them to `before`.
     after: Vec<u8>,
     /// The offsets at which `before` and `after` differ, ascending.
     changed: Vec<usize>,
@@ -96,23 +109,32 @@ struct InFlight {
 }
 
 impl InFlight {
+    /// Compares the durable bytes of a segment with those that a sync would leave.
     fn of(file: &File) -> Self {
         let mut after = file.durable.clone();
-        file.unsynced.iter().for_each(|change| change.apply(&mut after));
+        for change in &file.unsynced {
+            change.apply(&mut after);
+        }
         let mut before = file.durable.clone();
         before.resize(after.len(), 0);
 
         let changed = (0..after.len()).filter(|offset| before[*offset] != after[*offset]).collect();
-        let is_new_record = |offset: &usize| {
-            let header = *offset..*offset + HEADER_BYTES;
-            after[*offset..].starts_with(MAGIC) && before.get(header.clone()) != after.get(header)
-        };
-        let records = (0..after.len()).step_by(ALIGNMENT as usize).filter(is_new_record).collect();
+
+        let mut records = Vec::new();
+        for offset in (0..after.len()).step_by(ALIGNMENT as usize) {
+            let header = offset..offset + HEADER_BYTES;
+            let is_record = after[offset..].starts_with(MAGIC);
+            if is_record && before.get(header.clone()) != after.get(header) {
+                records.push(offset);
+            }
+        }
         Self { before, after, changed, records }
     }
 
+    /// Returns whether the write has enough sectors and records for every shape of tear.
     fn is_large(&self) -> bool {
-        let has_several_sectors = self.changed.iter().any(|offset| *offset >= self.changed[0] + SECTOR_BYTES);
+        let [first, .., last] = self.changed[..] else { return false };
+        let has_several_sectors = last - first >= SECTOR_BYTES;
         has_several_sectors && self.records.len() >= LARGE_WRITE_RECORDS_MIN
     }
 
@@ -121,49 +143,73 @@ impl InFlight {
         if self.changed.is_empty() {
             return self.after;
         }
-        let end = self.after.len();
+
         let offset = *rng.pick(&self.changed);
-        let sector = sector_of(offset);
         match tear {
             Tear::Kill => {}
-            Tear::Prefix if sector.start > self.changed[0] => self.lose(sector.start..end),
-            // To lose the whole first sector would leave nothing of the write.
-            Tear::Prefix => self.lose(offset..end),
-            Tear::Hole if self.records.len() > 1 => {
-                let next = rng.range(1, self.records.len() as u64 - 1) as usize;
-                let record = self.records[next - 1]..self.records[next];
-                let hole = sector_of(record.start + rng.below(record.len() as u64) as usize);
-                self.lose(hole.start..hole.end.min(record.end));
-            }
-            Tear::CutHeader if !self.records.is_empty() => {
-                let kept_bytes = rng.range(1, HEADER_BYTES as u64 - 1) as usize;
-                let cut = *rng.pick(&self.records) + kept_bytes;
-                self.lose(cut..end);
-            }
-            Tear::Hole | Tear::CutHeader => self.lose(sector),
-            Tear::Garbage => {
-                self.lose(sector.end..end);
-                for changed in self.changed.iter().filter(|changed| sector.contains(*changed)) {
-                    self.after[*changed] = rng.next_u64() as u8;
-                }
-            }
-            Tear::Scattered => {
-                for start in (0..end).step_by(SECTOR_BYTES).filter(|_| rng.percent(50)) {
-                    self.lose(sector_of(start));
-                }
-            }
+            Tear::Prefix => self.keep_prefix(offset),
+            Tear::Hole if self.records.len() > 1 => self.make_hole(rng),
+            Tear::CutHeader if !self.records.is_empty() => self.cut_header(rng),
+            // The write has too few records for the planned shape.
+            Tear::Hole | Tear::CutHeader => self.lose(sector_of(offset)),
+            Tear::Garbage => self.end_with_garbage(sector_of(offset), rng),
+            Tear::Scattered => self.lose_random_sectors(rng),
         }
         self.after
     }
 
+    /// Ends the write before the sector of `offset`. If that would leave nothing, ends the write at `offset` itself.
+    fn keep_prefix(&mut self, offset: usize) {
+        let sector_start = sector_of(offset).start;
+        let is_first_sector = sector_start <= self.changed[0];
+        let cut = if is_first_sector { offset } else { sector_start };
+        self.lose_from(cut);
+    }
+
+    /// Loses one sector of a random record other than the last. The hole ends with that record at the latest, so the
+    /// records behind it stay intact.
+    fn make_hole(&mut self, rng: &mut Rng) {
+        let index = rng.below(self.records.len() as u64 - 1) as usize;
+        let record = self.records[index]..self.records[index + 1];
+        let offset = record.start + rng.below(record.len() as u64) as usize;
+        let sector = sector_of(offset);
+        self.lose(sector.start..sector.end.min(record.end));
+    }
+
+    /// Ends the write within the header of a random record.
+    fn cut_header(&mut self, rng: &mut Rng) {
+        let kept_bytes = rng.range(1, HEADER_BYTES as u64 - 1) as usize;
+        let record_start = *rng.pick(&self.records);
+        self.lose_from(record_start + kept_bytes);
+    }
+
+    /// Ends the write with `sector`, and replaces the new bytes of that sector by random ones.
+    fn end_with_garbage(&mut self, sector: Range<usize>, rng: &mut Rng) {
+        self.lose_from(sector.end);
+        for offset in &self.changed {
+            if sector.contains(offset) {
+                self.after[*offset] = rng.next_u64() as u8;
+            }
+        }
+    }
+
+    /// Loses each sector with a probability of one half.
+    fn lose_random_sectors(&mut self, rng: &mut Rng) {
+        for start in (0..self.after.len()).step_by(SECTOR_BYTES) {
+            if rng.percent(50) {
+                self.lose(sector_of(start));
+            }
+        }
+    }
+
+    fn lose_from(&mut self, offset: usize) {
+        self.lose(offset..self.after.len());
+    }
+
+    /// Resets these bytes to what was durable before. Offsets beyond the end of the segment are ignored.
     fn lose(&mut self, offsets: Range<usize>) {
         let end = offsets.end.min(self.after.len());
         let start = offsets.start.min(end);
         self.after[start..end].copy_from_slice(&self.before[start..end]);
     }
-}
-
-fn sector_of(offset: usize) -> Range<usize> {
-    let start = offset - offset % SECTOR_BYTES;
-    start..start + SECTOR_BYTES
 }

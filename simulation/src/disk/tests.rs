@@ -1,8 +1,11 @@
+//! Tests what the simulated disk keeps and loses in crashes and under faults.
+
 use jangbu_raft_store::vfs::{OpenMode, create_dir_durable, read_file, replace_file};
 
 use super::*;
 use crate::plan::{Act, Place};
 
+/// Returns an empty disk with the durable directory `/data`.
 fn disk() -> SimDisk {
     let disk = SimDisk::new(Rng::new(1, "test"));
     create_dir_durable(&*disk.mount(), Path::new("/data")).unwrap();
@@ -73,13 +76,14 @@ fn a_trap_crashes_the_host_before_or_after_its_step() {
         let file = mount.open(Path::new("/data/log/1"), OpenMode::Create).unwrap();
         mount.sync_dir(Path::new("/data/log")).unwrap();
         file.write_all_at(b"x", 0).unwrap();
+
         let step = Step { act: Act::Sync, place: Place::Log, skip: 1, before };
         disk.set_trap(step, Survival::Nothing);
         file.sync_data().unwrap();
         file.write_all_at(b"y", 1).unwrap();
-        assert!(disk.sprung().is_none());
+        assert!(disk.take_sprung_step().is_none());
         assert!(file.sync_data().is_err());
-        assert!(disk.sprung().is_some());
+        assert!(disk.take_sprung_step().is_some());
         assert!(file.write_all_at(b"z", 2).is_err(), "nothing follows");
         let kept: &[u8] = if before { b"x" } else { b"xy" };
         assert_eq!(read_file(&*disk.mount(), Path::new("/data/log/1")).unwrap(), kept);
